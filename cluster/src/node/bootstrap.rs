@@ -196,13 +196,8 @@ impl Introduction {
                 directory: self.directory,
             };
             let request = self.arrival.request(Intent::Join);
-            let access = &self.access;
-            if self.new_cluster.is_none()
-                && join::is_lost(&self.seeds, &request, joined, access).await
-            {
-                return Err(StartError::Vanished {
-                    cluster: self.cluster,
-                });
+            if self.new_cluster.is_none() {
+                join::check_joined(&self.seeds, &request, joined, &self.access).await?;
             }
         }
     }

@@ -107,18 +107,28 @@ pub(super) async fn join(
     }
 }
 
-/// Whether the cluster that this server joined no longer exists: every seed answers, and none belongs to a cluster.
-pub(super) async fn is_lost(
+/// Asks the seeds again, for a server that has joined a cluster and hears nothing from it.
+///
+/// # Errors
+/// The cluster has dropped this server. Or it no longer exists: every seed answers, and none belongs to it.
+pub(super) async fn check_joined(
     seeds: &[String],
     request: &JoinRequest,
     joined: JoinedCluster,
     access: &AccessControl,
-) -> bool {
+) -> Result<(), StartError> {
+    let cluster = joined.cluster;
+    let is_free = |answer: &JoinAnswer| {
+        matches!(answer, JoinAnswer::NoCluster | JoinAnswer::Undecided { .. })
+    };
     match ask_seeds(seeds, request, access).await {
-        Ok(again) => again != joined,
-        Err(asked) => is_nobody_in(&asked, |answer| {
-            matches!(answer, JoinAnswer::NoCluster | JoinAnswer::Undecided { .. })
-        }),
+        Ok(again) if again == joined => Ok(()),
+        Ok(again) if (again.cluster, again.directory) == (cluster, joined.directory) => {
+            let peer_address = request.peer_address.clone();
+            Err(StartError::Unreached { peer_address })
+        }
+        Err(asked) if !is_nobody_in(&asked, is_free) => Ok(()),
+        Ok(_) | Err(_) => Err(StartError::Vanished { cluster }),
     }
 }
 
@@ -150,7 +160,10 @@ impl Asked {
     fn reasons(&self, may_bootstrap: bool) -> Result<Vec<String>, StartError> {
         let answers = match &self.answers {
             Ok(answers) => answers,
-            Err(error) => return Ok(vec![error.to_string()]),
+            Err(error) => {
+                let advice = "if this lasts, correct the name in --join";
+                return Ok(vec![format!("{error}; {advice}")]);
+            }
         };
         let is_one = answers.len() == 1;
         let mut reasons = Vec::new();

@@ -51,10 +51,26 @@ pub enum StartError {
         /// The cluster's id.
         cluster: u128,
     },
+    /// The cluster has dropped the server before it reached it. If started again, it is a new server.
+    #[error(
+        "the other servers do not reach this one at {peer_address}: correct --advertise, or open that port for them"
+    )]
+    Unreached {
+        /// The address that the server has told them.
+        peer_address: String,
+    },
     /// The directory's group failed.
     #[error("the directory: {0}")]
     Directory(String),
     /// The system refused a socket or a thread.
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl StartError {
+    /// Whether the server should try to join again, as a new one. For example, its name may resolve by then.
+    #[must_use]
+    pub fn is_passing(&self) -> bool {
+        matches!(self, Self::Vanished { .. } | Self::Unreached { .. })
+    }
 }

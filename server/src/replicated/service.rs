@@ -208,8 +208,8 @@ async fn become_member<E: Movable>(
             notice: Arc::clone(&membership.notice),
         };
         match Member::start(settings, engine.clone()).await {
-            Err(vanished @ StartError::Vanished { .. }) => {
-                (membership.notice)(format!("{vanished}: this server starts again as a new one"));
+            Err(error) if error.is_passing() => {
+                (membership.notice)(format!("{error}. This server starts again as a new one"));
             }
             member => return Ok(member?),
         }

@@ -133,7 +133,7 @@ impl SimCluster {
                 let machine = number as u64;
                 let started =
                     Server::start(reached, machine, entry.clone(), self.read_by, durability).await;
-                if !matches!(started, Err(StartError::Vanished { .. })) {
+                if !started.as_ref().is_err_and(StartError::is_passing) {
                     return started;
                 }
             }
