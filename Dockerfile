@@ -1,25 +1,26 @@
-# The three programs in an image without a shell:  docker build --tag batchkv .
+# The three programs and the C libraries that they load, without a shell:  docker build --tag batchkv .
 #
-# Without a registry, IMAGE can have the programs in /programs:  docker build --build-arg PROGRAMS=IMAGE --build-arg BASE=IMAGE .
-ARG PROGRAMS=build
-ARG BASE=gcr.io/distroless/cc-debian12
+# Without a registry, IMAGE can have these files in /files:  docker build --build-arg FILES=IMAGE .
+ARG FILES=build
 
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
     cargo build --release --locked --bin batchkv-server --bin batchkv-client --bin batchkv-admin \
-    && cd target/release && install -D -s -t /programs batchkv-server batchkv-client batchkv-admin \
-    && mkdir /programs/data
+    && cd target/release && install -D -s -t /files/root/usr/local/bin batchkv-server batchkv-client batchkv-admin \
+    && ldd /files/root/usr/local/bin/* | grep -o '\s/\S*' | sort -u | xargs cp --parents -t /files/root \
+    && mkdir /files/data
 
-FROM ${PROGRAMS} AS programs
+FROM ${FILES} AS files
 
-FROM ${BASE}
-COPY --from=programs /programs/batchkv-* /usr/local/bin/
-# A new volume takes over the owner of the directory that it covers.
-COPY --from=programs --chown=65532:65532 /programs/data /data
+FROM scratch
+COPY --from=files /files/root /
+# A new volume takes over the owner of the directory that it covers. There is no VOLUME line: with it, a pod that lacks its volume
+# would start, and lose its data when it ends.
+COPY --from=files --chown=65532:65532 /files/data /data
+ENV PATH=/usr/local/bin
 USER 65532:65532
-VOLUME /data
 EXPOSE 8080 6379 8088 50051 9180
 HEALTHCHECK --interval=5s --timeout=5s CMD ["batchkv-admin", "status"]
 ENTRYPOINT ["batchkv-server"]

@@ -55,29 +55,26 @@ def podman_variables(directory: Path) -> dict[str, str]:
 
 def build(machine: OwnMachine, directory: Path, variables: dict[str, str]) -> None:
     """Builds the Dockerfile from programs that are already built."""
-    context = directory / "programs"
-    (context / "programs" / "data").mkdir(parents=True)
-    for name in ("server", "client", "admin"):
-        program = context / "programs" / f"batchkv-{name}"
-        subprocess.run(["strip", "-o", program, PROGRAMS / program.name], check=True)
-    sleep = shutil.which("sleep")
-    shutil.copy(sleep, context / "sleep")
-    for library in libraries(sleep) | libraries(PROGRAMS / "batchkv-server"):
-        copy = context / "libraries" / library.relative_to("/")
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(library, copy)
-    (context / "Programs").write_text("FROM scratch\nCOPY programs /programs\n")
-    (context / "Base").write_text("FROM scratch\nCOPY libraries /\n")
-    (context / "Pause").write_text('FROM localhost/base\nCOPY sleep /sleep\nENTRYPOINT ["/sleep", "infinity"]\n')
-    for tag, file in (("localhost/programs", "Programs"), ("localhost/base", "Base"), (PAUSE, "Pause")):
+    context = directory / "context"
+    root = context / "files" / "root"
+    (root / "usr/local/bin").mkdir(parents=True)
+    (context / "files" / "data").mkdir()
+    for name in ("batchkv-server", "batchkv-client", "batchkv-admin"):
+        subprocess.run(["strip", "-o", root / "usr/local/bin" / name, PROGRAMS / name], check=True)
+    copy_libraries(PROGRAMS / "batchkv-server", root)
+    copy_libraries(shutil.which("sleep"), context / "pause")
+    shutil.copy(shutil.which("sleep"), context / "pause")
+    (context / "Files").write_text("FROM scratch\nCOPY files /files\n")
+    (context / "Pause").write_text('FROM scratch\nCOPY pause /\nENTRYPOINT ["/sleep", "infinity"]\n')
+    for tag, file in (("localhost/files", "Files"), (PAUSE, "Pause")):
         machine.run("podman", "build", "--quiet", "--tag", tag, "--file", context / file, context, **variables)
-    sources = ["--build-arg", "PROGRAMS=localhost/programs", "--build-arg", "BASE=localhost/base"]
     # Only this format has health checks.
-    build = ["podman", "build", "--quiet", "--format", "docker", "--tag", IMAGE, *sources]
+    build = ["podman", "build", "--quiet", "--format", "docker", "--tag", IMAGE, "--build-arg", "FILES=localhost/files"]
     machine.run(*build, "--file", CHECKOUT / "Dockerfile", context, **variables)
 
 
-def libraries(program: str | os.PathLike[str]) -> set[Path]:
-    """The shared libraries that a program loads."""
+def copy_libraries(program: str | os.PathLike[str], root: Path) -> None:
+    """Copies the shared libraries that a program loads into the file system of an image."""
     listed = subprocess.run(["ldd", program], capture_output=True, text=True, check=True).stdout
-    return {Path(word) for word in listed.split() if word.startswith("/")}
+    root.mkdir(exist_ok=True)
+    subprocess.run(["cp", "--parents", *(word for word in listed.split() if word.startswith("/")), root], check=True)

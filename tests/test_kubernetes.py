@@ -1,5 +1,5 @@
 """deploy/kubernetes as it is, on a real Kubernetes: pods are deleted, restarted, added and drained under load, get TLS and
-users, and no data is lost.
+users, and no data is lost. Pods with a mistake explain it.
 """
 
 from __future__ import annotations
@@ -8,19 +8,22 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import own_machine
 import pytest
 from container_image import PATH, PODMAN, build, podman_variables
 from kubernetes_node import NEEDED, Kubernetes
+from misconfigured_pods import MisconfiguredPods
 from own_machine import OwnMachine
 from restarts import LOAD, judge
-from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent, run
+from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
 SET = "statefulset/batchkv"
 SERVERS = "batchkv.default.svc:8080"
 NAMES = "batchkv+batchkv.default.svc+*.batchkv-peers.default.svc"
+DEPLOY = CHECKOUT / "deploy" / "kubernetes"
 WITH_TLS = CHECKOUT / "deploy" / "kubernetes-tls"
 # For the time in which the pods change: some have TLS, and some do not.
 OPTIONAL = """patches:
@@ -137,33 +140,56 @@ def scale_by_hand(kubernetes: Kubernetes, servers: int) -> None:
         kubernetes("wait", "--for=delete", f"pod/batchkv-{last}", "--timeout", "300s")
 
 
-def autoscale(kubernetes: Kubernetes, servers: int, until: str) -> None:
-    """Runs the autoscaler until it has printed a line with this text."""
+@contextmanager
+def autoscaler(kubernetes: Kubernetes, servers: int) -> Iterator[Iterator[str]]:
+    """The lines of an autoscaler that wants this many servers, and has only the rights of its service account."""
+    configuration = json.loads(kubernetes("config", "view", "--raw", "--output", "json"))
+    configuration["users"][0]["user"]["as"] = "system:serviceaccount:default:batchkv-autoscaler"
+    file = kubernetes.directory / "autoscaler.conf"
+    file.write_text(json.dumps(configuration))
+    variables = kubernetes.variables | {"KUBECONFIG": file}
     limits = ("--min", servers, "--max", servers, "--ops-per-server", "1M", "--cooldown-secs", 1)
     words = ("--hosts", SERVERS, "autoscale", *limits, "--executor", "kubernetes:batchkv")
     # `nsenter`, which runs it, does not take it along when it is killed.
-    mortal = ("setpriv", "--pdeathsig", "KILL", "env")
-    command = kubernetes.machine.command(*mortal, *(f"{k}={v}" for k, v in kubernetes.variables.items()))
+    mortal = ("setpriv", "--pdeathsig", "KILL", "timeout", RUN_SECS_MAX, "setpriv", "--pdeathsig", "KILL", "env")
+    command = kubernetes.machine.command(*mortal, *(f"{name}={value}" for name, value in variables.items()))
     command += [str(word) for word in (PROGRAMS / "batchkv-admin", *words)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as scaler:
-        said = []
-        for line in scaler.stdout:
-            said.append(line)
-            if until in line:
-                break
-        # It reduces the set after the last server has ended.
-        size = f"--for=jsonpath={{.spec.replicas}}={servers}"
-        kubernetes("wait", size, SET, "--timeout", "60s")
-        scaler.kill()
-    assert until in said[-1], said
+        try:
+            yield scaler.stdout
+        finally:
+            scaler.kill()
+
+
+def read_until(lines: Iterator[str], text: str) -> None:
+    read = []
+    for line in lines:
+        if text in line:
+            return
+        read.append(line)
+    pytest.fail(f"no line has {text!r}: {read}")
+
+
+def scale_by_autoscaler(kubernetes: Kubernetes, servers: int) -> None:
+    """The same by the autoscaler, which at first lacks its rights and says so."""
+    with autoscaler(kubernetes, servers) as lines:
+        read_until(lines, "give this user the role of deploy/kubernetes/autoscaler-rights.yaml")
+        kubernetes("apply", "--filename", DEPLOY / "autoscaler-rights.yaml")
+        read_until(lines, f"started pod batchkv-{servers - 1}")
+    wait(kubernetes)
+    with autoscaler(kubernetes, 3):
+        kubernetes("wait", "--for=jsonpath={.spec.replicas}=3", SET, "--timeout", "300s")
+    kubernetes("wait", "--for=delete", "pod/batchkv-3", "--timeout", "300s")
 
 
 def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: Path) -> None:
-    kubernetes("apply", "--kustomize", CHECKOUT / "deploy" / "kubernetes")
+    kubernetes("apply", "--kustomize", DEPLOY)
     wait(kubernetes)
     assert kubernetes.machine.redis("batchkv.default.svc", "SET fruit apple") == "+OK"
     results = tmp_path / "results"
+    misconfigured = MisconfiguredPods(kubernetes, tmp_path)
     client = load(kubernetes, results)
+    misconfigured.check()
 
     kubernetes("delete", "pod", "batchkv-1")
     wait(kubernetes)
@@ -172,10 +198,7 @@ def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: 
     allow_tls(kubernetes, tmp_path)
     wait(kubernetes)
     scale_by_hand(kubernetes, 5)
-    autoscale(kubernetes, 4, "started pod batchkv-3")
-    wait(kubernetes)
-    autoscale(kubernetes, 3, "is empty, and ends")
-    kubernetes("wait", "--for=delete", "pod/batchkv-3", "--timeout", "300s")
+    scale_by_autoscaler(kubernetes, 5)
 
     # The budget keeps a majority on a node that is drained.
     assert not kubernetes.succeeds("drain", "node", "--ignore-daemonsets", "--timeout", "5s")

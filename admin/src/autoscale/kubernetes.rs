@@ -13,6 +13,8 @@ use super::{Starter, time_limit, up};
 const REQUEST_TIMEOUT: &str = "--request-timeout=20s";
 /// The time limit for kubectl as a whole: it may ask another program for credentials first.
 const KUBECTL_TIME_MAX: Duration = Duration::from_secs(30);
+/// What to do if the API server refuses.
+const RIGHTS: &str = "give this user the role of deploy/kubernetes/autoscaler-rights.yaml";
 
 pub(super) struct StatefulSet {
     name: String,
@@ -111,9 +113,11 @@ fn kubectl(words: &[&str]) -> anyhow::Result<String> {
     let output = time_limit::output(Command::new("kubectl").args(words), KUBECTL_TIME_MAX);
     let output = output.with_context(called)?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    let error = text(&output.stderr);
     match output.status.success() {
         true => Ok(text(&output.stdout)),
-        false => bail!("{}: {}", called(), text(&output.stderr)),
+        false if error.contains("(Forbidden)") => bail!("{}: {error}; {RIGHTS}", called()),
+        false => bail!("{}: {error}", called()),
     }
 }
 
