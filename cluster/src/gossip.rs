@@ -28,8 +28,8 @@ pub struct GossipMessage {
     pub directory_incarnation: u64,
     /// The sender's load.
     pub load: Load,
-    /// The sender is stopping: no server should transfer leadership to it.
-    pub is_leaving: bool,
+    /// No server should transfer leadership to the sender: it is stopping, or clients may not find it yet.
+    pub declines_leadership: bool,
     /// The groups that the sender leads, by rising partition.
     pub leader_reports: Vec<LeaderReport>,
     /// Partitions whose replicas on the sender have stopped by a fault. Their data does not count. Such a replica must

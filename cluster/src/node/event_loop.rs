@@ -276,7 +276,7 @@ impl<E: Movable, P: ProposalContext> EventLoop<E, P> {
             directory: directory.version(),
             directory_incarnation: self.directory_incarnation(),
             load: shared.load(),
-            is_leaving: shared.is_ending.load(Ordering::Relaxed),
+            declines_leadership: shared.declines_leadership(),
             leader_reports: local.iter().filter_map(led).collect(),
             stopped: { local.iter() }
                 .filter(is_stopped)

@@ -60,7 +60,9 @@ fn others<E: Movable, P: ProposalContext>(shared: &NodeShared<E, P>, status: &St
     let stays = |id| {
         let server = directory.server(id);
         server.is_some_and(|server| server.state != ServerState::Gone)
-            && peers.message(id).is_some_and(|message| !message.is_leaving)
+            && peers
+                .message(id)
+                .is_some_and(|message| !message.declines_leadership)
     };
     let voters = status.voters().filter(|id| *id != shared.id);
     voters

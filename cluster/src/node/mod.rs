@@ -28,6 +28,7 @@ pub mod identity;
 mod join;
 mod leader_transfer;
 mod local_groups;
+mod own_name;
 pub mod peer_liveness;
 mod prejoin_listener;
 mod readiness;
@@ -189,6 +190,8 @@ struct NodeShared<E: Movable, P: ProposalContext> {
     is_ending: AtomicBool,
     /// The server transfers leadership, and takes no other action any more.
     is_leaving: AtomicBool,
+    /// Clients may not find the server yet, see [`own_name`].
+    awaits_name: AtomicBool,
     disk_is_full: Arc<AtomicBool>,
     /// Snapshots that operators read.
     snapshots: Snapshots,
@@ -208,6 +211,11 @@ struct NodeShared<E: Movable, P: ProposalContext> {
 impl<E: Movable, P: ProposalContext> NodeShared<E, P> {
     fn directory_group(&self) -> GroupHandle<DirectoryMachine> {
         self.directory_group.lock().clone()
+    }
+
+    /// Whether the server is about to end, or clients may not find it yet.
+    fn declines_leadership(&self) -> bool {
+        self.is_ending.load(Ordering::Relaxed) || self.awaits_name.load(Ordering::Relaxed)
     }
 
     fn directory(&self) -> Arc<Directory> {
@@ -312,6 +320,7 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
         let rules = copy_options::rules(settings.move_bytes_per_second, &settings.notice);
         consensus.set_snapshot_rules(rules)?;
         let (had, disk_is_full) = go_on(&consensus, kept.kept).await?;
+        let has_returned = kept.identity.is_some();
         let mut identity = kept.identity.unwrap_or_else(|| introduced.identity());
         consensus.save_metadata(identity.encode().into()).await?;
         let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
@@ -353,6 +362,7 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
             notice: settings.notice,
             is_ending: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            awaits_name: AtomicBool::new(false),
             disk_is_full,
             snapshots: Snapshots::new(settings.move_bytes_per_second),
             transferred: Mutex::default(),
@@ -362,6 +372,9 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
             is_ready: AtomicBool::new(false),
             ended: watch::Sender::new(None),
         });
+        if has_returned {
+            own_name::start(&shared, cluster, me.clone());
+        }
         discovery::start(&shared, introduced.seeds, me);
         let bootstrapped = group_start::start_had(&shared, had, replicas).await;
         let running = tokio::spawn(EventLoop::new(Arc::clone(&shared), bootstrapped).run(messages));
@@ -434,12 +447,11 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
     }
 
     /// Whether the server has caught up with all partitions that it holds since its start, or has received their
-    /// copies. Another server may then be stopped. It stays true, whatever happens to others, until this server is
-    /// asked to end.
+    /// copies, and its name leads to it. Another server may then be stopped. It stays true, whatever happens to others,
+    /// until this server is asked to end.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.shared.is_ready.load(Ordering::Relaxed)
-            && !self.shared.is_ending.load(Ordering::Relaxed)
+        self.shared.is_ready.load(Ordering::Relaxed) && !self.shared.declines_leadership()
     }
 
     /// Completes when the server is no longer a member; returns the reason.

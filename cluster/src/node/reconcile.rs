@@ -197,7 +197,7 @@ impl ClusterView<'_> {
     /// Whether a server can be given a partition or a leadership.
     pub(super) fn is_fit(&self, server: u64) -> bool {
         let message = self.peers.message(server);
-        self.is_alive(server) && !message.is_some_and(|message| message.is_leaving)
+        self.is_alive(server) && !message.is_some_and(|message| message.declines_leadership)
     }
 
     fn starts(&self) -> Vec<Action> {

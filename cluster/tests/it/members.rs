@@ -78,7 +78,7 @@ impl Sight {
     }
 
     /// Server 1 or 2 sends gossip about its groups, and whether it is about to end.
-    fn hear(&mut self, from: u64, is_leaving: bool, now: u64) {
+    fn hear(&mut self, from: u64, declines_leadership: bool, now: u64) {
         let member = |server| MemberProgress {
             server,
             votes: true,
@@ -90,7 +90,7 @@ impl Sight {
             ..LeaderReport::default()
         };
         let message = GossipMessage {
-            is_leaving,
+            declines_leadership,
             leader_reports: if from == 1 { vec![led] } else { vec![] },
             ..GossipMessage::default()
         };

@@ -141,7 +141,7 @@ fn message() -> GossipMessage {
                 link_percent: 9,
             },
         },
-        is_leaving: true,
+        declines_leadership: true,
         leader_reports: vec![LeaderReport {
             partition: 5,
             incarnation: 1,

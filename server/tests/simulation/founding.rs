@@ -10,13 +10,14 @@ use tokio::time::sleep;
 use crate::chosen;
 use crate::sim_cluster::{PARTITIONS, REPLICAS, SimCluster, join_all, run_as};
 
-/// Runs `live` with some seeds. Each run must succeed.
+/// Runs `live` with this many seeds. Each run must succeed.
 fn all(
+    seeds: u64,
     machines: u8,
     has_disks: Option<bool>,
     live: impl AsyncFn(&Rc<SimCluster>) -> Result<(), String>,
 ) {
-    for seed in chosen(0..30) {
+    for seed in chosen(0..seeds) {
         let has_disks = has_disks.unwrap_or(seed % 2 == 1);
         let run = run_as(seed, None, (Some(machines), has_disks), async |world| {
             live(world).await
@@ -29,7 +30,7 @@ fn all(
 /// other.
 #[test]
 fn one_name_that_leads_to_all_servers_gives_one_cluster() {
-    all(4, None, async |world| {
+    all(30, 4, None, async |world| {
         world.publish();
         let published: Rc<std::cell::RefCell<Vec<_>>> = Rc::default();
         let start = |number: usize| {
@@ -61,7 +62,7 @@ fn one_name_that_leads_to_all_servers_gives_one_cluster() {
 
 #[test]
 fn a_server_that_was_replaced_while_it_was_away_joins_in_the_same_start() {
-    all(4, Some(true), async |world| {
+    all(30, 4, Some(true), async |world| {
         world.found().await?;
         let (_, old) = world.kill(1).await.ok_or("it runs")?;
         world.relocate(1);
@@ -76,6 +77,38 @@ fn a_server_that_was_replaced_while_it_was_away_joins_in_the_same_start() {
         assert!(new.member.id() > old, "it is a new server");
         world.until("four servers", SimCluster::is_whole).await?;
         assert!(!new.is_lost.get(), "nobody has to start it again");
+        Ok(())
+    });
+}
+
+/// Name servers of Kubernetes may give out a pod's old address for 30 s.
+#[test]
+fn a_server_whose_name_leads_to_its_old_address_gets_no_leadership_and_is_not_ready() {
+    let settle = || sleep(Duration::from_secs(2));
+    all(6, 3, Some(true), async |world| {
+        world.found().await?;
+        world.kill(0).await;
+        settle().await;
+        world.move_address(0);
+        world.join(0).await?;
+        world.until("all three", SimCluster::is_whole).await?;
+        let [moved, one, other] = [0, 1, 2].map(|at| world.servers().swap_remove(at).1);
+        let led = || {
+            let leaders = (0..PARTITIONS).filter_map(|partition| world.leader(partition));
+            leaders.filter(|(it, _)| Rc::ptr_eq(it, &moved)).count()
+        };
+        one.member.transfer_leaderships().await;
+        settle().await;
+        assert_eq!((led(), moved.member.is_ready()), (0, false));
+
+        world.publish();
+        settle().await;
+        other.member.transfer_leaderships().await;
+        settle().await;
+        assert_eq!(
+            (led(), moved.member.is_ready()),
+            (PARTITIONS as usize, true)
+        );
         Ok(())
     });
 }

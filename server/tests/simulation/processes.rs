@@ -170,15 +170,20 @@ impl SimCluster {
         self.start(number, JoinMode::Join { seeds }).await
     }
 
-    /// Gives a stopped machine another address. Its name resolves to that address after a random delay.
-    pub(crate) fn relocate(&self, number: usize) {
+    /// Gives a stopped machine another address. Its name still resolves to the old one.
+    pub(crate) fn move_address(&self, number: usize) {
         let machine = &self.machines[number];
         let IpAddr::V4(ip) = machine.address.get().ip() else {
             return;
         };
         let [.., moves, number_of_host] = ip.octets();
         machine.address.set(place(number_of_host, moves + 1));
-        let host = host(number);
+    }
+
+    /// Gives a stopped machine another address. Its name resolves to that address after a random delay.
+    pub(crate) fn relocate(&self, number: usize) {
+        self.move_address(number);
+        let (machine, host) = (&self.machines[number], host(number));
         net::set_name(&host, vec![machine.address.get().ip()]);
         net::hide_name(&host, true);
         let late = up_to(Duration::from_millis(2500));
