@@ -27,7 +27,7 @@ pytestmark = pytest.mark.skipif(
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[webdriver.Chrome]:
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chrome]:
     options = webdriver.ChromeOptions()
     options.binary_location = CHROMIUM
     options.add_argument("--headless=new")
@@ -35,7 +35,10 @@ def browser() -> Iterator[webdriver.Chrome]:
         options.add_argument("--no-sandbox")  # chromium refuses to run as root without it
     options.add_argument("--disable-dev-shm-usage")
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-    driver = webdriver.Chrome(options, webdriver.ChromeService(DRIVER))
+    # Chromium writes settings and caches into the home directory, whatever its profile is.
+    variables = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}
+    variables["HOME"] = str(tmp_path_factory.mktemp("home"))
+    driver = webdriver.Chrome(options, webdriver.ChromeService(DRIVER, env=variables))
     grant = {"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]}
     driver.execute_cdp_cmd("Browser.grantPermissions", grant)
     yield driver
