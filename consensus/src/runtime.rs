@@ -11,8 +11,10 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, Instant as _, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
 
-/// The time between two common times. There are many groups, so their heartbeats should not all be sent at once.
+/// The time between two common times.
 const STEP: Duration = Duration::from_millis(25);
+/// This many groups send their heartbeats together. More would delay other messages.
+const GROUPS_IN_STEP: u32 = 64;
 
 thread_local! {
     /// One of the common times.
@@ -40,6 +42,15 @@ fn common(deadline: TokioInstant) -> TokioInstant {
 /// Sleeps for `time`, and then until the next common time.
 pub(crate) async fn sleep_aligned(time: Duration) {
     AlignedTimers::sleep_until(TokioInstant::now() + time).await;
+}
+
+/// Sleeps until the group's next heartbeat. Heartbeats are one step more than `interval` apart: openraft leaves out one that comes
+/// sooner than `interval` after the last answer. Groups share their times, so their heartbeats to a server leave in one write.
+pub(crate) async fn sleep_until_heartbeat(group: u32, interval: Duration) {
+    let (now, period) = (TokioInstant::now(), interval + STEP);
+    let since = now.saturating_duration_since(ORIGIN.get().unwrap_or(now));
+    let beyond = (since + STEP * (group / GROUPS_IN_STEP)).as_nanos() % period.as_nanos();
+    TokioRuntime::sleep_until(now + (period - Duration::from_nanos(beyond as u64))).await;
 }
 
 /// The runtime with aligned timers: see the module.
@@ -110,6 +121,17 @@ impl AsyncRuntime for AlignedTimers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_send_their_heartbeats_together_whenever_they_began() {
+        begin();
+        let (origin, millis) = (TokioInstant::now(), Duration::from_millis);
+        for (group, pause, moment) in [(0, 30, 125), (5, 0, 250), (63, 124, 375), (64, 0, 475)] {
+            tokio::time::sleep(millis(pause)).await;
+            sleep_until_heartbeat(group, millis(100)).await;
+            assert_eq!(TokioInstant::now(), origin + millis(moment), "{group}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn timers_fire_together_and_not_early() {

@@ -185,7 +185,7 @@ fn spawn_tasks(
     let (raft, log) = (member.raft.clone(), member.log.clone());
     let (node, time_limit) = (proposer.node, config.election_max);
     let times = (config.heartbeat, time_limit);
-    let ticking = ticks::run(raft.clone(), ends.last_contact, times);
+    let ticking = ticks::run((group, raft.clone()), ends.last_contact, times);
     let purging =
         log_purge::keep_bounded(raft.clone(), log.clone(), config, ends.applied.subscribe());
     let finishing = membership::finish_begun(raft.clone(), ends.status.subscribe(), time_limit);

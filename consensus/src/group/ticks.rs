@@ -9,12 +9,12 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use super::last_contact::LastContact;
-use crate::runtime::sleep_aligned;
+use crate::runtime::{sleep_aligned, sleep_until_heartbeat};
 use crate::state_machine::Raft;
 
 /// Runs until the group stops.
 pub(super) async fn run(
-    raft: Raft,
+    (group, raft): (u32, Raft),
     last_contact: LastContact,
     (heartbeat, lease): (Duration, Duration),
 ) {
@@ -36,7 +36,8 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { return },
-            () = sleep_aligned(lease_left.unwrap_or_default().max(heartbeat)) => {}
+            () = sleep_until_heartbeat(group, heartbeat), if leads => {}
+            () = sleep_aligned(lease_left.unwrap_or_default().max(heartbeat)), if !leads => {}
         }
     }
 }
