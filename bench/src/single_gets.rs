@@ -1,19 +1,19 @@
-//! Measures gets that many tasks ask for one by one, beside gets in batches that the program builds itself. The load driver sends
-//! the same batches: as many tasks, operations, threads and connections.
+//! Measures gets that many tasks ask for one by one, beside batches that the program builds itself. The load driver runs the same
+//! workload with as many tasks, threads and connections.
 
 use std::io;
 use std::num::NonZeroUsize;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use batchkv_bench::standard_job::{self, Source, VALUE};
 use batchkv_cli::terminal::say;
 use batchkv_client::{Batch, Client, Options, Outcome};
+use batchkv_workload::{Spec, Workload};
 
 use crate::programs::{Programs, Server};
 use crate::sample::{Sample, children_cpu, process_cpu};
 
-const RECORDS: u64 = 100_000;
-const VALUE: [u8; 128] = [b'v'; 128];
 /// The size of the batches that the program builds itself.
 const BATCH: usize = 8192;
 /// Worker threads of the client's runtime, as many as the measurement's machine has cores.
@@ -28,12 +28,32 @@ pub(crate) struct Args {
     /// Seconds of each run
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     secs: u64,
-    /// A server that runs already, such as a member of a cluster, instead of an own one; the records 0 to 99,999 are overwritten
+    /// A server that runs already, such as a member of a cluster, instead of an own one; its records may be overwritten
     #[arg(long, value_name = "HOST:PORT")]
     host: Option<String>,
     /// Connections to the server
     #[arg(long, default_value = "2", value_name = "N")]
     connections: NonZeroUsize,
+    /// Batches of YCSB-B on 1,000,000 records with theta 0.99, instead of uniform gets of 100,000 records
+    #[arg(long)]
+    standard_job: bool,
+}
+
+impl Args {
+    /// The workload, and the driver's flags for it.
+    fn workload(&self) -> (Spec, &'static str) {
+        if self.standard_job {
+            return (standard_job::spec("zipf"), "");
+        }
+        let options = batchkv_workload::Options {
+            workload: Workload::C,
+            chooser: Some("uniform".parse().expect("a chooser's name")),
+            records: 100_000,
+            ..Default::default()
+        };
+        let flags = "--workload C --chooser uniform --records 100000";
+        (Spec::new(options).expect("a workload"), flags)
+    }
 }
 
 /// How the gets are asked for.
@@ -75,7 +95,7 @@ pub(crate) fn run(args: &Args) -> io::Result<()> {
     };
     say(format_args!(
         "{:<40} {:>10} {:>25} {:>15}   {WORKERS} threads, connections to a server: {}",
-        "", "gets/s", "from, to", "client CPU, ns", args.connections
+        "", "ops/s", "from, to", "client CPU, ns", args.connections
     ));
     for (at, row) in ROWS.iter().enumerate() {
         let [low, rate, high] = spread(samples[at].iter().map(Sample::ops_per_sec));
@@ -123,8 +143,8 @@ async fn measure(
     };
     let connected = Client::connect(&[address], options).await;
     let client = connected.map_err(io::Error::other)?;
-    let mut load = Batch::new();
-    for record in 0..RECORDS {
+    let (mut load, (spec, _)) = (Batch::new(), args.workload());
+    for record in 0..spec.records() {
         load.put(&record.to_le_bytes(), &VALUE)
             .map_err(io::Error::other)?;
     }
@@ -137,8 +157,10 @@ async fn measure(
         for (row, samples) in ROWS.into_iter().zip(&mut samples) {
             samples.push(match row {
                 Row::Driver(tasks, size) => driver(programs, address, args, tasks, size)?,
-                Row::Singles(tasks) => sample(&client, tasks, None, args.secs).await?,
-                Row::Batches(tasks, size) => sample(&client, tasks, Some(size), args.secs).await?,
+                Row::Singles(tasks) => sample(&client, &spec, tasks, None, args.secs).await?,
+                Row::Batches(tasks, size) => {
+                    sample(&client, &spec, tasks, Some(size), args.secs).await?
+                }
             });
         }
     }
@@ -154,10 +176,10 @@ fn driver(
     size: usize,
 ) -> io::Result<Sample> {
     let flags = format!(
-        "--workload C --chooser uniform --records {RECORDS} --value-bytes {} --tasks {tasks} --batch-size {size} \
-         --threads {WORKERS} --connections {} --secs {} --warmup-secs 0",
-        VALUE.len(),
-        args.connections,
+        "{} --tasks {tasks} --batch-size {size} --threads {WORKERS} --connections {} --secs {} --warmup-secs 0",
+        args.workload().1,
+        // Each of its workers needs one.
+        args.connections.get().max(WORKERS),
         args.secs
     );
     let (cpu, flags) = (children_cpu(), flags.split_whitespace());
@@ -173,63 +195,74 @@ fn driver(
 /// `tasks` tasks, each with one batch of `size` at a time, or one get.
 async fn sample(
     client: &Client,
+    spec: &Spec,
     tasks: usize,
     size: Option<usize>,
     secs: u64,
 ) -> io::Result<Sample> {
     let (start, cpu) = (Instant::now(), process_cpu());
     let end = start + Duration::from_secs(secs);
-    let tasks: Vec<_> = (0..tasks as u64)
+    let tasks: Vec<_> = (0..tasks as u32)
         .map(|task| {
             let client = client.clone();
-            let keys = Keys(task);
+            let source = Source::of_task(spec, task);
             tokio::spawn(async move {
                 match size {
-                    None => singles(&client, keys, end).await,
-                    Some(size) => batches(&client, keys, size, end).await,
+                    None => singles(&client, source, end).await,
+                    Some(size) => batches(&client, source, size, end).await,
                 }
             })
         })
         .collect();
-    let mut gets = 0;
+    let mut operations = 0;
     for task in tasks {
-        gets += task.await.map_err(io::Error::other)??;
+        operations += task.await.map_err(io::Error::other)??;
     }
     Ok(Sample {
-        operations: gets as u64,
+        operations: operations as u64,
         wall: start.elapsed(),
         cpu: process_cpu() - cpu,
     })
 }
 
-async fn singles(client: &Client, mut keys: Keys, end: Instant) -> io::Result<usize> {
+async fn singles(client: &Client, mut source: Source, end: Instant) -> io::Result<usize> {
     let mut gets = 0;
     // The clock is read once for several gets, as a program would do.
     while gets % 16 != 0 || Instant::now() < end {
-        let value = client.get(keys.next()).await.map_err(io::Error::other)?;
-        check(value.as_deref())?;
+        let value = client.get(source.draw().0.to_le_bytes()).await;
+        check(value.map_err(io::Error::other)?.as_deref())?;
         gets += 1;
     }
     Ok(gets)
 }
 
-async fn batches(client: &Client, mut keys: Keys, size: usize, end: Instant) -> io::Result<usize> {
-    let mut gets = 0;
+async fn batches(
+    client: &Client,
+    mut source: Source,
+    size: usize,
+    end: Instant,
+) -> io::Result<usize> {
+    let mut operations = 0;
     while Instant::now() < end {
-        let answers = client.execute(batch_of(&mut keys, size)?).await;
+        let answers = client.execute(batch_of(&mut source, size)?).await;
         answers.iter().try_for_each(|outcome| match outcome {
             Outcome::Value(value) => check(Some(value)),
+            Outcome::Stored => Ok(()),
             _ => check(None),
         })?;
-        gets += size;
+        operations += size;
     }
-    Ok(gets)
+    Ok(operations)
 }
 
-fn batch_of(keys: &mut Keys, size: usize) -> io::Result<Batch> {
-    let mut batch = Batch::with_capacity(size, 8 * size);
+fn batch_of(source: &mut Source, size: usize) -> io::Result<Batch> {
+    let mut batch = Batch::with_capacity(size, 16 * size);
     for _ in 0..size {
-        batch.get(&keys.next()).map_err(io::Error::other)?;
+        let added = match source.draw() {
+            (record, false) => batch.get(&record.to_le_bytes()),
+            (record, true) => batch.put(&record.to_le_bytes(), &VALUE),
+        };
+        added.map_err(io::Error::other)?;
     }
     Ok(batch)
 }
@@ -237,19 +270,6 @@ fn batch_of(keys: &mut Keys, size: usize) -> io::Result<Batch> {
 fn check(value: Option<&[u8]>) -> io::Result<()> {
     match value == Some(&VALUE[..]) {
         true => Ok(()),
-        false => Err(io::Error::other("a get did not return the stored value")),
-    }
-}
-
-/// Uniform keys of stored records (splitmix64).
-struct Keys(u64);
-
-impl Keys {
-    fn next(&mut self) -> [u8; 8] {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut word = self.0;
-        word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((word ^ (word >> 31)) % RECORDS).to_le_bytes()
+        false => Err(io::Error::other("an operation failed, or a value is wrong")),
     }
 }

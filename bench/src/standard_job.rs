@@ -80,10 +80,16 @@ impl Source {
     /// A stream over `spec`; all sources with the same spec give the same operations.
     #[must_use]
     pub fn new(spec: &Spec) -> Self {
+        Self::of_task(spec, 0)
+    }
+
+    /// As [`new`](Self::new), with other operations for each task.
+    #[must_use]
+    pub fn of_task(spec: &Spec, task: u32) -> Self {
         let identity = Identity {
             seed: 1,
             client: 0,
-            task: 0,
+            task,
             phase: Phase::Run,
         };
         Self {
