@@ -4,6 +4,7 @@ use crate::answers::Answers;
 use crate::at_most_once::AtMostOnce;
 use crate::batch::Batch;
 use crate::client_builder::ClientBuilder;
+use crate::cluster::group_sender::CONNECTIONS_PER_TURN;
 use crate::cluster::{ExactlyOnce, Reads, Retries};
 use crate::connect::{ConnectOptions, Greeting, greet_each, random_id};
 use crate::connection::FinalCounts;
@@ -44,7 +45,8 @@ pub struct Options {
     /// if it is `None`.
     pub connect: ConnectOptions,
     /// Number of connections to each server; batches use them in turn. A server serves each connection on one of its
-    /// threads, so more connections than server threads gain nothing.
+    /// threads, so more connections than server threads gain nothing. A member of a cluster gets twice as many: reads have
+    /// their own, so they do not wait for writes.
     pub connections_per_server: NonZeroUsize,
     /// How long a batch may wait and retry, at most a year:
     /// - for a lost connection to be made again;
@@ -334,7 +336,10 @@ impl GreetedServers {
 
     /// The connections to all hosts, built from the greetings.
     fn pool<X: PipelinedRequest + Send + 'static>(self, options: &Options) -> ConnectionPool<X> {
-        let (connect, each) = (options.connect.clone(), options.connections_per_server);
+        let (connect, mut each) = (options.connect.clone(), options.connections_per_server);
+        if self.is_of_cluster {
+            each = each.saturating_mul(CONNECTIONS_PER_TURN);
+        }
         let spawn = |reconnector: Reconnector<X>| drop(tokio::spawn(reconnector.keep()));
         let pool = ConnectionPool::new(connect, each, self.is_dynamic, self.routes, spawn);
         for (host, greetings) in self.hosts {

@@ -91,11 +91,12 @@ impl<X: PipelinedRequest> ConnectionPool<X> {
 
     /// Adds the server at `address`, whose connections use `greetings`, all from that server. The pool then makes the
     /// connections whose greeting is missing.
-    pub fn start(&self, address: &str, greetings: Vec<Option<Greeting>>) {
+    pub fn start(&self, address: &str, mut greetings: Vec<Option<Greeting>>) {
         let server = greetings.iter().flatten().next();
         let Some(server) = server.map(|greeting| greeting.hello().server_index) else {
             return;
         };
+        greetings.resize_with(greetings.len().max(self.each.get()), || None);
         // If two hosts are the same server, the first is used.
         self.lines().entry(server).or_insert_with(|| {
             let target = self.target(server, address.into());

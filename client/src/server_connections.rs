@@ -129,6 +129,7 @@ impl<X: PipelinedRequest> ServerConnections<X> {
         for slot in &self.slots {
             let slot = slot.borrow().clone();
             let closed = match slot {
+                _ if slot.is_never_made() => continue,
                 ConnectionSlot::Up(connection) => connection.close().await,
                 ConnectionSlot::Down(cause) | ConnectionSlot::Closed(cause) => Err(cause),
             };
@@ -148,6 +149,12 @@ impl<X: PipelinedRequest> ConnectionSlot<X> {
             Self::Up(connection) if connection.lost().is_none() => Some(Arc::clone(connection)),
             _ => None,
         }
+    }
+
+    /// Whether the first attempt to connect has not ended. Such a connection has carried nothing, and has lost nothing.
+    fn is_never_made(&self) -> bool {
+        let failure = self.failure();
+        failure.is_some_and(|cause| matches!(cause.loss, Loss::NotMade))
     }
 
     /// Why the connection takes no requests, or `None` if it does.
@@ -243,7 +250,10 @@ impl<X: PipelinedRequest> Reconnector<X> {
     }
 
     fn set_closed(&self) {
-        let cause = self.target.error(Loss::ClosedHere);
+        let cause = self.target.error(match self.slot.borrow().is_never_made() {
+            true => Loss::NotMade,
+            false => Loss::ClosedHere,
+        });
         self.slot.send_replace(ConnectionSlot::Closed(cause));
     }
 

@@ -25,10 +25,15 @@ use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Ack, GroupOptions, Sequence};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
+
+/// A pool should have a multiple of this many connections to each server. Groups that write have connections of their own,
+/// because a server keeps the order of a connection's groups: reads would wait for the log.
+pub const CONNECTIONS_PER_TURN: NonZeroUsize = NonZeroUsize::new(2).expect("it is not 0");
 
 /// Time for a former leader to answer groups after the client has heard of another leader, and for any replica to answer reads.
 const GRACE_TIME: Duration = Duration::from_millis(300);
@@ -282,7 +287,8 @@ impl<G: PartitionGroup> GroupSender<G> {
             false => None,
         };
         let goes_to_any = any.is_some();
-        let leaders = || self.pool.standing(leader.owner, needs.turn);
+        let turn = needs.turn.wrapping_mul(CONNECTIONS_PER_TURN.get()) + usize::from(needs.writes);
+        let leaders = || self.pool.standing(leader.owner, turn);
         let Some(connection) = any.or_else(leaders) else {
             return Err((group, Missing::Connection(leader)));
         };

@@ -54,7 +54,7 @@ pub struct GroupRequirements {
     pub bytes_max: usize,
     /// How long the sender tries.
     pub deadline: Duration,
-    /// Groups with the same turn use the same connection to a server, as long as it is up.
+    /// Groups with the same turn use the same connections to a server, as long as they are up: one to write, and one to read.
     pub turn: usize,
 }
 

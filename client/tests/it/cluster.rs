@@ -298,3 +298,43 @@ async fn a_dead_seed_is_skipped_and_a_closed_client_sends_nothing() {
     assert_eq!(late.get(0), Some(Outcome::NotSent));
     assert!(Client::connect(&[dead], patient()).await.is_err());
 }
+
+/// A server keeps the order of a connection's groups, so a read would wait for the log behind another task's write.
+#[tokio::test]
+async fn reads_and_writes_have_connections_of_their_own() {
+    // The server has a thread for each connection.
+    let (seen, threads) = std::sync::mpsc::channel();
+    let world = FakeCluster::start(1, move |_, _, options| {
+        if !options.opens {
+            seen.send(std::thread::current().id()).unwrap();
+        }
+        Act::Serve
+    });
+    let client = connect(&world).await;
+    let round = async || {
+        client.put(b"k", b"v").await.unwrap();
+        client.get(b"k").await.unwrap();
+        [(); 2].map(|()| threads.recv().unwrap())
+    };
+    let second_connection = async {
+        loop {
+            match round().await {
+                [write, read] if write != read => return [write, read],
+                _ => {}
+            }
+        }
+    };
+    let apart = tokio::time::timeout(patient().deadline, second_connection).await;
+    let apart = apart.expect("both have used the same connection");
+    for _ in 0..10 {
+        assert_eq!(round().await, apart);
+    }
+}
+
+#[tokio::test]
+async fn a_client_closes_without_an_error_before_all_its_connections_are_made() {
+    let world = FakeCluster::start(2, |_, _, _| Act::Serve);
+    let client = connect(&world).await;
+    assert_eq!(client.close().await.unwrap().len(), 2);
+    assert!(client.close().await.is_err());
+}

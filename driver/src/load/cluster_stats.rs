@@ -26,8 +26,7 @@ const KEY_FRAMING_BYTES: usize = 2;
 /// The length of a value.
 const VALUE_FRAMING_BYTES: usize = 5;
 
-/// Of a cluster's partition groups that write are apart from those that only read, on connections of their own: reads need
-/// no log, and what shares a connection with writes waits for them.
+/// A partition of a cluster has one buffer for operations that write, and one for reads, which need no log.
 pub(crate) const WAYS: usize = 2;
 
 /// Where a cluster's operations of `partition` go, of all destinations. Both halves of a read-modify-write go the same way.

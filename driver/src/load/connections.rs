@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::cluster::GroupSender;
-use batchkv_client::cluster::group_sender::SenderTask;
+use batchkv_client::cluster::group_sender::{CONNECTIONS_PER_TURN, SenderTask};
 use batchkv_client::connect::{
     ConnectOptions, Greeting, SILENCE_TIME, greet_all, greet_any, greet_each,
 };
@@ -96,8 +96,9 @@ impl WorkerConnections {
         let greeted = greet_each(&config.hosts, &options).await;
         let mut answered = greeted.iter().flatten();
         if let Some(member) = answered.find(|greeting| greeting.is_of_cluster()) {
-            let each = WAYS * connections_of(config, index, member.hello().threads as usize);
-            let each = NonZeroUsize::new(each).unwrap_or(NonZeroUsize::MIN);
+            let turns = connections_of(config, index, member.hello().threads as usize);
+            let turns = NonZeroUsize::new(turns).unwrap_or(NonZeroUsize::MIN);
+            let each = turns.saturating_mul(CONNECTIONS_PER_TURN);
             let greeted = greeted.into_iter().map(Result::ok).collect();
             return Self::of_cluster(config, greeted, options, each, registry).await;
         }
@@ -175,9 +176,7 @@ impl WorkerConnections {
         for (place, greeting) in greeted.into_iter().enumerate() {
             let Some(greeting) = greeting else { continue };
             registry.met(place, greeting.hello().server_index);
-            let missing = (1..each.get()).map(|_| None);
-            let greetings = [Some(greeting)].into_iter().chain(missing);
-            pool.start(&config.hosts[place], greetings.collect());
+            pool.start(&config.hosts[place], vec![Some(greeting)]);
         }
         let told = timeout(MAP_TIME, routes.address(first_number)).await;
         told.map_err(|_| ConnectError::TimedOut {
@@ -216,7 +215,7 @@ impl WorkerConnections {
     pub(crate) fn link_of(&self, destination: usize, task: u32) -> usize {
         let turn = task as usize / self.threads;
         let Way::Fixed(links) = &self.way else {
-            return turn * WAYS + destination % WAYS;
+            return turn;
         };
         let first = links.partition_point(|(server, _)| *server < destination);
         let count = links[first..].partition_point(|(server, _)| *server == destination);
