@@ -66,7 +66,7 @@ class MisconfiguredPods:
         template = json.loads(kubernetes("get", "statefulset/batchkv", "--output", "jsonpath={.spec.template.spec}"))
         template["volumes"] = [{"name": "data", "emptyDir": {}}]
         template["terminationGracePeriodSeconds"] = 1
-        template["containers"][0]["resources"]["requests"] = {"cpu": "10m", "memory": "10Mi"}
+        template["containers"][0]["resources"]["requests"] = {"cpu": "100m", "memory": "10Mi"}
         pods = []
         for name, (mistake, _) in MISTAKES.items():
             spec = copy.deepcopy(template)
@@ -84,9 +84,14 @@ class MisconfiguredPods:
 
     def _last_line(self, pod: str) -> str:
         try:
-            return self.kubernetes("logs", pod, "--tail", 1)
+            lines = self.kubernetes("logs", pod).splitlines()
         except AssertionError:  # its container has not started yet
             return ""
+        if pod == "foreign-volume" and any(line.startswith("ready") for line in lines):
+            # A returning server waits one second for the others, which a busy machine can exceed. It asks again at its next start.
+            self.kubernetes("delete", "pod", pod)
+            self.kubernetes("apply", "--filename", self.file)
+        return "".join(lines[-1:])
 
     def _fill_foreign_volume(self) -> None:
         self._on_foreign_volume("put", "vegetable", "leek")

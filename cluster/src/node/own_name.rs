@@ -59,7 +59,12 @@ pub(super) fn start<E: Movable, P: ProposalContext>(
 async fn is_found(me: &JoinRequest, ids: (u128, u64), access: &AccessControl) -> bool {
     let (name, mut is_found) = (BTreeSet::from([me.address.clone()]), false);
     let asking = join::track_servers(&name, me, access, |_, answer| {
-        is_found |= matches!(answer, JoinAnswer::Member { cluster, server, .. } if (*cluster, *server) == ids);
+        if let JoinAnswer::Member {
+            cluster, server, ..
+        } = *answer
+        {
+            is_found |= (cluster, server) == ids;
+        }
         ControlFlow::Continue(())
     });
     let _nobody_answers = timeout(ATTEMPT_TIMEOUT, asking).await;
