@@ -7,7 +7,7 @@
 //!   `./run-study.sh durability` keeps its rows. Needs that build too.
 //! - `... -- mover serve ADDRESS` and `... -- mover ask ADDRESS`: the ceilings' mover over any link.
 //! - `... -- rounds`: the cost of a consensus round, with 1, 16 and 32 groups of three members.
-//! - `... -- single-gets`: gets that many tasks ask for one by one, beside batches. Needs that build too.
+//! - `... -- single-gets`: gets that many tasks ask for one by one, beside batches of library and driver. Needs that build too.
 //! - `... -- serving`: session and engine without sockets, both engines.
 //! - `cargo bench -p batchkv-bench`: codec, store and sampler, function by function.
 //! - `bench/link-limit.sh`: the whole system compared with the mover on a shaped link; `./run-study.sh stores`: with other stores.
