@@ -74,7 +74,12 @@ def build(machine: OwnMachine, directory: Path, variables: dict[str, str]) -> No
 
 
 def copy_libraries(program: str | os.PathLike[str], root: Path) -> None:
-    """Copies the shared libraries that a program loads into the file system of an image."""
-    listed = subprocess.run(["ldd", program], capture_output=True, text=True, check=True).stdout
+    """Copies the libraries of a program into the file system of an image."""
     root.mkdir(exist_ok=True)
-    subprocess.run(["cp", "--parents", *(word for word in listed.split() if word.startswith("/")), root], check=True)
+    subprocess.run(["cp", "--parents", *libraries(program), root], check=True)
+
+
+def libraries(program: str | os.PathLike[str]) -> set[Path]:
+    """The shared libraries that a program loads."""
+    listed = subprocess.run(["ldd", program], capture_output=True, text=True, check=True).stdout
+    return {Path(word) for word in listed.split() if word.startswith("/")}

@@ -188,7 +188,8 @@ def test_a_run_goes_on_when_the_busiest_leader_ends(
     checked = {each["rule"]: each["outcome"] for each in summary["checked"]}
     assert checked["not-linearizable"] == "fine", summary["reasons"]
     cluster = summary["cluster"]
-    assert cluster["retries"]["resent"] > 0, cluster
+    # A server that is asked to end transfers its leaderships, and the client may hear of each one in time.
+    assert cluster["retries"]["resent"] > 0 or ending == signal.SIGTERM, cluster
     assert 0 in cluster["leaders"]["at_end"], cluster
     assert cluster["at_begin"] == {"members": SERVERS, "replicas": SERVERS, "missing_replicas": 0}
     rows = (tmp_path / "throughput.csv").read_text().splitlines()
