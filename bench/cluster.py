@@ -22,6 +22,7 @@ from statistics import median
 
 from bench import cleanup, cluster_run
 from launcher.errors import LaunchError
+from launcher.signals import postponed
 from launcher.study import measurement, servers
 
 # The best of 128, 512, 2048 and 8192 operations per batch, each with eight batches under way.
@@ -99,7 +100,7 @@ def idle_cluster(programs: Path, servers: int = 3, founding: tuple[str, ...] = (
         for _ in range(servers):
             words = ["--join", seed] if seed else ["--bootstrap", *founding]
             command = [str(programs / "batchkv-server"), "--cluster", *words, "--listen", "127.0.0.1:0"]
-            with cleanup.postponed():
+            with postponed():
                 running.append(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True))
             ready = next(line for line in running[-1].stdout or () if line.startswith("ready "))
             seed = seed or ready.split()[1]

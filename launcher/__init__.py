@@ -17,6 +17,7 @@
     session     the supervised part of a run
     results     the run's directory: collecting, merging, plots, the closing lines
     run_record  run.json: the outcome of the run, for programs to read
+    signals     keeps signals out of the starts of threads and programs
     terminal    output for people
     launch      one run, from Config to exit code
     kubernetes  one run on the servers of deploy/kubernetes, which are the pods of stateful_set

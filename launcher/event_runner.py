@@ -17,6 +17,7 @@ from launcher.cluster import Cluster
 from launcher.errors import LaunchError
 from launcher.events import CLIENT, Event, Outcome, client_number, find_target, find_transfer, links
 from launcher.plan import Plan
+from launcher.signals import postponed
 from launcher.supervisor import Supervisor
 
 # The time limit for a server to end or to serve again; after that the event counts as failed.
@@ -70,6 +71,7 @@ class EventRunner:
         self._cuts: Counter[tuple[int, int]] = Counter()
         self._cutting = threading.Lock()
 
+    @postponed()
     def begin(self) -> None:
         """Starts the clock of the measured window."""
         if self._threads:
@@ -99,6 +101,7 @@ class EventRunner:
             if outcome.begin_secs is None and not outcome.detail:
                 outcome.detail = "the run was over before"
 
+    @postponed()
     def start_again(self, server: int) -> None:
         """Restarts a server that the cluster replaced while it was silent: it joins as a new one."""
         now = self._now()

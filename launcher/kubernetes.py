@@ -28,6 +28,7 @@ from launcher.events import Event, Outcome, find_target
 from launcher.plan import CLIENT_BINARY
 from launcher.run_record import Record
 from launcher.session import MEASURING
+from launcher.signals import postponed
 from launcher.stateful_set import SET, WAIT_SECS, StatefulSet, addresses
 from launcher.terminal import say, warn
 
@@ -193,6 +194,7 @@ class Events:
         self._thread = threading.Thread(target=self._perform_all)
         self._start = 0.0
 
+    @postponed()
     def begin(self) -> None:
         self._start = time.monotonic()
         self._thread.start()

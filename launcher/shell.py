@@ -11,6 +11,7 @@ from typing import TypeVar
 from launcher import scripts
 from launcher.errors import LaunchError, UsageError, reason
 from launcher.nodes import Host, Node
+from launcher.signals import postponed
 
 CONNECT_SECS = 10
 SCRIPT_SECS = 30
@@ -110,7 +111,9 @@ def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T 
             return LaunchError(f"{shell.node.label}: {reason(error)}")
 
     with ThreadPoolExecutor(max_workers=max(1, len(shells))) as pool:
-        return list(pool.map(attempt, shells))
+        with postponed():
+            outcomes = pool.map(attempt, shells)
+        return list(outcomes)
 
 
 def on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T]:

@@ -25,6 +25,7 @@ from launcher.errors import LaunchError, reason
 from launcher.nodes import Node
 from launcher.plan import Program, again
 from launcher.shell import Shell
+from launcher.signals import postponed
 
 # Longer than the time after which the node itself sends SIGKILL, so that the node acts first.
 STOP_SECS = scripts.KILL_AFTER_SECS + 5
@@ -89,7 +90,7 @@ class _Log:
 class _Running:
     """One program, and the thread that reads its output."""
 
-    def __init__(self, shell: Shell, program: Program, log: Path, events: queue.Queue) -> None:
+    def __init__(self, shell: Shell, program: Program, log: Path, events: queue.SimpleQueue) -> None:
         self.node = program.node
         self.log = _Log(log)
         self.tail: deque[str] = deque(maxlen=TAIL_LINES)
@@ -171,9 +172,11 @@ class Supervisor:
 
     def __init__(self, log_dir: Path) -> None:
         self._log_dir = log_dir
-        self._events: queue.Queue[Line | Exit] = queue.Queue()
+        # Unlike `Queue`, it holds no lock that an interrupt could leave locked.
+        self._events: queue.SimpleQueue[Line | Exit] = queue.SimpleQueue()
         self._running: dict[Node, _Running] = {}
 
+    @postponed()
     def start(self, shell: Shell, program: Program) -> None:
         """Starts a program. Its output goes to kvsserver-nodeK.log or kvsclient-nodeK.log; for later programs of the
         same node, to a file of their own.
