@@ -38,7 +38,6 @@ use tokio::time::{Instant, interval, timeout};
 
 use crate::clock::{instant_at, unix_secs};
 use crate::command::address::{ClientPosition, place};
-use crate::command::config::Membership;
 
 /// The longest line, in bytes.
 const LINE_BYTES_MAX: u64 = 4096;
@@ -117,12 +116,12 @@ impl Barrier {
     /// # Errors
     /// When a client does not join within `limit`, or has another agreement.
     pub(crate) async fn join(
-        member: &Membership,
+        (member, address): (ClientPosition, Option<&str>),
         agreement: &str,
         limit: Duration,
         access: &AccessControl,
     ) -> Result<(Self, u64), BarrierError> {
-        match &member.barrier {
+        match address {
             None => Ok((Self::default(), random_run())),
             Some(address) if member.client == 0 => {
                 let failed = |error| format!("--barrier {address}: cannot listen there: {error}");
@@ -193,7 +192,7 @@ impl Barrier {
     /// The other clients' side of [`join`](Self::join).
     async fn follow(
         address: &str,
-        member: &Membership,
+        member: ClientPosition,
         agreement: &str,
         limit: Duration,
         access: &AccessControl,
@@ -210,8 +209,7 @@ impl Barrier {
             follows: true,
             ..Self::default()
         };
-        let (client, clients) = (member.client, member.clients);
-        let hello = format!("batchkv 1 client {client}/{clients} {agreement}");
+        let hello = format!("batchkv 1 client {member} {agreement}");
         barrier.tell(&hello).await;
         let join = BarrierPoint("join", limit);
         let run = barrier.peers[0].hear("run ", join).await?;

@@ -2,14 +2,6 @@ use super::*;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn member(client: u32, address: &str) -> Membership {
-    Membership {
-        client,
-        clients: 3,
-        barrier: Some(address.into()),
-    }
-}
-
 async fn listen() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -27,10 +19,11 @@ async fn lead(
 
 /// One of three clients, without a certificate.
 async fn join(
-    member: &Membership,
+    (client, address): (u32, &str),
     agreement: &str,
     limit: Duration,
 ) -> Result<(Barrier, u64), BarrierError> {
+    let member = (ClientPosition { client, clients: 3 }, Some(address));
     Barrier::join(member, agreement, limit, &AccessControl::default()).await
 }
 
@@ -42,7 +35,7 @@ async fn led(listener: TcpListener) -> Barrier {
 
 /// Another client of the three.
 async fn joined(client: u32, address: &str) -> Barrier {
-    let all = join(&member(client, address), "", LIMIT).await;
+    let all = join((client, address), "", LIMIT).await;
     all.unwrap().0
 }
 
@@ -61,10 +54,7 @@ async fn three_clients_meet_and_share_the_run() {
         }
         run
     };
-    let follow = async |client| {
-        let member = member(client, &address);
-        meet_all(join(&member, "same=1", LIMIT).await).await
-    };
+    let follow = async |client| meet_all(join((client, &address), "same=1", LIMIT).await).await;
     let lead = async { meet_all(lead(listener, "same=1", LIMIT).await).await };
     let (a, b, c) = tokio::join!(lead, follow(1), follow(2));
     assert_eq!((a, a), (b, c));
@@ -118,8 +108,7 @@ async fn a_peer_that_dies_between_meetings_is_noticed() {
 async fn other_settings_are_refused_and_named() {
     let (listener, address) = listen().await;
     let lead = lead(listener, "secs=30", LIMIT);
-    let member = member(1, &address);
-    let follow = join(&member, "secs=20", LIMIT);
+    let follow = join((1, &address), "secs=20", LIMIT);
     let (leader, _) = tokio::join!(lead, follow);
     let text = leader.unwrap_err().to_string();
     assert!(text.contains("client 1") && text.contains("secs=20") && text.contains("secs=30"));
@@ -134,10 +123,7 @@ async fn an_unknown_connection_does_not_disturb_the_barrier() {
         let mut rest = Vec::new();
         stream.read_to_end(&mut rest).await.ok();
     };
-    let follow = async |client| {
-        let member = member(client, &address);
-        join(&member, "", LIMIT).await.unwrap()
-    };
+    let follow = async |client| join((client, &address), "", LIMIT).await.unwrap();
     let lead = async { lead(listener, "", LIMIT).await.unwrap() };
     let peers = async { tokio::join!(follow(1), follow(2)) };
     let ((), leader, _) = tokio::join!(stranger, lead, peers);
@@ -166,7 +152,7 @@ async fn clocks_that_are_hours_apart_still_find_one_moment() {
     };
     let wrong_secs = [0.0, 7_200.0, -0.25];
     let follow = async |client: u32| {
-        let joined = join(&member(client, &address), "", LIMIT).await;
+        let joined = join((client, &address), "", LIMIT).await;
         meet_all(joined, wrong_secs[client as usize]).await
     };
     let lead = async { meet_all(lead(listener, "", LIMIT).await, 0.0).await };
@@ -199,7 +185,7 @@ async fn an_interrupt_is_no_failure_of_the_others() {
             }
         };
         let follow = async |client| {
-            let joined = join(&member(client, &address), "", LIMIT).await;
+            let joined = join((client, &address), "", LIMIT).await;
             end(joined.unwrap(), client).await;
         };
         let lead = async {

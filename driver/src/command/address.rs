@@ -16,6 +16,13 @@ pub(crate) struct ClientPosition {
     pub(crate) clients: u32,
 }
 
+impl ClientPosition {
+    /// The id that this client sends on all its connections in the run with this id.
+    pub(crate) fn client_id(self, run: u64) -> [u8; 16] {
+        (u128::from(run) << 64 | u128::from(self.client)).to_le_bytes()
+    }
+}
+
 impl fmt::Display for Hosts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.join(","))

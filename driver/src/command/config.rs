@@ -62,7 +62,9 @@ pub(crate) struct Config {
     pub(crate) window: usize,
     /// Present in an open loop.
     pub(crate) offer: Option<OfferedLoad>,
-    pub(crate) connections: Connections,
+    /// The number of connections to each server, not fewer than workers. `None`: one per thread of the server, and at least one
+    /// per worker.
+    pub(crate) connections: Option<usize>,
     /// The number of workers; at most the number of tasks.
     pub(crate) threads: usize,
     pub(crate) measured_secs: u64,
@@ -77,7 +79,9 @@ pub(crate) struct Config {
     pub(crate) server_time: bool,
     /// The consistency levels of a cluster; the default if the servers are not members of one.
     pub(crate) levels: ConsistencyLevels,
-    pub(crate) member: Membership,
+    pub(crate) member: ClientPosition,
+    /// Where client 0 listens; present when there are several clients.
+    pub(crate) barrier: Option<String>,
     pub(crate) output: Option<PathBuf>,
     /// The address for Prometheus metrics.
     pub(crate) metrics_listen: Option<SocketAddr>,
@@ -90,32 +94,6 @@ pub(crate) struct Config {
 /// The requirement of a workload with scans.
 pub(crate) const SCANS_NEED: &str = "its scans need records in order, which a single server with --engine lsm --data-dir DIR has, and no cluster";
 
-/// The number of connections to each server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Connections {
-    /// One per thread of the server, and at least one per worker.
-    CoverServer,
-    /// This many; not fewer than workers.
-    Total(usize),
-}
-
-/// This client's position in the run, and the address of the barrier.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Membership {
-    /// From 0.
-    pub(crate) client: u32,
-    pub(crate) clients: u32,
-    /// Present when there are several clients.
-    pub(crate) barrier: Option<String>,
-}
-
-impl Membership {
-    /// The id that this client sends on all its connections in the run with this id.
-    pub(crate) fn client_id(&self, run: u64) -> [u8; 16] {
-        (u128::from(run) << 64 | u128::from(self.client)).to_le_bytes()
-    }
-}
-
 impl Config {
     /// Checks the command line.
     ///
@@ -124,8 +102,8 @@ impl Config {
     pub(crate) fn new(args: &RunArgs) -> Result<Self, ConfigError> {
         let spec = spec(args)?;
         check_batch_size(args.batch_size, &spec)?;
-        let member = member(args)?;
-        let (threads, connections) = threads(args)?;
+        let barrier = barrier(args)?;
+        let threads = threads(args)?;
         check_workers(args.client, threads)?;
         let watch_list = watch_list(args, &spec)?.map(Arc::new);
         let target = target(&args.servers)?;
@@ -150,7 +128,7 @@ impl Config {
                 arrivals: args.arrivals,
                 linger: args.linger,
             }),
-            connections,
+            connections: args.connections,
             threads,
             measured_secs: args.secs,
             warmup_secs: args.warmup_secs,
@@ -160,7 +138,8 @@ impl Config {
             dedup_answers: args.dedup_answers,
             server_time: args.server_time,
             levels: levels(args)?,
-            member,
+            member: args.client,
+            barrier,
             output: args.output.clone(),
             metrics_listen: metrics_listen(args)?,
             access: AccessControl::default(),
@@ -179,8 +158,8 @@ impl Config {
     /// The run's settings for the result files, by the names of the flags.
     pub(crate) fn flags(&self) -> Vec<(&'static str, String)> {
         let connections = match self.connections {
-            Connections::CoverServer => "as many as the server has threads".into(),
-            Connections::Total(total) => total.to_string(),
+            None => "as many as the server has threads".into(),
+            Some(total) => total.to_string(),
         };
         let mut flags = vec![
             ("hosts", self.hosts.join(",")),
@@ -197,10 +176,7 @@ impl Config {
             ("dedup-answers", self.dedup_answers.to_string()),
             ("check-linearizability", self.watched_share()),
             ("seed", self.seed.to_string()),
-            (
-                "client",
-                format!("{}/{}", self.member.client, self.member.clients),
-            ),
+            ("client", self.member.to_string()),
         ];
         if let Some(offer) = &self.offer {
             flags.push(("rate", offer.ops_per_sec.to_string()));
@@ -246,9 +222,7 @@ impl Config {
 
     /// The position of worker `worker` among all workers of the run.
     pub(crate) fn share(&self, worker: usize) -> WorkerPosition {
-        let Membership {
-            client, clients, ..
-        } = self.member;
+        let ClientPosition { client, clients } = self.member;
         let share = WorkerPosition::new(client, clients, worker as u32, self.threads as u32);
         share.expect("checked for worker 0, and the others have the same client and counts")
     }
@@ -291,20 +265,11 @@ pub(crate) fn target(servers: &HostsArgs) -> Result<Option<Target>, ConfigError>
 
 /// Other stores lack some features of batchkv's protocol.
 fn check_features(args: &RunArgs, has_target: bool) -> Result<(), ConfigError> {
-    let features = [
-        ("dedup-answers", args.dedup_answers),
-        ("server-time", args.server_time),
-    ];
-    match features
-        .into_iter()
-        .find(|(_, is_asked)| has_target && *is_asked)
-    {
-        Some((flag, _)) => Err(wrong(
-            flag,
-            true,
-            "only servers of batchkv have that; leave it out with --target",
-        )),
-        None => Ok(()),
+    let allowed = "only servers of batchkv have that; leave it out with --target";
+    match has_target {
+        true if args.dedup_answers => Err(wrong("dedup-answers", true, allowed)),
+        true if args.server_time => Err(wrong("server-time", true, allowed)),
+        _ => Ok(()),
     }
 }
 
@@ -376,38 +341,28 @@ fn check_batch_size(batch_size: usize, spec: &Spec) -> Result<(), ConfigError> {
     Err(wrong("batch-size", batch_size, allowed))
 }
 
-fn member(args: &RunArgs) -> Result<Membership, ConfigError> {
-    let ClientPosition { client, clients } = args.client;
-    let barrier = args.barrier.clone().filter(|_| clients > 1);
-    if clients > 1 && barrier.is_none() {
+fn barrier(args: &RunArgs) -> Result<Option<String>, ConfigError> {
+    let has_others = args.client.clients > 1;
+    if has_others && args.barrier.is_none() {
         let reason = "several clients need --barrier HOST:PORT, where client 0 listens";
         return Err(wrong("client", args.client, reason));
     }
-    Ok(Membership {
-        client,
-        clients,
-        barrier,
-    })
+    Ok(args.barrier.clone().filter(|_| has_others))
 }
 
-/// The numbers of workers and connections, which limit each other.
-fn threads(args: &RunArgs) -> Result<(usize, Connections), ConfigError> {
-    let cores = || thread::available_parallelism().map_or(1, usize::from);
-    let threads = args.threads.unwrap_or_else(cores).min(args.tasks as usize);
-    let Some(total) = args.connections else {
-        return Ok((threads, Connections::CoverServer));
-    };
-    let threads = match args.threads {
-        Some(_) => threads,
-        None => threads.min(total),
-    };
-    if total < threads {
+/// The number of workers. Each needs a task and a connection.
+fn threads(args: &RunArgs) -> Result<usize, ConfigError> {
+    let connections = args.connections.unwrap_or(usize::MAX);
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let threads = args.threads.unwrap_or(cores.min(connections));
+    let threads = threads.min(args.tasks as usize);
+    if connections < threads {
         let reason = format!(
             "each of the {threads} workers needs a connection; allowed are {threads} and more"
         );
-        return Err(wrong("connections", total, reason));
+        return Err(wrong("connections", connections, reason));
     }
-    Ok((threads, Connections::Total(total)))
+    Ok(threads)
 }
 
 fn check_workers(place: ClientPosition, threads: usize) -> Result<(), ConfigError> {

@@ -40,7 +40,7 @@ fn no_flags_mean_the_standard_job() {
     );
     assert_eq!(config.spec.theta(), 0.99);
     assert!(config.load && config.verify);
-    assert_eq!(config.connections, Connections::CoverServer);
+    assert_eq!(config.connections, None);
 }
 
 #[test]
@@ -179,9 +179,11 @@ fn a_client_knows_its_position() {
     let alone = config("--client 0/2").unwrap_err();
     assert!(alone.contains("--barrier HOST:PORT"), "{alone}");
     refused("--barrier nowhere", &["HOST:PORT"]);
-    let member = config("--client 1/2 --barrier a:9000").unwrap().member;
+    let Config {
+        member, barrier, ..
+    } = config("--client 1/2 --barrier a:9000").unwrap();
     assert_eq!((member.client, member.clients), (1, 2));
-    assert_eq!(member.barrier.as_deref(), Some("a:9000"));
+    assert_eq!(barrier.as_deref(), Some("a:9000"));
     let many = config("--client 0/65536 --barrier a:9000 --threads 2").unwrap_err();
     assert!(many.contains("65536 workers"));
 }

@@ -8,9 +8,11 @@ use std::time::Duration;
 use batchkv_client::Reads;
 use batchkv_client::cluster::partition_group::Sending;
 use batchkv_client::routing_table::RoutingTable;
+use batchkv_protocol::Freshness;
 use batchkv_protocol::request::GROUP_BYTES_MAX;
-use batchkv_protocol::{Ack, Freshness};
+use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::measurement::cluster::{Retries, Staleness, Trouble};
+use batchkv_report::measurement::counts::Account;
 use batchkv_workload::{Kind, Spec, keys};
 
 use crate::command::consistency_levels::ConsistencyLevels;
@@ -46,7 +48,7 @@ pub(crate) struct ClusterStats {
     /// What it took to get answers: since the first request, and in the present second.
     total: Cell<Trouble>,
     second: Cell<Trouble>,
-    levels: ConsistencyLevels,
+    pub(crate) levels: ConsistencyLevels,
     /// Whether reads go to the leader, whatever the level says.
     reads_new: Cell<bool>,
     staleness: RefCell<Staleness>,
@@ -155,19 +157,9 @@ impl ClusterStats {
         }
     }
 
-    /// How many replicas must have the workload's writes.
-    pub(crate) fn ack(&self) -> Ack {
-        self.levels.ack
-    }
-
     /// Whether reads from now on must return the newest values. An audit checks the cluster, not some replica.
     pub(crate) fn read_new(&self, reads_new: bool) {
         self.reads_new.set(reads_new);
-    }
-
-    /// Whether an acknowledged write may be lost, and is not seen at once.
-    pub(crate) fn may_lose(&self) -> bool {
-        self.levels.may_lose()
     }
 
     /// Registers the freshness of answers.
@@ -179,12 +171,6 @@ impl ClusterStats {
             });
         }
         self.staleness.borrow_mut().note(freshness, operations);
-    }
-
-    /// How fresh answers were, where that was asked for.
-    pub(crate) fn staleness(&self) -> Option<Staleness> {
-        let is_told = self.levels.reads == Reads::Any;
-        is_told.then(|| self.staleness.borrow().clone())
     }
 
     /// Counts what it takes to get answers.
@@ -201,13 +187,19 @@ impl ClusterStats {
         self.second.take()
     }
 
-    pub(crate) fn retries(&self) -> Retries {
-        let total = self.total.get();
-        Retries {
-            groups: self.groups.get(),
-            resent: total.resent,
-            redirected: total.redirected,
-            longest_pause_secs: total.longest_pause_millis as f64 / 1e3,
+    /// The worker's part of the run's figures; `accounts` are those of its connections.
+    pub(crate) fn figures(&self, accounts: &[(usize, Account)]) -> ClusterFigures {
+        let (total, reads_any) = (self.total.get(), self.levels.reads == Reads::Any);
+        ClusterFigures {
+            retries: Retries {
+                groups: self.groups.get(),
+                resent: total.resent,
+                redirected: total.redirected,
+                longest_pause_secs: total.longest_pause_millis as f64 / 1e3,
+            },
+            connections_lost: accounts.iter().filter(|(_, it)| it.is_lost).count() as u64,
+            staleness: reads_any.then(|| self.staleness.take()),
+            ..ClusterFigures::default()
         }
     }
 }

@@ -22,7 +22,7 @@ use batchkv_targets::FAILOVER_TIME;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::command::config::{Config, Connections};
+use crate::command::config::Config;
 use crate::load::cluster_stats::{ClusterStats, WAYS};
 use crate::load::request::Request;
 use crate::load::server_registry::ServerRegistry;
@@ -70,8 +70,9 @@ impl WorkerConnections {
         registry: &Arc<ServerRegistry>,
         pumps: &mut JoinSet<()>,
     ) -> Result<Self, ConnectError> {
+        let client_id = config.member.client_id(run);
         let options = ConnectOptions {
-            client_id: Some(config.member.client_id(run)),
+            client_id: Some(client_id),
             dedup_answers: config.dedup_answers,
             server_time: config.server_time,
             maps: true,
@@ -80,7 +81,6 @@ impl WorkerConnections {
             ..ConnectOptions::default()
         };
         if let Some(target) = &config.target {
-            let client_id = config.member.client_id(run);
             let served = target.serve(client_id).await;
             let relay = served.map_err(|error| ConnectError::Unreachable {
                 address: target.to_string(),
@@ -302,9 +302,7 @@ async fn settle<X: PipelinedRequest + 'static>(
 
 /// How many of the client's connections to a server of so many threads worker `index` makes.
 fn connections_of(config: &Config, index: usize, server_threads: usize) -> usize {
-    let total = match config.connections {
-        Connections::CoverServer => server_threads.max(config.threads),
-        Connections::Total(total) => total,
-    };
+    let default = server_threads.max(config.threads);
+    let total = config.connections.unwrap_or(default);
     total / config.threads + usize::from(index < total % config.threads)
 }

@@ -21,7 +21,7 @@ use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::connections::WorkerConnections;
 use crate::load::pacing::{Open, Pacing};
 use crate::load::precise_timer::PreciseTimer;
-use crate::load::report::{ClusterTotals, Message, WorkerTotals};
+use crate::load::report::{Message, WorkerTotals};
 use crate::load::schedule::Schedule;
 use crate::load::server_registry::ServerRegistry;
 use crate::load::source::{CLOSING_TASKS, Source};
@@ -191,10 +191,7 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
     let mut stats = worker.stats.borrow_mut();
     let recorder = worker.recorder();
     WorkerTotals {
-        cluster: worker.cluster.as_ref().map(|cluster| ClusterTotals {
-            retries: cluster.retries(),
-            staleness: cluster.staleness(),
-        }),
+        cluster: worker.cluster.as_ref().map(|it| it.figures(&accounts)),
         map: worker.routes.live().snapshot(),
         accounts,
         checks: stats.checks,
@@ -239,11 +236,8 @@ fn obey(
             let records = worker.begin_reading_back(READ_BACK_MAX / config.threads);
             let records = Rc::new(RefCell::new(records.into_iter()));
             for number in numbers {
-                spawn(
-                    number,
-                    Source::ReadBack(Rc::clone(&records)),
-                    Pacing::Closed,
-                );
+                let source = Source::ReadBack(Rc::clone(&records));
+                spawn(number, source, Pacing::Closed);
             }
         }
         Command::Close => {

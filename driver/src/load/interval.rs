@@ -36,13 +36,13 @@ impl Volume {
 }
 
 /// One second, or a part of one if its stage ended; or several added up.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Interval {
     pub(crate) counts: Counts,
     pub(crate) errors: u64,
     /// The retries on a cluster.
     pub(crate) trouble: Trouble,
-    /// The number of operations by server.
+    /// The number of operations by server, up to the last one that has answered.
     pub(crate) server_ops: Vec<u64>,
     pub(crate) latencies: Latencies,
     /// The sum of the nanoseconds for which operations were in progress, that is generated and not yet answered.
@@ -54,19 +54,6 @@ pub(crate) struct Interval {
 }
 
 impl Interval {
-    pub(crate) fn new(servers: usize) -> Self {
-        Self {
-            counts: Counts::default(),
-            errors: 0,
-            trouble: Trouble::default(),
-            server_ops: vec![0; servers],
-            latencies: Latencies::default(),
-            progress_nanos: 0,
-            arrivals: Offered::default(),
-            volume: Volume::default(),
-        }
-    }
-
     pub(crate) fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.errors += other.errors;

@@ -5,8 +5,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
-use std::task::{Context, Poll, Waker};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use nix::sys::time::TimeSpec;
@@ -20,7 +20,7 @@ const TICK: Duration = Duration::from_micros(50);
 #[derive(Debug)]
 pub(crate) struct PreciseTimer {
     timer: AsyncFd<Timer>,
-    /// By instant, and by a number that is each timer's own.
+    /// By instant, and by a number that is each alarm's own.
     waiting: RefCell<BTreeMap<(Instant, u64), Waker>>,
     /// When the timer goes off, if it is set.
     set_to: Cell<Option<Instant>>,
@@ -30,15 +30,9 @@ pub(crate) struct PreciseTimer {
 #[derive(Debug)]
 struct Timer(TimerFd);
 
-impl AsFd for Timer {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-}
-
 impl AsRawFd for Timer {
     fn as_raw_fd(&self) -> RawFd {
-        self.as_fd().as_raw_fd()
+        self.0.as_fd().as_raw_fd()
     }
 }
 
@@ -100,35 +94,27 @@ impl PreciseTimer {
 
     /// Waits until `instant`, less a tick.
     pub(crate) async fn wait(&self, instant: Instant) {
-        let mut waiting = Waiting {
-            timer: self,
-            key: (instant, self.numbers.get()),
-        };
-        self.numbers.set(self.numbers.get() + 1);
-        poll_fn(|cx| waiting.poll(cx)).await;
+        let key = (instant, self.numbers.replace(self.numbers.get() + 1));
+        let _alarm = Alarm { timer: self, key };
+        poll_fn(|cx| {
+            if Instant::now() + TICK >= instant {
+                return Poll::Ready(());
+            }
+            self.waiting.borrow_mut().insert(key, cx.waker().clone());
+            self.set(instant);
+            Poll::Pending
+        })
+        .await;
     }
 }
 
-/// One timer, which is taken back when nobody waits for it any more.
-struct Waiting<'a> {
+/// One alarm, which is taken back when nobody waits for it any more.
+struct Alarm<'a> {
     timer: &'a PreciseTimer,
     key: (Instant, u64),
 }
 
-impl Waiting<'_> {
-    fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
-        if Instant::now() + TICK >= self.key.0 {
-            return Poll::Ready(());
-        }
-        let mut waiting = self.timer.waiting.borrow_mut();
-        waiting.insert(self.key, cx.waker().clone());
-        drop(waiting);
-        self.timer.set(self.key.0);
-        Poll::Pending
-    }
-}
-
-impl Drop for Waiting<'_> {
+impl Drop for Alarm<'_> {
     fn drop(&mut self) {
         self.timer.waiting.borrow_mut().remove(&self.key);
     }

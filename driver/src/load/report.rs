@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use batchkv_protocol::PartitionMap;
-use batchkv_report::measurement::cluster::{Retries, Staleness};
+use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::measurement::counts::{Account, Checks};
 
 use crate::history::recorder::WorkerRecording;
@@ -27,19 +27,11 @@ pub(crate) enum Message {
     Finished(Box<WorkerTotals>),
 }
 
-/// What a worker's life with a cluster came to.
-#[derive(Debug)]
-pub(crate) struct ClusterTotals {
-    pub(crate) retries: Retries,
-    /// Where any replica was good enough.
-    pub(crate) staleness: Option<Staleness>,
-}
-
 /// What a worker's life came to.
 #[derive(Debug)]
 pub(crate) struct WorkerTotals {
     /// Present where the servers are members of a cluster.
-    pub(crate) cluster: Option<ClusterTotals>,
+    pub(crate) cluster: Option<ClusterFigures>,
     /// As the servers told it, when the run ended.
     pub(crate) map: PartitionMap,
     /// By connection, with the server's index.

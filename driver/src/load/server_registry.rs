@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// All servers of the run, each with a place: those that were named, in their order, then those of which a cluster's
 /// maps have told since. All workers share it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ServerRegistry {
     servers: Mutex<Vec<Entry>>,
     is_of_cluster: AtomicBool,
@@ -43,8 +43,7 @@ impl ServerRegistry {
     pub(crate) fn new(hosts: &[String]) -> Self {
         Self {
             servers: Mutex::new(hosts.iter().map(|host| Entry::new(host)).collect()),
-            is_of_cluster: AtomicBool::new(false),
-            newest: OnceLock::new(),
+            ..Self::default()
         }
     }
 

@@ -144,7 +144,7 @@ impl Worker {
             ends: RefCell::new(WriteWatermarks::new(Instant::now())),
             batches: Cell::new(0),
             inserts: RefCell::new(Inserts::new(config.spec.records(), config.share(index))),
-            stats: RefCell::new(WorkerStats::new(servers, Instant::now())),
+            stats: RefCell::new(WorkerStats::new(Instant::now())),
             payload: Cell::default(),
             spare: RefCell::default(),
             is_queueing: servers == 1 && tasks >= TASKS_DRAWING_LATE_MIN * links,

@@ -70,13 +70,13 @@ pub(crate) struct Closed {
 }
 
 impl WorkerStats {
-    pub(crate) fn new(servers: usize, now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             stage: Stage::Over,
             stage_start: now,
             seconds: 0,
             span: None,
-            open: Interval::new(servers),
+            open: Interval::default(),
             volume_before: Volume::default(),
             in_progress: 0,
             progress_end: now,
@@ -95,7 +95,7 @@ impl WorkerStats {
         self.stage = stage;
         self.stage_start = now;
         self.seconds = 0;
-        self.open = Interval::new(self.open.server_ops.len());
+        self.open = Interval::default();
         self.volume_before = volume;
         self.in_progress = 0;
         self.progress_end = now;
@@ -115,8 +115,7 @@ impl WorkerStats {
     /// What belongs to an open loop's window beyond its whole seconds: arrivals that were answered, or
     /// given up, behind its end.
     pub(crate) fn take_rest(&mut self) -> Interval {
-        let empty = Interval::new(self.open.server_ops.len());
-        mem::replace(&mut self.open, empty)
+        mem::take(&mut self.open)
     }
 
     fn second_end(&self) -> Instant {
@@ -140,8 +139,7 @@ impl WorkerStats {
         if self.stage == Stage::Measured {
             self.late = self.late.max((now - boundary, now));
         }
-        let mut interval = Interval::new(self.open.server_ops.len());
-        mem::swap(&mut interval, &mut self.open);
+        let mut interval = mem::take(&mut self.open);
         interval.volume = volume.since(&self.volume_before);
         self.volume_before = volume;
         let whole = boundary == self.second_end();
@@ -237,7 +235,7 @@ mod tests {
     #[test]
     fn the_second_that_the_window_cuts_off_is_not_whole() {
         let t0 = Instant::now();
-        let mut stats = WorkerStats::new(1, t0);
+        let mut stats = WorkerStats::new(t0);
         stats.begin(Stage::WarmUp, t0, Volume::default());
         stats.measure(t0 + SECOND * 3 / 2, 1);
         let whole = std::iter::from_fn(|| stats.close(t0 + SECOND * 9, Volume::default()))
@@ -248,7 +246,7 @@ mod tests {
     #[test]
     fn answers_count_in_the_second_in_which_they_came() {
         let t0 = Instant::now();
-        let mut stats = WorkerStats::new(1, t0);
+        let mut stats = WorkerStats::new(t0);
         stats.begin(Stage::Load, t0, Volume::default());
         stats.add(t0, 0, &gain(1));
         assert_eq!(closed(&mut stats, t0 + SECOND / 2), []);
@@ -261,7 +259,7 @@ mod tests {
     fn the_window_begins_and_ends_at_its_instants() {
         let t0 = Instant::now();
         let start = t0 + SECOND * 3 / 2;
-        let mut stats = WorkerStats::new(1, t0);
+        let mut stats = WorkerStats::new(t0);
         stats.begin(Stage::WarmUp, t0, Volume::default());
         stats.measure(start, 2);
         stats.add(t0, 0, &gain(7));
@@ -284,7 +282,7 @@ mod tests {
         ) {
             const MICRO: Duration = Duration::from_micros(1);
             let t0 = Instant::now();
-            let mut stats = WorkerStats::new(1, t0);
+            let mut stats = WorkerStats::new(t0);
             stats.begin(Stage::Load, t0, Volume::default());
             let (mut now, mut events) = (t0, Vec::new());
             for (pause, fill, operations, service) in batches {
@@ -320,7 +318,7 @@ mod tests {
     #[test]
     fn operations_in_progress_are_summed_over_time() {
         let t0 = Instant::now();
-        let mut stats = WorkerStats::new(1, t0);
+        let mut stats = WorkerStats::new(t0);
         stats.begin(Stage::Load, t0, Volume::default());
         // Ten, on average 0.1 s before; all are answered half a second later.
         stats.generated(t0 + SECOND / 2, 10, (SECOND).as_nanos());

@@ -23,19 +23,10 @@ const KINDS: [&str; 6] = [
 ];
 
 /// The workers' counts since the run began.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Exposition {
     pub(crate) connections: u64,
     pub(crate) sum: Interval,
-}
-
-impl Default for Exposition {
-    fn default() -> Self {
-        Self {
-            connections: 0,
-            sum: Interval::new(0),
-        }
-    }
 }
 
 /// All metrics at one moment.

@@ -14,7 +14,7 @@ use crate::clock::unix_secs;
 use crate::load::control::WORKER_NAME;
 
 /// The looks of a run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     /// The id that this client sends on its connections.
     client_id: [u8; 16],
@@ -46,23 +46,18 @@ struct Look {
 }
 
 impl Snapshots {
-    /// No looks yet. The servers will see the client id `client_id`.
-    pub(crate) fn new(client_id: [u8; 16]) -> Self {
-        Self {
-            client_id,
-            credentials: Credentials::default(),
-            servers: Vec::new(),
-            looks: Vec::new(),
-        }
-    }
-
-    /// Opens the connections for status requests. The servers are reachable, or were a moment ago.
-    pub(crate) async fn connect(&mut self, hosts: Vec<String>, credentials: Credentials) {
-        self.credentials = credentials;
+    /// Opens the connections for status requests, as the client `client_id`. The servers are reachable, or were a moment ago.
+    pub(crate) async fn connect(
+        &mut self,
+        hosts: Vec<String>,
+        client_id: [u8; 16],
+        credentials: Credentials,
+    ) {
+        (self.client_id, self.credentials) = (client_id, credentials);
         for host in hosts {
             self.servers.push(ObservedServer {
                 is_own: is_own(&host).await,
-                line: status::open(&host, self.client_id, &self.credentials).await,
+                line: status::open(&host, client_id, &self.credentials).await,
                 host,
             });
         }

@@ -31,7 +31,7 @@ impl IntervalAggregator {
             stage: Stage::Over,
             seconds: Vec::new(),
             packed: Vec::new(),
-            rest: Interval::new(0),
+            rest: Interval::default(),
         }
     }
 
@@ -46,9 +46,8 @@ impl IntervalAggregator {
             self.seconds.clear();
         }
         let second = closed.second as usize;
-        while self.seconds.len() < second {
-            self.seconds.push((0, Interval::new(0)));
-        }
+        let known = self.seconds.len().max(second);
+        self.seconds.resize_with(known, Default::default);
         let (delivered, sum) = &mut self.seconds[second - 1];
         *delivered += 1;
         sum.add(&closed.interval);
@@ -95,9 +94,11 @@ impl IntervalAggregator {
 
     /// The whole window in one, without its latencies. What was answered after its end counts only among the arrivals.
     pub(crate) fn total(&self) -> Interval {
-        let mut total = Interval::new(0);
-        total.arrivals = self.rest.arrivals;
-        total.progress_nanos = self.rest.progress_nanos;
+        let mut total = Interval {
+            arrivals: self.rest.arrivals,
+            progress_nanos: self.rest.progress_nanos,
+            ..Interval::default()
+        };
         for (_, interval) in self.window() {
             total.add(interval);
         }
@@ -143,9 +144,9 @@ mod tests {
     use batchkv_report::measurement::latency::LatencyPart;
 
     fn second(stage: Stage, second: u64, reads: u64) -> Closed {
-        let mut interval = Interval::new(1);
+        let mut interval = Interval::default();
         interval.counts.reads = reads;
-        interval.server_ops[0] = reads;
+        interval.server_ops = vec![reads];
         Closed {
             stage,
             second,

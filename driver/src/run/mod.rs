@@ -54,7 +54,8 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
     let mut config = config;
     let mut signals = StopSignals::new().context("cannot wait for signals")?;
     let agreement = config.agreement();
-    let join = Barrier::join(&config.member, &agreement, JOIN_TIME, &config.access);
+    let member = (config.member, config.barrier.as_deref());
+    let join = Barrier::join(member, &agreement, JOIN_TIME, &config.access);
     let (barrier, id) = tokio::select! {
         joined = join => joined?,
         () = signals.next() => bail!("ended by hand before the run began"),
@@ -147,7 +148,11 @@ impl Run {
             exposition: Arc::default(),
             done: 0,
             wrong_hosts: false,
-            outcome: RunOutcome::new(id, roster, config.member.client_id(id)),
+            outcome: RunOutcome {
+                run: id,
+                roster,
+                ..RunOutcome::default()
+            },
             config,
         })
     }
@@ -172,14 +177,13 @@ impl Run {
             counted(self.config.threads, "worker thread"),
         ));
         let snapshots = &mut self.outcome.snapshots;
+        let id = self.config.member.client_id(self.outcome.run);
         let observed = match &self.config.target {
-            Some(target) => {
-                let client_id = self.config.member.client_id(self.outcome.run);
-                vec![target.serve(client_id).await?.to_string()]
-            }
+            Some(target) => vec![target.serve(id).await?.to_string()],
             None => addresses,
         };
-        snapshots.connect(observed, self.config.credentials()).await;
+        let credentials = self.config.credentials();
+        snapshots.connect(observed, id, credentials).await;
         snapshots.look(false).await;
         match memory_estimate::hopeless(&self.config, snapshots.first_told().as_deref()) {
             Some(reason) => bail!("{reason}"),

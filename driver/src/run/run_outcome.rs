@@ -10,7 +10,7 @@ use crate::load::server_registry::ServerRegistry;
 use crate::observation::snapshots::Snapshots;
 
 /// What is known of a run, and at its end everything.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RunOutcome {
     /// Identifies the run. The values contain its low 16 bits.
     pub(crate) run: u64,
@@ -30,22 +30,4 @@ pub(crate) struct RunOutcome {
     pub(crate) snapshots: Snapshots,
     /// The resources that this machine used; `None` if the kernel does not count them.
     pub(crate) samples: Option<Samples>,
-}
-
-impl RunOutcome {
-    /// A run of this id that begins, on these servers.
-    pub(crate) fn new(run: u64, roster: Arc<ServerRegistry>, client_id: [u8; 16]) -> Self {
-        Self {
-            run,
-            roster,
-            workers: Vec::new(),
-            failures: Vec::new(),
-            interrupted: false,
-            start_unix_time: 0.0,
-            clock: Offset::default(),
-            clock_rate: None,
-            snapshots: Snapshots::new(client_id),
-            samples: None,
-        }
-    }
 }

@@ -68,14 +68,7 @@ pub(super) fn cluster(config: &Config, outcome: &RunOutcome) -> Option<ClusterFi
         ..ClusterFigures::default()
     };
     for worker in &outcome.workers {
-        let lost = { worker.accounts.iter() }.filter(|(_, account)| account.is_lost);
-        let totals = worker.cluster.as_ref()?;
-        figures.add(&ClusterFigures {
-            retries: totals.retries,
-            connections_lost: lost.count() as u64,
-            staleness: totals.staleness.clone(),
-            ..ClusterFigures::default()
-        });
+        figures.add(worker.cluster.as_ref()?);
     }
     Some(figures)
 }

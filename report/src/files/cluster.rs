@@ -51,13 +51,9 @@ impl ClusterFigures {
     pub fn add(&mut self, other: &Self) {
         self.retries.add(&other.retries);
         self.connections_lost += other.connections_lost;
-        self.staleness = match (self.staleness.take(), &other.staleness) {
-            (Some(mut staleness), Some(others)) => {
-                staleness.add(others);
-                Some(staleness)
-            }
-            (staleness, others) => staleness.or_else(|| others.clone()),
-        };
+        if let Some(others) = &other.staleness {
+            self.staleness.get_or_insert_default().add(others);
+        }
     }
 
     /// Whether counts of whole servers cannot be compared: what was sent again may have been executed twice.

@@ -22,8 +22,8 @@ use crate::history::audit::{Audit, CheckedClient};
 use crate::history::linearizability::{ClientHistory, Linearizability};
 use crate::measurement::counts::Account;
 use crate::verdict::{
-    CheckedRule, Finding, Judgement, Machine, RunFacts, ServedFacts, Window, counts_do_not_fit,
-    is_of_a_client, judge, judge_run,
+    Judgement, Machine, RunFacts, ServedFacts, Window, counts_do_not_fit, is_of_a_client, judge,
+    judge_run,
 };
 
 /// On a busy machine a server is asked for its counts up to so late. In shorter windows that hides every difference.
@@ -110,39 +110,32 @@ fn events(dir: &Path) -> Option<serde_json::Value> {
 
 /// What the clients have found. What all of them say is said once.
 fn of_the_clients(clients: &[Client]) -> Judgement {
-    let mut whole = Judgement::default();
+    let mut findings = united(clients, |it| &it.findings, |it| &mut it.reason);
+    findings.retain(|it| is_of_a_client(&it.rule));
+    let mut checked = united(clients, |it| &it.checked, |it| &mut it.on);
+    checked.retain(|it| is_of_a_client(&it.rule));
+    Judgement { findings, checked }
+}
+
+/// The `lines` of all clients, each once. The `text` of a line that not all clients have begins with its client's name.
+fn united<T: Clone + PartialEq>(
+    clients: &[Client],
+    lines: fn(&Summary) -> &[T],
+    text: fn(&mut T) -> &mut String,
+) -> Vec<T> {
+    let mut all = Vec::new();
     for client in clients {
-        let summary = |client: &Client| client.results.summary.clone();
-        let Summary {
-            findings, checked, ..
-        } = summary(client);
-        let named = |is_common: bool, text: String| match is_common {
-            true => text,
-            false => format!("{}: {text}", client.name),
-        };
-        for finding in { findings.into_iter() }.filter(|finding| is_of_a_client(&finding.rule)) {
-            let is_common =
-                { clients.iter() }.all(|it| it.results.summary.findings.contains(&finding));
-            let finding = Finding {
-                reason: named(is_common, finding.reason),
-                ..finding
-            };
-            if !whole.findings.contains(&finding) {
-                whole.findings.push(finding);
+        for mut line in lines(&client.results.summary).iter().cloned() {
+            let has_it = |other: &Client| lines(&other.results.summary).contains(&line);
+            if !clients.iter().all(has_it) {
+                text(&mut line).insert_str(0, &format!("{}: ", client.name));
             }
-        }
-        for line in { checked.into_iter() }.filter(|line| is_of_a_client(&line.rule)) {
-            let is_common = { clients.iter() }.all(|it| it.results.summary.checked.contains(&line));
-            let line = CheckedRule {
-                on: named(is_common, line.on),
-                ..line
-            };
-            if !whole.checked.contains(&line) {
-                whole.checked.push(line);
+            if !all.contains(&line) {
+                all.push(line);
             }
         }
     }
-    whole
+    all
 }
 
 /// The files that are not of the first client's run. Clients of one run have the same settings, or the barrier would not have

@@ -7,6 +7,7 @@ use crate::history::audit;
 use crate::history::history_row::RowOperation;
 use crate::history::history_row::tests::row;
 use crate::measurement::counts::Kinds;
+use crate::verdict::Finding;
 
 /// A client's results with a change; the second's server totals stay as they are.
 fn write(run: &Run, client: usize, change: impl FnOnce(&mut Results)) {

@@ -160,7 +160,7 @@ impl Hottest {
 }
 
 /// One server's part in the run.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServerFigures {
     pub address: String,
     pub ops_per_sec: f64,

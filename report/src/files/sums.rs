@@ -1,7 +1,5 @@
 //! Several clients' seconds, histograms and summaries added up.
 
-use std::collections::BTreeMap;
-
 use crate::files::cluster::ClusterFigures;
 use crate::files::gather::Client;
 use crate::files::latency_log::LatencyLog;
@@ -9,7 +7,7 @@ use crate::files::series::{Row, Series};
 use crate::files::server_report::ServerReport;
 use crate::files::summary::{Framing, Hottest, ServerFigures, Summary};
 use crate::measurement::clock_offset::Offset;
-use crate::measurement::counts::{Counts, Kinds, Offered};
+use crate::measurement::counts::{Counts, Offered};
 use crate::measurement::latency::Latencies;
 use crate::measurement::statistics::median;
 
@@ -189,12 +187,7 @@ pub fn server_parts(
             ops_per_sec: sum as f64 / secs,
             median_ops_per_sec: median(ops().flatten()),
             share: sum as f64 / (all as f64).max(1.0),
-            expected_share: None,
-            partitions_share: None,
-            answered: Kinds::default(),
-            unknown: Kinds::default(),
-            settings: BTreeMap::new(),
-            told: None,
+            ..ServerFigures::default()
         }
     };
     addresses.enumerate().map(part).collect()

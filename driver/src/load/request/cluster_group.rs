@@ -31,7 +31,7 @@ impl PartitionGroup for Request {
             ack: if self.loads() {
                 Ack::default()
             } else {
-                cluster.ack()
+                cluster.levels.ack
             },
             bytes_max: cluster.group_bytes(steps.len()),
             deadline: self.deadline(),

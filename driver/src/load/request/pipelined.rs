@@ -128,7 +128,7 @@ impl PipelinedRequest for Request {
             recorder.acknowledged(writes, self.sending.queued);
         }
         let cluster = self.worker.cluster.as_ref();
-        match cluster.is_some_and(|cluster| cluster.may_lose()) && !self.loads() {
+        match cluster.is_some_and(|cluster| cluster.levels.may_lose()) && !self.loads() {
             true => self.memory.acknowledged.clear(),
             false => self.tell_acknowledged(),
         }
