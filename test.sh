@@ -140,6 +140,8 @@ step cargo fmt --check
 # Without rustc's own ThinLTO between the units of a crate, which takes longer than all else. `lto` in the profile would do
 # the same, but then each command compiles all dependencies again.
 export RUSTFLAGS="--cfg tokio_unstable -D warnings -C lto=off"
+# Without notes for the next build, and without lines for debuggers: both take time to write. A panic still names its line.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 # As `cargo clippy` does it; but what has been linted is also what is tested, and nothing is read twice.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver
 simulation=$(executable cargo test --workspace --features batchkv-server/simulation --test simulation --no-run)
