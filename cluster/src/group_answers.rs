@@ -24,31 +24,38 @@ pub struct AppliedWrites<'a> {
 /// whose location `group` contains. `refuse` answers an outcome that the protocol has no answer for.
 ///
 /// The records must contain the group's writes, and none of the connection's later groups.
-pub fn answer_group<E: Engine>(
-    group: &[WindowOperation<'_>],
+pub fn answer_group<'g, E: Engine>(
+    group: impl Iterator<Item = WindowOperation<'g>>,
     written: AppliedWrites<'_>,
     engine: &E,
     refuse: impl Fn(&WriteOutcome) -> Answer<'static>,
 ) -> (AnswerBuffer, Counters) {
     let (mut kept, mut counters) = (AnswerBuffer::new(usize::MAX), Counters::default());
+    kept.expect(written.positions.len() + written.answered_gets.len());
     let mut writes = written.positions.iter().zip(written.outcomes).peekable();
     let mut answered_gets = written.answered_gets.iter().peekable();
-    let mut gets = Vec::with_capacity(group.len());
+    // For each write so far, the answer of the gets after it, and where `kept` has that answer.
+    let mut after_writes = Vec::with_capacity(written.positions.len());
+    let mut gets = Vec::new();
     for placed in group {
         let is_next = |position: u16| u32::from(position) == placed.position.operation;
-        if let Some((_, outcome)) = writes.next_if(|(position, _)| is_next(**position)) {
+        if let Some((_, write)) = answered_gets.next_if(|(position, _)| is_next(*position)) {
+            let (answer, first) = &mut after_writes[usize::from(*write)];
+            count_get(answer, &mut counters);
+            match *first {
+                // A hot key is read hundreds of times between two writes.
+                Some(first) => kept.repeat(placed.position, first),
+                None => {
+                    *first = Some(kept.len());
+                    kept.answer(placed.position, *answer);
+                }
+            }
+        } else if let Some((_, outcome)) = writes.next_if(|(position, _)| is_next(**position)) {
             written.answer(placed.position, outcome, &refuse, &mut kept);
             count(outcome, &mut counters);
-        } else if let Some((_, answering_write)) =
-            answered_gets.next_if(|(position, _)| is_next(*position))
-        {
-            let answer = written.tell(group, *answering_write, &refuse);
-            counters.refused += u64::from(matches!(answer, Answer::Refused(_)));
-            counters.gets += u64::from(!matches!(answer, Answer::Refused(_)));
-            counters.hits += u64::from(matches!(answer, Answer::Value(_)));
-            kept.answer(placed.position, answer);
+            after_writes.push((answer_after(placed.operation, outcome, &refuse), None));
         } else {
-            gets.push(*placed);
+            gets.push(placed);
         }
     }
     let mut left = gets.len();
@@ -107,21 +114,18 @@ impl AppliedWrites<'_> {
             }
         }
     }
+}
 
-    /// The answer of a get that the write or get with this number determines.
-    fn tell<'g>(
-        &'g self,
-        group: &[WindowOperation<'g>],
-        write: u16,
-        refuse: &impl Fn(&WriteOutcome) -> Answer<'static>,
-    ) -> Answer<'g> {
-        let write = usize::from(write);
-        let outcome = &self.outcomes[write];
-        match (outcome, group[usize::from(self.positions[write])].operation) {
-            (WriteOutcome::Stored { .. }, Operation::Put { value, .. }) => Answer::Value(value),
-            (WriteOutcome::Deleted { .. }, _) => Answer::Missing,
-            _ => as_answer(outcome).unwrap_or_else(|| refuse(outcome)),
-        }
+/// The answer of a get that follows this write or get of its key.
+fn answer_after<'a>(
+    operation: Operation<'a>,
+    outcome: &'a WriteOutcome,
+    refuse: &impl Fn(&WriteOutcome) -> Answer<'static>,
+) -> Answer<'a> {
+    match (outcome, operation) {
+        (WriteOutcome::Stored { .. }, Operation::Put { value, .. }) => Answer::Value(value),
+        (WriteOutcome::Deleted { .. }, _) => Answer::Missing,
+        _ => as_answer(outcome).unwrap_or_else(|| refuse(outcome)),
     }
 }
 
@@ -148,4 +152,11 @@ fn count(outcome: &WriteOutcome, counters: &mut Counters) {
         WriteOutcome::Missing => counters.gets += 1,
         WriteOutcome::Mismatch { .. } | WriteOutcome::Forgotten => counters.refused += 1,
     }
+}
+
+#[inline]
+fn count_get(answer: &Answer<'_>, counters: &mut Counters) {
+    counters.refused += u64::from(matches!(answer, Answer::Refused(_)));
+    counters.gets += u64::from(!matches!(answer, Answer::Refused(_)));
+    counters.hits += u64::from(matches!(answer, Answer::Value(_)));
 }

@@ -132,6 +132,17 @@ impl AnswerBuffer {
             .reserve((answers * mean_bytes).saturating_sub(spare_bytes));
     }
 
+    /// Gives the operation at `position` the answer that was added as number `earlier`, without a copy of its bytes. It ignores
+    /// the bound on the bytes.
+    #[inline]
+    pub fn repeat(&mut self, position: Position, earlier: usize) {
+        let earlier = self.entries[earlier];
+        self.entries.push(BufferedAnswer {
+            position,
+            ..earlier
+        });
+    }
+
     /// Sorts the answers to a whole group by operation. There must be one answer to each operation.
     pub fn put_in_order(&mut self) {
         let mut ordered = self.entries.clone();

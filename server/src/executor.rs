@@ -57,7 +57,10 @@ impl<'a> Group<'a> {
         let bytes = self.bytes;
         let mut cursor = self.cursor();
         // Validated bytes cannot fail to parse.
-        std::iter::from_fn(move || cursor.next_operation(bytes).ok().flatten())
+        std::iter::from_fn(move || match cursor.next_short_get(bytes) {
+            Some(key) => Some(Operation::Get { key }),
+            None => cursor.next_operation(bytes).ok().flatten(),
+        })
     }
 
     /// What a peer must be allowed to do to have this group executed.

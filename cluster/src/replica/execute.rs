@@ -105,8 +105,10 @@ impl<'e, E: Engine> Execution<'e, E> {
                 }
                 (Operation::Delete { key }, _) => self.snapshots.removed(key),
                 (_, WriteOutcome::Value { version, value }) => {
-                    let found = version_in(value)?;
-                    (*version, *value) = (found.1, found.0.into());
+                    *version = version_in(value)?.1;
+                    let mut stored = std::mem::take(value).into_vec();
+                    stored.truncate(stored.len() - VERSION_BYTES);
+                    *value = stored.into();
                 }
                 _ => {}
             }

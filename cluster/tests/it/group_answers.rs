@@ -117,7 +117,12 @@ fn replicated<E: Movable>(
         return handed_on(answer_writes(GROUP, written, refused));
     }
     let placed: Vec<WindowOperation<'_>> = (0..).zip(operations).map(place).collect();
-    handed_on(answer_group(&placed, written, &**engine, refused))
+    handed_on(answer_group(
+        placed.into_iter(),
+        written,
+        &**engine,
+        refused,
+    ))
 }
 
 fn handed_on((answers, counters): (AnswerBuffer, Counters)) -> (Kept, Counters) {
@@ -180,7 +185,7 @@ fn operations_without_an_answer_are_refused() {
     };
     let placed: Vec<WindowOperation<'_>> = (0..).zip(&operations).map(place).collect();
     let engine = Dashmap::new(4, None);
-    let (kept, counters) = handed_on(answer_group(&placed, written, &engine, refused));
+    let (kept, counters) = handed_on(answer_group(placed.into_iter(), written, &engine, refused));
     let refused = Owned::Other(Answer::Refused(Refusal::UnknownFlag));
     let answers: Vec<&Owned> = kept.0.iter().map(|(_, answer)| answer).collect();
     assert_eq!(answers, [&refused; 3]);

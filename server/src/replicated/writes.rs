@@ -299,21 +299,17 @@ impl<E: Movable> ProposedGroup<E> {
             return answer_writes(group.group().number, written, refuse);
         }
         let group = group.group();
-        let mut placed = Vec::with_capacity(group.header.operations.into());
-        placed.extend(
-            (0..)
-                .zip(group.operations())
-                .map(|(number, operation)| WindowOperation {
-                    position: Position {
-                        group: group.number,
-                        operation: number,
-                    },
-                    partition: slot,
-                    operation,
-                }),
-        );
+        let place = |(number, operation)| WindowOperation {
+            position: Position {
+                group: group.number,
+                operation: number,
+            },
+            partition: slot,
+            operation,
+        };
+        let placed = (0..).zip(group.operations()).map(place);
         let engine = &*self.turn.partition.shared.engine;
-        answer_group(&placed, written, engine, refuse)
+        answer_group(placed, written, engine, refuse)
     }
 }
 
