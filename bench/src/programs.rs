@@ -90,10 +90,12 @@ impl Programs {
         }
         let summary: Value =
             serde_json::from_slice(&std::fs::read(self.output.join("summary.json"))?)?;
-        let answered = &summary["per_server"][0]["answered"];
-        let kinds = ["gets", "puts", "deletes"].map(|kind| answered[kind].as_u64().unwrap_or(0));
+        let servers = summary["per_server"].as_array().into_iter().flatten();
+        let kinds = |server: &Value| {
+            ["gets", "puts", "deletes"].map(|kind| server["answered"][kind].as_u64())
+        };
         Ok(Ran {
-            operations: kinds.iter().sum(),
+            operations: servers.flat_map(kinds).flatten().sum(),
             ops_per_sec: summary["ops_per_sec"].as_f64().unwrap_or(0.0),
             commit: summary["commit"].as_str().unwrap_or("unknown").to_owned(),
         })

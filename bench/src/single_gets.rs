@@ -16,6 +16,8 @@ use crate::sample::{Sample, children_cpu, process_cpu};
 
 /// The size of the batches that the program builds itself.
 const BATCH: usize = 8192;
+/// As long as nearly all keys of the driver's standard job.
+const KEY_BYTES: usize = 6;
 /// Worker threads of the client's runtime, as many as the measurement's machine has cores.
 const WORKERS: usize = 2;
 
@@ -145,8 +147,7 @@ async fn measure(
     let client = connected.map_err(io::Error::other)?;
     let (mut load, (spec, _)) = (Batch::new(), args.workload());
     for record in 0..spec.records() {
-        load.put(&record.to_le_bytes(), &VALUE)
-            .map_err(io::Error::other)?;
+        load.put(&key(record), &VALUE).map_err(io::Error::other)?;
     }
     let stored = client.execute(load).await;
     if !stored.iter().all(|outcome| outcome == Outcome::Stored) {
@@ -229,7 +230,7 @@ async fn singles(client: &Client, mut source: Source, end: Instant) -> io::Resul
     let mut gets = 0;
     // The clock is read once for several gets, as a program would do.
     while gets % 16 != 0 || Instant::now() < end {
-        let value = client.get(source.draw().0.to_le_bytes()).await;
+        let value = client.get(key(source.draw().0)).await;
         check(value.map_err(io::Error::other)?.as_deref())?;
         gets += 1;
     }
@@ -259,12 +260,18 @@ fn batch_of(source: &mut Source, size: usize) -> io::Result<Batch> {
     let mut batch = Batch::with_capacity(size, 16 * size);
     for _ in 0..size {
         let added = match source.draw() {
-            (record, false) => batch.get(&record.to_le_bytes()),
-            (record, true) => batch.put(&record.to_le_bytes(), &VALUE),
+            (record, false) => batch.get(&key(record)),
+            (record, true) => batch.put(&key(record), &VALUE),
         };
         added.map_err(io::Error::other)?;
     }
     Ok(batch)
+}
+
+/// The key of a record. The driver's keys are digits, so they differ from these.
+fn key(record: u64) -> [u8; KEY_BYTES] {
+    let [key @ .., _, _] = record.to_le_bytes();
+    key
 }
 
 fn check(value: Option<&[u8]>) -> io::Result<()> {
