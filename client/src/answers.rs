@@ -4,12 +4,18 @@ use crate::batch::Batch;
 use crate::error::ConnectionError;
 use crate::operation_kind::OperationKind;
 use crate::readable_bytes::ReadableBytes;
-use crate::routed_operation::RoutedOperation;
 use crate::value_buffer::ValueBuffer;
 use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, Records, Refusal};
 use std::fmt;
+use std::hint::black_box;
+use std::ops::BitXor;
 use std::sync::Arc;
+
+/// Outcomes of a request that an iterator reads ahead at a time, and the most bytes of their values.
+const READ_AHEAD: usize = 64;
+const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// The outcome of one operation. Its debug output shows text as text:
 ///
@@ -118,10 +124,11 @@ pub struct Answers {
     replies: Vec<RequestOutcomes>,
 }
 
+/// The number of an operation's request, and its index in that request.
 #[derive(Debug, Clone, Copy, Default)]
-struct AnswerSlot {
-    reply: u32,
-    index: u32,
+pub(crate) struct AnswerSlot {
+    pub(crate) reply: u32,
+    pub(crate) index: u32,
 }
 
 impl fmt::Debug for Answers {
@@ -181,6 +188,10 @@ enum OwnedOutcome {
 const _: () = assert!(size_of::<OwnedOutcome>() == 16);
 
 impl Answers {
+    pub(crate) fn new(slots: Vec<AnswerSlot>, replies: Vec<RequestOutcomes>) -> Self {
+        Self { slots, replies }
+    }
+
     pub(crate) fn with_operations(operations: usize) -> Self {
         Self {
             slots: vec![AnswerSlot::default(); operations],
@@ -238,9 +249,13 @@ impl Answers {
     /// All outcomes, in the order of the batch.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Outcome<'_>> {
-        self.slots
-            .iter()
-            .map(|slot| self.replies[slot.reply as usize].outcome(slot.index as usize))
+        self.slots.iter().map(|slot| {
+            let (reply, index) = (&self.replies[slot.reply as usize], slot.index as usize);
+            if index % READ_AHEAD == 0 {
+                reply.read_ahead(index);
+            }
+            reply.outcome(index)
+        })
     }
 
     /// How fresh the outcome of operation `index` is. Servers report it only for [`Reads::Any`](crate::Reads::Any).
@@ -338,14 +353,14 @@ impl RequestOutcomes {
     pub(crate) fn take_values(
         &mut self,
         index: usize,
-        operations: &[RoutedOperation],
+        operations: impl Iterator<Item = OperationKind>,
         frame: &mut AnswerFrame<'_>,
     ) -> usize {
         let start = self.values.len();
         let mut pending = self.kept_from(index).iter_mut().zip(operations);
         let mut taken = 0;
         let values = frame.take_values_while(|value| match pending.next() {
-            Some((kept, operation)) if operation.kind == OperationKind::Get => {
+            Some((kept, OperationKind::Get)) => {
                 *kept = OwnedOutcome::Value {
                     at: start + value.start,
                     bytes: value.len() as u32,
@@ -409,6 +424,23 @@ impl RequestOutcomes {
         &self.values[at..at + bytes as usize]
     }
 
+    /// Brings the outcomes from `index` on into the CPU's cache, and the start of their values. The order of a batch alternates
+    /// between more requests than the CPU's prefetcher follows, so a program would wait for the memory of each value alone.
+    #[inline(never)]
+    fn read_ahead(&self, index: usize) {
+        let kept = self.kept.iter().skip(index).take(READ_AHEAD);
+        let places = kept.filter_map(|kept| match *kept {
+            OwnedOutcome::Value { at, bytes } => Some((at, at + bytes as usize)),
+            _ => None,
+        });
+        if let Some((start, end)) = places.reduce(|(start, _), (_, end)| (start, end)) {
+            // Groups may be answered in any order, so `end` may come first.
+            let bytes = self.values.get(start..end).unwrap_or_default();
+            let bytes = bytes.iter().take(READ_AHEAD_BYTES_MAX);
+            black_box(bytes.step_by(CACHE_LINE_BYTES).fold(0, BitXor::bitxor));
+        }
+    }
+
     /// A separate function, so that values are returned in registers.
     fn rarer_outcome(&self, kept: OwnedOutcome) -> Outcome<'_> {
         match kept {
@@ -436,5 +468,22 @@ impl RequestOutcomes {
             OwnedOutcome::Unknown => Outcome::Unknown,
             OwnedOutcome::NotSent => Outcome::NotSent,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_may_arrive_in_any_order() {
+        let mut outcomes = RequestOutcomes::with_operations(3);
+        for (index, value) in [(2, "plum"), (1, "pear"), (0, "apple")] {
+            outcomes.take(index, Answer::Value(value.as_bytes()));
+        }
+        let mut answers = Answers::with_operations(3);
+        answers.add(0..3, outcomes);
+        let expected = ["apple", "pear", "plum"].map(|it| Outcome::Value(it.as_bytes()));
+        assert!(answers.iter().eq(expected));
     }
 }

@@ -299,6 +299,11 @@ impl Batch {
         Self::with_capacity(self.entries.len(), self.bytes.len())
     }
 
+    /// The length of all operations on the wire, if keys and values are short.
+    pub(crate) fn encoded_bytes_min(&self) -> usize {
+        2 * self.entries.len() + self.bytes.len()
+    }
+
     /// Operation `index`, counted from 0 in the order of the batch. For a scan it is a get of the scan's start key.
     ///
     /// # Panics
@@ -343,11 +348,13 @@ impl Batch {
     }
 
     /// Whether operation `index` asks for a version.
+    #[inline]
     pub(crate) fn has_version(&self, index: usize) -> bool {
         self.entries[index].versions
     }
 
     /// Whether any operation asks for a version.
+    #[inline]
     pub(crate) fn has_versions(&self) -> bool {
         self.contents.has_versions
     }

@@ -129,7 +129,7 @@ enum SendPath {
     /// To servers outside a cluster.
     AtMostOnce(AtMostOnce),
     /// To a cluster.
-    ExactlyOnce(Arc<ExactlyOnce>),
+    ExactlyOnce(ExactlyOnce),
 }
 
 impl Client {
@@ -195,6 +195,9 @@ impl Client {
     /// outcomes of the operations that it carried say so, and [`Answers::lost`] returns the cause. The call waits up to
     /// [`Options::deadline`] for a connection that is being made again, and for the next owner of a partition.
     ///
+    /// In a cluster, a batch of 1,024 operations or more may wait up to 0.2 s for others, while many such batches are in flight.
+    /// Sent together they cost the servers less.
+    ///
     /// Dropping the future does not cancel the batch: requests that were submitted are executed.
     ///
     /// Only a cluster has versions, and only a server outside a cluster has scans. A batch that needs the missing feature is
@@ -241,7 +244,7 @@ impl Client {
     pub async fn close(&self) -> Result<Vec<FinalCounts>, Arc<ConnectionError>> {
         match &self.shared.path {
             SendPath::AtMostOnce(path) => path.pool().close().await,
-            SendPath::ExactlyOnce(path) => path.sender().pool().close().await,
+            SendPath::ExactlyOnce(path) => path.close().await,
         }
     }
 }

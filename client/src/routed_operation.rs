@@ -5,8 +5,8 @@
 
 use crate::batch::Batch;
 use crate::operation_kind::OperationKind;
+use batchkv_protocol::RequestWriter;
 use batchkv_protocol::limits::PARTITIONS_MAX;
-use batchkv_protocol::{Key, Operation, RequestWriter};
 
 /// An operation of a batch that has its place in a request.
 #[derive(Debug, Clone, Copy)]
@@ -54,19 +54,6 @@ impl RoutedOperation {
     #[inline]
     pub(crate) fn partition(&self) -> u32 {
         self.partition.into()
-    }
-
-    /// See [`Operation::bytes`].
-    #[inline]
-    pub(crate) fn bytes(&self, batch: &Batch) -> usize {
-        let word = self.short_key.to_le_bytes();
-        let operation = match self.short_key_bytes {
-            0 => batch.operation(self.index as usize),
-            bytes => Operation::Get {
-                key: Key::padded(&word, bytes.into()),
-            },
-        };
-        operation.bytes()
     }
 }
 

@@ -197,7 +197,8 @@ impl PipelinedRequest for BatchRequest {
     #[inline]
     fn take_values(&mut self, index: usize, frame: &mut AnswerFrame<'_>) -> usize {
         let operations = &self.routed.order[self.range.clone()][index..];
-        self.reply.take_values(index, operations, frame)
+        let kinds = operations.iter().map(|it| it.kind);
+        self.reply.take_values(index, kinds, frame)
     }
 
     fn answered(&mut self, _operations: usize) {}

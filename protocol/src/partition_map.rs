@@ -49,8 +49,15 @@ impl Partitioning {
         match self.mask {
             // The hash does not matter.
             0 => 0,
-            mask => key_placement(key) as u32 & mask,
+            _ => self.of_placement(key_placement(key)),
         }
+    }
+
+    /// The partition of the keys with this [`key_placement`].
+    #[inline(always)]
+    #[must_use]
+    pub fn of_placement(self, placement: u64) -> u32 {
+        placement as u32 & self.mask
     }
 }
 

@@ -1,114 +1,180 @@
-//! Splits a batch into groups that are sent, and resent, as a whole.
+//! Splits a batch into parts. A part is never divided: it is sent, and resent, in one group.
 //!
-//! Operations on one key must keep the batch's order, however often a group is sent. So the groups of a queue are sent one after
-//! the other, each after the answers to the one before. Each partition has two queues, which are sent side by side: gets of keys
+//! Operations on one key must keep the batch's order, however often a group is sent. So the parts of a lane are sent one after
+//! the other, each after the answers to the one before. Each partition has two lanes, which are sent side by side: gets of keys
 //! that the batch does not write need not wait for its writes.
 
+use crate::answers::AnswerSlot;
 use crate::batch::Batch;
-use crate::grouping::Grouping;
 use crate::operation_kind::OperationKind;
-use crate::routed_operation::RoutedOperation;
-use batchkv_protocol::limits::OPERATIONS_PER_GROUP_MAX;
-use batchkv_protocol::request::GROUP_BYTES_MAX;
+use batchkv_protocol::request::{EncodedOperations, GROUP_BYTES_MAX};
 use batchkv_protocol::{Partitioning, key_placement};
-use std::ops::Range;
 
-/// Size of the table of written keys, per operation. Keys that share a place are taken for written ones.
-const PLACES_PER_OPERATION: usize = 8;
+/// Bits in the table of written keys, for each operation of the batch. Keys that share a bit are taken for written ones.
+const BITS_PER_OPERATION: usize = 8;
 
-/// One group of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PartitionBatch {
+/// What all parts of a group have in common. Groups that write come first in the order, because they take longest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct GroupKind {
+    /// Whether the group changes nothing.
+    pub(super) only_reads: bool,
     pub(super) partition: u32,
-    pub(super) queue: u32,
-    /// The operations, as a range of the [order](SplitBatch::order).
-    pub(super) operations: Range<usize>,
-    /// The length of the operations in the group.
-    pub(super) bytes: usize,
-    /// Whether the group changes anything.
-    pub(super) writes: bool,
+    /// Parts that only write keep to themselves: a get would need more rights, and rule out an early acknowledgement.
+    only_writes: bool,
     /// Whether all operations ask for versions; if not, none does.
     pub(super) versions: bool,
 }
 
-/// The groups of a batch. The groups of a queue stand together, in the order in which they are sent.
+/// One part of a batch. It fits a group, unless it is a single operation.
 #[derive(Debug)]
-pub(super) struct SplitBatch {
-    /// The operations, ordered by group.
-    pub(super) order: Vec<RoutedOperation>,
-    pub(super) groups: Vec<PartitionBatch>,
+pub(super) struct PartitionBatch {
+    pub(super) partition: u32,
+    pub(super) versions: bool,
+    pub(super) operations: EncodedOperations,
+    /// The operations that are no gets, each with its index in the part.
+    writes: Vec<(u16, OperationKind)>,
+    /// The part before this one in its lane, and the one after it.
+    pub(super) previous: Option<usize>,
+    pub(super) next: Option<usize>,
 }
 
-impl SplitBatch {
-    pub(super) fn new(batch: &Batch, partitioning: Partitioning) -> Self {
-        let queues = queues(batch, partitioning);
-        let routed = |index| RoutedOperation::new(batch, index as u32, queues[index] / 2);
-        let queue_count = 2 * partitioning.partitions();
-        let mut grouping = Grouping::default();
-        let order = grouping.collect(&queues, queue_count as usize, routed);
-        let has_versions = batch.has_versions();
-        let mut groups: Vec<PartitionBatch> = Vec::new();
-        for queue in 0..queue_count {
-            let Range { mut start, end } = grouping.range(queue as usize);
-            while start < end {
-                let group =
-                    PartitionBatch::first(batch, has_versions, queue, (start, &order[start..end]));
-                start = group.operations.end;
-                groups.push(group);
-            }
+/// The parts of a batch, and where each operation is in them. The parts of a lane are in the order in which they are sent.
+///
+/// The parts have their own copy of the operations. They may wait long to be sent, and by then the batch's memory would be far
+/// from the CPU.
+pub(super) fn split(
+    batch: &Batch,
+    partitioning: Partitioning,
+) -> (Vec<PartitionBatch>, Vec<AnswerSlot>) {
+    let (partitions, written) = (partitioning.partitions() as usize, WrittenKeys::of(batch));
+    let room = batch.encoded_bytes_min() * 9 / 8 / partitions;
+    let mut parts: Vec<PartitionBatch> = Vec::new();
+    // The last part of each lane; at first one that does not exist.
+    let mut last_parts = vec![u32::MAX; 2 * partitions];
+    let mut slots = vec![AnswerSlot::default(); batch.len()];
+    for (index, slot) in slots.iter_mut().enumerate() {
+        let key = batch.key(index);
+        let placement = key_placement(key);
+        let partition = partitioning.of_placement(placement);
+        let lane = 2 * partition as usize + usize::from(written.may_contain(placement));
+        let last = &mut last_parts[lane];
+        let is_plain_get = batch.kind(index) == OperationKind::Get && !batch.has_versions();
+        let part = parts.get_mut(*last as usize).filter(|_| is_plain_get);
+        if !part.is_some_and(|part| part.operations.try_push_short_get(key)) {
+            *last = push(&mut parts, *last as usize, (batch, index), partition, room);
         }
-        Self { order, groups }
+        *slot = AnswerSlot {
+            reply: *last,
+            index: parts[*last as usize].operations.count() as u32 - 1,
+        };
     }
+    (parts, slots)
+}
+
+/// Adds an operation of the batch to the `last` part of its lane, or to a new part. Returns the part's number. Only the first
+/// part of a lane gets `room` in advance: later ones may stay short.
+#[inline(never)]
+fn push(
+    parts: &mut Vec<PartitionBatch>,
+    mut last: usize,
+    (batch, index): (&Batch, usize),
+    partition: u32,
+    room: usize,
+) -> u32 {
+    let (operation, versions) = (batch.operation(index), batch.has_version(index));
+    let has_room = |part: &PartitionBatch| {
+        part.versions == versions && fits(part.operations.bytes() + operation.bytes())
+    };
+    if !parts.get(last).is_some_and(has_room) {
+        let previous = (last < parts.len()).then_some(last);
+        last = parts.len();
+        if let Some(previous) = previous {
+            parts[previous].next = Some(last);
+        }
+        parts.push(PartitionBatch {
+            partition,
+            versions,
+            operations: EncodedOperations::with_capacity(previous.map_or(room, |_| 0)),
+            writes: Vec::new(),
+            previous,
+            next: None,
+        });
+    }
+    let (part, kind) = (&mut parts[last], batch.kind(index));
+    if kind != OperationKind::Get {
+        part.writes.push((part.operations.count() as u16, kind));
+    }
+    part.operations.push(operation);
+    last as u32
+}
+
+/// Whether operations of this length fit one group.
+#[inline]
+pub(super) fn fits(bytes: usize) -> bool {
+    bytes <= GROUP_BYTES_MAX
 }
 
 impl PartitionBatch {
-    /// The first group of `operations`, which are the rest of a queue and begin at `start` in the order. It has at least one.
-    fn first(
-        batch: &Batch,
-        has_versions: bool,
-        queue: u32,
-        (start, operations): (usize, &[RoutedOperation]),
-    ) -> Self {
-        let has_version =
-            |it: &RoutedOperation| has_versions && batch.has_version(it.index as usize);
-        let versions = has_version(&operations[0]);
-        let (mut count, mut bytes, mut writes) = (0, 0, false);
-        for operation in operations.iter().take(OPERATIONS_PER_GROUP_MAX) {
-            let longer = bytes + operation.bytes(batch);
-            if count > 0 && (longer > GROUP_BYTES_MAX || has_version(operation) != versions) {
-                break;
-            }
-            (count, bytes) = (count + 1, longer);
-            writes |= operation.kind != OperationKind::Get;
+    pub(super) fn group_kind(&self) -> GroupKind {
+        GroupKind {
+            only_reads: self.writes.is_empty(),
+            partition: self.partition,
+            only_writes: self.writes.len() == self.operations.count(),
+            versions: self.versions,
         }
-        Self {
-            partition: queue / 2,
-            queue,
-            operations: start..start + count,
-            bytes,
-            writes,
-            versions,
-        }
+    }
+
+    /// The kind of operation `index`.
+    #[inline]
+    pub(super) fn kind(&self, index: usize) -> OperationKind {
+        let write = self.next_write(index).filter(|(at, _)| *at == index);
+        write.map_or(OperationKind::Get, |(_, kind)| kind)
+    }
+
+    /// How many gets follow each other from operation `index` on.
+    #[inline]
+    pub(super) fn gets_from(&self, index: usize) -> usize {
+        let write = self.next_write(index);
+        write.map_or(self.operations.count(), |(at, _)| at) - index
+    }
+
+    #[inline]
+    fn next_write(&self, index: usize) -> Option<(usize, OperationKind)> {
+        let before = |(at, _): &(u16, _)| usize::from(*at) < index;
+        let (at, kind) = self.writes.get(self.writes.partition_point(before))?;
+        Some((usize::from(*at), *kind))
     }
 }
 
-/// The queue of each operation: twice its partition, and one more for writes and for gets of written keys.
-fn queues(batch: &Batch, partitioning: Partitioning) -> Vec<u32> {
-    let reads_queue = |index| 2 * partitioning.of(batch.key(index));
-    if !batch.has_writes() {
-        return (0..batch.len()).map(reads_queue).collect();
+/// The keys that a batch writes, as one bit for each. A batch without writes has no bits.
+struct WrittenKeys(Vec<u64>);
+
+impl WrittenKeys {
+    fn of(batch: &Batch) -> Self {
+        if !batch.has_writes() {
+            return Self(Vec::new());
+        }
+        let words = (BITS_PER_OPERATION * batch.len()).div_ceil(u64::BITS as usize);
+        let mut written = Self(vec![0; words.next_power_of_two()]);
+        for index in (0..batch.len()).filter(|&index| batch.kind(index) != OperationKind::Get) {
+            let (word, bit) = written.bit(key_placement(batch.key(index)));
+            written.0[word] |= bit;
+        }
+        written
     }
-    let places = (PLACES_PER_OPERATION * batch.len()).next_power_of_two();
-    let place = |index| {
-        let hash = key_placement(batch.key(index));
-        (hash >> 32) as usize & (places - 1)
-    };
-    let mut is_written = vec![false; places];
-    for index in (0..batch.len()).filter(|&index| batch.kind(index) != OperationKind::Get) {
-        is_written[place(index)] = true;
+
+    #[inline]
+    fn may_contain(&self, placement: u64) -> bool {
+        let (word, bit) = self.bit(placement);
+        self.0.get(word).is_some_and(|word| word & bit != 0)
     }
-    let queue = |index| reads_queue(index) + u32::from(is_written[place(index)]);
-    (0..batch.len()).map(queue).collect()
+
+    /// The low bits of a placement choose the partition, so the high ones choose the bit.
+    #[inline]
+    fn bit(&self, placement: u64) -> (usize, u64) {
+        let word = (placement >> 32) as usize & self.0.len().saturating_sub(1);
+        (word, 1 << (placement >> 26 & 63))
+    }
 }
 
 #[cfg(test)]
@@ -116,55 +182,94 @@ mod tests {
     use super::*;
     use batchkv_protocol::PartitionMap;
     use proptest::prelude::*;
+    use std::iter::successors;
+
+    /// The operations of each part, as indices into the batch.
+    fn indices(parts: &[PartitionBatch], slots: &[AnswerSlot]) -> Vec<Vec<usize>> {
+        let mut indices = vec![Vec::new(); parts.len()];
+        for (index, slot) in slots.iter().enumerate() {
+            let part = &mut indices[slot.reply as usize];
+            assert_eq!(slot.index as usize, part.len());
+            part.push(index);
+        }
+        indices
+    }
+
+    /// The operations of each lane, in the order in which they are sent.
+    fn lanes(parts: &[PartitionBatch], slots: &[AnswerSlot]) -> Vec<Vec<usize>> {
+        let indices = indices(parts, slots);
+        let lane = |first| successors(Some(first), |&at: &usize| parts[at].next);
+        let firsts = (0..parts.len()).filter(|&at| parts[at].previous.is_none());
+        let operations = |first| lane(first).flat_map(|at| indices[at].clone()).collect();
+        firsts.map(operations).collect()
+    }
+
+    fn check_part(batch: &Batch, part: &PartitionBatch, indices: &[usize]) {
+        let mut expected = EncodedOperations::default();
+        for (at, &index) in indices.iter().enumerate() {
+            expected.push(batch.operation(index));
+            assert_eq!(batch.has_version(index), part.versions);
+            assert_eq!(batch.kind(index), part.kind(at));
+            let is_get = |index: &&usize| batch.kind(**index) == OperationKind::Get;
+            let gets = indices[at..].iter().take_while(is_get);
+            assert_eq!(gets.count(), part.gets_from(at));
+        }
+        assert_eq!(part.operations.count(), indices.len());
+        assert_eq!(part.operations.as_bytes(), expected.as_bytes());
+        assert!(expected.bytes() <= GROUP_BYTES_MAX || indices.len() == 1);
+        let only_reads = part.gets_from(0) == indices.len();
+        assert_eq!(part.group_kind().only_reads, only_reads);
+    }
 
     proptest! {
-        /// Each operation is in one group of its partition. Operations on a key that is written are in one queue, in the order
-        /// of the batch. A group fits a frame unless it is a single operation.
+        /// Each operation is in one part of its partition. Operations on a key are in one lane, in the order of the batch. A
+        /// part fits a group unless it is a single operation.
         #[test]
-        fn every_operation_is_in_one_group_in_order(
+        fn every_operation_is_in_one_part_in_order(
             drawn in prop::collection::vec((0..50_u8, 0..8_u8, 0..9000_usize), 0..200),
+            has_versions: bool,
         ) {
             let partitioning = PartitionMap::fixed(16, 1).unwrap().partitioning();
-            let value = vec![0; 20_000];
+            let value = vec![0; 19_000];
             let mut batch = Batch::new();
             for &(key, kind, bytes) in &drawn {
+                let key = &vec![key; 1 + usize::from(key % 10)];
                 // Some are too long to share a frame.
-                let value = &value[..bytes * usize::from(bytes < 2000) + 19_000 * usize::from(bytes > 8900)];
-                match kind {
-                    0 => batch.put(&[key], value).unwrap(),
-                    1 => batch.put_if(&[key], value, 7).unwrap(),
-                    2 => batch.get_with_version(&[key]).unwrap(),
-                    _ => batch.get(&[key]).unwrap(),
+                let value = if bytes > 8900 { &value } else { &value[..bytes] };
+                match (kind, has_versions) {
+                    (0, _) => batch.put(key, value).unwrap(),
+                    (1, _) => batch.delete(key).unwrap(),
+                    (2, true) => batch.put_if(key, value, 7).unwrap(),
+                    (3, true) => batch.get_with_version(key).unwrap(),
+                    _ => batch.get(key).unwrap(),
                 };
             }
-            let is_write = |index: u32| drawn[index as usize].1 < 2;
-            let split = SplitBatch::new(&batch, partitioning);
-            let mut places = vec![None; drawn.len()];
-            for group in &split.groups {
-                let operations = split.order[group.operations.clone()].iter();
-                let indices: Vec<u32> = operations.map(|operation| operation.index).collect();
-                for &index in &indices {
-                    prop_assert_eq!(partitioning.of(&[drawn[index as usize].0]), group.partition);
-                    let place = Some((group.queue, group.operations.start));
-                    prop_assert!(places[index as usize].replace(place).is_none());
-                    prop_assert_eq!(batch.has_version(index as usize), group.versions);
-                }
-                let bytes: usize = indices.iter().map(|&index| batch.operation(index as usize).bytes()).sum();
-                prop_assert_eq!(group.bytes, bytes);
-                prop_assert!(bytes <= GROUP_BYTES_MAX || indices.len() == 1);
-                prop_assert!(indices.is_sorted());
-                prop_assert_eq!(group.writes, indices.iter().any(|&index| is_write(index)));
+            let (parts, slots) = split(&batch, partitioning);
+            for (at, (part, indices)) in parts.iter().zip(indices(&parts, &slots)).enumerate() {
+                check_part(&batch, part, &indices);
+                prop_assert!(indices.iter().all(|&index| partitioning.of(batch.key(index)) == part.partition));
+                prop_assert!(part.next.is_none_or(|next| parts[next].previous == Some(at)));
             }
-            prop_assert!(places.iter().all(Option::is_some));
+            let lanes = lanes(&parts, &slots);
+            prop_assert!(lanes.iter().all(|lane| lane.is_sorted()));
+            prop_assert_eq!(lanes.concat().len(), drawn.len());
             for key in 0..50 {
-                let of_key: Vec<usize> = (0..drawn.len()).filter(|&index| drawn[index].0 == key).collect();
-                if of_key.iter().any(|&index| is_write(index as u32)) {
-                    let places: Vec<_> = of_key.iter().map(|&index| places[index]).collect();
-                    prop_assert!(places.is_sorted());
-                    prop_assert!(places.windows(2).all(|pair| pair[0].flatten().map(|it| it.0) == pair[1].flatten().map(|it| it.0)));
-                }
+                let has_key = |lane: &&Vec<usize>| lane.iter().any(|&index| drawn[index].0 == key);
+                prop_assert!(lanes.iter().filter(has_key).count() <= 1);
             }
         }
+    }
+
+    #[test]
+    fn short_gets_fill_their_parts_and_no_more() {
+        let partitioning = PartitionMap::fixed(1, 1).unwrap().partitioning();
+        let mut batch = Batch::new();
+        for key in 0..3 * GROUP_BYTES_MAX / 10 {
+            batch.get(&(key as u64).to_le_bytes()).unwrap();
+        }
+        let (parts, _) = split(&batch, partitioning);
+        let mut full = parts[..3].iter().map(|part| part.operations.count());
+        assert!(full.all(|count| count == GROUP_BYTES_MAX / 10));
     }
 
     #[test]
@@ -173,10 +278,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.put(b"a", b"1").unwrap().get(b"b").unwrap();
         batch.get(b"a").unwrap();
-        let split = SplitBatch::new(&batch, partitioning);
-        let order: Vec<u32> = split.order.iter().map(|it| it.index).collect();
-        assert_eq!(order, [1, 0, 2]);
-        let writes: Vec<bool> = split.groups.iter().map(|group| group.writes).collect();
-        assert_eq!(writes, [false, true]);
+        let (parts, slots) = split(&batch, partitioning);
+        assert_eq!(lanes(&parts, &slots), [vec![0, 2], vec![1]]);
     }
 }

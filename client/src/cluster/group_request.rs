@@ -207,8 +207,11 @@ impl<G: PartitionGroup> PipelinedRequest for GroupRequest<G> {
     #[inline]
     fn write_some(&mut self, index: usize, frame: &mut RequestWriter<'_>) -> usize {
         match &mut self.0 {
-            RequestKind::Group(group) if index > 0 => group.group.write_some(index, frame),
-            _ => usize::from(self.write(index, frame)),
+            RequestKind::Group(group) => match index > 0 || group.begin_group(frame) {
+                true => group.group.write_some(index, frame),
+                false => 0,
+            },
+            RequestKind::OpenSession(_) => usize::from(self.write(index, frame)),
         }
     }
 

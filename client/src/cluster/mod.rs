@@ -1,7 +1,8 @@
 //! Operations for a cluster, whose partitions change their leaders and lose them.
 //!
 //! ```text
-//!  Batch -> groups of one partition each                                     batch_split, exactly_once
+//!  Batch -> parts of one partition each                                      exactly_once, execution, batch_split
+//!             -> parts of concurrent batches share groups                    outbox, shared_group
 //!             -> GroupSender: sends a PartitionGroup until it is settled     group_sender, partition_group
 //!                  -> number in the partition's client session               partition_session, client_session
 //!                  -> request over a connection                              group_request
@@ -14,11 +15,14 @@
 mod batch_split;
 pub mod client_session;
 mod exactly_once;
+mod execution;
 mod group_request;
 pub mod group_sender;
+mod outbox;
 pub mod partition_group;
 mod partition_session;
 pub mod retry_policy;
+mod shared_group;
 
 pub(crate) use exactly_once::ExactlyOnce;
 pub use group_request::GroupRequest;

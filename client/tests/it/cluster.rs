@@ -6,8 +6,13 @@ use batchkv_client::protocol::Refusal;
 use batchkv_client::protocol::group_options::ANY_VERSION;
 use batchkv_client::{Answers, Batch, Client, Options, Outcome, Reads};
 use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::task::JoinSet;
 
 /// A random generator with a fixed seed (splitmix64).
 struct Random(u64);
@@ -40,24 +45,24 @@ async fn put(client: &Client, key: &[u8], value: &[u8]) -> Answers {
     client.execute(batch).await
 }
 
-/// Executes one client's batches of random operations on its own keys. Every answer must be the same as without faults.
-/// Returns the number of writes.
-async fn one_clients_batches(world: Arc<FakeCluster>, seed: u64) -> u64 {
-    let (client, mut random) = (connect(&world).await, Random(seed));
+/// Executes one task's batches of random operations on its own keys, each with `operations_min` and up to 20 more. Every answer
+/// must be the same as without faults. Returns the number of writes.
+async fn one_tasks_batches(client: Client, seed: u64, rounds: u64, operations_min: u64) -> u64 {
+    let mut random = Random(seed);
     let mut model: HashMap<u64, u64> = HashMap::new();
     let mut writes = 0;
-    for round in 0..30 {
+    for round in 0..rounds {
         let (mut batch, mut expected) = (Batch::new(), Vec::new());
-        for operation in 0..1 + random.below(20) {
+        for operation in 0..operations_min + random.below(20) {
             let record = random.below(30);
-            let key = [seed, record].map(u64::to_le_bytes).concat();
+            let key = [seed as u8, record as u8];
             match random.below(3) {
                 0 => {
                     batch.get(&key).unwrap();
                     expected.push(format!("{:?}", model.get(&record)));
                 }
                 1 => {
-                    let value = round * 100 + operation;
+                    let value = seed << 32 | round << 16 | operation;
                     batch.put(&key, &value.to_le_bytes()).unwrap();
                     model.insert(record, value);
                     expected.push("stored".into());
@@ -91,10 +96,12 @@ fn told(outcome: Outcome<'_>) -> String {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn under_any_failure_writes_apply_once_with_correct_answers() {
-    const CLIENTS: u64 = 6;
-    let faults = Arc::new(Mutex::new(HashMap::new()));
+/// How often a cluster has done each thing.
+type Acts = Arc<Mutex<HashMap<String, u64>>>;
+
+/// A cluster that fails at every second group, in every way.
+fn failing_cluster() -> (Arc<FakeCluster>, Acts) {
+    let faults = Acts::default();
     let (counted, mut random) = (faults.clone(), Random(1));
     let world = FakeCluster::start(3, move |_, _, _| {
         let act = match random.below(16) {
@@ -111,19 +118,126 @@ async fn under_any_failure_writes_apply_once_with_correct_answers() {
         *counted.lock().unwrap().entry(act_name).or_insert(0) += 1;
         act
     });
-    let clients: Vec<_> = (0..CLIENTS)
-        .map(|seed| tokio::spawn(one_clients_batches(world.clone(), seed)))
-        .collect();
-    let mut writes = 0;
-    for client in clients {
-        writes += client.await.unwrap();
-    }
-    // Each put and each delete has used one version.
+    (world, faults)
+}
+
+/// Waits for the tasks. Each put and each delete of theirs must have used one version.
+async fn check_writes(world: &FakeCluster, tasks: JoinSet<u64>) {
+    let writes: u64 = tasks.join_all().await.iter().sum();
     let versions: u64 = (0..PARTITIONS).map(|number| world.version(number)).sum();
     assert_eq!(versions, writes);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn under_any_failure_writes_apply_once_with_correct_answers() {
+    let (world, faults) = failing_cluster();
+    let mut tasks = JoinSet::new();
+    for seed in 0..6 {
+        tasks.spawn(one_tasks_batches(connect(&world).await, seed, 30, 1));
+    }
+    check_writes(&world, tasks).await;
     let faults = faults.lock().unwrap();
     assert_eq!(faults.len(), 7, "each happened: {faults:?}");
     assert!(faults["CutBehind"] > 50, "{faults:?}");
+}
+
+/// Batches of this size wait for each other.
+const LARGE: u64 = 1024;
+
+#[tokio::test]
+async fn under_any_failure_batches_that_share_groups_get_their_own_answers() {
+    let (world, faults) = failing_cluster();
+    let client = connect(&world).await;
+    let tasks = (0..16).map(|seed| one_tasks_batches(client.clone(), seed, 3, LARGE));
+    check_writes(&world, tasks.collect()).await;
+    assert_eq!(faults.lock().unwrap().len(), 7, "each happened");
+}
+
+/// A large batch of deletes in every partition.
+fn deletes() -> Batch {
+    let mut batch = Batch::new();
+    for key in 0..LARGE as u16 {
+        batch.delete(&key.to_le_bytes()).unwrap();
+    }
+    batch
+}
+
+/// Polls a future once: a batch then waits for others, or has left.
+async fn begin<F: Future>(future: F) -> Pin<Box<F>> {
+    let mut future = Box::pin(future);
+    assert!(poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx).is_pending())).await);
+    future
+}
+
+/// Executes a large batch and begins four more, after which the next one waits. The four never end, because nothing polls them.
+async fn keep_busy(client: &Client) -> Vec<impl Future> {
+    assert!(client.execute(deletes()).await.lost().is_none());
+    let mut busy = Vec::new();
+    for _ in 0..4 {
+        busy.push(begin(client.execute(deletes())).await);
+    }
+    busy
+}
+
+#[tokio::test]
+async fn each_batch_of_a_lost_group_is_told_that_it_may_have_taken_effect() {
+    let world = FakeCluster::start(1, |_, _, options| match options.opens {
+        true => Act::Serve,
+        false => Act::CutBehind,
+    });
+    let client = hasty(&world).await;
+    let execute = |client: Client| async move { client.execute(deletes()).await };
+    let batches: JoinSet<_> = (0..9).map(|_| execute(client.clone())).collect();
+    let answers = batches.join_all().await;
+    let outcomes = answers.iter().flat_map(Answers::iter);
+    let unknown = outcomes.filter(|it| *it == Outcome::Unknown).count() as u64;
+    let versions: u64 = (0..PARTITIONS).map(|number| world.version(number)).sum();
+    assert!(versions <= unknown, "{versions} of {unknown}");
+    assert!(answers.iter().all(|it| it.lost().is_some()));
+}
+
+/// A cluster that announces each group that writes.
+fn announcing_cluster() -> (Arc<FakeCluster>, UnboundedReceiver<()>) {
+    let (announce, groups) = unbounded_channel();
+    let world = FakeCluster::start(1, move |_, _, options| {
+        if options.sequence.is_some() {
+            announce.send(()).unwrap();
+        }
+        Act::Serve
+    });
+    (world, groups)
+}
+
+#[tokio::test]
+async fn a_busy_client_sends_large_batches_in_shared_groups() {
+    let (world, groups) = announcing_cluster();
+    let client = connect(&world).await;
+    let _busy = keep_busy(&client).await;
+    let sixth = begin(client.execute(deletes())).await;
+    let seventh = client.execute(deletes()).await;
+    assert!(seventh.lost().is_none() && sixth.await.lost().is_none());
+    client.close().await.unwrap();
+    assert_eq!(groups.len() as u32, 6 * PARTITIONS);
+}
+
+#[tokio::test]
+async fn a_batch_that_waits_in_vain_is_sent_after_a_while_or_when_it_is_dropped_or_closed() {
+    for ending in ["time", "drop", "close"] {
+        let (world, mut groups) = announcing_cluster();
+        let client = connect(&world).await;
+        let _busy = keep_busy(&client).await;
+        let mut sixth = Some(begin(client.execute(deletes())).await);
+        match ending {
+            "time" => assert!(sixth.take().unwrap().await.lost().is_none()),
+            // On a thread without a runtime.
+            "drop" => std::thread::scope(|scope| drop(scope.spawn(|| drop(sixth.take())))),
+            _ => drop(client.close().await.unwrap()),
+        }
+        for _ in 0..6 * PARTITIONS {
+            let group = tokio::time::timeout(patient().deadline, groups.recv());
+            group.await.expect(ending);
+        }
+    }
 }
 
 #[tokio::test]

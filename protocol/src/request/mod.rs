@@ -22,9 +22,11 @@
 //!
 //! Operations are stored row by row, not in columns; bench/RESULTS.md has the measurement.
 
+mod encoded;
 mod frame;
 mod writer;
 
+pub use encoded::EncodedOperations;
 pub use frame::{FrameContent, RequestCursor, RequestFrame};
 pub use writer::{GROUP_BYTES_MAX, RequestWriter};
 

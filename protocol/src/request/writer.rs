@@ -1,6 +1,6 @@
 //! Writes frames of requests.
 
-use super::{OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_PUT};
+use super::{EncodedOperations, OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_PUT};
 use crate::buffer::SendBuffer;
 use crate::frame::{LENGTH_BYTES, TAG_REQUEST};
 use crate::group_options::{GroupOptions, OPENING, OPTIONS_BYTES_MAX};
@@ -28,6 +28,7 @@ const _: () = {
             <= FRAME_OVERHEAD_BYTES_MAX
     );
     assert!(OPENING.len() == OPERATION_BYTES_MIN);
+    assert!(GROUP_BYTES_MAX / OPERATION_BYTES_MIN <= OPERATIONS_PER_GROUP_MAX);
 };
 
 /// Writes one frame of a request directly into a send buffer.
@@ -147,7 +148,7 @@ impl<'a> RequestWriter<'a> {
         if !self.make_room(partition, epoch, key.len(), length_bytes + value_bytes) {
             return None;
         }
-        self.write_key(TAG_PUT, key);
+        write_key(self.out, TAG_PUT, key);
         self.out.put_varint(value_bytes as u64);
         let value_at = self.out.filled;
         self.out.filled += value_bytes;
@@ -182,6 +183,16 @@ impl<'a> RequestWriter<'a> {
         self.open_flagged((partition, epoch), options, operations_bytes)
     }
 
+    /// Adds operations to the group that was [begun](Self::begin_group) last.
+    ///
+    /// # Panics
+    /// When no group is open. The group must have been begun with room for the operations.
+    pub fn encoded(&mut self, operations: &EncodedOperations) {
+        let group = self.open.as_mut().expect("the caller has begun a group");
+        group.operations += operations.count() as u16;
+        self.out.put(operations.as_bytes());
+    }
+
     /// Adds a group that opens a stream in `partition`. Returns `false` if it does not fit.
     pub fn open_stream(&mut self, partition: u32, epoch: u64) -> bool {
         let fits = self.open_flagged((partition, epoch), &GroupOptions::OPENING, OPENING.len());
@@ -210,7 +221,7 @@ impl<'a> RequestWriter<'a> {
         };
         let fits = self.open_flagged((partition, epoch), &options, Operation::Get { key }.bytes());
         if fits {
-            self.write_key(TAG_GET, key);
+            write_key(self.out, TAG_GET, key);
             if let Some(group) = &mut self.open {
                 group.operations = 1;
             }
@@ -250,17 +261,9 @@ impl<'a> RequestWriter<'a> {
     fn key_only(&mut self, tag: u8, partition: u32, epoch: u64, key: Key<'_>) -> bool {
         let fits = self.make_room(partition, epoch, key.len(), 0);
         if fits {
-            self.write_key(tag, key);
+            write_key(self.out, tag, key);
         }
         fits
-    }
-
-    #[inline]
-    fn write_key(&mut self, tag: u8, key: Key<'_>) {
-        self.out.bytes[self.out.filled] = tag;
-        self.out.filled += 1;
-        self.out.put_varint(key.len() as u64);
-        self.out.put_key(key);
     }
 
     /// Makes space for an operation with a key of `key_bytes` and `value_field_bytes` more, in an open group of its partition.
@@ -321,4 +324,13 @@ impl<'a> RequestWriter<'a> {
                 .patch(group.counts_at + 2, &bytes.to_le_bytes()[..3]);
         }
     }
+}
+
+/// Writes the start of an operation into reserved space.
+#[inline(always)]
+pub(super) fn write_key(out: &mut SendBuffer, tag: u8, key: Key<'_>) {
+    out.bytes[out.filled] = tag;
+    out.filled += 1;
+    out.put_varint(key.len() as u64);
+    out.put_key(key);
 }

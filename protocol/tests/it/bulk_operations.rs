@@ -1,6 +1,9 @@
 //! Writing operations and taking answers in bulk gives the same bytes and answers as one by one.
 
-use batchkv_protocol::{Answer, AnswerFrame, AnswerWriter, Position, RequestWriter, SendBuffer};
+use batchkv_protocol::request::EncodedOperations;
+use batchkv_protocol::{
+    Answer, AnswerFrame, AnswerWriter, GroupOptions, Operation, Position, RequestWriter, SendBuffer,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::num::NonZeroU64;
@@ -44,6 +47,34 @@ proptest! {
     #[test]
     fn many_gets_are_written_as_one_by_one(gets in words()) {
         prop_assert_eq!(frames(&gets, true), frames(&gets, false));
+    }
+
+    #[test]
+    fn encoded_operations_are_written_as_one_by_one(
+        parts in vec((0..300_usize, vec((0..4_u8, vec(any::<u8>(), 1..12), 0..300_usize), 1..12)), 1..4),
+    ) {
+        let [mut one_by_one, mut together] = [SendBuffer::default(), SendBuffer::default()];
+        let mut writers = [&mut one_by_one, &mut together].map(|out| RequestWriter::begin(out, 1));
+        let options = GroupOptions { versions: true, ..GroupOptions::default() };
+        prop_assert!(writers.iter_mut().all(|writer| writer.begin_group((7, 1), &options, 12_000)));
+        for (room, drawn) in &parts {
+            let mut encoded = EncodedOperations::with_capacity(*room);
+            for (kind, key, value_bytes) in drawn {
+                let (key, value) = (key.into(), &vec![9; *value_bytes]);
+                let operation = match kind {
+                    0 => Operation::Put { key, value },
+                    1 => Operation::Delete { key },
+                    _ => Operation::Get { key },
+                };
+                prop_assert!(writers[0].operation(7, 1, operation));
+                if *kind < 2 || !encoded.try_push_short_get(key) {
+                    encoded.push(operation);
+                }
+            }
+            writers[1].encoded(&encoded);
+        }
+        writers.into_iter().for_each(|writer| writer.finish(true));
+        prop_assert_eq!(together.pending(), one_by_one.pending());
     }
 
     #[test]

@@ -1,0 +1,214 @@
+//! The groups that the library sends to a cluster. Each carries a part of one batch, or parts of several.
+
+use super::batch_split::{GroupKind, fits};
+use super::execution::DuePart;
+use super::group_request::GroupRequest;
+use super::group_sender::{GroupSender, SenderTask};
+use super::partition_group::{GroupRequirements, PartitionGroup};
+use crate::answers::RequestOutcomes;
+use crate::client::Options;
+use crate::connection_pool::ConnectionPool;
+use crate::operation_kind::{AnswerMismatch, OperationKind};
+use crate::pipelined_request::{LostRequest, PipelinedRequest};
+use batchkv_protocol::group_options::VERSION_BYTES;
+use batchkv_protocol::{Answer, AnswerFrame, Freshness, RequestWriter};
+use std::iter::repeat_n;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+/// Packs parts into groups, and sends these.
+#[derive(Debug)]
+pub(super) struct PartSender {
+    pub(super) groups: Arc<GroupSender<SharedGroup>>,
+    pub(super) options: Options,
+    /// Spreads groups over connections.
+    turn: AtomicUsize,
+}
+
+impl PartSender {
+    pub(super) fn new(
+        pool: ConnectionPool<GroupRequest<SharedGroup>>,
+        options: Options,
+    ) -> Arc<Self> {
+        let partitions = pool.routes().live().partitioning().partitions();
+        let newest = (0..partitions).map(|_| AtomicU64::new(0)).collect();
+        let spawn = |task: SenderTask<SharedGroup>| drop(tokio::spawn(task.run()));
+        Arc::new(Self {
+            groups: GroupSender::new(pool, newest, spawn),
+            options,
+            turn: AtomicUsize::new(0),
+        })
+    }
+
+    /// Groups of one kind follow each other on one connection, so that their leader takes them into the same round.
+    pub(super) fn send(self: &Arc<Self>, mut parts: Vec<DuePart>) {
+        parts.sort_by_key(|due| due.part().group_kind());
+        let (mut parts, mut last) = (parts.into_iter().peekable(), None);
+        while let Some(first) = parts.next() {
+            let kind = first.part().group_kind();
+            let turn = match last {
+                Some((last_kind, turn)) if last_kind == kind => turn,
+                _ => self.turn.fetch_add(1, Ordering::Relaxed),
+            };
+            last = Some((kind, turn));
+            let mut group = SharedGroup::new(self, turn, first);
+            while let Some(due) = parts.next_if(|due| group.has_room_for(due)) {
+                group.add(due);
+            }
+            self.groups.send(group);
+        }
+    }
+}
+
+/// A group of parts. When it has ended, it sends the next part of each one's lane.
+pub(crate) struct SharedGroup {
+    sender: Arc<PartSender>,
+    kind: GroupKind,
+    turn: usize,
+    bytes: usize,
+    members: Vec<GroupMember>,
+    /// The member that was used last.
+    current: usize,
+}
+
+struct GroupMember {
+    due: DuePart,
+    /// Its operations in the group.
+    range: Range<usize>,
+    outcomes: RequestOutcomes,
+}
+
+impl SharedGroup {
+    fn new(sender: &Arc<PartSender>, turn: usize, first: DuePart) -> Self {
+        let mut group = Self {
+            sender: Arc::clone(sender),
+            kind: first.part().group_kind(),
+            turn,
+            bytes: 0,
+            members: Vec::new(),
+            current: 0,
+        };
+        group.add(first);
+        group
+    }
+
+    fn has_room_for(&self, due: &DuePart) -> bool {
+        due.part().group_kind() == self.kind && fits(self.bytes + due.part().operations.bytes())
+    }
+
+    fn add(&mut self, due: DuePart) {
+        let (start, operations) = (self.operations(), due.part().operations.count());
+        self.bytes += due.part().operations.bytes();
+        self.members.push(GroupMember {
+            due,
+            range: start..start + operations,
+            outcomes: RequestOutcomes::with_operations(operations),
+        });
+    }
+
+    /// The member that has operation `index` of the group, and the operation's index in it. The index after the last
+    /// operation belongs to the last member.
+    #[inline]
+    fn member(&mut self, index: usize) -> (&mut GroupMember, usize) {
+        if !self.members[self.current].range.contains(&index) {
+            self.current = self.members.partition_point(|it| it.range.start <= index) - 1;
+        }
+        let member = &mut self.members[self.current];
+        let index = index - member.range.start;
+        (member, index)
+    }
+}
+
+impl PartitionGroup for SharedGroup {
+    fn requirements(&self) -> GroupRequirements {
+        let options = &self.sender.options;
+        GroupRequirements {
+            partition: self.kind.partition,
+            writes: !self.kind.only_reads,
+            versions: self.kind.versions,
+            reads: options.reads,
+            ack: options.ack,
+            bytes_max: self.bytes,
+            deadline: options.deadline,
+            turn: self.turn,
+        }
+    }
+
+    fn begin_group(&mut self, _epoch: u64, _is_resent: bool) {}
+
+    fn refused(&mut self, first: usize, refusal: Answer<'static>) {
+        for index in first..self.operations() {
+            let (member, index) = self.member(index);
+            member.outcomes.take(index, refusal);
+        }
+    }
+
+    fn is_wanted(&self) -> bool {
+        self.members.iter().any(|member| member.due.is_wanted())
+    }
+}
+
+impl PipelinedRequest for SharedGroup {
+    fn operations(&self) -> usize {
+        self.members.last().map_or(0, |last| last.range.end)
+    }
+
+    fn write(&mut self, _index: usize, _frame: &mut RequestWriter<'_>) -> bool {
+        unreachable!("`write_some` writes the whole group")
+    }
+
+    fn write_some(&mut self, _index: usize, frame: &mut RequestWriter<'_>) -> usize {
+        for member in &self.members {
+            frame.encoded(&member.due.part().operations);
+        }
+        self.operations()
+    }
+
+    #[inline]
+    fn answer(&mut self, index: usize, answer: Answer<'_>) -> Result<(), AnswerMismatch> {
+        let versions = self.kind.versions;
+        let (member, index) = self.member(index);
+        let kind = member.due.part().kind(index);
+        kind.check_with_versions(&answer, versions)?;
+        match answer {
+            Answer::Value(stored) if versions => {
+                let (value, version) = stored.split_at(stored.len() - VERSION_BYTES);
+                member.outcomes.take_version(index, value, version);
+            }
+            answer => member.outcomes.take(index, answer),
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn take_values(&mut self, index: usize, frame: &mut AnswerFrame<'_>) -> usize {
+        if self.kind.versions {
+            return 0;
+        }
+        let (member, index) = self.member(index);
+        let gets = repeat_n(OperationKind::Get, member.due.part().gets_from(index));
+        member.outcomes.take_values(index, gets, frame)
+    }
+
+    fn fresh(&mut self, freshness: Freshness) {
+        for member in &mut self.members {
+            member.outcomes.freshness = Some(freshness);
+        }
+    }
+
+    fn answered(&mut self, _operations: usize) {}
+
+    fn ended(self, outcome: Result<(), LostRequest>) {
+        let end = |mut member: GroupMember| {
+            if let Err(lost) = &outcome {
+                let Range { start, end } = member.range;
+                let sent = lost.sent.clamp(start, end) - start;
+                member.outcomes.lose(sent, Arc::clone(&lost.cause));
+            }
+            member.due.end(member.outcomes)
+        };
+        let next = self.members.into_iter().filter_map(end);
+        self.sender.send(next.collect());
+    }
+}
