@@ -12,6 +12,9 @@ use std::hint::black_box;
 use std::ops::BitXor;
 use std::sync::Arc;
 
+/// A CPU's prefetcher follows the values of a few requests at a time. With more, a program that reads them in the order of the
+/// batch would wait for the memory of each value alone.
+const PREFETCHED_REQUESTS_MAX: usize = 4;
 /// Outcomes of a request that an iterator reads ahead at a time, and the most bytes of their values.
 const READ_AHEAD: usize = 64;
 const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
@@ -249,9 +252,10 @@ impl Answers {
     /// All outcomes, in the order of the batch.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Outcome<'_>> {
-        self.slots.iter().map(|slot| {
+        let is_scattered = self.replies.len() > PREFETCHED_REQUESTS_MAX;
+        self.slots.iter().map(move |slot| {
             let (reply, index) = (&self.replies[slot.reply as usize], slot.index as usize);
-            if index % READ_AHEAD == 0 {
+            if is_scattered && index % READ_AHEAD == 0 {
                 reply.read_ahead(index);
             }
             reply.outcome(index)
@@ -424,8 +428,7 @@ impl RequestOutcomes {
         &self.values[at..at + bytes as usize]
     }
 
-    /// Brings the outcomes from `index` on into the CPU's cache, and the start of their values. The order of a batch alternates
-    /// between more requests than the CPU's prefetcher follows, so a program would wait for the memory of each value alone.
+    /// Brings the outcomes from `index` on into the CPU's cache, and the start of their values.
     #[inline(never)]
     fn read_ahead(&self, index: usize) {
         let kept = self.kept.iter().skip(index).take(READ_AHEAD);
@@ -477,13 +480,17 @@ mod tests {
 
     #[test]
     fn values_may_arrive_in_any_order() {
-        let mut outcomes = RequestOutcomes::with_operations(3);
-        for (index, value) in [(2, "plum"), (1, "pear"), (0, "apple")] {
-            outcomes.take(index, Answer::Value(value.as_bytes()));
+        let values = ["apple", "pear", "plum"].map(str::as_bytes);
+        let requests = PREFETCHED_REQUESTS_MAX + 1;
+        let mut answers = Answers::with_operations(3 * requests);
+        for request in 0..requests as u32 {
+            let mut outcomes = RequestOutcomes::with_operations(3);
+            for index in [2, 1, 0] {
+                outcomes.take(index, Answer::Value(values[index]));
+            }
+            answers.add(3 * request..3 * request + 3, outcomes);
         }
-        let mut answers = Answers::with_operations(3);
-        answers.add(0..3, outcomes);
-        let expected = ["apple", "pear", "plum"].map(|it| Outcome::Value(it.as_bytes()));
+        let expected = values.map(Outcome::Value).repeat(requests);
         assert!(answers.iter().eq(expected));
     }
 }
