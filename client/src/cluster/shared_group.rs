@@ -201,8 +201,10 @@ impl PipelinedRequest for SharedGroup {
 
     fn ended(self, outcome: Result<(), LostRequest>) {
         let end = |mut member: GroupMember| {
-            if let Err(lost) = &outcome {
-                let Range { start, end } = member.range;
+            let Range { start, end } = member.range;
+            if let Err(lost) = &outcome
+                && lost.answered < end
+            {
                 let sent = lost.sent.clamp(start, end) - start;
                 member.outcomes.lose(sent, Arc::clone(&lost.cause));
             }

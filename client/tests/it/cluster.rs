@@ -179,21 +179,24 @@ async fn keep_busy(client: &Client) -> Vec<impl Future> {
     busy
 }
 
+/// Only the first half of each group is ever answered.
 #[tokio::test]
-async fn each_batch_of_a_lost_group_is_told_that_it_may_have_taken_effect() {
-    let world = FakeCluster::start(1, |_, _, options| match options.opens {
+async fn each_batch_of_a_lost_group_is_told_its_own_outcome() {
+    let world = FakeCluster::start(PARTITIONS, |_, _, options| match options.opens {
         true => Act::Serve,
-        false => Act::CutBehind,
+        false => Act::CutAmid,
     });
     let client = hasty(&world).await;
     let execute = |client: Client| async move { client.execute(deletes()).await };
     let batches: JoinSet<_> = (0..9).map(|_| execute(client.clone())).collect();
-    let answers = batches.join_all().await;
-    let outcomes = answers.iter().flat_map(Answers::iter);
-    let unknown = outcomes.filter(|it| *it == Outcome::Unknown).count() as u64;
+    let mut sent = 0;
+    for answers in batches.join_all().await {
+        let is_answered = |it| matches!(it, Outcome::Deleted { .. });
+        assert_eq!(answers.lost().is_none(), answers.iter().all(is_answered));
+        sent += answers.iter().filter(|it| *it != Outcome::NotSent).count() as u64;
+    }
     let versions: u64 = (0..PARTITIONS).map(|number| world.version(number)).sum();
-    assert!(versions <= unknown, "{versions} of {unknown}");
-    assert!(answers.iter().all(|it| it.lost().is_some()));
+    assert!(versions <= sent, "{versions} of {sent}");
 }
 
 /// A cluster that announces each group that writes.
