@@ -125,9 +125,9 @@ export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-42}
 # The tests start the launcher some hundred times.
 unset PYTHONDONTWRITEBYTECODE
 
-step python3 -m launcher.tools
+step python3 -m bench.launcher.tools
 check_python() {
-    python3 -m launcher.tools plots/requirements.txt tests/requirements.txt
+    python3 -m bench.launcher.tools plots/requirements.txt tests/requirements.txt
     install_ioredis
     .venv/bin/ruff check
     .venv/bin/mypy
@@ -170,7 +170,7 @@ failed=()
 step env RUST_TEST_THREADS=4 cargo test --workspace --no-fail-fast || failed+=('cargo test')
 # Each skipped test is named, with its reason, just above the last line.
 beside 'Python tests' .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "${pytest_flags[@]}" \
-    plots/tests launcher/tests tests
+    plots/tests bench/launcher/tests tests
 joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
 joined 'Python tests' || failed+=('Python tests')
 if [ "${#failed[@]}" != 0 ]; then

@@ -21,9 +21,9 @@ from pathlib import Path
 from statistics import median
 
 from bench import cleanup, cluster_run
-from launcher.errors import LaunchError
-from launcher.signals import postponed
-from launcher.study import measurement, servers
+from bench.launcher.errors import LaunchError
+from bench.launcher.signals import postponed
+from bench.launcher.study import measurement, servers
 
 # The best of 128, 512, 2048 and 8192 operations per batch, each with eight batches under way.
 REDIS_JOB = ("--batch-size", "512", "--tasks", "8", "--connections", "8")

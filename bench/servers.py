@@ -17,7 +17,7 @@ from pathlib import Path
 
 from bench import cluster_run
 from bench.cluster import idle_cluster
-from launcher.cluster import missing, uneven
+from bench.launcher.cluster import missing, uneven
 
 # The time limit for a cluster to spread its partitions.
 SPREAD_SECS = 120

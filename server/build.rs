@@ -1,1 +1,1 @@
-../driver/build.rs
+../bench/driver/build.rs

@@ -41,8 +41,8 @@ from pathlib import Path
 CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(CHECKOUT))
 
-from launcher.cluster import missing  # noqa: E402
-from launcher.tools import build  # noqa: E402
+from bench.launcher.cluster import missing  # noqa: E402
+from bench.launcher.tools import build  # noqa: E402
 
 REPLICAS = 3
 FAULT_SECS = 9

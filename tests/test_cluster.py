@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, children, programs_absent, run
 
-from launcher.preflight import local_ports
+from bench.launcher.preflight import local_ports
 
 ADMIN = PROGRAMS / "batchkv-admin"
 SERVERS = 3

@@ -50,7 +50,7 @@ def test_files_that_are_named_exist(document: Path) -> None:
 
 @each_document
 def test_metrics_that_are_named_exist(document: Path) -> None:
-    sources = [*(CHECKOUT / "server/src").rglob("*.rs"), *(CHECKOUT / "driver/src").rglob("*.rs")]
+    sources = [*(CHECKOUT / "server/src").rglob("*.rs"), *(CHECKOUT / "bench/driver/src").rglob("*.rs")]
     code = "".join(source.read_text(encoding="utf-8") for source in sources)
     known = set(re.findall(r'"(batchkv_[a-z_]+)"', code))
     named = re.findall(r"batchkv_(?:server|cluster)_[a-z_]+\b(?!\.)", document.read_text(encoding="utf-8"))

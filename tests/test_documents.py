@@ -18,7 +18,7 @@ from threading import Timer
 import pytest
 from support import CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
-from launcher.preflight import local_ports
+from bench.launcher.preflight import local_ports
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
@@ -163,7 +163,7 @@ KNOWN = {
     "./test.sh": lambda *_: run("./test.sh", "--help"),
     "bench/": measurement,
     "cargo bench": ignored,
-    "cargo build": ignored,  # launcher/tests/test_tools.py, test.sh
+    "cargo build": ignored,  # bench/launcher/tests/test_tools.py, test.sh
     "cargo doc": ignored,  # test.sh
     "cargo run": ignored,  # test.sh builds them
     "cargo test": ignored,  # test.sh

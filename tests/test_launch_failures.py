@@ -40,7 +40,7 @@ def nodes(fake: Launcher, tmp_path: Path) -> tuple[str, ...]:
 
 
 def free_port() -> int:
-    from launcher.preflight import local_ports
+    from bench.launcher.preflight import local_ports
 
     return local_ports(1)[0]
 

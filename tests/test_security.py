@@ -13,7 +13,7 @@ import pytest
 from restarts import Cluster, judge, load
 from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, SHORT, programs_absent, run
 
-from launcher.preflight import local_ports
+from bench.launcher.preflight import local_ports
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 

@@ -19,10 +19,10 @@ from pathlib import Path
 import pytest
 from support import CHECKOUT, RUN_SECS_MAX, SHORT, Launcher, wait_for_end
 
-from launcher.preflight import claim, local_ports
+from bench.launcher.preflight import claim, local_ports
 
 SSHD = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
-MANIFEST = CHECKOUT / "launcher" / "tests" / "data" / "geni-get.json"
+MANIFEST = CHECKOUT / "bench" / "launcher" / "tests" / "data" / "geni-get.json"
 PRIVILEGE_SEPARATION = Path("/run/sshd")
 
 

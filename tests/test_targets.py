@@ -11,8 +11,8 @@ import pytest
 from own_machine import until
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
-from launcher.preflight import local_ports
-from launcher.study import servers
+from bench.launcher.preflight import local_ports
+from bench.launcher.study import servers
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 SHORT = ("--records", "2000", "--tasks", "4", "--batch-size", "64", "--secs", "1", "--warmup-secs", "0")

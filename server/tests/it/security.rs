@@ -18,7 +18,7 @@ use batchkv_server::listeners::Listeners;
 use crate::common::{Peer, Server, directory, wait_until};
 use crate::in_process::with_server;
 
-#[path = "../../../admin/src/certificates.rs"]
+#[path = "../../admin/src/certificates.rs"]
 mod certificates;
 
 /// A cluster's files, and a user for each set of roles.

@@ -1,0 +1,22 @@
+//! Tests of the driver against servers in the same process. They are one program, so that the shared code is built once.
+
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test stops at the first thing that fails"
+)]
+
+mod audit;
+mod cluster;
+#[path = "../../../../client/tests/it/common/mod.rs"]
+mod common;
+#[path = "../../../../client/tests/it/fake_cluster/mod.rs"]
+mod fake_cluster;
+mod faulty_servers;
+mod harness;
+mod incomplete_servers;
+mod proxy;
+mod run;
+mod scans;
+mod stalls;
+mod targets;
+mod values;

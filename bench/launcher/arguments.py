@@ -1,0 +1,286 @@
+"""The command line of run-cluster.sh: checks it and converts it to a Config."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import deque
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.launcher import config_file, events
+from bench.launcher.errors import UsageError
+from bench.launcher.events import Event
+
+USAGE = """\
+Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
+
+Builds batchkv, starts its servers and clients, and leaves results, pictures and report.html in logs/latest/.
+Without flags: the nodes of this CloudLab experiment, half of them servers; elsewhere one server
+and one client on this machine.
+
+  --servers N          servers to start; they run on the first nodes
+  --clients N          clients to start; they run on the nodes after the servers
+  --replicas R         the servers are a replicated cluster: each partition is on R of them; on this
+                       machine R servers unless --servers says otherwise
+  --server-args ARGS   flags for every batchkv-server, in one shell-quoted string; of -port and
+                       --listen only the port counts, the address is always the node's own
+  --client-args ARGS   flags for every batchkv-client, in one shell-quoted string
+
+Every flag that is not named here goes to every client (batchkv-client --help explains them), as
+--tasks 256 --secs 60 --theta 0.9 do; one that no client takes, as --reads lease, goes to every server.
+
+Faults, in the measured window; events.csv, the pictures and the report tell what became of them:
+  --event 'TIME WHAT'  may be given several times, or with `and` between; TIME is 10s, 500ms or bare
+                       seconds from the window's begin, WHAT is kill T, stop T (SIGTERM), restart [T],
+                       pause T SECS, transfer, add (one more server joins), drain T (its partitions leave,
+                       then it ends), cut A|B [SECS], cut A>B [SECS], slow T BYTES_PER_SEC, heal; T a
+                       server's number, leader, follower, directory (its leader) or random, A and B
+                       several of them with commas, also clients, as client0, or `rest`: all other servers
+  --isolate            each program of this machine in a network namespace of its own, which links need
+                       to be cut and slowed here; needs root, as on other nodes iptables and tc do
+
+Where:
+  --hosts-file FILE    nodes to use, one a line: [user@]name[:ssh_port] [data_address]
+  --local              processes of this machine, even on CloudLab
+  --tls                all connections by TLS, with a certificate and a user that are made for the run
+  --ssh-option OPTION  one more `-o OPTION` for ssh; may be given several times
+  --kubernetes KUBECTL the servers that deploy/kubernetes started; KUBECTL is the command that reaches them, like
+                       kubectl or 'kubectl --context C --namespace N'. --servers is the number of pods during the run,
+                       and events are stop T, restart (all, one after the other) and drain T (the last)
+  --tools-image IMAGE  with --kubernetes: an image with tar and sleep, for a second container beside the client
+                       (default: busybox)
+
+  --config FILE        flags from a TOML file whose keys are their names, `events` a list; typed ones win
+  --bin-dir DIR        run the programs in DIR and build nothing
+  --logs DIR           where results go (default: logs)
+  --no-plots           draw no pictures, make no report
+  --details            print the whole summary: latency in parts, servers, nodes, every check
+  --strict             exit with 3 when the run is only QUALIFIED
+  --list-nodes         print the machines that would be used, one a line, and do nothing else;
+                       none where all programs would run on this machine
+  --help               this text
+
+Exit codes: 0 the run's verdict is VALID or QUALIFIED, 1 INVALID or failed, 2 wrong usage,
+3 QUALIFIED with --strict.
+"""
+
+VALUE_FLAGS = (
+    "--servers", "--clients", "--replicas", "--server-args", "--client-args", "--hosts-file", "--ssh-option",
+    "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image",
+)  # fmt: skip
+REPEATABLE = ("--ssh-option", "--event")
+SWITCHES = ("--local", "--tls", "--isolate", "--no-plots", "--details", "--strict", "--list-nodes", "--help")
+POSITIONALS = ("--servers", "--clients", "--server-args", "--client-args")
+
+# The plan sets these; a second value would make the nodes disagree.
+RESERVED_SERVER_FLAGS = (
+    "--server-index", "--servers", "--stats-file", "--resources-file",
+    "--cluster", "--bootstrap", "--join", "--replicas", "--peer-listen",
+)  # fmt: skip
+RESERVED_CLIENT_FLAGS = ("--hosts", "--client", "--barrier", "--output", "--strict")
+RESERVED_FLAGS = (*RESERVED_SERVER_FLAGS, *RESERVED_CLIENT_FLAGS, "--listen", "--port")
+
+
+@dataclass(frozen=True)
+class Config:
+    """A checked command line. Counts and ports that are `None` are decided once the nodes are known."""
+
+    servers: int | None = None
+    clients: int | None = None
+    replicas: int | None = None  # None: servers of static partitions
+    server_args: tuple[str, ...] = ()
+    client_args: tuple[str, ...] = ()
+    # Flags, each with its value, whose program is not known yet.
+    passed_on: tuple[tuple[str, ...], ...] = ()
+    events: tuple[Event, ...] = ()
+    server_port: int | None = None
+    hosts_file: Path | None = None
+    local: bool = False
+    tls: bool = False
+    isolate: bool = False
+    ssh_options: tuple[str, ...] = ()
+    kubernetes: tuple[str, ...] = ()  # the command that reaches the servers there
+    tools_image: str = "busybox"
+    bin_dir: Path | None = None
+    logs: Path = Path("logs")
+    plots: bool = True
+    details: bool = False
+    strict: bool = False
+    list_nodes: bool = False
+    help: bool = False
+
+
+def parse(argv: list[str]) -> Config:
+    """Converts the words after `run-cluster.sh` to a Config; raises UsageError."""
+    values, turned, passed_on = _read(argv)
+    switches = {flag for flag, is_on in turned.items() if is_on}
+    if "--help" in switches:
+        return Config(help=True)
+    if "--isolate" in switches and "--hosts-file" in values:
+        raise UsageError("--isolate is for servers of this machine: leave --hosts-file out")
+    if "--local" in switches and "--hosts-file" in values:
+        raise UsageError("--local and --hosts-file exclude each other: give one of them")
+    server_args, port = _take_port(_words("--server-args", values))
+    client_args = _words("--client-args", values)
+    _refuse("--server-args", server_args, RESERVED_SERVER_FLAGS)
+    _refuse("--client-args", client_args, RESERVED_CLIENT_FLAGS)
+    for flag, *_ in passed_on:
+        _refuse("", (flag,), RESERVED_FLAGS)
+    return Config(
+        servers=_count("--servers", values),
+        clients=_count("--clients", values),
+        replicas=_count("--replicas", values),
+        server_args=server_args,
+        client_args=client_args,
+        passed_on=tuple(passed_on),
+        events=tuple(event for text in values.get("--event", ()) for event in events.parse_all(text)),
+        server_port=port,
+        hosts_file=_path("--hosts-file", values),
+        local="--local" in switches,
+        tls="--tls" in switches,
+        isolate="--isolate" in switches,
+        ssh_options=tuple(values.get("--ssh-option", ())),
+        kubernetes=_words("--kubernetes", values),
+        tools_image=values.get("--tools-image", ["busybox"])[0],
+        bin_dir=_path("--bin-dir", values),
+        logs=_path("--logs", values) or Path("logs"),
+        plots="--no-plots" not in switches,
+        details="--details" in switches,
+        strict="--strict" in switches,
+        list_nodes="--list-nodes" in switches,
+    )
+
+
+def _read(argv: list[str]) -> tuple[dict[str, list[str]], dict[str, bool], list[tuple[str, ...]]]:
+    """The command line, completed with the flags of --config FILE that it does not contain; in the form of `_split`."""
+    values, switches, passed_on = _split(argv)
+    path = _path("--config", values)
+    if path is None:
+        return values, switches, passed_on
+    filed = _split(config_file.read(path, VALUE_FLAGS, REPEATABLE))
+    args = (_words(flag, values) for flag in ("--client-args", "--server-args"))
+    typed = {_name(word) for words in (*passed_on, *args) for word in words if _is_flag(word)}
+    left_open = [words for words in filed[2] if _name(words[0]) not in typed]
+    return filed[0] | values, filed[1] | switches, left_open + passed_on
+
+
+def _name(word: str) -> str:
+    return word.lstrip("-").partition("=")[0]
+
+
+def _split(
+    argv: list[str],
+) -> tuple[dict[str, list[str]], dict[str, bool], list[tuple[str, ...]]]:
+    """Sorts words into flag values (positional ones under their flag's name), switches, and words for the programs."""
+    values: dict[str, list[str]] = {}
+    switches: dict[str, bool] = {}
+    positionals: list[str] = []
+    passed_on: list[tuple[str, ...]] = []
+    words = deque(argv)
+    while words:
+        word = words.popleft()
+        flag, equals, value = _double_dash(word).partition("=")
+        if flag in VALUE_FLAGS:
+            values.setdefault(flag, []).append(value if equals else _next(words, flag))
+        elif flag in SWITCHES and not equals:
+            switches[flag] = True
+        elif config_file.opposite(flag) in SWITCHES and not equals:
+            switches[config_file.opposite(flag)] = False
+        elif _is_flag(word):
+            # No list contains the flags that take a value: if a flag lacks its value, its program refuses it.
+            has_value = not equals and words and not _is_flag(words[0])
+            passed_on.append((word, words.popleft()) if has_value else (word,))
+        else:
+            positionals.append(word)
+    _add_positionals(values, positionals)
+    for flag, given in values.items():
+        if len(given) > 1 and flag not in REPEATABLE:
+            raise UsageError(f"{flag} was given more than once: {', '.join(given)}")
+    return values, switches, passed_on
+
+
+def _double_dash(word: str) -> str:
+    """Changes one dash to two in a flag of this program."""
+    if word == "-h":
+        return "--help"
+    own = f"-{word}".partition("=")[0] in VALUE_FLAGS + SWITCHES
+    return f"-{word}" if own else word
+
+
+def _is_flag(word: str) -> bool:
+    """Whether a word is a single flag: neither a negative number nor several words in one string."""
+    return re.fullmatch(r"--?[A-Za-z]\S*", word) is not None
+
+
+def _next(words: deque[str], flag: str) -> str:
+    if not words:
+        raise UsageError(f"{flag} needs a value")
+    return words.popleft()
+
+
+def _add_positionals(values: dict[str, list[str]], positionals: list[str]) -> None:
+    if len(positionals) > len(POSITIONALS):
+        raise UsageError(
+            f"unexpected argument {positionals[len(POSITIONALS)]!r}: at most four are allowed, "
+            "[servers] [clients] [server_args] [client_args]"
+        )
+    for flag, value in zip(POSITIONALS, positionals):
+        values.setdefault(flag, []).append(value)
+
+
+def _count(flag: str, values: dict[str, list[str]]) -> int | None:
+    if flag not in values:
+        return None
+    text = values[flag][0]
+    if not text.isascii() or not text.isdigit() or int(text) == 0:
+        raise UsageError(f"{flag} is {text!r}, but must be a whole number of 1 or more")
+    return int(text)
+
+
+def _path(flag: str, values: dict[str, list[str]]) -> Path | None:
+    if flag not in values:
+        return None
+    if not values[flag][0]:
+        raise UsageError(f"{flag} is empty, but must be a path: is a variable not set?")
+    return Path(values[flag][0]).expanduser()
+
+
+def _words(flag: str, values: dict[str, list[str]]) -> tuple[str, ...]:
+    text = values.get(flag, [""])[0]
+    try:
+        return tuple(shlex.split(text))
+    except ValueError as error:
+        raise UsageError(f"{flag} is {text!r}, which is not well quoted: {error}") from None
+
+
+def _take_port(words: tuple[str, ...]) -> tuple[tuple[str, ...], int | None]:
+    """Removes `-port P` and `--listen ADDRESS:P` from the server's flags, and returns the port."""
+    rest: list[str] = []
+    port: int | None = None
+    remaining = deque(words)
+    while remaining:
+        word = remaining.popleft()
+        flag, equals, value = word.partition("=")
+        if flag in ("-port", "--port", "-listen", "--listen"):
+            if not equals:
+                value = _next(remaining, f"{flag} in --server-args")
+            port = _port(flag, value)
+        else:
+            rest.append(word)
+    return tuple(rest), port
+
+
+def _port(flag: str, value: str) -> int:
+    digits = value.rpartition(":")[2]
+    if not digits.isascii() or not digits.isdigit() or not 1 <= int(digits) <= 65535:
+        raise UsageError(f"{flag} is {value!r} in --server-args: its port must be 1 to 65535")
+    return int(digits)
+
+
+def _refuse(flag: str, words: tuple[str, ...], reserved: tuple[str, ...]) -> None:
+    for word in words:
+        long_form = "-" + word if word.startswith("-") and not word.startswith("--") else word
+        if long_form.partition("=")[0] in reserved:
+            where = f" in {flag}" if flag else ""
+            raise UsageError(f"{word!r}{where} is set by run-cluster.sh itself: leave it out")

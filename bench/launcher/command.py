@@ -1,0 +1,34 @@
+"""A command line of run-cluster.sh, from its words to its exit code."""
+
+from __future__ import annotations
+
+import shlex
+
+from bench.launcher import kubernetes, launch
+from bench.launcher.arguments import USAGE, parse
+from bench.launcher.errors import LaunchError, reason
+from bench.launcher.terminal import say, warn
+
+
+def execute(argv: list[str]) -> int:
+    """Executes a command line of run-cluster.sh and returns its exit code, after an error message if there was an error."""
+    try:
+        config = parse(argv)
+        if config.help:
+            say(USAGE.rstrip())
+            return 0
+        if config.list_nodes:
+            for host in launch.find_hosts(config):
+                say(host.login)
+            return 0
+        run = kubernetes.run if config.kubernetes else launch.run
+        return run(config, shlex.join(["./run-cluster.sh", *argv]))
+    except LaunchError as error:
+        warn(str(error))
+        return error.exit_code
+    except KeyboardInterrupt:
+        warn("interrupted; everything that was started has been stopped")
+        return launch.INTERRUPTED
+    except OSError as error:
+        warn(reason(error))
+        return 1

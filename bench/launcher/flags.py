@@ -1,0 +1,67 @@
+"""Finds the program that takes a flag unknown to the launcher: it asks the programs and keeps no list."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from bench.launcher.arguments import Config
+from bench.launcher.plan import founding_flags
+
+# The client's default value.
+WINDOW_SECS_DEFAULT = 30.0
+SEED_DEFAULT = 1
+
+# Asks a program whether it takes these flags.
+Takes = Callable[[tuple[str, ...]], bool]
+
+
+def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
+    """Passes the given flags to the clients, except for those that only servers take."""
+    of_client = [*config.client_args]
+    of_server = [*config.server_args]
+    everything = tuple(word for words in config.passed_on for word in words)
+    if not config.passed_on or client_takes((*config.client_args, *everything)):
+        of_client += everything
+    else:
+        strange = [words for words in config.passed_on if not client_takes(words)]
+        # Some flags are valid only together with others.
+        together = server_takes((*config.server_args, *(word for words in strange for word in words)))
+        for words in config.passed_on:
+            is_servers = words in strange and (together or server_takes(words))
+            (of_server if is_servers else of_client).extend(words)
+    if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit") for word in of_client):
+        # The losses of killed servers are visible only if the clients read back all writes.
+        of_client.append("--audit")
+    return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
+
+
+def server_flags(config: Config) -> tuple[str, ...]:
+    """The flags of a run's first server, except for its addresses."""
+    return (*config.server_args, *founding_flags(config))
+
+
+def client_seed(config: Config) -> int:
+    """The seed of the run's random streams."""
+    given = _value(config, "--seed") or ""
+    return int(given) if given.isascii() and given.isdigit() else SEED_DEFAULT
+
+
+def window_secs(config: Config) -> float:
+    """The duration of the clients' measurement; infinity if the clients will refuse the value."""
+    given = _value(config, "--secs")
+    try:
+        return WINDOW_SECS_DEFAULT if given is None else float(given.removesuffix("s"))
+    except ValueError:
+        return float("inf")
+
+
+def _value(config: Config, name: str) -> str | None:
+    """The value of a flag for the clients; if it is given twice, the last one counts."""
+    words = [*config.client_args, *(word for words in config.passed_on for word in words)]
+    found = None
+    for word, following in zip(words, [*words[1:], ""]):
+        flag, equals, value = word.partition("=")
+        if "--" + flag.lstrip("-") == name:
+            found = value if equals else following
+    return found

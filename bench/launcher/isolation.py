@@ -1,0 +1,136 @@
+"""--isolate: runs each program of this machine in a network namespace of its own, so that links can be cut and
+slowed.
+
+    root's namespace: launcher -- bridge, 10.x.y.1
+        |  a pair of veth devices each
+    server 0: eth0, 10.x.y.2      server 1: eth0, 10.x.y.3      ...      client 0      ...
+
+To cut a link in one direction, the launcher puts a wrong hardware address for the receiver into the sender's
+neighbour table: the packets then reach no node, and the sender gets no error. To slow a server, it limits the
+server's sending by a token bucket. Nodes have the run's numbers: first the servers, then the clients.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+
+from bench.launcher.errors import UsageError
+from bench.launcher.plan import Site
+from bench.launcher.root_shell import RootShell
+
+NODES_MAX = 200
+# A locally administered address that no device here has.
+NOBODY = "02:00:00:00:00:00"
+# The most bytes that a slowed server sends at once, and the longest time that its packets may wait.
+BURST_BYTES = 16384
+QUEUE_MILLIS = 400
+
+
+def bucket(bytes_per_sec: int) -> tuple[str, ...]:
+    """The arguments of tc for a token bucket with this rate."""
+    rate, latency = f"{bytes_per_sec * 8}bit", f"{QUEUE_MILLIS}ms"
+    return ("root", "tbf", "rate", rate, "burst", str(BURST_BYTES), "latency", latency)
+
+
+def check() -> None:
+    """Raises a UsageError if this user cannot create namespaces."""
+    if os.geteuid() != 0:
+        raise UsageError("--isolate makes network namespaces, which needs root: start it with sudo")
+    for tool in ("ip", "tc"):
+        if shutil.which(tool) is None:
+            raise UsageError(f"--isolate needs {tool}: sudo apt-get install iproute2")
+
+
+class Isolation:
+    """The namespaces of one run's nodes; entered by `isolated`."""
+
+    def __init__(self, nodes: int) -> None:
+        if nodes > NODES_MAX:
+            raise UsageError(f"--isolate takes at most {NODES_MAX} servers and clients")
+        token = secrets.token_hex(3)
+        self._bridge = f"bkv{token}"
+        self._net = f"10.{200 + secrets.randbelow(50)}.{secrets.randbelow(256)}"
+        self._names = [f"bkv-{token}-{node}" for node in range(nodes)]
+        # The ends of the veth pairs in root's namespace.
+        self._ends = [f"bkv{token}{node}" for node in range(nodes)]
+        undo = [("ip", "netns", "delete", name) for name in self._names]
+        undo += [("ip", "link", "delete", link) for link in (*self._ends, self._bridge)]
+        self.root_shell = RootShell(("bash", "-s"), "this machine", undo)
+
+    def address(self, node: int) -> str:
+        return f"{self._net}.{node + 2}"
+
+    def wrapper(self, node: int) -> tuple[str, ...]:
+        """The words that run a command in a node's namespace when put before it."""
+        return ("ip", "netns", "exec", self._names[node])
+
+    def make(self) -> None:
+        self._ip("link", "add", self._bridge, "type", "bridge")
+        self._ip("address", "add", f"{self._net}.1/24", "dev", self._bridge)
+        self._ip("link", "set", self._bridge, "up")
+        for node, (name, end) in enumerate(zip(self._names, self._ends)):
+            self._ip("netns", "add", name)
+            self._ip("link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", name)
+            self._ip("link", "set", end, "master", self._bridge, "up")
+            self._ip("-n", name, "address", "add", f"{self.address(node)}/24", "dev", "eth0")
+            self._ip("-n", name, "link", "set", "eth0", "up")
+            self._ip("-n", name, "link", "set", "lo", "up")
+
+    def close(self) -> None:
+        """Removes everything that was created."""
+        self.root_shell.close()
+
+    def _ip(self, *words: str) -> None:
+        self.root_shell.do("ip", *words)
+
+    def cut(self, links: Iterable[tuple[int, int]]) -> None:
+        """Drops all packets from the first to the second node of each pair."""
+        for sender, receiver in links:
+            neighbour = (self.address(receiver), "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
+            self._ip("-n", self._names[sender], "neighbour", "replace", *neighbour)
+
+    def join(self, links: Iterable[tuple[int, int]]) -> None:
+        """Undoes `cut`."""
+        for sender, receiver in links:
+            neighbour = (self.address(receiver), "dev", "eth0")
+            self.root_shell.try_to("ip", "-n", self._names[sender], "neighbour", "delete", *neighbour)
+
+    def slow(self, server: int, bytes_per_sec: int) -> None:
+        """Limits the rate at which a server sends."""
+        tc = ("tc", "-n", self._names[server], "qdisc", "replace", "dev", "eth0")
+        self.root_shell.do(*tc, *bucket(bytes_per_sec))
+
+    def heal(self) -> None:
+        """Undoes all `cut` and `slow`."""
+        nodes = range(len(self._names))
+        self.join((a, b) for a in nodes for b in nodes if a != b)
+        for name in self._names:
+            self.root_shell.try_to("tc", "-n", name, "qdisc", "delete", "dev", "eth0", "root")
+
+
+@contextmanager
+def isolated(nodes: int) -> Iterator[Isolation]:
+    """Creates namespaces for this many nodes, and removes them at the end of the block."""
+    isolation = Isolation(nodes)
+    try:
+        isolation.make()
+        yield isolation
+    finally:
+        isolation.close()
+
+
+def place(sites: list[Site], isolation: Isolation) -> list[Site]:
+    """The sites, changed to run in their namespaces."""
+    return [
+        replace(
+            site,
+            address=isolation.address(site.node.index),
+            wrapper=isolation.wrapper(site.node.index),
+        )
+        for site in sites
+    ]

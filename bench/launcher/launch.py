@@ -1,0 +1,377 @@
+"""One run, from Config to exit code: build, preflight, start, watch, stop, collect, merge, draw."""
+
+from __future__ import annotations
+
+import resource
+import secrets
+import shlex
+import shutil
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from datetime import datetime
+from pathlib import Path
+
+from bench.launcher import (
+    certificates,
+    event_impact,
+    events,
+    flags,
+    isolation,
+    node_links,
+    preflight,
+    results,
+    scripts,
+    tools,
+)
+from bench.launcher.arguments import Config
+from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.event_runner import Links
+from bench.launcher.isolation import isolated, place
+from bench.launcher.nodes import Host, Node, assign_roles, discover_cloudlab, parse_hosts_file
+from bench.launcher.plan import (
+    ADMIN_BINARY,
+    CLIENT_BINARY,
+    SERVER_BINARY,
+    Plan,
+    Site,
+    endpoint,
+    make_plan,
+    server_ports,
+)
+from bench.launcher.preflight import NodeCheck, Programs
+from bench.launcher.run_record import Record, write_whole
+from bench.launcher.session import Session
+from bench.launcher.shell import Shell, attempt_on_all, on_all, shell_for
+from bench.launcher.supervisor import NodeFailed
+from bench.launcher.terminal import say, warn
+
+# The exit code that shells return for SIGINT.
+INTERRUPTED = 130
+# The open files per node (its pipes and processes), and those that Python and the build need.
+FILES_PER_NODE = 8
+FILES_BESIDE_NODES = 64
+FILES_MAX = 1 << 16
+
+
+@dataclass
+class Progress:
+    """The progress of a run, which decides what the clean-up may remove."""
+
+    # Programs were started, so nodes may hold results that exist nowhere else.
+    started: bool = False
+    # Nodes whose results were copied here completely.
+    gathered: set[Node] = field(default_factory=set)
+    interrupt: KeyboardInterrupt | None = None
+
+
+def run(config: Config, command: str) -> int:
+    """Executes the whole run and returns its exit code. Raises LaunchError if the run was not possible.
+
+    `command` is the command line; it is kept with the results, so that the run can be repeated.
+    """
+    results.check_logs(config.logs)
+    nodes = choose_nodes(config)
+    fit_open_files(len(nodes))
+    servers = sum(node.role == "server" for node in nodes)
+    founders = servers - events.added(config.events)
+    window_secs = flags.window_secs(config)
+    links_change = config.isolate or nodes[0].host is not None
+    clients = len(nodes) - servers
+    events.check(config.events, founders, config.replicas is not None, window_secs, links_change, clients)
+    # The machines of an experiment have the cores to build everything, and runs of all kinds before them.
+    is_local = nodes[0].host is None
+    minimal = is_local and config.replicas is None and not config.tls
+    config, programs = prepare_programs(config, minimal)
+    shells = [shell_for(node, config.ssh_options) for node in nodes]
+    checks = preflight.check_all(shells, programs)
+    if changes_nodes(config):
+        node_links.check(shells[: linked(config, servers)])
+    run_dir = results.make_run_dir(config.logs, datetime.now())
+    record = Record(run_dir, command, nodes)
+    if config.replicas is not None:
+        record.cluster = {"replicas": config.replicas, "server_args": shlex.join(config.server_args)}
+    return recorded(record, lambda: measure_and_conclude(config, checks, programs, record))
+
+
+def recorded(record: Record, measure: Callable[[], int]) -> int:
+    """Executes a run and returns its exit code. Records how it ended, in whatever way."""
+    code = 1
+    try:
+        write_whole(record.run_dir / "command.txt", record.command + "\n")
+        record.write()
+        code = measure()
+    except LaunchError as error:
+        record.failures.append(error)
+        code = error.exit_code
+        raise
+    except KeyboardInterrupt:
+        record.interrupted = True
+        code = INTERRUPTED
+        raise
+    finally:
+        keep(record, code)
+    return code
+
+
+def keep(record: Record, code: int) -> None:
+    """Records how the run ended. An error here does not change the run's outcome."""
+    try:
+        record.write(code)
+    except LaunchError as error:
+        warn(f"how the run ended is not kept: {error}")
+
+
+def measure_and_conclude(
+    config: Config,
+    checks: list[NodeCheck],
+    programs: Programs,
+    record: Record,
+) -> int:
+    run_dir = record.run_dir
+    progress = Progress()
+    scratch = f"/tmp/batchkv-{run_dir.name}-{secrets.token_hex(4)}"
+    shells = [check.shell for check in checks]
+    try:
+        sites = preflight.place_all(checks, programs, run_dir, scratch)
+        progress.started = True
+        try:
+            record.failures += start_and_watch(config, programs, shells, sites, record)
+        except LaunchError as error:
+            record.failures.append(error)
+        except KeyboardInterrupt as signal:
+            progress.interrupt = signal
+        record.failures += gather_all(shells, scratch, run_dir, progress)
+    finally:
+        clean_up(shells, scratch, progress)
+    for failure in record.failures:
+        warn(f"FAILED: {failure}")
+    code = max((failure.exit_code for failure in record.failures), default=0)
+    if results.any_client(run_dir) or not (code or progress.interrupt):
+        concluded = conclude(config, programs.directory / CLIENT_BINARY, record)
+        code = code or concluded
+    else:
+        keep_events(record)
+    if progress.interrupt:
+        raise progress.interrupt
+    return code
+
+
+def fit_open_files(nodes: int) -> None:
+    """Raises the soft limit of open files. Raises a LaunchError if even the hard limit is too low."""
+    needed = FILES_BESIDE_NODES + FILES_PER_NODE * nodes
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    most = FILES_MAX if hard == resource.RLIM_INFINITY else min(hard, FILES_MAX)
+    if soft != resource.RLIM_INFINITY and soft < most:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
+    if hard != resource.RLIM_INFINITY and hard < needed:
+        raise LaunchError(
+            f"{nodes} nodes need {needed} open files here, but {hard} are allowed: "
+            f"raise the hard limit (`ulimit -Hn`), or take fewer nodes"
+        )
+
+
+def find_hosts(config: Config) -> list[Host]:
+    """The machines of the run; empty if all programs run on this one."""
+    if config.hosts_file:
+        return parse_hosts_file(config.hosts_file)
+    hosts = [] if config.local else discover_cloudlab()
+    return hosts if len(hosts) != 1 else []  # an experiment of one node: it is this machine
+
+
+def choose_nodes(config: Config) -> list[Node]:
+    hosts = find_hosts(config)
+    added = events.added(config.events)
+    nodes = assign_roles(hosts, config.servers, config.clients, config.replicas, added)
+    servers = sum(node.role == "server" for node in nodes) - added
+    if servers < 1:
+        raise UsageError(f"{added} of the servers are added later, and none is there to begin with")
+    if config.replicas is not None and servers < config.replicas:
+        warn(
+            f"--replicas {config.replicas} wants as many servers, but there are {servers}: the cluster "
+            "serves with what it has, and tells that replicas are missing"
+        )
+    if config.isolate:
+        if hosts:
+            raise UsageError("--isolate is for servers of this machine: add --local")
+        isolation.check()
+    if hosts and shutil.which("ssh") is None:
+        raise LaunchError("ssh is missing: sudo apt-get install openssh-client")
+    return nodes
+
+
+def prepare_programs(config: Config, minimal: bool) -> tuple[Config, Programs]:
+    """The run's programs, with all parts that its flags need, and the flags of each. `minimal`: see `tools.build`."""
+    try:
+        programs = find_programs(config, minimal)
+        return assign_flags(config, programs), programs
+    except tools.PartMissing:
+        programs = find_programs(config, minimal=False)
+        return assign_flags(config, programs), programs
+
+
+def find_programs(config: Config, minimal: bool) -> Programs:
+    """The programs of this checkout, after building them, or those of --bin-dir. `minimal`: see `tools.build`."""
+    is_cluster = config.replicas is not None
+    needed = (SERVER_BINARY, CLIENT_BINARY, *([ADMIN_BINARY] if is_cluster or config.tls else []))
+    if not config.bin_dir:
+        tools.check_tools()
+        return Programs(tools.build(needed, minimal), is_cluster)
+    directory = config.bin_dir.resolve()
+    for name in needed:
+        if not (directory / name).is_file():
+            raise UsageError(f"--bin-dir {config.bin_dir} holds no {name}")
+    return Programs(directory, is_cluster)
+
+
+def assign_flags(config: Config, programs: Programs) -> Config:
+    """Assigns each flag to the program that takes it, and lets the programs check their flags."""
+    server, client = (programs.directory / name for name in (SERVER_BINARY, CLIENT_BINARY))
+    assigned = flags.assign(
+        config,
+        lambda words: tools.takes(client, words),
+        # Without --replicas, the server's error message is better than the client's, because the server knows the
+        # flag. Some flags are valid only outside a cluster.
+        lambda words: any(tools.takes(server, (*mode, *words)) for mode in (("--cluster", "--bootstrap"), ())),
+    )
+    tools.check_flags(server, flags.server_flags(assigned))
+    tools.check_flags(client, assigned.client_args)
+    return assigned
+
+
+def find_python(config: Config) -> Path | None:
+    """The Python that can draw plots, if they are wanted and it exists. Installing its packages may take some
+    seconds.
+    """
+    if not config.plots:
+        return None
+    try:
+        return tools.ensure_venv(tools.PLOT_REQUIREMENTS)
+    except LaunchError as error:
+        warn(f"there will be no plots: {error}")
+        return None
+
+
+def start_and_watch(
+    config: Config, programs: Programs, shells: list[Shell], sites: list[Site], record: Record
+) -> list[NodeFailed]:
+    """Runs the benchmark and returns the nodes that failed. Leaves no process running."""
+    servers = sum(site.node.role == "server" for site in sites)
+    links: Links | None = None
+    with ExitStack() as undone_at_the_end:
+        if config.isolate:
+            links = own = undone_at_the_end.enter_context(isolated(len(sites)))
+            sites = place(sites, own)
+        if config.tls:
+            provided = certificates.provided(programs.directory, shells, sites)
+            sites = undone_at_the_end.enter_context(provided)
+        plan = make_plan(config, sites, *choose_ports(config, shells, sites))
+        if changes_nodes(config):
+            hosts = (*plan.hosts, *(endpoint(site.address, 0) for site in sites[servers:]))
+            nodes = linked(config, servers)
+            links = undone_at_the_end.enter_context(node_links.changeable(shells[:nodes], hosts[:nodes]))
+        announce(config, plan, record.run_dir)
+        return Session(config, shells, sites, plan, record, links).run()
+
+
+def changes_nodes(config: Config) -> bool:
+    """Whether events cut or slow the network of other machines."""
+    return not config.isolate and any(event.action in events.OF_LINKS for event in config.events)
+
+
+def linked(config: Config, servers: int) -> int | None:
+    """The number of nodes whose links change; None for all."""
+    return None if events.cut_clients(config.events) else servers
+
+
+def choose_ports(config: Config, shells: list[Shell], sites: list[Site]) -> tuple[list[int], int]:
+    """A port for each server, checked to be free, and one for the clients' barrier."""
+    pairs = list(zip(shells, sites, strict=True))
+    servers = [(shell, site) for shell, site in pairs if site.node.role == "server"]
+    client_shell, client_site = next(pair for pair in pairs if pair[1].node.role == "client")
+    if config.server_port is None and servers[0][1].node.host is None:
+        ports = preflight.local_ports(len(servers))
+    else:
+        ports = server_ports([site.address for _, site in servers], config.server_port)
+    for (shell, site), port in zip(servers, ports, strict=True):
+        preflight.check_server_port(shell, site.address, port)
+    return ports, preflight.barrier_port(client_shell, client_site.address)
+
+
+def announce(config: Config, plan: Plan, run_dir: Path) -> None:
+    first = plan.servers[0].node
+    where = "on this machine" if first.host is None else "over ssh"
+    as_cluster = f" (a cluster, --replicas {config.replicas})" if config.replicas else ""
+    counts = f"{plan.founders} server(s){as_cluster} and {len(plan.clients)} client(s)"
+    say(f"{counts} {where}; files: {run_dir}")
+    if len(plan.clients) > 1:
+        say(f"lines of {plan.clients[0].node.name}, one of {len(plan.clients)} clients:")
+
+
+def gather_all(
+    shells: list[Shell], scratch: str, run_dir: Path, progress: Progress
+) -> list[LaunchError]:
+    """Copies the nodes' results to this machine and returns the errors of those that failed."""
+
+    def gather(shell: Shell) -> None:
+        results.gather(shell, preflight.node_scratch(scratch, shell.node), run_dir)
+        progress.gathered.add(shell.node)
+
+    remote = [shell for shell in shells if shell.node.host]
+    outcomes = attempt_on_all(remote, gather)
+    return [outcome for outcome in outcomes if isinstance(outcome, LaunchError)]
+
+
+def clean_up(shells: list[Shell], scratch: str, progress: Progress) -> None:
+    """Removes the nodes' own directories, except for results that were not copied here."""
+    remote = [shell for shell in shells if shell.node.host]
+    done = [shell for shell in remote if not progress.started or shell.node in progress.gathered]
+    try:
+        on_all(
+            done,
+            lambda shell: shell.run(
+                scripts.remove_scratch(preflight.node_scratch(scratch, shell.node))
+            ),
+        )
+    except LaunchError as error:
+        warn(f"files may be left in {scratch}-node*: {error}")
+    for shell in remote:
+        if shell not in done:
+            place = f"{preflight.node_scratch(scratch, shell.node)}/results"
+            warn(f"{shell.node.label}: its results were not brought home; they are kept in {place}")
+
+
+def keep_events(record: Record) -> None:
+    """Writes events.csv with the effect of each event on the throughput, and adds the events to the summary."""
+    if not record.outcomes:
+        return
+    event_impact.tell(event_impact.read_throughput(record.run_dir / "throughput.csv"), record.outcomes)
+    try:
+        write_whole(record.run_dir / "events.csv", events.table(record.outcomes))
+        results.add_to_summary(record.run_dir, "events", list(map(events.row, record.outcomes)))
+    except LaunchError as error:
+        warn(str(error))
+
+
+def conclude(config: Config, client: Path, record: Record) -> int:
+    """Merges the results and presents them. Returns the run's exit code."""
+    run_dir = record.run_dir
+    flags = {"--strict": config.strict, "--details": config.details}
+    code = results.merge(client, run_dir, *(flag for flag, is_given in flags.items() if is_given))
+    present(config, record)
+    return code
+
+
+def present(config: Config, record: Record) -> None:
+    """Adds the events to the results, draws the plots and prints the closing lines."""
+    keep_events(record)
+    run_dir = record.run_dir
+    summary = run_dir / "summary.json"
+    # The figures are final before the packages that draw them are installed.
+    if summary.exists() and (python := find_python(config)):
+        if results.draw(python, tools.CHECKOUT, run_dir):
+            say(f"report      {run_dir / 'report.html'}")
+        else:
+            warn("the report could not be made: see above; the figures stand")
+    for line in results.closing_lines(summary):
+        say(line)

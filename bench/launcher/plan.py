@@ -1,0 +1,175 @@
+"""Pure: the command line and the nodes' answers -> the command of every node."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from bench.launcher.arguments import Config
+from bench.launcher.events import added
+from bench.launcher.nodes import Node
+
+SERVER_PORT = 8080
+SERVER_BINARY = "batchkv-server"
+CLIENT_BINARY = "batchkv-client"
+ADMIN_BINARY = "batchkv-admin"
+# The flags that only a cluster's first server gets; further servers learn their values from it.
+FOUNDING_FLAGS = ("--partitions",)
+# The flag for the directory of a server's records.
+DATA_FLAG = "--data-dir"
+
+
+@dataclass(frozen=True)
+class Site:
+    """The facts about a machine that a node's command depends on."""
+
+    node: Node
+    address: str  # at which peers reach its programs
+    directory: str  # on that machine, for result files; exists
+    binary: str  # on that machine
+    wrapper: tuple[str, ...] = ()  # precedes the program's command
+    access: str = ""  # the directory on that machine with the run's certificate and user; empty without TLS
+
+
+@dataclass(frozen=True)
+class Program:
+    """A command, ready to be started on its node."""
+
+    node: Node
+    directory: str
+    command: tuple[str, ...]
+    restarts: int = 0  # how many programs its node had before in this role
+
+
+@dataclass(frozen=True)
+class Plan:
+    servers: tuple[Program, ...]
+    clients: tuple[Program, ...]
+    hosts: tuple[str, ...]  # the address of each server
+    founders: int  # servers that run from the start; the others join later
+
+
+def server_ports(addresses: list[str], port: int | None) -> list[int]:
+    """The port of each server: the requested one, counted up for servers that share an address."""
+    first = SERVER_PORT if port is None else port
+    return [first + addresses[:index].count(address) for index, address in enumerate(addresses)]
+
+
+def endpoint(address: str, port: int) -> str:
+    """`address:port`, with brackets around an IPv6 address."""
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+
+def make_plan(config: Config, sites: list[Site], ports: list[int], barrier_port: int) -> Plan:
+    """The commands of a run. `ports` holds one port per server, in the order of the nodes."""
+    server_sites = [site for site in sites if site.node.role == "server"]
+    client_sites = [site for site in sites if site.node.role == "client"]
+    hosts = [endpoint(site.address, port) for site, port in zip(server_sites, ports, strict=True)]
+    founders = len(hosts) - added(config.events)
+    barrier = endpoint(client_sites[0].address, barrier_port)
+    return Plan(
+        servers=tuple(
+            _server(config, site, hosts[:founders], index)
+            if index < founders
+            else restarted(config, site, hosts, index, restarts=0)
+            for index, site in enumerate(server_sites)
+        ),
+        clients=tuple(
+            _client(config, site, hosts[:founders], barrier, index, len(client_sites))
+            for index, site in enumerate(client_sites)
+        ),
+        hosts=tuple(hosts),
+        founders=founders,
+    )
+
+
+def founding_flags(config: Config) -> tuple[str, ...]:
+    """The flags that create a cluster with its first server; none if the run has no cluster."""
+    if config.replicas is None:
+        return ()
+    return ("--cluster", "--bootstrap", "--replicas", str(config.replicas))
+
+
+def joining_args(server_args: tuple[str, ...], seeds: list[str]) -> tuple[str, ...]:
+    """The flags of a server that joins the cluster of `seeds`. Without seeds, it can only return as the member that
+    it was.
+    """
+    kept: list[str] = []
+    words = iter(server_args)
+    for word in words:
+        flag, equals, _ = word.partition("=")
+        if "--" + flag.lstrip("-") not in FOUNDING_FLAGS:
+            kept.append(word)
+        elif not equals:
+            next(words, None)
+    return (*kept, "--cluster", *(("--join", ",".join(seeds)) if seeds else ()))
+
+
+def server_access(site: Site) -> list[str]:
+    """The flags with which a server decides who may connect."""
+    files = {"--tls-cert": "run.pem", "--tls-key": "run.key", "--tls-ca": "ca.pem", "--auth-file": "users"}
+    return [word for flag, name in files.items() for word in (flag, f"{site.access}/{name}") if site.access]
+
+
+def client_access(site: Site) -> list[str]:
+    """The flags with which clients and batchkv-admin connect to such servers, and clients to each other."""
+    files = {"--tls-ca": "ca.pem", "--tls-cert": "run.pem", "--tls-key": "run.key", "--token-file": "token"}
+    return [word for flag, name in files.items() for word in (flag, f"{site.access}/{name}") if site.access]
+
+
+def again(restarts: int) -> str:
+    """The prefix for the files of a node's later programs."""
+    return f"again-{restarts}-" if restarts else ""
+
+
+def restarted(config: Config, site: Site, hosts: list[str], index: int, restarts: int) -> Program:
+    """The program of a server that joins later or replaces one that ended, with the same flags. In a cluster it is a
+    new member, or with a data directory the old one.
+    """
+    if config.replicas is None:
+        return _server(config, site, hosts, index, restarts)
+    others = [host for host in hosts if host != hosts[index]]
+    return _program(site, [*joining_args(config.server_args, others), "--listen", hosts[index]], restarts)
+
+
+def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: int = 0) -> Program:
+    listen = ["--listen", hosts[index]]
+    if config.replicas is None:
+        place = ["--server-index", str(index), "--servers", str(len(hosts))]
+        return _program(site, [*config.server_args, *listen, *place], restarts)
+    if index == 0:
+        return _program(site, [*config.server_args, *founding_flags(config), *listen], restarts)
+    return _program(site, [*joining_args(config.server_args, hosts[:1]), *listen], restarts)
+
+
+def own_data(flags: list[str], node: Node) -> list[str]:
+    """The flags, with a separate data directory for the node: several servers may share a machine."""
+    owned: list[str] = []
+    before = ""
+    for word in flags:
+        flag, equals, value = word.partition("=")
+        if "--" + flag.lstrip("-") == DATA_FLAG and equals:
+            word = f"{flag}={value}/{node.name}"
+        elif "--" + before.lstrip("-") == DATA_FLAG:
+            word = f"{word}/{node.name}"
+        owned.append(word)
+        before = word
+    return owned
+
+
+def _program(site: Site, flags: list[str], restarts: int) -> Program:
+    files = f"{site.directory}/{again(restarts)}"
+    flags = [*own_data(flags, site.node), *server_access(site)]
+    command = [*site.wrapper, site.binary, *flags, "--stats-file", f"{files}server-{site.node.name}.csv"]
+    command += ["--resources-file", f"{files}resources-{site.node.name}.csv"]
+    return Program(site.node, site.directory, tuple(command), restarts)
+
+
+def _client(
+    config: Config, site: Site, hosts: list[str], barrier: str, index: int, count: int
+) -> Program:
+    command = [*site.wrapper, site.binary, *config.client_args, "--hosts", ",".join(hosts)]
+    command += ["--client", f"{index}/{count}"]
+    if count > 1:
+        command += ["--barrier", barrier]
+    command += ["--output", f"{site.directory}/client-{site.node.name}", *client_access(site)]
+    return Program(site.node, site.directory, tuple(command))

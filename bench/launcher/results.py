@@ -1,0 +1,147 @@
+"""A run's directory: checks and creates it, collects the nodes' results, merges and draws them, and summarizes the
+run.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+from datetime import datetime
+from pathlib import Path
+
+from bench.launcher import scripts
+from bench.launcher.errors import LaunchError, UsageError, reason
+from bench.launcher.run_record import write_whole
+from bench.launcher.shell import COPY_SECS, Shell
+
+# No run is started with less free space than this: its files need far less.
+FREE_MIB_MIN = 64
+
+
+def check_logs(logs: Path) -> None:
+    """Raises a UsageError if a run's directory cannot be created in `logs`; creates nothing."""
+    allowed = "allowed is a directory to write in, or to make"
+    place = logs.absolute()
+    try:
+        while not os.path.lexists(place):
+            place = place.parent
+        if not place.is_dir():
+            raise UsageError(f"--logs {logs}: {place} is no directory; {allowed}")
+        with tempfile.TemporaryFile(dir=place):
+            pass
+        free_mib = shutil.disk_usage(place).free >> 20
+    except OSError as error:
+        raise UsageError(f"--logs {logs}: {place}: {error.strerror}; {allowed}") from None
+    if free_mib < FREE_MIB_MIN:
+        raise LaunchError(
+            f"--logs {logs}: only {free_mib} MiB are free at {place}, and a run wants "
+            f"{FREE_MIB_MIN}: make room there"
+        )
+    _check_latest(logs)
+
+
+def _check_latest(logs: Path) -> None:
+    latest = logs / "latest"
+    if latest.exists() and not latest.is_symlink():
+        raise UsageError(f"{latest} is not a link: move it away, or choose another --logs")
+
+
+def make_run_dir(logs: Path, now: datetime) -> Path:
+    """Creates the directory logs/<timestamp> and returns its absolute path; `logs/latest` now points to it."""
+    stamp = now.strftime("%Y-%m-%d-%H%M%S")
+    try:
+        logs.mkdir(parents=True, exist_ok=True)
+        for attempt in range(1, 1000):
+            run_dir = logs.resolve() / (stamp if attempt == 1 else f"{stamp}-{attempt}")
+            try:
+                run_dir.mkdir()
+            except FileExistsError:
+                continue
+            _point_latest(logs, run_dir)
+            return run_dir
+    except OSError as error:
+        raise LaunchError(f"--logs {logs}: {reason(error)}") from None
+    raise LaunchError(f"{logs} has a thousand runs of {stamp}")
+
+
+def _point_latest(logs: Path, run_dir: Path) -> None:
+    _check_latest(logs)
+    fresh = logs / f".latest-{run_dir.name}"
+    fresh.symlink_to(run_dir.name)
+    os.replace(fresh, logs / "latest")
+
+
+def gather(shell: Shell, scratch: str, run_dir: Path) -> None:
+    """Copies a node's result files into the run's directory, and checks that each one is complete and unchanged."""
+    sent = shell.run(scripts.send_results(scratch), timeout_secs=COPY_SECS)
+    wanted, archive = scripts.parse_results(sent)
+    incoming = run_dir / f".incoming-{shell.node.name}"
+    incoming.mkdir()
+    try:
+        unpack(archive, incoming)
+        for name, sha256 in wanted.items():
+            if hashlib.sha256((incoming / name).read_bytes()).hexdigest() != sha256:
+                raise LaunchError(f"{name} is not as it was there")
+        for path in incoming.iterdir():
+            os.replace(path, run_dir / path.name)
+    except (LaunchError, OSError) as error:
+        said = reason(error) if isinstance(error, OSError) else str(error)
+        raise LaunchError(f"{shell.node.label}: its result files came broken: {said}") from None
+    finally:
+        shutil.rmtree(incoming, ignore_errors=True)
+
+
+def unpack(archive: bytes, target: Path) -> None:
+    """Unpacks an archive of tar; raises LaunchError."""
+    command = ["tar", "-C", str(target), "-xf", "-"]
+    done = subprocess.run(command, input=archive, capture_output=True, check=False)
+    if done.returncode != 0:
+        raise LaunchError(done.stderr.decode(errors="replace").strip())
+
+
+def any_client(run_dir: Path) -> bool:
+    """Whether any client has left results."""
+    return any(run_dir.glob("client-*/summary.json"))
+
+
+def merge(client: Path, run_dir: Path, *flags: str) -> int:
+    """Lets the client merge the results into the run's files and print the summary. Returns the exit code."""
+    command = [str(client), "merge", str(run_dir), *flags]
+    try:
+        return subprocess.run(command, check=False).returncode
+    except OSError as error:
+        raise LaunchError(f"the results could not be merged: {reason(error)}") from None
+
+
+def add_to_summary(run_dir: Path, name: str, value: object) -> None:
+    """Adds a section to summary.json, if the run has one."""
+    path = run_dir / "summary.json"
+    try:
+        summary = json.loads(path.read_text(encoding="utf-8"))
+    except (OSError, ValueError):
+        return
+    write_whole(path, json.dumps(summary | {name: value}, indent=2) + "\n")
+
+
+def draw(python: Path, checkout: Path, run_dir: Path) -> bool:
+    """Draws the figures and creates report.html. Returns whether that worked; errors have been printed."""
+    command = [str(python), "-m", "plots.report", str(run_dir)]
+    try:
+        return subprocess.run(command, cwd=checkout, check=False).returncode == 0
+    except OSError:
+        return False
+
+
+def closing_lines(summary_file: Path) -> list[str]:
+    """The closing lines of a run, in the form that existing scripts read; none without a summary."""
+    try:
+        summary = json.loads(summary_file.read_text(encoding="utf-8"))
+        medians = [float(server["median_ops_per_sec"]) for server in summary["per_server"]]
+    except (OSError, ValueError, KeyError, TypeError):
+        return []
+    lines = [f"node{index} median {median:.0f} op/s" for index, median in enumerate(medians)]
+    return [*lines, "", f"total {sum(medians):.0f} op/s"]

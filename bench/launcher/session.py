@@ -1,0 +1,201 @@
+"""The supervised part of a run: servers, clients and events, from start to end. Leaves no process running."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+
+from bench.launcher.arguments import Config
+from bench.launcher.cluster import Cluster
+from bench.launcher.errors import LaunchError
+from bench.launcher.event_runner import EventRunner, Links
+from bench.launcher.flags import client_seed
+from bench.launcher.nodes import Node
+from bench.launcher.plan import Plan, Program, Site, restarted
+from bench.launcher.run_record import Record
+from bench.launcher.shell import Shell
+from bench.launcher.supervisor import READY, Exit, Line, NodeFailed, Supervisor
+from bench.launcher.terminal import say, warn
+
+READY_SECS = 30
+# The time limit for the other clients to write their results after a program has failed.
+GRACE_SECS = 10
+# The start of the line by which a client announces its measured window.
+MEASURING = "measuring for "
+# The exit code of a server that the cluster has declared dead; it can join again as a new one.
+REPLACED = 75
+# The files with the cluster's status, from before the clients began and after they ended.
+STATUS_BEGIN = "cluster-begin.json"
+STATUS_END = "cluster-end.json"
+
+
+class Session:
+    """The programs of one run, which `run` starts and ends."""
+
+    def __init__(
+        self,
+        config: Config,
+        shells: list[Shell],
+        sites: list[Site],
+        plan: Plan,
+        record: Record,
+        links: Links | None,
+    ) -> None:
+        self._config = config
+        self._plan = plan
+        self._record = record
+        self._shell_of = {shell.node: shell for shell in shells}
+        self._site_of = {site.node: site for site in sites}
+        self._restarts: Counter[int] = Counter()
+        self._supervisor = Supervisor(record.run_dir)
+        self._cluster: Cluster | None = None
+        if config.replicas is not None:
+            self._cluster = Cluster.of(config.replicas, plan, sites[0], shells[0])
+        self._runner = EventRunner(
+            config.events,
+            client_seed(config),
+            self._supervisor,
+            plan,
+            self._cluster,
+            self._start_server,
+            links,
+        )
+
+    def run(self) -> list[NodeFailed]:
+        """Executes the session and returns the nodes that failed."""
+        try:
+            self._start_servers()
+            for program in self._plan.clients:
+                self._start(program)
+            failures = self._watch()
+            self._runner.finish()
+            self._keep_end()
+            return self._stop_servers(failures)
+        finally:
+            self._runner.finish(give_up=True)
+            self._supervisor.stop_all()
+            self._record.exit_codes.update(self._supervisor.exit_codes())
+            for fault in self._supervisor.log_faults():
+                warn(fault)
+            self._keep_events()
+
+    def _start(self, program: Program) -> None:
+        self._supervisor.start(self._shell_of[program.node], program)
+
+    def _start_server(self, server: int) -> None:
+        """Starts a server that joins, or restarts one that has ended."""
+        if not self._supervisor.has_started(self._plan.servers[server].node):
+            self._start(self._plan.servers[server])
+            return
+        self._restarts[server] += 1
+        site = self._site_of[self._plan.servers[server].node]
+        hosts = list(self._plan.hosts)
+        self._start(restarted(self._config, site, hosts, server, self._restarts[server]))
+
+    def _start_servers(self) -> None:
+        """Starts the servers and waits until they serve, and in a cluster until it is complete."""
+        if self._cluster is None:
+            self._start_together(list(self._plan.servers))
+            return
+        # One after another, because the cluster numbers them in the order in which they join.
+        founders = self._plan.servers[: self._plan.founders]
+        for program in founders:
+            self._start_together([program])
+        moving = self._cluster.await_whole(self._supervisor)
+        say(f"the cluster of {len(founders)} server(s) is whole")
+        if moving:
+            warn(f"the cluster is not settled yet, which can slow the run down: {moving}")
+        self._keep_status(self._cluster, "status_begin", STATUS_BEGIN)
+
+    def _start_together(self, programs: list[Program]) -> None:
+        for program in programs:
+            self._start(program)
+        await_ready(self._supervisor, [program.node for program in programs])
+
+    def _keep_status(self, cluster: Cluster, name: str, file: str) -> None:
+        cluster.keep_status(self._record.run_dir / file)
+        self._record.cluster = (self._record.cluster or {}) | {name: file}
+
+    def _keep_end(self) -> None:
+        if self._cluster is None:
+            return
+        try:
+            self._keep_status(self._cluster, "status_end", STATUS_END)
+        except LaunchError as error:
+            warn(f"the cluster's status at the end is not known: {error}")
+
+    def _keep_events(self) -> None:
+        self._record.outcomes = self._runner.outcomes
+        for outcome in self._runner.outcomes:
+            if not outcome.took:
+                warn(f"the event {outcome.event.text!r} did not take: {outcome.detail}")
+
+    def _watch(self) -> list[NodeFailed]:
+        """Shows the first client's progress until all clients have ended. Returns the nodes that failed.
+
+        A blank line ends the progress. The first client's own summary follows it; it is not shown, because the merged
+        summary contains more.
+        """
+        first: Node = self._plan.clients[0].node
+        shown: Node | None = first
+        waiting = {program.node for program in self._plan.clients}
+        failures: list[NodeFailed] = []
+        deadline: float | None = None
+        while waiting and (event := self._supervisor.next_event(deadline)):
+            if isinstance(event, Line):
+                if event.node == first and event.text.startswith(MEASURING):
+                    self._runner.begin()
+                if event.node == shown and event.text:
+                    say(event.text)
+                elif event.node == shown:
+                    shown = None
+                continue
+            if event.code == REPLACED and self._config.events and event.node.role == "server":
+                self._runner.start_again(event.node.index)
+                continue
+            waiting.discard(event.node)
+            if not event.as_told and (event.node.role == "server" or event.code != 0):
+                failures.append(self._ended_badly(event.node, event.code))
+                deadline = deadline or time.monotonic() + GRACE_SECS
+        silent = f"did not end within {GRACE_SECS} s of another's failure"
+        return failures + [self._supervisor.failure(node, silent) for node in waiting]
+
+    def _stop_servers(self, failures: list[NodeFailed]) -> list[NodeFailed]:
+        """Ends the servers. Returns the earlier failures, and those of servers that did not end properly."""
+        nodes = [program.node for program in self._plan.servers]
+        codes = self._supervisor.stop([node for node in nodes if self._supervisor.has_started(node)])
+        known = {failure.node for failure in failures}
+        ended = [
+            self._ended_badly(node, code)
+            for node, code in codes.items()
+            if code != 0 and node not in known and not self._supervisor.ended_as_told(node)
+        ]
+        # Servers come first: if one dies, the clients fail because of it.
+        return sorted(failures + ended, key=lambda failure: failure.node.index)
+
+    def _ended_badly(self, node: Node, code: int | None) -> NodeFailed:
+        if code is None:
+            return self._supervisor.failure(node, "did not stop when asked to")
+        what = f"ended with exit code {code}"
+        return self._supervisor.failure(node, what, exit_code(code))
+
+
+def await_ready(supervisor: Supervisor, servers: list[Node]) -> None:
+    """Waits for the line `ready ADDRESS` of every server."""
+    waiting = dict.fromkeys(servers)
+    deadline = time.monotonic() + READY_SECS
+    while waiting:
+        event = supervisor.next_event(deadline)
+        if event is None:
+            node = next(iter(waiting))
+            raise supervisor.failure(node, f"was not ready within {READY_SECS} s")
+        if isinstance(event, Exit):
+            what = f"ended with exit code {event.code} before it was ready"
+            raise supervisor.failure(event.node, what, exit_code(event.code))
+        if event.text.startswith(READY):
+            waiting.pop(event.node, None)
+
+
+def exit_code(code: int) -> int:
+    """The run's exit code for that of a program: wrong usage keeps its code, all others become 1."""
+    return 2 if code == 2 else 1

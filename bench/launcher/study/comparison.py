@@ -1,0 +1,66 @@
+"""Pure: whether one of two programs is faster, from runs in turns.
+
+A round is four runs, A B B A. The machine's speed changes slowly, so neighbouring runs resemble each other. Within a round such
+changes cancel out, and the differences of several rounds are nearly independent: so Student's t holds for them.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from statistics import mean, stdev
+
+from bench.launcher.study.intervals import students_t
+
+ORDER = "ABBA"
+# Higher than elsewhere: of 20 comparisons of equal programs at least 19 must show no difference.
+CONFIDENCE = 0.98
+ROUNDS_MIN = 2
+# Sums over the logarithms of a round's runs. The first is B's gain. The second varies as much by chance, but neither a gain
+# nor a steady change of the machine's speed moves it.
+GAIN_WEIGHTS = (-0.5, 0.5, 0.5, -0.5)
+NOISE_WEIGHTS = tuple(weight / math.sqrt(20) for weight in (1, -3, 3, -1))
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The throughput of B, as a multiple of that of A, and the ends of its interval."""
+
+    ratio: float
+    low: float
+    high: float
+
+    @property
+    def verdict(self) -> str:
+        if self.low > 1:
+            return "faster"
+        return "slower" if self.high < 1 else "no difference shown"
+
+    @property
+    def smallest(self) -> float:
+        """The smallest difference that would have been shown, as a share."""
+        return self.high / self.ratio - 1
+
+    def is_regression(self, allowed: float) -> bool:
+        """Whether B is certainly slower, and by more than this share."""
+        return self.verdict == "slower" and self.ratio < 1 - allowed
+
+    def __str__(self) -> str:
+        return (
+            f"B is {self.ratio:.3f} times as fast as A ({CONFIDENCE:.0%} interval {self.low:.3f} to {self.high:.3f}): "
+            f"{self.verdict}; differences from {self.smallest:.1%} on would have been shown"
+        )
+
+
+def compared(rounds: list[list[float]]) -> Comparison:
+    """Compares the figures of at least ROUNDS_MIN rounds, each in ORDER."""
+    gains = [_weighted(GAIN_WEIGHTS, figures) for figures in rounds]
+    noise = math.sqrt(mean(_weighted(NOISE_WEIGHTS, figures) ** 2 for figures in rounds))
+    # A few rounds may agree by chance, more closely than their runs do.
+    reach = students_t(len(gains) - 1, CONFIDENCE) * max(stdev(gains), noise) / math.sqrt(len(gains))
+    middle = mean(gains)
+    return Comparison(math.exp(middle), math.exp(middle - reach), math.exp(middle + reach))
+
+
+def _weighted(weights: tuple[float, ...], figures: list[float]) -> float:
+    return sum(weight * math.log(figure) for weight, figure in zip(weights, figures))

@@ -1,0 +1,52 @@
+"""Kills and pauses members of a store while it is measured."""
+
+from __future__ import annotations
+
+import signal
+import threading
+
+from bench.launcher import events
+from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.events import Event
+from bench.launcher.study import servers
+from bench.launcher.study.servers import Server
+
+SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "pause": signal.SIGSTOP}
+
+
+def parse_event(text: str) -> list[Event]:
+    found = events.parse_all(text)
+    for event in found:
+        if event.action not in SIGNALS or event.target not in ("leader", "follower", "0", "1", "2"):
+            raise UsageError(f"--event {text!r}: here {', '.join(SIGNALS)} are possible, of leader, follower, 0, 1 or 2")
+    return found
+
+
+class Faults:
+    """Applies events to the members of a store, from the start of the measured window."""
+
+    def __init__(self, server: Server, planned: list[Event]) -> None:
+        self._server = server
+        self._timers = [threading.Timer(event.at_secs, self._act, (event,)) for event in planned]
+        self._left = len(planned)
+
+    def begin(self) -> None:
+        for timer in self._timers:
+            timer.start()
+
+    def _act(self, event: Event) -> None:
+        members, target = self._server.members, str(event.target)
+        leader = self._server.leader()
+        found = [port for port in members if (port == leader) == (target == "leader")]
+        member = members[list(members)[int(target)] if target.isdigit() else found[0]]
+        servers.end(member, SIGNALS[event.action])
+        self._left -= 1
+        if event.secs:
+            threading.Timer(event.secs, servers.end, (member, signal.SIGCONT)).start()
+
+    def finish(self) -> None:
+        """Raises a LaunchError if an event found no member, or came too late."""
+        for timer in self._timers:
+            timer.cancel()
+        if self._left:
+            raise LaunchError("the run was over before all events, or there was no such member")

@@ -1,0 +1,148 @@
+"""The commands of run-study.sh, from their words to their exit codes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections import Counter
+
+from bench.launcher import isolation, launch, tools
+from bench.launcher.arguments import parse as parse_launcher_args
+from bench.launcher.errors import LaunchError, UsageError, reason
+from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.study import arguments, compare, knee, presets, runner, stores
+from bench.launcher.study.arguments import Arguments
+from bench.launcher.study.outcome import COUNTED, VERDICTS
+from bench.launcher.study.plan import Definition
+from bench.launcher.study.progress import Progress
+from bench.launcher.study.report import complain, report
+from bench.launcher.study.study_dir import StudyDir
+from bench.launcher.terminal import say
+
+LAUNCHER = tools.CHECKOUT / "run-cluster.sh"
+# The commands with flags of their own.
+IN_TURNS = {"compare": compare.main, "stores": stores.main, "knee": knee.main}
+
+
+def main(argv: list[str]) -> int:
+    try:
+        if argv and argv[0] in IN_TURNS:
+            return IN_TURNS[argv[0]](argv[1:])
+        typed = arguments.parse(argv)
+        # The launcher's own arguments name files as if they were typed in the checkout.
+        os.chdir(tools.CHECKOUT)
+        commands = {"help": show_help, "report": report_again, "durability": durability}
+        return commands.get(typed.command, study)(typed)
+    except LaunchError as error:
+        complain(str(error))
+        return error.exit_code
+    except OSError as error:
+        complain(reason(error))
+        return 1
+    except KeyboardInterrupt:
+        complain("interrupted")
+        return launch.INTERRUPTED
+
+
+def show_help(_typed: Arguments) -> int:
+    say(arguments.USAGE.rstrip())
+    return 0
+
+
+def study(typed: Arguments) -> int:
+    """Executes the runs that have no result yet, and makes the report. Returns the exit code."""
+    definition = presets.definition(typed, find_room(typed))
+    if typed.dry_run:
+        for run in definition.runs():
+            say(definition.command(run))
+        return 0
+    name = typed.name or typed.command + ("-quick" if typed.quick else "")
+    folder = StudyDir(typed.studies, name, definition)
+    runs = folder.pending(typed.retry_failed)
+    total = definition.runs_total
+    say(f"study {name}: {len(runs)} of {total} runs to do; files: {folder.path}")
+    progress = Progress(total, total - len(runs))
+    try:
+        ended = runner.run_all(folder, runs, executor(typed, definition), manner(typed, definition), progress) if runs else None
+    except LaunchError as error:
+        raise LaunchError(f"{kept(folder)}: {error}") from None
+    finally:
+        progress.clear()
+    counts = Counter(row["verdict"] for row in folder.rows)
+    say(", ".join(f"{counts[verdict]} {verdict}" for verdict in VERDICTS))
+    if ended:
+        complain(f"{ended}; {kept(folder)}")
+    elif not typed.no_report:
+        report(folder.path)
+    if ended == runner.INTERRUPTED:
+        return launch.INTERRUPTED
+    return 1 if ended or any(row["verdict"] not in COUNTED for row in folder.rows) else 0
+
+
+def kept(folder: StudyDir) -> str:
+    return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; the same command goes on"
+
+
+def find_room(typed: Arguments) -> presets.Room:
+    """The machines that the study can use; those of a sweep do not depend on them."""
+    has_own_grid = typed.command != "sweep"
+    nodes = len(launch.find_hosts(parse_launcher_args(typed.launcher_args))) if has_own_grid else 0
+    cuts = True
+    if typed.command == "faults" and not nodes:
+        try:
+            isolation.check()
+        except UsageError:
+            cuts = False
+            complain("links are cut only as root and with iproute2: no server is cut off in this study")
+    return presets.Room(len(os.sched_getaffinity(0)), nodes, cuts)
+
+
+def executor(typed: Arguments, definition: Definition) -> runner.Execute:
+    """Executes runs in this process, or by the launcher that the user names. All runs use the programs of one build, even if
+    the sources change meanwhile.
+    """
+    words = ["--no-plots"]
+    flags = {word.lstrip("-").partition("=")[0] for word in definition.launcher_args if word.startswith("-")}
+    if not flags & {"bin-dir", "kubernetes"}:
+        tools.check_tools()
+        words += ["--bin-dir", str(tools.build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY)))]
+    program = typed.launcher or LAUNCHER
+    if not program.is_file():
+        raise LaunchError(f"{program} is missing: --launcher names a run-cluster.sh")
+    if program.resolve() == LAUNCHER:
+        return lambda run, logs: runner.run_here([*definition.words(run), *words], logs)
+    return lambda run, logs: runner.run_elsewhere(program, [*definition.words(run), *words], logs)
+
+
+def manner(typed: Arguments, definition: Definition) -> runner.Manner:
+    measured_secs = sum(int(definition.flags[name]) for name in ("secs", "warmup-secs"))
+    return runner.Manner(
+        pause_secs=typed.pause,
+        limit_secs=typed.run_limit or 120.0 + 3 * measured_secs,
+        stop_on_failure=typed.on_failure == "stop",
+    )
+
+
+def report_again(typed: Arguments) -> int:
+    directory = typed.studies / typed.study
+    if not (directory / "study.json").is_file():
+        raise LaunchError(f"{directory} holds no study")
+    return 0 if report(directory) else 1
+
+
+def durability(typed: Arguments) -> int:
+    """Unlike other studies this one measures no load over time, but the duration of a number of operations, and a single program
+    does that.
+    """
+    quick = ["--quick"] if typed.quick else []
+    directory = typed.studies / ("durability-quick" if quick else "durability")
+    directory.mkdir(parents=True, exist_ok=True)
+    tools.check_tools()
+    table = directory / "results.csv"
+    program = tools.build(["batchkv-bench"]) / "batchkv-bench"
+    words = ["durability", "--directory", str(directory), "--output", str(table), *quick]
+    if subprocess.run([str(program), *words], check=False).returncode != 0:
+        return 1
+    say(f"the rows are in {table}")
+    return 0
+

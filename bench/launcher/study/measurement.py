@@ -1,0 +1,89 @@
+"""One run of batchkv's client, or of run-cluster.sh, for the commands that measure in turns."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from bench.launcher import tools
+from bench.launcher.errors import LaunchError
+from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.study.faults import Faults
+from bench.launcher.study.outcome import complaint
+
+Summary = dict[str, Any]
+SHORT = ("--secs", "10", "--warmup-secs", "2")
+
+
+def parser(name: str, text: str) -> argparse.ArgumentParser:
+    """The flags that all these commands have."""
+    made = argparse.ArgumentParser(
+        prog=f"./run-study.sh {name}", description=text, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    made.add_argument("--bin-dir", type=Path, help="batchkv's programs; else they are built")
+    made.add_argument("--studies", type=Path, default=tools.CHECKOUT / "studies", help="where the runs' files are kept")
+    return made
+
+
+def split(argv: list[str]) -> tuple[list[str], list[str]]:
+    """The words before `--`, and the flags of each run after it. A later flag replaces an earlier one."""
+    at = argv.index("--") if "--" in argv else len(argv)
+    return argv[:at], [*SHORT, *argv[at + 1 :]]
+
+
+def programs(typed: argparse.Namespace) -> Path:
+    """The directory of batchkv's programs. Signals then end this process in order, with all that it has started."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda number, _frame: sys.exit(128 + number))
+    if typed.bin_dir:
+        return Path(typed.bin_dir).absolute()
+    tools.check_tools()
+    return tools.build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
+
+
+def run_client(directory: Path, words: list[str], files: Path, faults: Faults | None = None) -> Summary:
+    """The summary of a run of batchkv-client, whose files are then in `files`. It may be INVALID if there are `faults`, which begin
+    with the measured window.
+    """
+    return _run([str(directory / CLIENT_BINARY), *words, "--output", str(files)], files, files / "summary.json", faults)
+
+
+def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
+    """The summary of a run of a run-cluster.sh."""
+    command = [str(launcher), "--no-plots", *words, "--logs", str(files)]
+    return _run(command, files, files / "latest" / "summary.json")
+
+
+def _run(command: list[str], files: Path, summary: Path, faults: Faults | None = None) -> Summary:
+    """Raises a LaunchError if there are no figures, or they are wrong."""
+    files.mkdir(parents=True, exist_ok=True)
+    summary.unlink(missing_ok=True)
+    errors = files / "errors.log"
+    with errors.open("w") as said, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=said, text=True) as running:
+        try:
+            _follow(running, files / "output.log", faults)
+        except BaseException:
+            running.kill()
+            raise
+    if not summary.is_file():
+        raise LaunchError(f"{' '.join(command)} failed: {complaint(errors.read_text(encoding='utf-8', errors='replace'))}")
+    found: Summary = json.loads(summary.read_text(encoding="utf-8"))
+    if faults:
+        faults.finish()
+    elif found["verdict"] == "INVALID":
+        raise LaunchError(f"a run is INVALID, see {files}: {found['reasons'][0]}")
+    return found
+
+
+def _follow(running: subprocess.Popen[str], log: Path, faults: Faults | None) -> None:
+    """Keeps the output of a run until its end."""
+    with log.open("w", encoding="utf-8") as kept:
+        for line in running.stdout or ():
+            kept.write(line)
+            if faults and line.startswith("measuring "):
+                faults.begin()

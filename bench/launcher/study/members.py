@@ -1,0 +1,96 @@
+"""The members of a replicated store: who leads, and whether the others follow."""
+
+from __future__ import annotations
+
+import json
+import random
+import socket
+import subprocess
+import urllib.request
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol
+
+from bench.launcher.cluster import missing, uneven
+from bench.launcher.events import find_target
+from bench.launcher.plan import ADMIN_BINARY
+
+
+class Members(Protocol):
+    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None: ...
+
+    def leader(self) -> int | None:
+        """The port of the member that leads."""
+
+    def are_complete(self) -> bool:
+        """Whether all members follow the leader."""
+
+
+class RedisMembers(Members):
+    """Servers with the protocol of Redis, and the sentinels that watch them, if there are any."""
+
+    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None:
+        self._ports, self._sentinels = ports, sentinels
+
+    def leader(self) -> int | None:
+        for port in self._ports:
+            with suppress(OSError, ValueError):
+                if "role:master" in told(port, "INFO replication"):
+                    return port
+        return None
+
+    def are_complete(self) -> bool:
+        followers, leader = len(self._ports) - 1, self.leader()
+        watched = f"slaves={followers},sentinels={len(self._sentinels)}"
+        return (
+            leader is not None
+            and told(leader, f"WAIT {followers} 100") == f":{followers}"
+            and all(watched in told(sentinel, "INFO sentinel") for sentinel in self._sentinels)
+        )
+
+
+class EtcdMembers(Members):
+    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None:
+        self._ports = ports
+
+    def leader(self) -> int | None:
+        for port in self._ports:
+            request = urllib.request.Request(f"http://127.0.0.1:{port}/v3/maintenance/status", b"{}")
+            with suppress(OSError, ValueError), urllib.request.urlopen(request, timeout=1) as answer:
+                status = json.load(answer)
+                if status.get("leader") == status["header"]["member_id"]:
+                    return port
+        return None
+
+    def are_complete(self) -> bool:
+        return self.leader() is not None
+
+
+class BatchkvMembers(Members):
+    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None:
+        self._ports = ports
+        self._hosts = tuple(f"127.0.0.1:{port}" for port in ports)
+        self._ask = [str(programs / ADMIN_BINARY), "--hosts", ",".join(self._hosts), "status", "--json"]
+
+    def _status(self) -> dict:
+        """Raises a ValueError if no member tells it."""
+        told = subprocess.run(self._ask, capture_output=True, text=True, check=False).stdout
+        status: dict = json.loads(told)
+        return status
+
+    def leader(self) -> int | None:
+        """The port of the member that leads the most partitions."""
+        found = find_target("leader", self._status(), self._hosts, range(len(self._hosts)), random.Random())
+        return self._ports[found]
+
+    def are_complete(self) -> bool:
+        status = self._status()
+        return not missing(status, len(self._ports), len(self._ports)) and not uneven(status)
+
+
+def told(port: int, command: str) -> str:
+    """A Redis server's reply to a command: its text, or its only line."""
+    with socket.create_connection(("127.0.0.1", port), 1) as connection, connection.makefile("rb") as replies:
+        connection.sendall(f"{command}\r\n".encode())
+        head = replies.readline().decode().strip()
+        return replies.read(int(head[1:])).decode() if head.startswith("$") else head

@@ -1,0 +1,183 @@
+"""Pure: the named studies, with grids that suit the machines that they run on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TypeVar
+
+from bench.launcher.study.arguments import Arguments
+from bench.launcher.study.axes import Axes, Value, parse_axes
+from bench.launcher.study.plan import Definition
+
+T = TypeVar("T")
+QUICK_RECORDS = 100_000
+# The flag of run-cluster.sh for servers that run already.
+KUBERNETES = "--kubernetes"
+# The axes of each grid of a study, as they are typed.
+Grids = dict[str, tuple[str, ...]]
+
+
+@dataclass(frozen=True)
+class Room:
+    """The machines that a study can use."""
+
+    cores: int  # of this machine
+    nodes: int  # machines that run-cluster.sh would use; 0 if all programs run on this one
+    cuts: bool  # whether links between servers can be cut
+
+
+@dataclass(frozen=True)
+class Preset:
+    """A named study. Pairs hold the value of a whole study and that with --quick."""
+
+    title: str
+    grids: Callable[[bool, Room], Grids]
+    repetitions: tuple[int, int] = (3, 3)
+    secs: tuple[int, int] = (10, 1)
+    warmup_secs: tuple[int, int] = (2, 1)
+    server_args: str = ""
+
+
+def definition(arguments: Arguments, room: Room) -> Definition:
+    """The study that a command line asks for; raises UsageError."""
+    preset, quick = PRESETS[arguments.command], arguments.quick
+    flags: dict[str, Value] = {"records": QUICK_RECORDS} if quick else {}
+    flags["secs"] = given(arguments.secs, preset.secs[quick])
+    flags["warmup-secs"] = given(arguments.warmup_secs, preset.warmup_secs[quick])
+    found = Definition(
+        kind=arguments.command,
+        title=arguments.title or preset.title,
+        parts=parts(arguments.command, quick, room, arguments.axes),
+        repetitions=given(arguments.repetitions, preset.repetitions[quick]),
+        order_seed=arguments.order_seed,
+        flags=flags,
+        server_args=given(arguments.server_args, preset.server_args),
+        client_args=arguments.client_args,
+        launcher_args=launcher_args(arguments, room),
+    )
+    found.check()
+    return found
+
+
+def launcher_args(arguments: Arguments, room: Room) -> list[str]:
+    """The arguments of run-cluster.sh, with those that the study needs."""
+    words = arguments.launcher_args
+    if arguments.command == "kubernetes" and KUBERNETES not in words:
+        return [*words, KUBERNETES, "kubectl"]
+    # Separate machines need no namespaces: their links are cut on the machines themselves.
+    isolates = arguments.command == "faults" and room.cuts and not room.nodes and "--isolate" not in words
+    return [*words, "--isolate"] if isolates else words
+
+
+def given(value: T | None, default: T) -> T:
+    return default if value is None else value
+
+
+def parts(kind: str, quick: bool, room: Room, given: Axes) -> dict[str, Axes]:
+    """The grids of a study. An axis in `given` replaces the axis of the same name. If no grid has that axis, it is added to
+    every grid.
+    """
+    grids = {name: parse_axes(texts) for name, texts in PRESETS[kind].grids(quick, room).items()}
+    for name, values in given.items():
+        having = [axes for axes in grids.values() if name in axes]
+        for axes in having or grids.values():
+            axes[name] = values
+    return grids
+
+
+def scaling(quick: bool, room: Room) -> Grids:
+    servers, clients = _programs(quick, room)
+    return {
+        "batch size": ("batch-size=64..16384*16" if quick else "batch-size=64..16384*2",),
+        "tasks": ("tasks=1..256*16" if quick else "tasks=1..256*2",),
+        "servers and clients": (f"servers={servers}", f"clients={clients}"),
+    }
+
+
+def _programs(quick: bool, room: Room) -> tuple[str, str]:
+    """The numbers of servers and clients. On a cluster each gets half of the machines. On one machine there are 1 to 4 server
+    processes, as a course report asks for, and more than two clients only if there are enough cores.
+    """
+    if room.nodes >= 2:
+        half = f"1..{room.nodes // 2}*2"
+        return half, half
+    if quick:
+        return "1,2", "1,2"
+    return "1..4", "1,2" if room.cores < 8 else "1,2,4"
+
+
+MIXES = "mix=95/5,50/50,5/95"
+
+
+def load(quick: bool, _room: Room) -> Grids:
+    return {"load": (MIXES, "tasks=1..64*8" if quick else "tasks=1..256*2", "batch-size=1024")}
+
+
+def skew(quick: bool, room: Room) -> Grids:
+    if room.nodes:
+        servers = f"2..{room.nodes // 2}*2" if room.nodes >= 4 else "1"
+    else:
+        servers = "2" if quick else "2,4"
+    thetas = "0,0.4,0.8,0.99,1.2" if quick else "0..0.8+0.2,0.99,1.2"
+    return {"skew": (f"servers={servers}", f"theta={thetas}")}
+
+
+def replication(quick: bool, _room: Room) -> Grids:
+    """The same loads on the same number of servers: with one replica, and with three and each guarantee for puts and gets."""
+    tasks = "tasks=1,32" if quick else "tasks=1..256*4"
+    few_mixes, few_tasks = ("mix=50/50", "tasks=32") if quick else (MIXES, tasks)
+    return {
+        "replicas": ("servers=3", MIXES, "batch-size=1024", "replicas=1,3", tasks),
+        "acknowledged": ("servers=3", few_mixes, "batch-size=1024", "replicas=3", "ack=all,leader", few_tasks),
+        "read anywhere": ("servers=3", few_mixes, "batch-size=1024", "replicas=3", "reads=any", few_tasks),
+    }
+
+
+def faults(quick: bool, room: Room) -> Grids:
+    """Each fault by itself, under a moderate load that leaves the servers time for elections."""
+    at, lasts = ("3s", "2s") if quick else ("5s", "3s")
+    forms = [f"{at} kill {{}}", f"{at} pause {{}} {lasts}", *([f"{at} cut {{}}|rest {lasts}"] if room.cuts else [])]
+    events = [form.format(target) for form in forms for target in ("leader", "follower", "directory")]
+    levels = ("replicas=3", "ack=quorum") if quick else ("replicas=3,5", "ack=quorum,leader")
+    return {"faults": (*levels, f"event={';'.join(events)}", "tasks=8", "batch-size=256")}
+
+
+def elastic(quick: bool, _room: Room) -> Grids:
+    """A cluster without replicas at each size, and while it grows to that size or shrinks from it."""
+    changed, at = ("5,20", "2s") if quick else ("5,10,15,20", "4s")
+    return {
+        "size": ("servers=1,5,10,15,20", "replicas=1"),
+        "growing and shrinking": (f"servers={changed}", "replicas=1", f"event={at} add;{at} drain 1"),
+    }
+
+
+def kubernetes(quick: bool, _room: Room) -> Grids:
+    """Each number of pods, and under a moderate load a deleted pod, a rolling restart, and a pod that leaves."""
+    at, moderate = "3s" if quick else "5s", ("tasks=8", "batch-size=256")
+    return {
+        "size": ("servers=3,4,5", "tasks=32", "batch-size=1024"),
+        "deleted and restarted": ("servers=3", f"event={at} stop leader;{at} stop follower;{at} restart", *moderate),
+        "drained": ("servers=4", f"event={at} drain 3;", *moderate),
+    }
+
+
+# Runs of clusters take seconds until their cluster is complete, and time for events and for the recovery from them.
+PRESETS = {
+    "scaling": Preset("Scaling over batch size, tasks, servers and clients", scaling),
+    "load": Preset("Latency and failures under rising load", load),
+    "skew": Preset("Shares of the servers under skew", skew),
+    "replication": Preset("Latency and failures of a cluster with 1 and with 3 replicas", replication, (3, 1)),
+    "faults": Preset(
+        "Pauses and losses while servers are killed, paused and cut off", faults, (3, 1), (15, 8), (2, 1)
+    ),
+    # Enough partitions for each of 20 servers to have a share.
+    "elastic": Preset(
+        "Throughput and success of 1 to 20 servers, which come and go",
+        elastic, (3, 1), (15, 8), (2, 1), "--partitions 64",
+    ),
+    "kubernetes": Preset(
+        "Throughput and availability of pods, which are deleted, restarted and drained", kubernetes, (3, 1), (60, 30), (2, 1)
+    ),
+    "sweep": Preset("Sweep", lambda *_: {"grid": ()}),
+}  # fmt: skip

@@ -1,0 +1,72 @@
+"""Shows a study's progress: on a terminal a bar with the time left, elsewhere plain lines."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import time
+from typing import Any
+
+from bench.launcher.study.axes import Point, text_of
+from bench.launcher.study.metrics import METRICS
+from bench.launcher.study.outcome import COUNTED
+from bench.launcher.study.plan import Run
+from bench.launcher.terminal import say
+
+BAR_LETTERS = 30
+# Back to the begin of the line, which is deleted.
+CLEAR = "\r\x1b[K"
+
+
+class Progress:
+    """The progress of a study with `total` runs, of which `done` have a result already."""
+
+    def __init__(self, total: int, done: int) -> None:
+        self._total = total
+        self._done = self._done_before = done
+        self._began = time.monotonic()
+        self._is_terminal = sys.stdout.isatty()
+
+    def begin(self, run: Run) -> None:
+        """Shows that a run begins."""
+        if self._is_terminal:
+            bar = ("#" * (BAR_LETTERS * self._done // self._total)).ljust(BAR_LETTERS, "-")
+            line = f"{bar} {self._done}/{self._total}  {label(run.point, run.repetition)}{self._time_left()}"
+            print(line[: shutil.get_terminal_size().columns - 1], end="", flush=True)
+
+    def done(self, row: dict[str, Any]) -> None:
+        """Shows a run's result."""
+        self._done += 1
+        line = f"[{self._done:>3}/{self._total}] {result(row)}"
+        self.clear()
+        say(line if self._is_terminal else line + self._time_left())
+
+    def clear(self) -> None:
+        """Removes the bar."""
+        if self._is_terminal:
+            print(CLEAR, end="", flush=True)
+
+    def _time_left(self) -> str:
+        """An estimate from the mean time of this session's runs, with pauses; unknown until the first run has ended."""
+        measured, left = self._done - self._done_before, self._total - self._done
+        return f"; {duration((time.monotonic() - self._began) / measured * left)} left" if measured and left else ""
+
+
+def duration(secs: float) -> str:
+    """A duration for people: `2 minutes`."""
+    unit, size = next(((unit, size) for unit, size in (("hour", 3600), ("minute", 60)) if secs >= 1.5 * size), ("second", 1))
+    count = round(secs / size)
+    return f"{count} {unit}{'s' * (count != 1)}"
+
+
+def label(point: Point, repetition: int) -> str:
+    """Describes a run: `batch-size 64, tasks 8, repetition 1`."""
+    values = (f"{name} {text_of(value)}" for name, value in point.items())
+    return ", ".join((*values, f"repetition {repetition + 1}"))
+
+
+def result(row: dict[str, Any]) -> str:
+    ops = METRICS["throughput"].of(row["summary"]) if row["verdict"] in COUNTED else None
+    figure = "" if ops is None else f" {ops / 1e6:.3f} M ops/s"
+    failure = f": {row['failure']}" if row["failure"] else ""
+    return f"{label(row['point'], row['repetition'])}: {row['verdict']}{figure}{failure}"

@@ -1,0 +1,29 @@
+"""Makes the report of a study, and complains under the name of its script."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from bench.launcher import results, tools
+from bench.launcher.errors import LaunchError
+from bench.launcher.terminal import say, warn
+
+NAME = "run-study.sh"
+
+
+def complain(text: str) -> None:
+    warn(text, NAME)
+
+
+def report(directory: Path) -> bool:
+    """Makes a study's report.html. Returns whether that worked."""
+    try:
+        is_made = results.draw(tools.ensure_venv(tools.PLOT_REQUIREMENTS), tools.CHECKOUT, directory)
+        said = "" if is_made else "the report could not be drawn: see above"
+    except LaunchError as error:
+        is_made, said = False, f"there is no report: {error}"
+    if is_made:
+        say(f"report: {directory / 'report.html'}")
+    else:
+        complain(f"{said}. The figures are in {directory}")
+    return is_made

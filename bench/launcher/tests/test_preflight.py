@@ -1,0 +1,140 @@
+"""The questions to nodes, with scripts that this machine's bash executes."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import socket
+from pathlib import Path
+
+import pytest
+
+from bench.launcher import preflight, scripts
+from bench.launcher.errors import LaunchError
+from bench.launcher.nodes import Host, Node
+from bench.launcher.preflight import NodeCheck
+from bench.launcher.shell import Shell, on_all, shell_for
+
+HERE = Shell(Node(0, "server", None), ("bash", "-s"))
+
+
+def test_preflight_answers(tmp_path: Path) -> None:
+    binary = tmp_path / "it's a program"
+    binary.write_bytes(b"content")
+    own = hashlib.sha256(b"content").hexdigest()
+    asked = scripts.preflight("localhost", [str(binary), "/absent", str(binary)])
+    said = scripts.answers(HERE.run(asked).decode())
+    assert said["system"] == f"{os.uname().sysname} {os.uname().machine}"
+    assert said["address"] == "127.0.0.1"
+    assert said["sha256"].split(" ") == [own, "", own]
+
+
+def test_preflight_of_missing_programs() -> None:
+    said = scripts.answers(HERE.run(scripts.preflight("no.such.invalid", ["/absent"])).decode())
+    assert (said["address"], said["sha256"]) == ("", "")
+
+
+def behind(login: str) -> Shell:
+    """A shell whose login script executes this first."""
+    return Shell(HERE.node, ("bash", "-c", f"{login}\nexec bash -s"))
+
+
+def test_login_script_output_is_ignored() -> None:
+    noise = f"read -r name; printf 'Welcome!\\n{scripts.ANSWER} system x\\n{scripts.OUTPUT}\\nunended'"
+    said = behind(noise).run(scripts.ask_programs([("echo", "a")]))
+    assert scripts.parse_output(said) == ["a\n"]
+    assert scripts.answers(said.decode()) == {"output": ""}
+
+
+@pytest.mark.parametrize("login", ["exit 0", "exit 3", "cat >/dev/null"])
+def test_login_scripts_that_take_what_is_not_theirs_are_suspected(login: str) -> None:
+    with pytest.raises(LaunchError, match=r"look in its login scripts \(~/.bashrc\)"):
+        behind(login).run(scripts.free_port("127.0.0.1", [1]))
+
+
+def test_a_program_that_a_login_script_leaves_running_is_suspected() -> None:
+    with pytest.raises(LaunchError, match="no answer within 1 s, though it took the question"):
+        behind("sleep 3 &").run(scripts.free_port("127.0.0.1", [1]), timeout_secs=1)
+
+
+def test_programs_are_received_after_the_script(tmp_path: Path) -> None:
+    contents = {"prog": bytes(range(256)) * 1000, "other": b"main; exit\n"}
+    scratch = str(tmp_path / "scratch dir")
+    sizes = [(name, len(content)) for name, content in contents.items()]
+    HERE.run(scripts.make_scratch(scratch, sizes), payload=b"".join(contents.values()))
+    for name, content in contents.items():
+        assert Path(scratch, "bin", name).read_bytes() == content
+        assert os.access(Path(scratch, "bin", name), os.X_OK)
+    with pytest.raises(LaunchError, match="File exists"):
+        HERE.run(scripts.make_scratch(scratch, []))
+    HERE.run(scripts.remove_scratch(scratch))
+    assert not Path(scratch).exists()
+
+
+def test_program_output_is_kept_apart() -> None:
+    said = HERE.run(scripts.ask_programs([("echo", "a b"), ("printf", "c\\nd")]))
+    assert scripts.parse_output(said) == ["a b\n", "c\nd"]
+    with pytest.raises(LaunchError, match="No such file"):
+        HERE.run(scripts.ask_programs([("true",), ("ls", "/absent"), ("true",)]))
+
+
+def test_a_port_in_use_is_found() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        with pytest.raises(LaunchError, match=f"something listens on 127.0.0.1, port {port}"):
+            preflight.check_server_port(HERE, "127.0.0.1", port)
+    preflight.check_server_port(HERE, "127.0.0.1", port)
+
+
+def test_ports_of_this_machine_differ() -> None:
+    ports = preflight.local_ports(8)
+    assert len(set(ports)) == 8
+    # They are taken for everybody else, too.
+    assert not any(preflight.claim(port) for port in ports)
+    assert preflight.barrier_port(HERE, "127.0.0.1") in preflight.BARRIER_PORTS
+
+
+def checks(*places: tuple[str, str]) -> list[NodeCheck]:
+    nodes = [Node(index, "server", Host(name)) for index, (name, _) in enumerate(places)]
+    return [
+        NodeCheck(shell_for(node, ()), address, False) for node, (_, address) in zip(nodes, places)
+    ]
+
+
+def test_addresses_that_others_can_reach() -> None:
+    preflight._check_reachable(checks(("a", "10.0.0.1"), ("b", "10.0.0.2")))
+    preflight._check_reachable(checks(("a", "127.0.0.1"), ("a", "127.0.0.1")))
+    preflight._check_reachable(checks(("a", "127.0.0.1"), ("b", "127.0.0.2")))
+
+
+@pytest.mark.parametrize("other", ["10.0.0.2", "127.0.1.1"])
+def test_a_name_that_leads_back_to_its_node(other: str) -> None:
+    with pytest.raises(LaunchError, match=r"the name a resolves to 127\.0\.1\.1 on its node"):
+        preflight._check_reachable(checks(("a", "127.0.1.1"), ("b", other)))
+
+
+def test_ssh_command() -> None:
+    shell = shell_for(Node(1, "client", Host("far", "me", 2222)), ("IdentityFile=k",))
+    assert shell.argv[:5] == ("ssh", "-o", "IdentityFile=k", "-o", "BatchMode=yes")
+    assert "StrictHostKeyChecking=accept-new" in shell.argv
+    assert shell.argv[-4:] == ("-p", "2222", "me@far", "bash -s")
+
+
+def test_every_node_that_failed_is_named() -> None:
+    shells = [Shell(Node(index, "server", None), ("bash", "-s")) for index in range(3)]
+    with pytest.raises(LaunchError) as error:
+        on_all(shells, lambda shell: shell.run(f"printf '\\n{scripts.BEGIN}\\n'; echo no >&2; exit {shell.node.index}\n"))
+    assert str(error.value) == "node1 (server): no\nnode2 (server): no"
+
+
+def test_ssh_failure_mentions_agent_forwarding() -> None:
+    shell = Shell(Node(2, "client", Host("far")), ("bash", "-s"))
+    with pytest.raises(LaunchError, match=r"node2 \(client on far\): ssh failed: denied"):
+        shell.run("echo denied >&2; exit 255\n")
+    with pytest.raises(LaunchError, match="ssh -A"):
+        shell.run("exit 255\n")
+
+
+def test_a_silent_node_times_out() -> None:
+    with pytest.raises(LaunchError, match="no answer within 1 s"):
+        HERE.run("exec tail -f /dev/null\n", timeout_secs=1)

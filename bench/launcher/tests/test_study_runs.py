@@ -1,0 +1,86 @@
+"""Whole studies with a stand-in for run-cluster.sh, which ends its runs as each test tells it to."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+CHECKOUT = Path(__file__).resolve().parents[3]
+LAUNCHER = Path(__file__).resolve().parent / "data" / "study_launcher.sh"
+PATIENCE_SECS = 240
+
+
+@dataclass
+class Studies:
+    """The directory of a test's studies."""
+
+    path: Path
+
+    def sweep(self, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+        fixed = ("--pause", "0", "--no-report", "--launcher", str(LAUNCHER), "--studies", str(self.path))
+        command = [str(CHECKOUT / "run-study.sh"), "sweep", *words, *fixed, "--", "--bin-dir", "unused"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECS, check=False)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done
+
+    @property
+    def rows(self) -> list[dict]:
+        return [json.loads(line) for line in (self.path / "sweep" / "results.jsonl").read_text().splitlines()]
+
+    @property
+    def overview(self) -> dict:
+        return json.loads((self.path / "sweep" / "study.json").read_text())
+
+
+@pytest.fixture
+def studies(tmp_path: Path) -> Studies:
+    return Studies(tmp_path)
+
+
+def test_every_end_of_a_run_is_kept_with_its_reason(studies: Studies) -> None:
+    done = studies.sweep("workload=good,careful,wrong,dying", "--repetitions", "2", code=1)
+    assert done.stdout.endswith("2 VALID, 2 QUALIFIED, 2 INVALID, 2 FAILED\n") and "\x1b" not in done.stdout
+    rows = {row["point"]["workload"]: row for row in studies.rows}
+    verdicts = {"good": "VALID", "careful": "QUALIFIED", "wrong": "INVALID", "dying": "FAILED"}
+    assert {name: row["verdict"] for name, row in rows.items()} == verdicts
+    assert rows["dying"]["failure"] == "node0 ended with exit code 137"
+    assert rows["wrong"]["reasons"] == ["told to"]
+    good = rows["good"]
+    assert (good["summary"]["ops_per_sec"], good["commit"], good["files"]) == (1000, "abc", f"runs/{good['order']}/run")
+    assert (studies.overview["complete"], studies.overview["runs_done"]) == (True, 8)
+    assert len((studies.path / "sweep" / "results.csv").read_text().splitlines()) == 9
+
+
+def test_a_run_that_hangs_is_ended_with_all_that_it_started(studies: Studies) -> None:
+    studies.sweep("workload=hanging", "--repetitions", "1", "--run-limit", "500ms", code=1)
+    assert studies.rows[0]["failure"] == "it was ended after its limit of 0.5 s"
+    # Waits for the lock, which the killed processes have as long as they live.
+    studies.sweep("workload=hanging", "--repetitions", "1", code=1)
+    lines = [path.read_bytes() for path in Path("/proc").glob("[0-9]*/cmdline") if os.access(path, os.R_OK)]
+    assert not [line for line in lines if str(studies.path).encode() in line]
+
+
+def test_a_study_stops_at_a_failure_if_asked_and_goes_on(studies: Studies) -> None:
+    words = ("workload=dying-once", "--on-failure", "stop")
+    assert "stopped at a run that failed; 1 of 3 runs are kept" in studies.sweep(*words, code=1).stderr
+    studies.sweep(*words, "--retry-failed")
+    assert studies.overview["points"][0]["valid"] == 3
+    assert len(studies.rows) == 4  # the failure stays in the file
+
+
+def test_flags_that_the_launcher_refuses_end_the_study_without_a_result(studies: Studies) -> None:
+    done = studies.sweep("workload=refused", code=1)
+    assert "the flags of a run are refused: run-cluster.sh: --workload refused" in done.stderr
+    assert studies.rows == []
+
+
+def test_another_study_of_the_same_name_is_refused(studies: Studies) -> None:
+    studies.sweep("workload=good")
+    said = studies.sweep("workload=good", "--repetitions", "4", code=1).stderr
+    assert "repetitions 3 and not 4" in said and "--name" in said
+    assert len(studies.rows) == 3

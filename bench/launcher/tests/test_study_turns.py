@@ -1,0 +1,111 @@
+"""The commands that measure in turns: their statistics and searches."""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Callable
+
+import pytest
+
+from bench.launcher.errors import UsageError
+from bench.launcher.study import compare, knee, servers
+from bench.launcher.study.comparison import ORDER, Comparison, compared
+from bench.launcher.study.faults import parse_event
+from bench.launcher.study.knee import RUNS_MAX, Point, Search
+
+ROUNDS = 5
+TRIES = 400
+
+
+def speeds(draw: random.Random, memory: float, drift: float) -> list[float]:
+    """The logarithms of a machine's speed in each run: each depends on the one before, and all drift."""
+    level, found = draw.gauss(0, 1), []
+    for run in range(ROUNDS * len(ORDER)):
+        level = memory * level + math.sqrt(1 - memory**2) * draw.gauss(0, 1)
+        found.append(0.03 * level + drift * run)
+    return found
+
+
+def measured(draw: random.Random, memory: float, drift: float, gain: float) -> Comparison:
+    """Compares two programs, of which B is faster by `gain`."""
+    figures = [
+        1e6 * math.exp(speed) * (1 + gain * (ORDER[run % 4] == "B")) for run, speed in enumerate(speeds(draw, memory, drift))
+    ]
+    return compared([figures[at : at + 4] for at in range(0, len(figures), 4)])
+
+
+def test_rounds_that_agree_more_closely_than_their_runs_show_no_difference() -> None:
+    assert compared([[100, 104, 104, 100], [100, 104.1, 104, 100], [100, 104, 104, 100.1]]).verdict == "faster"
+    assert compared([[100, 98, 110, 100], [100, 110, 98.1, 100], [94, 104, 104, 106]]).verdict == "no difference shown"
+
+
+@pytest.mark.parametrize(("memory", "drift"), [(0, 0), (0.5, 0), (0.9, 0), (0.98, 0), (0, 0.02), (0.9, -0.02)])
+def test_equal_programs_show_no_difference_in_19_of_20_comparisons(memory: float, drift: float) -> None:
+    draw = random.Random(1)
+    verdicts = [measured(draw, memory, drift, 0).verdict for _ in range(TRIES)]
+    assert verdicts.count("no difference shown") >= 0.95 * TRIES
+
+
+def test_a_faster_program_is_found() -> None:
+    draw = random.Random(2)
+    found = [measured(draw, 0.9, 0, 0.2) for _ in range(TRIES)]
+    assert sum(one.verdict == "faster" for one in found) >= 0.95 * TRIES
+    assert math.isclose(math.prod(one.ratio for one in found) ** (1 / TRIES), 1.2, rel_tol=0.01)
+
+
+def test_a_regression_is_certain_and_larger_than_allowed() -> None:
+    assert Comparison(0.95, 0.94, 0.96).is_regression(0.03)
+    assert not Comparison(0.98, 0.97, 0.99).is_regression(0.03)
+    assert not Comparison(0.95, 0.85, 1.06).is_regression(0.03)
+    assert Comparison(0.5, 0.4, 0.6).smallest == pytest.approx(0.2)
+
+
+@pytest.mark.parametrize("capacity", [1e3, 1e6])
+@pytest.mark.parametrize("share", [0.1, 0.5, 0.9, 0.97])
+def test_the_knee_of_a_queue_is_found(capacity: float, share: float) -> None:
+    """The latency of a queue grows as 1 / (1 - load)."""
+    search = Search(limit_us=100 / (1 - share))
+    while (rate := search.next_rate()) is not None:
+        load = min(rate or capacity, 0.999 * capacity)
+        search.points.append(Point(rate, load, 100 / (1 - load / capacity)))
+    assert len(search.points) <= RUNS_MAX
+    assert search.best is not None
+    assert share - 0.035 <= search.best.throughput / capacity <= share
+
+
+def test_a_limit_that_no_rate_keeps_ends_the_search() -> None:
+    search = Search(limit_us=1)
+    while (rate := search.next_rate()) is not None:
+        search.points.append(Point(rate, rate or 1e6, 100))
+    assert search.best is None
+    assert len(search.points) <= RUNS_MAX
+
+
+@pytest.mark.parametrize(
+    ("parse", "text", "value"), [(compare.share, "3%", 0.03), (compare.share, "0.1", 0.1), (knee.duration, "5ms", 5000)]
+)
+def test_values(parse: Callable[[str], float], text: str, value: float) -> None:
+    assert parse(text) == pytest.approx(value)
+
+
+def test_a_side_that_is_nothing_is_named() -> None:
+    with pytest.raises(UsageError, match="no commit, no store"):
+        compare.side("frob", lambda: compare.tools.CHECKOUT, compare.tools.CHECKOUT)
+
+
+def test_events_of_a_store_have_a_member() -> None:
+    events = parse_event("3s kill leader and 5s pause 2 1s")
+    assert [(event.at_secs, event.action, event.target, event.secs) for event in events] == [
+        (3, "kill", "leader", None), (5, "pause", "2", 1),
+    ]  # fmt: skip
+    for text in ("3s drain 1", "3s kill directory", "3s kill 7"):
+        with pytest.raises(UsageError, match="kill, stop, pause"):
+            parse_event(text)
+
+
+@pytest.mark.parametrize("name", servers.STORES)
+def test_a_stores_flags_are_shown_without_ports_and_files(name: str) -> None:
+    server, client = servers.described(name)
+    assert server.startswith(servers.STORES[name].program)
+    assert "{" not in server + client and "PORT" in server

@@ -1,0 +1,146 @@
+//! The table of rules. docs/results.md contains it.
+
+use std::fmt::Write;
+
+use super::facts::{Facts, RunFacts};
+use super::judgement::Verdict::{Invalid, Qualified, Valid};
+use super::judgement::{Checked, Verdict};
+use super::{answers, resources, timing, workload};
+
+/// A rule: a problem that a check looks for, and the verdict on a run that has it.
+pub(super) struct Rule {
+    /// The name in `summary.json`.
+    pub(super) name: &'static str,
+    pub(super) verdict: Verdict,
+    pub(super) check: Check,
+    /// When there is a finding.
+    when: &'static str,
+}
+
+pub(super) enum Check {
+    /// Looks at one client, independently of the others.
+    Client(fn(&Facts) -> Checked),
+    /// Looks at all clients together.
+    Run(fn(&RunFacts) -> Checked),
+    /// For the findings about checks that had no data.
+    Missing,
+}
+use Check::{Client, Missing, Run};
+
+const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static str) -> Rule {
+    Rule {
+        name,
+        verdict,
+        check,
+        when,
+    }
+}
+
+/// All rules. The first one with a finding gives the first reason of the verdict.
+#[rustfmt::skip] // a rule is a line, and a line for its sentence
+pub(super) const RULES: [Rule; 34] = [
+    rule("failed", Invalid, Client(answers::failed),
+        "a client or server failed, or its results are missing"),
+    rule("files-do-not-fit", Invalid, Run(answers::files_do_not_fit),
+        "the files belong to several runs"),
+    rule("nothing-measured", Invalid, Client(answers::nothing_measured),
+        "no operation was answered in a full second"),
+    rule("wrong-values", Invalid, Client(answers::wrong_values),
+        "a value is damaged, belongs to another key or run, or is older than an acknowledged write"),
+    rule("not-linearizable", Invalid, Run(answers::not_linearizable),
+        "`--check-linearizability`: a recorded history has no valid order"),
+    rule("lost-writes", Invalid, Run(answers::lost_writes),
+        "`--audit`: a record holds neither its last acknowledged write nor a later one; with `--ack leader` no fault"),
+    rule("refused", Invalid, Client(answers::refused),
+        "an operation was refused"),
+    rule("unknown", Invalid, Client(answers::unknown),
+        "it is unknown whether an operation took effect"),
+    rule("counts-do-not-fit", Invalid, Client(answers::counts_of_both_sides),
+        "the counts of client and server violate answered <= served <= answered + unknown"),
+    rule("counts-not-told", Invalid, Client(answers::counts_not_told),
+        "a server does not report its counts for a connection that was not lost"),
+    rule("served-otherwise", Invalid, Run(answers::served_otherwise),
+        "in the window a server itself counted over 5 % more or fewer operations than the clients"),
+    rule("clock-rates", Invalid, Client(timing::clock_rates),
+        "the steady clock of a server or another client gains or loses more than 0.1 %"),
+    rule("windows-apart", Invalid, Run(timing::windows_apart),
+        "the clients' windows start more than 10 ms apart, beyond the error of their clocks"),
+    rule("wrong-mix", Invalid, Client(workload::wrong_mix),
+        "the share of a kind of operation is off by more than 0.1 percentage points and 6 sigma"),
+    rule("wrong-skew", Invalid, Client(workload::wrong_skew),
+        "the ranks do not follow the distribution: 6 sigma, and a share is off by more than 1 % of itself"),
+    rule("misses", Invalid, Client(workload::misses),
+        "a get found no value for a record that was loaded or written, and not deleted since"),
+    rule("crowded", Qualified, Run(resources::crowded),
+        "other programs or virtual machines took over 10 % of a machine's cores, and under 5 % were idle"),
+    rule("cpu-quota", Qualified, Client(resources::cpu_quota),
+        "the client used over 90 % of the CPU time that its container allows"),
+    rule("not-checked", Qualified, Missing,
+        "data for a rule are missing; the rule and the data are named"),
+    rule("not-loaded", Qualified, Client(workload::not_loaded),
+        "`--no-load`"),
+    rule("not-verified", Qualified, Client(workload::not_verified),
+        "`--no-verify`, or no value was read"),
+    rule("stalled", Qualified, Client(timing::stalled),
+        "a server answered less than a tenth of the usual in a second, or operations waited for 1 s and 10 median latencies"),
+    rule("latency-does-not-fit", Qualified, Run(timing::latency_does_not_fit),
+        "the operations in progress differ by more than 5 % from throughput x mean latency"),
+    rule("rate-missed", Qualified, Client(workload::rate_missed),
+        "`--rate`: over 1 % of the operations were not answered in the window; the longest wait is named"),
+    rule("dropped-arrivals", Qualified, Client(workload::dropped_arrivals),
+        "`--rate`: operations were not sent or not answered, even seconds after the window"),
+    rule("clock-set", Qualified, Client(timing::clock_set),
+        "a client's system clock was set by more than 0.5 s; the figures come from its steady clock"),
+    rule("clients-limit", Qualified, Client(resources::clients_limit),
+        "a worker thread is busy for more than 90 % of the time, and no server thread for more than 80 %"),
+    rule("shared-machine", Qualified, Client(resources::shared_machine),
+        "a server runs on the client's machine"),
+    rule("link-full", Qualified, Run(resources::link_full),
+        "an interface carried more than 90 % of its speed"),
+    rule("repeated-answers", Qualified, Client(workload::repeated_answers),
+        "`--dedup-answers`"),
+    rule("ended-by-hand", Valid, Client(workload::ended_by_hand),
+        "Ctrl-C"),
+    rule("few-hits", Valid, Client(workload::few_hits),
+        "fewer than half of the gets found a value"),
+    rule("unsteady", Valid, Run(timing::unsteady),
+        "the medians of the window's halves differ by more than 5 % and 3 standard errors, or it has under 10 s"),
+    rule("client-late", Valid, Client(workload::client_late),
+        "`--rate`: more than a tenth of the mean latency is the client's own lateness"),
+];
+
+/// The table in Markdown.
+pub fn markdown() -> String {
+    let mut text = String::from("| rule | reported when |\n|---|---|\n");
+    let mut group = None;
+    for rule in &RULES {
+        if group.replace(rule.verdict) != Some(rule.verdict) {
+            let _ = match rule.verdict {
+                Valid => writeln!(text, "| **notes** | |"),
+                verdict => writeln!(text, "| **{verdict}** | |"),
+            };
+        }
+        let _ = writeln!(text, "| `{}` | {} |", rule.name, rule.when);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_documents_have_this_table() {
+        let page = include_str!("../../../../docs/results.md");
+        let table = markdown();
+        assert!(page.contains(&table), "docs/results.md must have:\n{table}");
+    }
+
+    #[test]
+    fn the_gravest_rules_come_first_and_names_are_unique() {
+        assert!(RULES.is_sorted_by_key(|rule| std::cmp::Reverse(rule.verdict)));
+        let mut names = RULES.map(|rule| rule.name);
+        names.sort_unstable();
+        assert!(names.windows(2).all(|pair| pair[0] != pair[1]));
+    }
+}
