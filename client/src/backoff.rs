@@ -1,6 +1,6 @@
 //! Pauses before a client tries something again. They grow, and are random, so that many clients do not come back at once.
 
-use crate::connect::random_id;
+use crate::net::connect::random_id;
 use std::time::Duration;
 
 /// The longest first pause before a group is resent, and the longest later one.

@@ -2,8 +2,8 @@
 //!
 //! Each message includes its cause. Therefore no error has a `source`, and a printed chain of errors repeats nothing.
 
-use crate::operation_kind::AnswerMismatch;
-use crate::system_limits::SystemLimit;
+use crate::net::system_limits::SystemLimit;
+use crate::wire::operation_kind::AnswerMismatch;
 use batchkv_protocol::control::NOT_A_MEMBER_YET;
 use batchkv_protocol::{Malformed, MapError};
 use std::io;

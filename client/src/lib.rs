@@ -28,6 +28,8 @@
 //!  Answers <-------------------------- answers, one per operation ---------------- Session <-> IoTask <-> socket
 //! ```
 //!
+//! The folders follow that path: `api`, then `routing` or [`cluster`], then `net` (sockets) and `wire` (bytes).
+//!
 //! Start with [`Client`]. The layers below it are public, too:
 //! - [`pipelined_request`]: the trait of all requests that a connection sends. Implement it for full control.
 //! - [`connect`] and [`connection`]: single connections.
@@ -36,51 +38,30 @@
 
 #![forbid(unsafe_code)]
 
-mod answer_counts;
-pub mod answers;
-mod at_most_once;
+mod api;
 pub mod backoff;
-pub mod batch;
-pub mod client;
-mod client_builder;
 pub mod cluster;
-pub mod connect;
-pub mod connection;
-pub mod connection_pool;
-mod control_requests;
-pub mod dial;
 pub mod error;
 mod future_set;
-pub mod grouping;
-mod handshake;
-pub mod host_checks;
-pub mod io_task;
-#[cfg_attr(feature = "simulation", path = "net_simulation.rs")]
 mod net;
 #[doc(hidden)]
 mod old_names;
-pub mod operation_error;
-pub mod operation_kind;
-mod operation_queue;
-pub mod pipelined_request;
-mod readable_bytes;
-mod routed_operation;
-mod router;
-pub mod routing_table;
-mod server_connections;
-pub mod session;
-mod single_operations;
-pub mod system_limits;
-mod value_buffer;
+mod routing;
+mod wire;
 
-pub use answers::{Answers, Outcome};
-pub use batch::{Batch, BatchError};
-pub use client::{Client, Options};
-pub use client_builder::ClientBuilder;
+pub use api::{answers, batch, client, operation_error};
+pub use net::{connect, connection, connection_pool, dial, io_task, system_limits};
+pub use routing::{grouping, host_checks, routing_table};
+pub use wire::{operation_kind, pipelined_request, session};
+
+pub use api::answers::{Answers, Outcome};
+pub use api::batch::{Batch, BatchError};
+pub use api::client::{Client, Options};
+pub use api::client_builder::ClientBuilder;
+pub use api::operation_error::{OperationError, ServerFailures};
+pub use api::single_operations::VersionedValue;
 pub use cluster::{Reads, Retries};
 pub use error::{ConnectError, ConnectionError};
-pub use operation_error::{OperationError, ServerFailures};
-pub use single_operations::VersionedValue;
 
 /// The type of returned values.
 pub use bytes::Bytes;

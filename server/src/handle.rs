@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock};
 use batchkv_protocol::{ClusterStatus, DetailedStatus};
 use batchkv_store::Usage;
 
-use crate::budget::{Budget, EXHAUSTED};
-use crate::handshake::StatusDetails;
-use crate::shared_map::SharedMap;
+use crate::executor::shared_map::SharedMap;
+use crate::native::handshake::StatusDetails;
+use crate::net::budget::{Budget, EXHAUSTED};
 use crate::stats::{CloseReason, OpenConnection, Snapshot, Stats};
 
 /// A running server. The handle stays valid after the server has stopped.

@@ -14,18 +14,18 @@ use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
 
-use crate::accept::Acceptor;
-use crate::budget::Budget;
 use crate::config::{Config, EngineKind};
-use crate::connection::ThreadContext;
-use crate::connection::protocol::OutputBuffers;
+use crate::executor::shared_map::SharedMap;
 use crate::executor::{Executor, ImmediateExecutor};
 use crate::handle::{Handle, Observer};
-use crate::listeners::Listeners;
-use crate::session::ServerIdentity;
-use crate::shared_map::SharedMap;
+use crate::native::session::ServerIdentity;
+use crate::net::accept::Acceptor;
+use crate::net::budget::Budget;
+use crate::net::connection::ThreadContext;
+use crate::net::connection::protocol::OutputBuffers;
+use crate::net::listeners::Listeners;
+use crate::net::threads::{ConnectionThread, THREAD_NAME};
 use crate::stats::{Snapshot, Stats};
-use crate::threads::{ConnectionThread, THREAD_NAME};
 
 /// Serves connections of `listeners` until `shutdown` is ready. The server then accepts no more connections, and
 /// answers the frames that it has read, within [`DRAIN_TIME_MAX`](batchkv_protocol::limits::DRAIN_TIME_MAX). It

@@ -4,9 +4,9 @@
 //! the other, each after the answers to the one before. Each partition has two lanes, which are sent side by side: gets of keys
 //! that the batch does not write need not wait for its writes.
 
-use crate::answers::AnswerSlot;
-use crate::batch::Batch;
-use crate::operation_kind::OperationKind;
+use crate::api::answers::AnswerSlot;
+use crate::api::batch::Batch;
+use crate::wire::operation_kind::OperationKind;
 use batchkv_protocol::request::{EncodedOperations, GROUP_BYTES_MAX};
 use batchkv_protocol::{Partitioning, key_placement};
 

@@ -1,8 +1,8 @@
 //! A batch that a cluster executes: its parts, and the outcomes of those that have ended.
 
 use super::batch_split::{PartitionBatch, split};
-use crate::answers::{AnswerSlot, Answers, RequestOutcomes};
-use crate::batch::Batch;
+use crate::api::answers::{AnswerSlot, Answers, RequestOutcomes};
+use crate::api::batch::Batch;
 use crate::error::ConnectionError;
 use batchkv_protocol::Partitioning;
 use std::sync::{Arc, Mutex, MutexGuard};

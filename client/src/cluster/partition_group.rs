@@ -1,7 +1,7 @@
 //! What a [`GroupSender`](super::GroupSender) sends: a group of operations on one partition, and what it needs.
 
 use super::Reads;
-use crate::pipelined_request::PipelinedRequest;
+use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::{Ack, Answer};
 use std::time::Duration;
 

@@ -27,11 +27,11 @@ use super::all_records::{self, AllRecords};
 use super::bytes::Bytes;
 use super::operations::Operations;
 use super::session::Session;
-use crate::connection::ThreadContext;
-use crate::connection::protocol::{OutputBuffers, Protocol};
 use crate::executor::Executor;
-use crate::listeners::local_address;
-use crate::session::{Progress, WindowBuffer};
+use crate::native::session::{Progress, WindowBuffer};
+use crate::net::connection::ThreadContext;
+use crate::net::connection::protocol::{OutputBuffers, Protocol};
+use crate::net::listeners::local_address;
 
 /// Operations in a connection's first batch, and most in a later one.
 const FIRST_OPERATIONS: usize = 16;

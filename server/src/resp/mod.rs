@@ -38,10 +38,10 @@ use std::sync::Arc;
 
 use cluster::Forwarder;
 
-use crate::connection::ThreadContext;
-use crate::connection::protocol::{OutputBuffers, Protocol};
 use crate::executor::Executor;
-use crate::session::{Progress, WindowBuffer};
+use crate::native::session::{Progress, WindowBuffer};
+use crate::net::connection::ThreadContext;
+use crate::net::connection::protocol::{OutputBuffers, Protocol};
 use batchkv_protocol::Counters;
 use batchkv_security::{AccessControl, PeerAccess};
 

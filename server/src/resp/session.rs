@@ -19,7 +19,7 @@ use super::parse::{self, Fault, LINE_BYTES_MAX};
 use super::pipeline;
 use super::replies::{Replies, Tally, ValueHeader};
 use crate::executor::Executor;
-use crate::session::{Progress, WindowBuffer};
+use crate::native::session::{Progress, WindowBuffer};
 use crate::stats::Stats;
 
 /// Most bytes of a command from a client that has not logged in, as in Redis.

@@ -1,0 +1,11 @@
+//! What programs use: the client, batches, single operations and their outcomes.
+
+pub mod answers;
+pub mod batch;
+pub mod client;
+pub(crate) mod client_builder;
+pub mod operation_error;
+pub(crate) mod operation_queue;
+pub(crate) mod readable_bytes;
+pub(crate) mod single_operations;
+pub(crate) mod value_buffer;

@@ -1,0 +1,28 @@
+//! The system's services that connections use: sockets and random numbers. With the feature `simulation` the module
+//! `system_simulation` replaces this one.
+
+use batchkv_protocol::limits::{SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES};
+use socket2::SockRef;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::SocketAddr;
+
+pub(crate) use tokio::net::TcpStream;
+
+/// Looks up the current addresses of `host:port`.
+pub(crate) async fn lookup(host: &str) -> io::Result<Vec<SocketAddr>> {
+    Ok(tokio::net::lookup_host(host).await?.collect())
+}
+
+/// Sets the options of a new socket.
+pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let socket = SockRef::from(stream);
+    socket.set_send_buffer_size(SOCKET_SEND_BYTES)?;
+    socket.set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES)
+}
+
+/// A random 64-bit number.
+pub(crate) fn random_word() -> u64 {
+    RandomState::new().hash_one("client")
+}

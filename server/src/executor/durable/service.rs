@@ -1,0 +1,290 @@
+//! [`run_durable`]: restores the store from a data directory, and runs a server that keeps its records there.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::thread::Builder;
+use std::time::Instant;
+
+use batchkv_journal::{
+    CheckpointTrigger, CommitSchedule, Disk, DiskNotices, Durability, Journal, JournalFault,
+    OpenError, Options, RecoveryReport, open,
+};
+use batchkv_protocol::limits::KEY_BYTES_MAX;
+use batchkv_store::{Dashmap, Movable, Partitioned};
+use tokio::sync::oneshot;
+
+use super::checkpoint::{Checkpointer, DurableStore};
+use super::committer::Committer;
+use super::key_locks::KeyLocks;
+use super::log::Log;
+use super::restore::LogReplay;
+use super::{DurableExecutor, DurableShared};
+use crate::config::{Config, EngineKind};
+use crate::executor::shared_map::SharedMap;
+use crate::handle::Handle;
+use crate::net::listeners::Listeners;
+use crate::service::{self, BoxedFuture, serve_with};
+use crate::stats::Snapshot;
+
+/// The subdirectory of the data directory for an engine's own files.
+const ENGINE_FILES: &str = "lsm";
+
+const NOTICES: DiskNotices = DiskNotices {
+    full: "the disk has no room for further writes; the server refuses them until there is room, and serves reads",
+    failed: "reads go on, writes are refused",
+};
+
+/// Why a server with a data directory does not serve, or ended with an error.
+#[derive(Debug, thiserror::Error)]
+pub enum DurableError {
+    /// The directory cannot be opened or locked.
+    #[error("--data-dir {}: {}", .directory.display(), taken(.cause))]
+    Directory {
+        /// The directory.
+        directory: PathBuf,
+        /// The system's error.
+        cause: io::Error,
+    },
+    /// The content of the directory cannot be used.
+    #[error("--data-dir {}: {cause}", .directory.display())]
+    Open {
+        /// The directory.
+        directory: PathBuf,
+        /// The reason.
+        cause: OpenError,
+    },
+    /// The disk failed while the server served.
+    #[error("the disk failed: {0}")]
+    Disk(JournalFault),
+    /// The threads or the listener could not be set up.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+fn taken(cause: &io::Error) -> String {
+    match cause.kind() {
+        io::ErrorKind::WouldBlock => "another process uses it".to_owned(),
+        _ => cause.to_string(),
+    }
+}
+
+/// Serves like [`run`](crate::run), with the records of the data directory, and stores all writes there.
+///
+/// # Errors
+/// If the directory cannot be used, or the disk failed; otherwise as [`run`](crate::run). Returns `None` instead of
+/// the counters if `shutdown` was ready before the directory was read.
+pub async fn run_durable(
+    config: Config,
+    durability: Durability,
+    listeners: impl Into<Listeners>,
+    started: impl FnOnce(Handle),
+    shutdown: impl Future<Output = ()>,
+) -> Result<Option<Snapshot>, DurableError> {
+    let (started, shutdown) = (Box::new(started), Box::pin(shutdown));
+    run_here(config, durability, listeners.into(), started, shutdown).await
+}
+
+fn run_here<'a>(
+    config: Config,
+    durability: Durability,
+    listeners: Listeners,
+    started: service::OnStarted<'a>,
+    shutdown: BoxedFuture<'a, ()>,
+) -> BoxedFuture<'a, Result<Option<Snapshot>, DurableError>> {
+    let partitions = config.map.partitioning().partitions();
+    let max = config.max_memory_bytes;
+    match config.engine {
+        EngineKind::Partitioned => {
+            let engine = move |_: &Path| Ok(Partitioned::new(partitions, max));
+            Box::pin(serve(
+                config, durability, engine, listeners, started, shutdown,
+            ))
+        }
+        EngineKind::Dashmap => {
+            let engine = move |_: &Path| Ok(Dashmap::new(partitions, max));
+            Box::pin(serve(
+                config, durability, engine, listeners, started, shutdown,
+            ))
+        }
+        #[cfg(feature = "lsm")]
+        EngineKind::Lsm(memory) => {
+            let engine = move |files: &Path| batchkv_store::Lsm::open(files, partitions, memory);
+            Box::pin(serve(
+                config, durability, engine, listeners, started, shutdown,
+            ))
+        }
+    }
+}
+
+async fn serve<E: Movable>(
+    config: Config,
+    durability: Durability,
+    engine: impl FnOnce(&Path) -> io::Result<E> + Send + 'static,
+    listeners: Listeners,
+    started: impl FnOnce(Handle),
+    shutdown: impl Future<Output = ()>,
+) -> Result<Option<Snapshot>, DurableError> {
+    let mut shutdown = std::pin::pin!(shutdown);
+    let (read, started_from) = oneshot::channel();
+    let reading = {
+        let config = config.clone();
+        // The receiver is gone if the server was stopped meanwhile.
+        move || drop(read.send(start(&config, durability, engine)))
+    };
+    Builder::new().name("restore".to_owned()).spawn(reading)?;
+    let started_from = tokio::select! {
+        started_from = started_from => started_from,
+        () = &mut shutdown => return Ok(None),
+    };
+    let (shared, committer) = started_from
+        .map_err(|_| io::Error::other("the thread that reads the log ended in a panic"))??;
+    let server_index = config.server_index;
+    let executor = {
+        let shared = Arc::clone(&shared);
+        move |map: Arc<SharedMap>| DurableExecutor {
+            shared,
+            map,
+            server_index,
+        }
+    };
+    let committing = Builder::new()
+        .name("commit".to_owned())
+        .spawn(move || committer.run())?;
+    let served = serve_with(config, executor, listeners, started, shutdown).await;
+    shared.log.close();
+    match committing.join() {
+        Ok(committed) => committed.map_err(DurableError::Disk)?,
+        Err(_) => Err(io::Error::other(
+            "the thread that writes the log ended in a panic",
+        ))?,
+    }
+    Ok(Some(served?))
+}
+
+/// The restored store, and the committer of its log.
+type StartedStore<E> = (Arc<DurableShared<E, Arc<Disk>>>, Committer<E>);
+
+/// Locks the directory and restores its records into an engine. `engine` gets the path for the engine's own files.
+fn start<E: Movable>(
+    config: &Config,
+    durability: Durability,
+    engine: impl FnOnce(&Path) -> io::Result<E>,
+) -> Result<StartedStore<E>, DurableError> {
+    let directory = &durability.directory;
+    let refused = |cause| DurableError::Directory {
+        directory: directory.clone(),
+        cause,
+    };
+    let disk = Arc::new(Disk::take(directory).map_err(refused)?);
+    let engine = engine(&directory.join(ENGINE_FILES)).map_err(refused)?;
+    let (journal, recovered) = read(config, &durability, &disk, &engine)?;
+    check_files(&engine, recovered.checkpoint).map_err(refused)?;
+    let Durability {
+        sync,
+        segment_bytes,
+        checkpoint_after_bytes,
+        notice,
+        ..
+    } = durability;
+    let id = journal.store();
+    let shared = Arc::new(DurableShared {
+        key_bytes_max: engine
+            .on_disk()
+            .map_or(KEY_BYTES_MAX, |files| files.key_bytes_max()),
+        engine: Arc::new(engine),
+        max_memory_bytes: config.max_memory_bytes,
+        key_locks: KeyLocks::new(),
+        log: Log::new(journal, sync, segment_bytes),
+    });
+    let store = Arc::new(DurableStore {
+        shared: Arc::clone(&shared),
+        partitions: config.map.partitioning().partitions(),
+        disk,
+        id,
+        stop: AtomicBool::new(false),
+    });
+    let trigger = CheckpointTrigger::new(checkpoint_after_bytes, recovered.checkpoint_bytes);
+    let mut committer = Committer {
+        store: Arc::clone(&store),
+        schedule: CommitSchedule::new(NOTICES, Arc::clone(&notice)),
+        checkpointer: Checkpointer::new(store, trigger, notice),
+    };
+    // If the disk is already full, even the first write is refused.
+    committer.prepare();
+    Ok((shared, committer))
+}
+
+/// Reads the records of the directory into the engine, and reports how many there are.
+fn read(
+    config: &Config,
+    durability: &Durability,
+    disk: &Arc<Disk>,
+    engine: &impl Movable,
+) -> Result<(Journal<Arc<Disk>>, RecoveryReport), DurableError> {
+    let (directory, notice) = (&durability.directory, &durability.notice);
+    let server = place(config);
+    let options = Options {
+        store: store_name(server),
+        segment_bytes: durability.segment_bytes,
+        zeros_bytes: durability.sync.zeros_bytes(),
+    };
+    let began = Instant::now();
+    let mut restore = LogReplay::new(engine, &config.map, server, Arc::clone(notice));
+    let opened = open(Arc::clone(disk), options, &mut restore);
+    let (journal, recovered) = opened.map_err(|cause| DurableError::Open {
+        directory: directory.clone(),
+        cause,
+    })?;
+    if recovered.bytes > 0 {
+        notice(format!(
+            "{} records read from {} ({} MiB) in {:.1} s",
+            match engine.on_disk() {
+                Some(_) => recovered.records,
+                None => engine.usage().records,
+            },
+            directory.display(),
+            recovered.bytes >> 20,
+            began.elapsed().as_secs_f64()
+        ));
+    }
+    Ok((journal, recovered))
+}
+
+/// Checks that an engine's files contain the records that the log no longer has.
+fn check_files(engine: &impl Movable, checkpoint: Option<u64>) -> io::Result<()> {
+    match engine.on_disk() {
+        Some(files) if files.flushed()? < checkpoint.unwrap_or(0) => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("the files in {ENGINE_FILES} are missing, or older than the log"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The server's index, and the number of servers.
+fn place(config: &Config) -> [u32; 2] {
+    let owners = config.map.partitions().iter().map(|known| known.owner);
+    [config.server_index, owners.max().unwrap_or(0) + 1]
+}
+
+/// A name for a new store of server `index` of `servers`.
+fn store_name([index, servers]: [u32; 2]) -> [u8; 16] {
+    let mut name = [0; 16];
+    let random = RandomState::new().hash_one("store");
+    name[..8].copy_from_slice(&random.to_le_bytes());
+    name[8..12].copy_from_slice(&index.to_le_bytes());
+    name[12..].copy_from_slice(&servers.to_le_bytes());
+    name
+}
+
+/// The server whose store has this name: its index, and the number of servers.
+pub(super) fn server_of(store: [u8; 16]) -> [u32; 2] {
+    let [.., a, b, c, d, e, f, g, h] = store;
+    [
+        u32::from_le_bytes([a, b, c, d]),
+        u32::from_le_bytes([e, f, g, h]),
+    ]
+}

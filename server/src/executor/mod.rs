@@ -1,0 +1,347 @@
+//! The interface through which sessions and other callers execute operations: owner check, then engine, then counters.
+//!
+//! An executor decides on a group once, when the group begins. [`ImmediateExecutor`] executes each group at once,
+//! window by window. An executor may also defer a group ([`GroupDecision::Defer`]). The group is then
+//! [pending](crate::pending): the executor completes it later, in any order, and the connection meanwhile goes on with
+//! the next groups.
+
+pub mod admin_api;
+pub mod commit_wait;
+pub mod durable;
+pub mod pending;
+#[cfg(feature = "cluster")]
+pub mod replicated;
+pub mod shared_map;
+
+use std::sync::Arc;
+
+use batchkv_protocol::group_options::{self, GroupOptions};
+use batchkv_protocol::request::GroupHeader;
+use batchkv_protocol::{
+    Answer, AnswerSink, Counters, Found, Freshness, Malformed, Operation, Ownership, Refusal,
+    RequestCursor,
+};
+use batchkv_security::Rights;
+use batchkv_store::{Engine, Movable, Usage, WindowOperation};
+
+use crate::executor::admin_api::AdminApi;
+use crate::executor::commit_wait::CommitWait;
+use crate::executor::pending::PendingGroup;
+use crate::executor::shared_map::SharedMap;
+use crate::native::request_reader::{WindowBuffer, WindowCursor};
+
+/// One group of a request: its header, and its operations in their wire format.
+#[derive(Debug, Clone, Copy)]
+pub struct Group<'a> {
+    /// The header that precedes the operations.
+    pub header: GroupHeader,
+    /// The group's number in its request.
+    pub number: u32,
+    /// The bytes of its options and operations, already validated against every limit.
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Group<'a> {
+    /// The group's options.
+    #[must_use]
+    pub fn options(&self) -> GroupOptions {
+        // Validated bytes cannot fail to parse.
+        let options = GroupOptions::read(self.header.flags, self.bytes);
+        options.map_or_else(|_| GroupOptions::default(), |(options, _)| options)
+    }
+
+    /// A cursor before the first operation.
+    pub(crate) fn cursor(&self) -> RequestCursor {
+        let mut cursor = RequestCursor::of_group(self.header.operations, self.bytes.len());
+        if self.header.flags != 0 {
+            // Validated bytes cannot fail to parse.
+            let _options = cursor.read_options(self.header.flags, self.bytes);
+        }
+        cursor
+    }
+
+    /// The operations, in their order. A group that opens a stream has none.
+    pub fn operations(&self) -> impl Iterator<Item = Operation<'a>> + use<'a> {
+        let bytes = self.bytes;
+        let mut cursor = self.cursor();
+        // Validated bytes cannot fail to parse.
+        std::iter::from_fn(move || match cursor.next_short_get(bytes) {
+            Some(key) => Some(Operation::Get { key }),
+            None => cursor.next_operation(bytes).ok().flatten(),
+        })
+    }
+
+    /// What a peer must be allowed to do to have this group executed.
+    #[cold]
+    pub(crate) fn needed_rights(&self) -> Rights {
+        let rights = self.operations().map(|operation| match operation {
+            Operation::Get { .. } => Rights::READ,
+            Operation::Put { .. } | Operation::Delete { .. } => Rights::WRITE,
+        });
+        rights.fold(Rights::NONE, Rights::and)
+    }
+
+    /// Whether at least one of the operations is not a get.
+    #[must_use]
+    pub fn writes(&self) -> bool {
+        let mut cursor = self.cursor();
+        loop {
+            while cursor.next_short_get(self.bytes).is_some() {}
+            match cursor.next_operation(self.bytes) {
+                Ok(Some(Operation::Get { .. })) => {}
+                other => return matches!(other, Ok(Some(_))),
+            }
+        }
+    }
+}
+
+/// The executor's decision on a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupDecision {
+    /// The operations are applied now.
+    Execute,
+    /// No operation is applied. Each one gets this answer.
+    Refuse(Answer<'static>),
+    /// The group is deferred and answered later.
+    Defer,
+    /// The group's gets are scans, and are executed now.
+    Scan,
+}
+
+/// Executes groups of operations. All threads share it; dispatch is static throughout.
+///
+/// Operations of one connection on one partition take effect in the order in which they came. Clients rely on this
+/// order for the operations of a batch. A session calls the executor in that order, and an executor that defers groups
+/// keeps it. While an earlier group of the same connection and partition waits, no group gets
+/// [`Execute`](GroupDecision::Execute).
+pub trait Executor: Send + Sync + 'static {
+    /// The data with which a deferred group is executed when it is resumed, for example the outcomes of its writes.
+    type Resumption: Send + 'static;
+
+    /// Decides on a group before its first operation is applied, and never afterwards. The call changes nothing: a
+    /// group that has to wait for room is decided on again when there is some. `is_behind`: earlier groups of the
+    /// connection are still pending.
+    fn rule(&self, group: &Group<'_>, is_behind: bool) -> GroupDecision;
+
+    /// Applies operations of groups with the decision [`Execute`](GroupDecision::Execute), as [`Engine::apply`] does.
+    fn apply(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize
+    where
+        Self: Sized;
+
+    /// Like [`apply`](Self::apply), for operations that belong to no group, so that nothing was [decided](Self::rule)
+    /// about them. The server must own all partitions. Refused operations get their reason as the answer.
+    #[inline]
+    fn apply_ungrouped(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize
+    where
+        Self: Sized,
+    {
+        self.apply(window, answers, counters)
+    }
+
+    /// The engine, for callers that list its records. They write through the executor only.
+    fn records(&self) -> Option<&dyn Movable> {
+        None
+    }
+
+    /// Whether a [scan](Self::scan) covers all records of the server.
+    fn scans(&self) -> bool {
+        false
+    }
+
+    /// Adds the records of `partition` from the key `start` on to `found`. This serves a get of a group with the
+    /// decision [`Scan`](GroupDecision::Scan).
+    ///
+    /// # Errors
+    /// The reason why the scan is refused.
+    fn scan(&self, partition: u32, start: &[u8], found: &mut Found) -> Result<(), Refusal> {
+        let _ = (partition, start, found);
+        Err(Refusal::NoScans)
+    }
+
+    /// Takes a group with the decision [`Defer`](GroupDecision::Defer). The executor may complete it at once, and from
+    /// any thread. The default is for executors that defer no group.
+    fn submit(&self, group: PendingGroup<Self::Resumption>) {
+        drop(group);
+    }
+
+    /// Like [`apply`](Self::apply), for operations of a deferred group that was [resumed](PendingGroup::resume).
+    fn resume(
+        &self,
+        resumption: &Self::Resumption,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize
+    where
+        Self: Sized,
+    {
+        let _ = resumption;
+        self.apply(window, answers, counters)
+    }
+
+    /// How fresh the data of a [resumed](Self::resume) group is by now, if its client asked for that. The group's
+    /// answers are then sent in frames of their own.
+    #[inline]
+    fn freshness(&self, resumption: &Self::Resumption) -> Option<Freshness> {
+        let _ = resumption;
+        None
+    }
+
+    /// Number of records and memory in use.
+    fn usage(&self) -> Usage;
+
+    /// Decides when answers may be sent, if they have to wait.
+    #[inline]
+    fn commit_wait(&self) -> Option<&dyn CommitWait> {
+        None
+    }
+
+    /// Answers join and operator requests, if the server is a member of a cluster.
+    fn admin_api(&self) -> Option<&dyn AdminApi> {
+        None
+    }
+
+    /// Decides on a whole group that has no connection, and applies it at once unless it is refused. Returns `false`
+    /// if `answers` had no room for all of it.
+    ///
+    /// # Errors
+    /// If the group's bytes were not validated and break the format.
+    fn execute(
+        &self,
+        group: &Group<'_>,
+        scratch: &mut WindowBuffer,
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> Result<bool, Malformed>
+    where
+        Self: Sized,
+    {
+        let mut cursor = WindowCursor::of_group(group);
+        let refused = match self.rule(group, false) {
+            GroupDecision::Refuse(answer) => Some(answer),
+            GroupDecision::Scan => Some(Answer::Refused(Refusal::NoScans)),
+            GroupDecision::Execute | GroupDecision::Defer => None,
+        };
+        if let Some(answer) = refused {
+            cursor.refuse_all(answer);
+            return Ok(cursor.answer_refused(answers, counters));
+        }
+        let mut window = scratch.take();
+        loop {
+            window.clear();
+            cursor.fill(self, group.bytes, &mut window)?;
+            let applied = self.apply(&window, answers, counters);
+            if window.is_empty() || applied < window.len() {
+                let all = window.is_empty();
+                scratch.give_back(window);
+                return Ok(all);
+            }
+        }
+    }
+}
+
+/// Executes every group at once, if this server owns its partition.
+#[derive(Debug)]
+pub struct ImmediateExecutor<E> {
+    engine: E,
+    map: Arc<SharedMap>,
+    server_index: u32,
+    records: Option<fn(&E) -> &dyn Movable>,
+}
+
+impl<E: Engine> ImmediateExecutor<E> {
+    /// Applies to `engine` the operations on partitions that `map` assigns to the server with the number
+    /// `server_index`.
+    #[must_use]
+    pub fn new(engine: E, map: Arc<SharedMap>, server_index: u32) -> Self {
+        Self {
+            engine,
+            map,
+            server_index,
+            records: None,
+        }
+    }
+}
+
+impl<E: Movable> ImmediateExecutor<E> {
+    /// Lets callers list the records.
+    #[must_use]
+    pub fn listing(self) -> Self {
+        Self {
+            records: Some(|engine| engine),
+            ..self
+        }
+    }
+}
+
+/// The decision of the server with the number `server_index` on a group, given the known ownership of its partition.
+/// The server accepts only groups without flags, for its own partitions, in the current epoch.
+///
+/// Groups of older epochs must be refused, because a server can lose a partition and get it back. It could then refuse
+/// the first of a batch's operations on a key and accept the last. The first would take effect after the last when it
+/// is resent.
+#[inline]
+#[must_use]
+pub fn owner_check(
+    group: &GroupHeader,
+    known: Option<Ownership>,
+    server_index: u32,
+) -> GroupDecision {
+    if group.flags != 0 {
+        return GroupDecision::Refuse(Answer::Refused(no_options(group.flags)));
+    }
+    match known {
+        Some(known) if known.owner != server_index || known.epoch != group.epoch => {
+            GroupDecision::Refuse(Answer::WrongOwner(known))
+        }
+        _ => GroupDecision::Execute,
+    }
+}
+
+/// The reason why a server outside a cluster refuses a group with these flags.
+#[cold]
+fn no_options(flags: u8) -> Refusal {
+    match group_options::are_known(flags) {
+        true if flags == group_options::SCANS => Refusal::NoScans,
+        true => Refusal::NoCluster,
+        false => Refusal::UnknownFlag,
+    }
+}
+
+impl<E: Engine> Executor for ImmediateExecutor<E> {
+    type Resumption = ();
+
+    #[inline]
+    fn rule(&self, group: &Group<'_>, _: bool) -> GroupDecision {
+        let known = self.map.live().ownership(group.header.partition);
+        owner_check(&group.header, known, self.server_index)
+    }
+
+    #[inline]
+    fn apply(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        self.engine.apply(window, answers, counters)
+    }
+
+    fn usage(&self) -> Usage {
+        self.engine.usage()
+    }
+
+    fn records(&self) -> Option<&dyn Movable> {
+        self.records.map(|records| records(&self.engine))
+    }
+}

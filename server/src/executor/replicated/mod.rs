@@ -1,0 +1,354 @@
+//! The executor of a cluster's member: writes go through their partition's log, and reads wait for a read index.
+//!
+//! ```text
+//!  rule     another server leads the partition: wrong owner, as the map has it; otherwise the group is deferred
+//!  submit   connection_order: after the connection's earlier groups of the partition
+//!             | it writes                                | it only reads
+//!           its writes are proposed, its gets stay      a read index, one for all waiting groups; then applied up to it
+//!             | applied, by the partition's worker       |
+//!           answered                                    resume: executed by the connection's thread
+//! ```
+//!
+//! A read that any replica may serve needs neither the leader nor a read index. It is resumed as soon as the local
+//! replica has applied everything that the client has seen. If this member is the only voter of a partition, reads are
+//! executed at once.
+
+mod admin_handler;
+mod any_replica_reads;
+pub(crate) mod connection_order;
+mod host_load;
+mod read_index;
+mod service;
+mod single_voter_reads;
+mod writes;
+
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use batchkv_cluster::node::{LocalGroup, LocalGroups, Node};
+use batchkv_cluster::state_machines::{PartitionSlots, PartitionView};
+use batchkv_cluster::versioned_values::Unversioned;
+use batchkv_consensus::LeaderCheck;
+use batchkv_protocol::group_options;
+use batchkv_protocol::request::GroupHeader;
+use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
+use batchkv_store::{Movable, Usage, WINDOW_OPERATIONS, WindowOperation};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::executor::admin_api::AdminApi;
+use crate::executor::pending::PendingGroup;
+use crate::executor::shared_map::SharedMap;
+use crate::executor::{Executor, Group, GroupDecision, owner_check};
+use admin_handler::AdminHandler;
+use any_replica_reads::AnyReplica;
+use connection_order::{ConnectionOrder, GroupKind};
+use read_index::ReadIndexQueue;
+pub use service::{MemberError, Membership, run_member};
+pub use writes::ProposedGroup;
+
+/// The group options that this executor supports.
+const TAKEN_FLAGS: u8 = group_options::SEQUENCE
+    | group_options::ANY
+    | group_options::ALL
+    | group_options::LEADER
+    | group_options::VERSIONS
+    | group_options::OPENS;
+
+/// A deferred group.
+type PendingReplicated<E> = PendingGroup<Resumption<E>>;
+
+/// A member of a cluster. Its proposals carry the sessions' groups.
+pub type Member<E> = Node<E, ProposedGroup<E>>;
+
+/// Executes groups of the partitions that this member leads.
+pub struct ReplicatedExecutor<E: Movable> {
+    partitions: Box<[Arc<ReplicatedPartition<E>>]>,
+    shared: Arc<ReplicatedShared<E>>,
+    admin_handler: AdminHandler<E>,
+}
+
+/// The state that all partitions share.
+struct ReplicatedShared<E: Movable> {
+    engine: Arc<E>,
+    slots: Arc<PartitionSlots>,
+    groups: Arc<LocalGroups<E, ProposedGroup<E>>>,
+    map: Arc<SharedMap>,
+    server_index: u32,
+    max_memory_bytes: Option<u64>,
+    disk_is_full: Arc<AtomicBool>,
+    /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
+    runtime: Handle,
+}
+
+/// One partition, as sessions see it.
+struct ReplicatedPartition<E: Movable> {
+    number: u32,
+    shared: Arc<ReplicatedShared<E>>,
+    order: Mutex<ConnectionOrder<PendingReplicated<E>>>,
+    /// Number of groups that were acknowledged when they were appended and are not applied yet.
+    early: AtomicUsize,
+    reads: mpsc::UnboundedSender<(PendingReplicated<E>, QueueTurn<E>)>,
+}
+
+/// A group's turn in its connection's queue. When it is dropped, the next groups continue.
+pub struct QueueTurn<E: Movable> {
+    partition: Arc<ReplicatedPartition<E>>,
+    connection: u64,
+}
+
+/// The data with which a group is executed after it has waited for its read index.
+pub struct Resumption<E: Movable> {
+    _turn: QueueTurn<E>,
+    /// Whether answers contain the values' versions.
+    versions: bool,
+    /// The replica that is read.
+    replica: PartitionView<E>,
+    /// Set if any replica may serve the read. It reports how fresh the data is.
+    any: Option<AnyReplica<E>>,
+}
+
+impl<E: Movable> ReplicatedExecutor<E> {
+    /// Executes operations on the partitions that `member` holds and leads according to `map`. Reads get their read
+    /// index by `read_by`. The tasks that wait for them run in the current runtime. `max_memory_bytes` is the store's
+    /// bound; puts are refused before they reach it.
+    #[must_use]
+    pub fn new(
+        member: &Arc<Member<E>>,
+        map: Arc<SharedMap>,
+        server_index: u32,
+        read_by: LeaderCheck,
+        max_memory_bytes: Option<u64>,
+    ) -> Self {
+        let partitions = map.live().partitioning().partitions();
+        let shared = Arc::new(ReplicatedShared {
+            engine: Arc::clone(member.engine()),
+            slots: Arc::clone(member.slots()),
+            groups: Arc::clone(member.groups()),
+            map,
+            server_index,
+            max_memory_bytes,
+            disk_is_full: Arc::clone(member.disk_is_full()),
+            runtime: Handle::current(),
+        });
+        let partition = |number| {
+            let (queue, groups) = mpsc::unbounded_channel();
+            let partition = Arc::new(ReplicatedPartition {
+                number,
+                shared: Arc::clone(&shared),
+                order: Mutex::default(),
+                early: AtomicUsize::new(0),
+                reads: queue,
+            });
+            let reader = ReadIndexQueue::new(Arc::clone(&shared), number, read_by);
+            tokio::spawn(reader.run(groups));
+            partition
+        };
+        Self {
+            partitions: (0..partitions).map(partition).collect(),
+            shared,
+            admin_handler: AdminHandler::new(member),
+        }
+    }
+}
+
+impl<E: Movable> Executor for ReplicatedExecutor<E> {
+    type Resumption = Resumption<E>;
+
+    fn rule(&self, group: &Group<'_>, is_behind: bool) -> GroupDecision {
+        if group.header.flags & group_options::ANY != 0 && !writes(group) {
+            return GroupDecision::Defer;
+        }
+        let map = self.shared.map.live();
+        let known = map.ownership(group.header.partition);
+        let header = GroupHeader {
+            flags: group.header.flags & !TAKEN_FLAGS,
+            ..group.header
+        };
+        match owner_check(&header, known, self.shared.server_index) {
+            GroupDecision::Execute if is_behind || !self.may_read_immediately(group) => {
+                GroupDecision::Defer
+            }
+            ruling => ruling,
+        }
+    }
+
+    fn apply(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        self.read_immediately(window, answers, counters)
+    }
+
+    fn submit(&self, group: PendingReplicated<E>) {
+        let number = group.group().header.partition;
+        // The partition of a validated group is always in the map.
+        if let Some(partition) = self.partitions.get(number as usize) {
+            Arc::clone(partition).enter(group);
+        }
+    }
+
+    fn resume(
+        &self,
+        resumption: &Resumption<E>,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        let Some(partition) = window.first().map(|first| first.partition) else {
+            return 0;
+        };
+        let (shared, mark) = (&*self.shared, answers.mark());
+        // While the group waited for this thread, the replica may have moved to another server. Its records are
+        // deleted then.
+        let is_same =
+            |running: &LocalGroup<E, ProposedGroup<E>>| running.replica.is(&resumption.replica);
+        let is_there = || shared.groups.with(partition, is_same) == Some(true);
+        loop {
+            let (slot, mut counted) = (shared.slots.of(partition), *counters);
+            let read = shared.read(window, (slot, resumption.versions), answers, &mut counted);
+            let is_moved = shared.slots.of(partition) != slot;
+            if !is_moved && is_there() {
+                *counters = counted;
+                return read;
+            }
+            answers.rewind(mark);
+            if !is_moved {
+                break;
+            }
+        }
+        refuse_gets(window, answers, counters)
+    }
+
+    fn freshness(&self, resumption: &Resumption<E>) -> Option<Freshness> {
+        resumption.any.as_ref().map(AnyReplica::freshness)
+    }
+
+    fn usage(&self) -> Usage {
+        self.shared.engine.usage()
+    }
+
+    fn admin_api(&self) -> Option<&dyn AdminApi> {
+        Some(&self.admin_handler)
+    }
+}
+
+impl<E: Movable> ReplicatedShared<E> {
+    /// Executes gets whose records are at `slot`: at most one window of an engine.
+    fn read(
+        &self,
+        window: &[WindowOperation<'_>],
+        (slot, versions): (u32, bool),
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        if window.first().is_none_or(|first| first.partition == slot) {
+            return self.execute(window, versions, answers, counters);
+        }
+        // An array on the stack: an allocation would take longer than the copy.
+        let placed: [WindowOperation<'_>; WINDOW_OPERATIONS] =
+            std::array::from_fn(|at| WindowOperation {
+                partition: slot,
+                ..window[at.min(window.len() - 1)]
+            });
+        let placed = &placed[..window.len().min(WINDOW_OPERATIONS)];
+        self.execute(placed, versions, answers, counters)
+    }
+
+    fn execute(
+        &self,
+        placed: &[WindowOperation<'_>],
+        versions: bool,
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        match versions {
+            true => self.engine.apply(placed, answers, counters),
+            false => self
+                .engine
+                .apply(placed, &mut Unversioned(answers), counters),
+        }
+    }
+
+    /// The answer to a group that this member turns out not to serve.
+    fn not_here(&self, header: GroupHeader) -> Answer<'static> {
+        match self.map.live().ownership(header.partition) {
+            Some(known) if known.owner != self.server_index || known.epoch != header.epoch => {
+                Answer::WrongOwner(known)
+            }
+            _ => Answer::Refused(Refusal::NoLeader),
+        }
+    }
+
+    /// Refuses a group that this member turns out not to serve: it has the wrong owner, or no leader.
+    fn send_away(&self, group: PendingReplicated<E>) {
+        let header = group.group().header;
+        group.refuse(self.not_here(header));
+    }
+}
+
+impl<E: Movable> ReplicatedPartition<E> {
+    fn order(&self) -> std::sync::MutexGuard<'_, ConnectionOrder<PendingReplicated<E>>> {
+        self.order.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a new group to its connection's queue, and starts it if it is its turn.
+    fn enter(self: Arc<Self>, group: PendingReplicated<E>) {
+        let kind = match writes(&group.group()) {
+            true => GroupKind::Write,
+            false => GroupKind::Read,
+        };
+        let entered = self.order().enter(group.connection(), kind, group);
+        if let Some(group) = entered {
+            self.go_on(kind, group);
+        }
+    }
+
+    fn go_on(self: &Arc<Self>, kind: GroupKind, group: PendingReplicated<E>) {
+        let turn = QueueTurn {
+            partition: Arc::clone(self),
+            connection: group.connection(),
+        };
+        match kind {
+            GroupKind::Write => writes::propose(group, turn),
+            GroupKind::Read => match group.group().options().any {
+                Some(seen) => any_replica_reads::read(group, turn, seen),
+                None => {
+                    // If the reader has ended, the server has stopped, and the group is dropped with its connection.
+                    let _ended = self.reads.send((group, turn));
+                }
+            },
+        }
+    }
+}
+
+/// Refuses gets whose records are no longer on this server, as many as `answers` has room for.
+fn refuse_gets(
+    window: &[WindowOperation<'_>],
+    answers: &mut impl AnswerSink,
+    counters: &mut Counters,
+) -> usize {
+    let refusal = Answer::Refused(Refusal::NoLeader);
+    let refused = window
+        .iter()
+        .take_while(|get| answers.answer(get.position, refusal))
+        .count();
+    counters.refused += refused as u64;
+    refused
+}
+
+/// Whether a group must be proposed: it writes, or opens a session.
+fn writes(group: &Group<'_>) -> bool {
+    group.options().opens || group.writes()
+}
+
+impl<E: Movable> Drop for QueueTurn<E> {
+    fn drop(&mut self) {
+        let next = self.partition.order().leave(self.connection);
+        for (kind, group) in next {
+            self.partition.go_on(kind, group);
+        }
+    }
+}

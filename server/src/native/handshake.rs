@@ -1,0 +1,145 @@
+//! The first frame of a connection: the peer's role, and the features that both sides use.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use batchkv_protocol::control::{
+    FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
+    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, MAGIC, VERSION,
+};
+use batchkv_protocol::join::NEWCOMER;
+use batchkv_protocol::{
+    Control, DetailedStatus, FullStatus, Hello, Role, SendBuffer, ServerHello, ServerLimits, Status,
+};
+
+use crate::executor::shared_map::SharedMap;
+use crate::native::protocol_error::ProtocolError;
+
+/// The features that this server offers to every client, except partition maps.
+const FEATURES: u64 = FEATURE_STATUS
+    | FEATURE_FULL_STATUS
+    | FEATURE_DETAILED_STATUS
+    | FEATURE_REFERENCES
+    | FEATURE_SERVER_TIME;
+
+/// Returns a status in which the [full](DetailedStatus::full) one is empty.
+pub struct StatusDetails(pub Box<dyn Fn() -> DetailedStatus + Send + Sync>);
+
+impl fmt::Debug for StatusDetails {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StatusDetails")
+    }
+}
+
+/// The data about a server that every peer may read.
+#[derive(Debug)]
+pub struct ServerIdentity {
+    /// The server's index among the owners of the map.
+    pub server_index: u32,
+    /// Threads that serve connections.
+    pub threads: u32,
+    /// The owner of each partition.
+    pub map: Arc<SharedMap>,
+    /// Reads clock, machine and threads when a client asks for the status.
+    pub status: fn() -> Status,
+    /// All memory of the machine. 0 if it is unknown, or does not limit the records.
+    pub memory_bytes: u64,
+    /// Upper bound on the bytes of the server's records, if there is one.
+    pub max_memory_bytes: Option<u64>,
+    /// What statuses tell beside it, once the program has said so.
+    pub details: Arc<OnceLock<StatusDetails>>,
+    /// Read once per answer frame, if the frame reports the server's time.
+    pub clock: fn() -> Instant,
+}
+
+/// The result of a hello.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HandshakeResult {
+    pub(crate) role: Role,
+    /// Answers may refer to earlier values.
+    pub(crate) references: bool,
+    /// Answer frames report the server's time.
+    pub(crate) timed: bool,
+    /// The client is sent partition maps.
+    pub(crate) maps: bool,
+    /// Statuses include the memory.
+    pub(crate) full_status: bool,
+    /// Statuses include the details.
+    pub(crate) detailed_status: bool,
+}
+
+impl ServerIdentity {
+    /// Answers a peer's hello. `is_member` and `scans` tell whether the server is a cluster's member,
+    /// and whether it supports scans.
+    pub(crate) fn greet(
+        &self,
+        control: &Control,
+        (is_member, scans): (bool, bool),
+        out: &mut SendBuffer,
+    ) -> Result<HandshakeResult, ProtocolError> {
+        let hello = Hello::from_control(control).ok_or(ProtocolError::NoHello)?;
+        if !hello.speaks_our_version() {
+            return Err(ProtocolError::Version {
+                min: hello.version_min,
+                max: hello.version_max,
+            });
+        }
+        match hello.role {
+            NEWCOMER if is_member => {}
+            Role::Peer { .. } if is_member => return Err(ProtocolError::PeersElsewhere),
+            Role::Peer { .. } => return Err(ProtocolError::NoCluster),
+            Role::Client { .. } | Role::Operator => {}
+        }
+        let features = self.features(is_member) | (u64::from(scans) * FEATURE_SCANS);
+        let features = hello.features & features;
+        self.answer(features).write(out);
+        Ok(HandshakeResult {
+            role: hello.role,
+            references: features & FEATURE_REFERENCES != 0,
+            timed: features & FEATURE_SERVER_TIME != 0,
+            maps: features & FEATURE_MAP != 0,
+            full_status: features & FEATURE_FULL_STATUS != 0,
+            detailed_status: features & FEATURE_DETAILED_STATUS != 0,
+        })
+    }
+
+    /// The server's present status.
+    pub(crate) fn status(&self, greeted: HandshakeResult) -> Control {
+        let status = (self.status)();
+        if !greeted.full_status {
+            return Control::Status(status);
+        }
+        let full = FullStatus {
+            status,
+            memory_bytes: self.memory_bytes,
+            max_memory_bytes: self.max_memory_bytes,
+        };
+        match self.details.get().filter(|_| greeted.detailed_status) {
+            Some(StatusDetails(details)) => {
+                Control::DetailedStatus(DetailedStatus { full, ..details() })
+            }
+            None => Control::FullStatus(full),
+        }
+    }
+
+    fn features(&self, is_member: bool) -> u64 {
+        FEATURES
+            | (u64::from(self.map.tells_clients()) * FEATURE_MAP)
+            | (u64::from(is_member) * FEATURE_CLUSTER)
+    }
+
+    fn answer(&self, features: u64) -> Control {
+        let map = self.map.live().snapshot();
+        Control::ServerHello(ServerHello {
+            magic: MAGIC,
+            version: VERSION,
+            features,
+            server_index: self.server_index,
+            threads: self.threads,
+            limits: ServerLimits::BUILT_IN,
+            map_fingerprint: map.fingerprint(),
+            partitions: map.partitions().to_vec(),
+        })
+    }
+}

@@ -1,0 +1,145 @@
+//! The accept loop of a listener: each new connection goes to the thread with the fewest connections.
+//!
+//! The server keeps one file descriptor in reserve. When the process may open no more files, the server uses it to
+//! accept a connection and send its client an error. Otherwise the client would wait in the listener's queue without
+//! an answer.
+
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use batchkv_protocol::SendBuffer;
+use batchkv_protocol::limits::{SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES};
+use batchkv_security::{AccessControl, ListenerKind};
+use nix::sys::resource::{Resource, getrlimit};
+use socket2::SockRef;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+
+use crate::native::protocol_error::write_error;
+use crate::net::budget::socket_receive_bytes;
+use crate::net::listeners::ProtocolKind;
+use crate::net::threads::{AcceptedConnection, ConnectionThread};
+use crate::stats::{CloseReason, OpenConnection, Stats};
+
+/// Time between two attempts to accept, if an attempt failed and no client could get an error.
+const RETRY_TIME: Duration = Duration::from_millis(50);
+/// Time that a client gets to read the error when no file descriptor is left for the next client.
+const TURN_AWAY_TIME: Duration = Duration::from_millis(200);
+
+/// Length of the queue of connections to accept. The kernel may allow fewer (net.core.somaxconn).
+const CONNECTIONS_WAITING_MAX: i32 = 4096;
+
+/// The listener, and the state that new connections need.
+pub(crate) struct Acceptor<'a> {
+    protocol: ProtocolKind,
+    listener: TcpListener,
+    threads: &'a [ConnectionThread],
+    stats: &'a Arc<Stats>,
+    max_connections: u64,
+    access: &'a AccessControl,
+    /// A file descriptor to close when no other is left.
+    reserve: Option<File>,
+}
+
+fn reserve() -> Option<File> {
+    File::open("/dev/null").ok()
+}
+
+impl<'a> Acceptor<'a> {
+    pub(crate) fn new(
+        (protocol, listener): (ProtocolKind, std::net::TcpListener),
+        threads: &'a [ConnectionThread],
+        stats: &'a Arc<Stats>,
+        max_connections: u64,
+        access: &'a AccessControl,
+    ) -> io::Result<Self> {
+        listener.set_nonblocking(true)?;
+        // The standard library sets a queue of 128. If more clients connect at once, the rest waits for a second or
+        // longer.
+        SockRef::from(&listener).listen(CONNECTIONS_WAITING_MAX)?;
+        Ok(Self {
+            protocol,
+            listener: TcpListener::from_std(listener)?,
+            threads,
+            stats,
+            max_connections,
+            access,
+            reserve: reserve(),
+        })
+    }
+
+    /// Accepts connections until the future is dropped.
+    pub(crate) async fn accept(mut self) {
+        loop {
+            let receive_bytes = socket_receive_bytes(self.stats.connections());
+            // If this fails, the connection uses more memory.
+            let _ = SockRef::from(&self.listener).set_recv_buffer_size(receive_bytes);
+            match self.listener.accept().await {
+                Ok((stream, _)) => self.assign(stream),
+                Err(error) => self.failed(&error).await,
+            }
+        }
+    }
+
+    fn assign(&self, stream: TcpStream) {
+        // All of these calls fail only for a socket that is already closed.
+        let _ = stream.set_nodelay(true);
+        let socket = SockRef::from(&stream);
+        let _ = socket.set_send_buffer_size(SOCKET_SEND_BYTES);
+        let _ = socket.set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES);
+        let Ok(stream) = stream.into_std() else {
+            return;
+        };
+        let index = self.stats.idlest();
+        self.threads[index].assign(AcceptedConnection {
+            protocol: self.protocol,
+            stream,
+            open: OpenConnection::admit(self.stats, index, self.max_connections),
+        });
+    }
+
+    /// Handles a failed accept. If no file descriptor was left, the first client in the queue gets an error.
+    async fn failed(&mut self, error: &io::Error) {
+        let out_of_descriptors = [nix::libc::EMFILE, nix::libc::ENFILE].map(Some);
+        if !out_of_descriptors.contains(&error.raw_os_error()) {
+            return sleep(RETRY_TIME).await;
+        }
+        drop(self.reserve.take());
+        match timeout(RETRY_TIME, self.listener.accept()).await {
+            Ok(Ok((stream, _))) => {
+                self.stats.closed(CloseReason::NoDescriptor);
+                // A client that does not read the error in time is disconnected all the same.
+                let _ = timeout(TURN_AWAY_TIME, self.turn_away(stream)).await;
+            }
+            Ok(Err(_)) => sleep(RETRY_TIME).await,
+            Err(_) => {}
+        }
+        self.reserve = reserve();
+    }
+
+    /// Sends the error and waits for the peer to close: closing with unread input would destroy the error message.
+    async fn turn_away(&self, stream: TcpStream) -> io::Result<()> {
+        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
+        let text = format!(
+            "the server has no file descriptor left for a connection: its limit of open files is {files} (ulimit -n)"
+        );
+        let error = match self.protocol {
+            ProtocolKind::Native => {
+                let mut out = SendBuffer::default();
+                write_error(&text, &mut out);
+                out.pending().to_vec()
+            }
+            #[cfg(feature = "resp")]
+            ProtocolKind::Resp => crate::resp::error_line(&text),
+        };
+        let (mut stream, _) = self.access.admit(stream, ListenerKind::Clients).await?;
+        stream.write_all(&error).await?;
+        stream.shutdown().await?;
+        let mut discarded = [0; 1024];
+        while stream.read(&mut discarded).await? > 0 {}
+        Ok(())
+    }
+}

@@ -1,0 +1,483 @@
+//! One connection's socket: the server reads requests from it, passes them to the session, and writes the answers.
+//!
+//! While the socket has no room for answers, the connection reads nothing and executes nothing. A peer that does not
+//! read thus gets back-pressure, and its answers are not buffered. It costs the request frame that is being answered,
+//! the socket's buffers, and the rest of one write. [`budget`](crate::budget) bounds them.
+//!
+//! A timeout applies only to a peer that is late with something already begun. A quiet connection stays open.
+//!
+//! Answers may have to [wait for their log position](crate::commit_wait). Meanwhile the connection reads and executes
+//! further requests, up to a bound.
+//!
+//! While groups are pending, the connection reads on until their bounds are reached. Their completions wake it. If the
+//! peer disconnects, the connection abandons its pending groups. If the server stops, the connection waits for them.
+
+mod delayed_responses;
+pub(crate) mod protocol;
+
+use std::cell::Cell;
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
+use batchkv_protocol::{Counters, SendBuffer};
+use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{sleep, sleep_until, timeout};
+
+use crate::executor::Executor;
+use crate::executor::commit_wait::{CommitWait, DelayedResponses, LogPosition};
+use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
+use crate::net::budget::{Budget, Charge, EXHAUSTED};
+use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, OpenConnection, Stats};
+use protocol::{InputBuffer, OutputBuffer, OutputBuffers, Protocol};
+
+/// Capacity for requests: one full frame and the next.
+const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
+/// Buffers above this size are freed as soon as they are empty.
+const KEPT_BYTES: usize = 4 * FRAME_BYTES;
+/// A connection that is quiet for this long frees its buffers.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+/// Time and bytes that a peer gets to read the last answers before the connection closes. Its input is discarded.
+const LINGER_TIME: Duration = Duration::from_secs(2);
+const LINGER_BYTES_MAX: usize = 16 << 20;
+
+/// The state that the connections of one thread share.
+pub(crate) struct ThreadContext<X> {
+    /// Decides who may connect.
+    pub(crate) access: AccessControl,
+    pub(crate) executor: Arc<X>,
+    pub(crate) identity: Arc<ServerIdentity>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) thread: usize,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) native_buffers: OutputBuffers<SendBuffer>,
+    #[cfg(feature = "resp")]
+    pub(crate) resp: crate::resp::ThreadState,
+    /// The buffer for windows of operations, empty between two uses.
+    pub(crate) scratch: Cell<WindowBuffer>,
+    /// [`Config::idle_timeout`](crate::config::Config::idle_timeout).
+    pub(crate) time_limit: Duration,
+    pub(crate) shutdown: watch::Receiver<bool>,
+}
+
+/// Why a connection ends.
+#[derive(Debug)]
+enum ConnectionEnd {
+    /// The peer closed, or the socket failed.
+    PeerClosed,
+    /// The server stops, or the peer has asked for the end.
+    Shutdown,
+    /// The server closes the connection and tells the peer why: the error frame is in the output.
+    ClosedWithReason(CloseReason),
+    /// The peer did not read its answers in time.
+    WriteTimeout,
+}
+
+impl From<io::Error> for ConnectionEnd {
+    fn from(_: io::Error) -> Self {
+        Self::PeerClosed
+    }
+}
+
+struct Connection<'a, X: Executor, P: Protocol<X>> {
+    context: &'a ThreadContext<X>,
+    stream: SecureStream<TcpStream>,
+    session: P,
+    /// Set when the client has sent its hello.
+    client: Option<ClientConnection>,
+    /// Set if the client is sent partition maps.
+    maps: Option<watch::Receiver<u64>>,
+    input: P::Input,
+    /// Answers that the socket did not take at once.
+    output: P::Output,
+    /// Answers after those of `output` that may not be sent yet.
+    held: DelayedResponses<P::Output>,
+    charge: Charge,
+    reported: Counters,
+    reported_frames: u64,
+    reported_ruled_out: u64,
+    /// Frames whose answers were written, without pending ones, and the time when input was last read.
+    served_frames: u64,
+    read_at: Instant,
+    bytes_received: u64,
+    bytes_sent: u64,
+    /// The time when the first byte of the incomplete frame in `input` came, or when the connection opened.
+    frame_since: Option<Instant>,
+}
+
+/// Serves one connection until it ends. A connection that ends with answers unsent or a frame unfinished counts as
+/// dropped.
+pub(crate) async fn serve<X: Executor, P: Protocol<X>>(
+    (stream, peer): (SecureStream<TcpStream>, PeerAccess),
+    mut open: OpenConnection,
+    context: &ThreadContext<X>,
+) {
+    open.dropped = true;
+    let mut connection = Connection::<X, P>::new(stream, context);
+    connection.session.let_in(peer);
+    let end = connection.converse().await;
+    connection.tell();
+    open.dropped = !matches!(end, ConnectionEnd::ClosedWithReason(_)) && !connection.is_clean();
+    if let ConnectionEnd::ClosedWithReason(reason) = end {
+        context.stats.closed(reason);
+    }
+    if matches!(
+        end,
+        ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown
+    ) {
+        connection.linger().await;
+    }
+}
+
+/// Sends the reason for the refusal to a peer that is not served.
+pub(crate) async fn refuse<X: Executor, P: Protocol<X>>(
+    stream: SecureStream<TcpStream>,
+    context: &ThreadContext<X>,
+    text: &str,
+) {
+    let mut connection = Connection::<X, P>::new(stream, context);
+    P::write_error(text, &mut connection.output);
+    connection.linger().await;
+}
+
+impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
+    fn new(stream: SecureStream<TcpStream>, context: &'a ThreadContext<X>) -> Self {
+        Self {
+            context,
+            stream,
+            session: P::new(context),
+            client: None,
+            maps: None,
+            input: P::Input::default(),
+            output: P::Output::default(),
+            held: DelayedResponses::new(context.budget.clone()),
+            charge: context.budget.charge(),
+            reported: Counters::default(),
+            reported_frames: 0,
+            reported_ruled_out: 0,
+            served_frames: 0,
+            read_at: Instant::now(),
+            bytes_received: 0,
+            bytes_sent: 0,
+            frame_since: Some(Instant::now()),
+        }
+    }
+
+    /// Whether no frame and no answer is unfinished.
+    fn is_clean(&self) -> bool {
+        let session = &self.session;
+        let is_answered = !session.is_mid_frame() && !session.has_pending();
+        is_answered && self.input.is_empty() && self.output.is_empty() && self.held.is_empty()
+    }
+
+    async fn converse(&mut self) -> ConnectionEnd {
+        loop {
+            let progress = self.answer();
+            self.tell();
+            let buffers = self.input.capacity() + self.output.capacity();
+            let held = self.session.held_bytes() + self.stream.held_bytes();
+            if !self.charge.set(buffers + held) {
+                P::write_error(EXHAUSTED, &mut self.output);
+                return ConnectionEnd::ClosedWithReason(CloseReason::Exhausted);
+            }
+            let step = match progress {
+                _ if !self.held.is_empty() => self.wait_at_gate(progress).await,
+                Progress::Failed if self.session.has_quit() => return ConnectionEnd::Shutdown,
+                Progress::Failed if self.session.is_denied() => {
+                    // Whoever guesses tokens must wait for each answer.
+                    sleep(FAILED_LOGIN_TIME).await;
+                    return ConnectionEnd::ClosedWithReason(CloseReason::NotAllowed);
+                }
+                Progress::Failed => return ConnectionEnd::ClosedWithReason(CloseReason::Broken),
+                Progress::More => self.flush().await,
+                Progress::Waiting => self.await_completions().await,
+                Progress::Idle => self.receive(std::future::pending()).await,
+            };
+            if let Err(end) = step {
+                return end;
+            }
+        }
+    }
+
+    /// Uses the input and writes as much as the socket takes. Returns `Idle` or `Waiting` if there was nothing to
+    /// write.
+    fn answer(&mut self) -> Progress {
+        let commit_wait = self.context.executor.commit_wait();
+        let entry = commit_wait.map_or(LogPosition::default(), CommitWait::enter);
+        let buffers = P::buffers(self.context);
+        let mut answers = buffers.answers.take();
+        let mut scratch = self.context.scratch.take();
+        let mut progress = self.session.advance(
+            &*self.context.executor,
+            &mut scratch,
+            &mut self.input,
+            &mut answers,
+            self.context.budget.answer_bytes(),
+        );
+        self.context.scratch.set(scratch);
+        if !answers.is_empty() {
+            if progress == Progress::Failed && self.session.is_denied() {
+                self.output.append(&mut answers);
+            } else if let Some(mark) = self.mark_to_wait_for(commit_wait, entry) {
+                answers = self.hold(mark, answers);
+            } else {
+                // If this write fails, the write of the rest fails, too.
+                let sent = self.stream.try_write(answers.pending()).unwrap_or(0);
+                answers.sent(sent);
+                self.bytes_sent += sent as u64;
+                self.output.append(&mut answers);
+                if progress != Progress::Failed {
+                    progress = Progress::More;
+                }
+            }
+        }
+        if answers.capacity() <= KEPT_BYTES {
+            buffers.answers.set(answers);
+        }
+        progress
+    }
+
+    /// Waits until the socket has taken everything and has room for more. Then yields to the thread's other
+    /// connections.
+    async fn flush(&mut self) -> Result<(), ConnectionEnd> {
+        let is_stalled = !self.output.is_empty() || !self.has_room();
+        let stalled = is_stalled.then(|| self.context.budget.stalled());
+        self.write_rest().await?;
+        if is_stalled {
+            self.await_room().await?;
+        }
+        drop(stalled);
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    async fn write_rest(&mut self) -> Result<(), ConnectionEnd> {
+        while !self.output.is_empty() {
+            let write = timeout(
+                self.context.time_limit,
+                self.stream.write(self.output.pending()),
+            );
+            let sent = write.await.map_err(|_| ConnectionEnd::WriteTimeout)??;
+            if sent == 0 {
+                return Err(ConnectionEnd::PeerClosed);
+            }
+            self.output.sent(sent);
+            self.bytes_sent += sent as u64;
+        }
+        if self.stream.has_unsent() {
+            let flush = timeout(self.context.time_limit, self.stream.flush());
+            flush.await.map_err(|_| ConnectionEnd::WriteTimeout)??;
+        }
+        self.served();
+        self.output.release();
+        Ok(())
+    }
+
+    /// Whether the socket would take more. The connection checks this before it executes anything more.
+    fn has_room(&self) -> bool {
+        let socket = PollFd::new(self.stream.socket().as_fd(), PollFlags::POLLOUT);
+        // A socket error is reported by the next write.
+        !self.stream.has_unsent() && poll(&mut [socket], PollTimeout::ZERO) != Ok(0)
+    }
+
+    #[cold]
+    async fn await_room(&mut self) -> Result<(), ConnectionEnd> {
+        let room = self.stream.socket().async_io(Interest::WRITABLE, || {
+            let has_room = self.has_room();
+            has_room
+                .then_some(())
+                .ok_or(io::ErrorKind::WouldBlock.into())
+        });
+        let room = timeout(self.context.time_limit, room).await;
+        Ok(room.map_err(|_| ConnectionEnd::WriteTimeout)??)
+    }
+
+    /// Waits, without reading, until a pending group is completed or other connections have freed pending bytes.
+    #[cold]
+    async fn await_completions(&mut self) -> Result<(), ConnectionEnd> {
+        // The future reports bytes that are freed from now on. The new attempt below uses those that were freed
+        // earlier.
+        let finished = self.context.budget.finished();
+        let completed = self.session.completed();
+        match self.answer() {
+            Progress::Waiting => {}
+            Progress::Failed => return Err(ConnectionEnd::ClosedWithReason(CloseReason::Broken)),
+            Progress::More => return self.flush().await,
+            Progress::Idle => return Ok(()),
+        }
+        tokio::select! {
+            () = completed => {}
+            () = finished => {}
+        }
+        Ok(())
+    }
+
+    /// Waits for a change of the partition map, if the client is sent maps.
+    async fn map_changed(maps: &mut Option<watch::Receiver<u64>>) {
+        let gone = match maps {
+            Some(maps) => maps.changed().await.is_err(),
+            None => true,
+        };
+        if gone {
+            std::future::pending().await
+        }
+    }
+
+    /// Waits for more input, `notified`, or other work. There is no timeout between frames, and one inside a frame.
+    async fn receive(&mut self, notified: impl Future<Output = ()>) -> Result<(), ConnectionEnd> {
+        let inside_frame = !self.input.is_empty() || self.session.is_mid_frame();
+        if inside_frame || !self.session.is_greeted() {
+            self.frame_since.get_or_insert_with(Instant::now);
+        } else {
+            self.frame_since = None;
+        }
+        let deadline = match self.frame_since {
+            Some(since) => since + self.context.time_limit,
+            None => Instant::now() + QUIET_TIME,
+        };
+        if self.input.capacity() > KEPT_BYTES {
+            self.input.release();
+        }
+        let mut shutdown = self.context.shutdown.clone();
+        let completed = self.session.completed();
+        let received = tokio::select! {
+            // Shutdown comes first: a peer that always sends more must not delay it.
+            biased;
+            _ = shutdown.wait_for(|stop| *stop) => return self.shut_down().await,
+            () = completed => return Ok(()),
+            () = notified => return Ok(()),
+            () = Self::map_changed(&mut self.maps) => return Ok(()),
+            received = self.stream.read(self.input.spare_within(INPUT_BYTES)) => received?,
+            () = sleep_until(deadline.into()) => return self.late().await,
+        };
+        self.take(received)
+    }
+
+    /// The server stops: pending groups are still answered, and delayed answers are still sent.
+    async fn shut_down(&mut self) -> Result<(), ConnectionEnd> {
+        if !self.held.is_empty() {
+            return Ok(());
+        }
+        if !self.session.has_pending() {
+            return Err(ConnectionEnd::Shutdown);
+        }
+        self.session.completed().await;
+        Ok(())
+    }
+
+    /// No input came in time. A peer inside a frame or without a hello gets an error; a quiet peer's buffers are
+    /// freed.
+    async fn late(&mut self) -> Result<(), ConnectionEnd> {
+        if self.frame_since.is_some() {
+            let seconds = self.context.time_limit.as_secs_f64();
+            let text = if self.session.is_greeted() {
+                let request = P::REQUEST;
+                format!("a {request} was not complete within {seconds} s of its first byte")
+            } else {
+                format!("the hello was not complete within {seconds} s")
+            };
+            P::write_error(&text, &mut self.output);
+            return Err(ConnectionEnd::ClosedWithReason(CloseReason::Late));
+        }
+        self.input.release();
+        self.charge
+            .set(self.input.capacity() + self.stream.held_bytes());
+        if !self.held.is_empty() {
+            return Ok(());
+        }
+        let mut shutdown = self.context.shutdown.clone();
+        let completed = self.session.completed();
+        tokio::select! {
+            ready = self.stream.socket().readable() => return Ok(ready?),
+            () = completed => return Ok(()),
+            () = Self::map_changed(&mut self.maps) => return Ok(()),
+            _ = shutdown.wait_for(|stop| *stop) => {}
+        }
+        self.shut_down().await
+    }
+
+    fn take(&mut self, received: usize) -> Result<(), ConnectionEnd> {
+        if received == 0 {
+            return Err(ConnectionEnd::PeerClosed);
+        }
+        self.read_at = Instant::now();
+        self.session.read_at(self.read_at);
+        self.input.filled(received);
+        self.bytes_received += received as u64;
+        Ok(())
+    }
+
+    /// Records the time from reading to writing, for the frames that are answered.
+    fn served(&mut self) {
+        let stats = self.context.stats.thread(self.context.thread);
+        let frames = self.session.frames_answered_at_once() - self.served_frames;
+        if frames > 0 {
+            self.served_frames += frames;
+            stats.served(frames, self.read_at.elapsed());
+        }
+        for finished in self.session.take_finished() {
+            let read_at = finished.read_at.unwrap_or(self.read_at);
+            stats.served(finished.frames, read_at.elapsed());
+        }
+    }
+
+    /// Adds the work since the last call to the thread's counters.
+    fn tell(&mut self) {
+        let (counters, frames) = (self.session.counters(), self.session.frames());
+        let delta = ConnectionDelta {
+            counters: counters - self.reported,
+            frames: frames - self.reported_frames,
+            ruled_out: self.session.ruled_out() - self.reported_ruled_out,
+            bytes_received: std::mem::take(&mut self.bytes_received),
+            bytes_sent: std::mem::take(&mut self.bytes_sent),
+        };
+        if frames != self.reported_frames {
+            self.frame_since = None;
+            self.meet();
+        }
+        (self.reported, self.reported_frames) = (counters, frames);
+        self.reported_ruled_out += delta.ruled_out;
+        self.context.stats.thread(self.context.thread).add(&delta);
+    }
+
+    /// Records the client's identity once it is known, and subscribes to map changes if the client is sent them.
+    fn meet(&mut self) {
+        if self.client.is_none() {
+            let stats = &self.context.stats;
+            self.client = self.session.client().map(|id| stats.meet(id));
+        }
+        if self.maps.is_none() && self.session.is_told_of_maps() {
+            self.maps = Some(self.context.identity.map.subscribe());
+        }
+    }
+
+    /// Sends the remaining output and half-closes. Then discards input until the peer closes: closing with unread
+    /// input would reset the connection and destroy the last answers.
+    async fn linger(&mut self) {
+        let farewell = async {
+            self.write_rest().await.ok();
+            self.tell();
+            self.stream.shutdown().await?;
+            let mut discarded = 0;
+            while discarded < LINGER_BYTES_MAX {
+                match self
+                    .stream
+                    .read(self.input.spare_within(FRAME_BYTES))
+                    .await?
+                {
+                    0 => break,
+                    received => discarded += received,
+                }
+            }
+            io::Result::Ok(())
+        };
+        // A peer that does not close in time is disconnected.
+        let _ = timeout(LINGER_TIME, farewell).await;
+    }
+}

@@ -1,0 +1,293 @@
+//! The interface between a connection's socket and the protocol that its peer speaks.
+//!
+//! To add a protocol, implement [`Protocol`] in a folder of its own, and add the protocol to
+//! [`ProtocolKind`](crate::listeners::ProtocolKind). The [`connection`](crate::net::connection) then gives it the rules that
+//! hold for all: back-pressure, bounds on memory, timeouts, delayed answers, counters and a graceful end.
+
+use std::cell::Cell;
+use std::time::Instant;
+
+use batchkv_protocol::{Counters, ReceiveBuffer, SendBuffer};
+use batchkv_security::PeerAccess;
+
+use crate::executor::Executor;
+use crate::executor::commit_wait::SpareBuffers;
+use crate::native::open_requests::FinishedRequest;
+use crate::native::protocol_error::write_error;
+use crate::native::session::{Progress, Session, WindowBuffer};
+use crate::net::connection::ThreadContext;
+
+/// Received bytes that the protocol has not consumed.
+pub(crate) trait InputBuffer: Default {
+    /// Whether no bytes are left.
+    fn is_empty(&self) -> bool;
+    /// Bytes of memory held.
+    fn capacity(&self) -> usize;
+    /// Frees the memory if no bytes are left.
+    fn release(&mut self);
+    /// Space for the next read, never empty. The buffer grows beyond `buffer_bytes` only with the received bytes.
+    fn spare_within(&mut self, buffer_bytes: usize) -> &mut [u8];
+    /// Records that `count` bytes were read into that space.
+    fn filled(&mut self, count: usize);
+}
+
+/// Bytes that wait to be written to the socket.
+pub(crate) trait OutputBuffer: Default {
+    /// The bytes that wait.
+    fn pending(&self) -> &[u8];
+    /// Records that the socket has taken `count` of them.
+    fn sent(&mut self, count: usize);
+    /// Bytes of memory held.
+    fn capacity(&self) -> usize;
+    /// Frees the memory if no bytes wait.
+    fn release(&mut self);
+    /// Moves the bytes that wait in `other` to the end of this buffer.
+    fn append(&mut self, other: &mut Self);
+    /// Whether no bytes wait.
+    fn is_empty(&self) -> bool {
+        self.pending().is_empty()
+    }
+}
+
+/// The output buffers that the connections of a thread share, one set for each protocol.
+pub(crate) struct OutputBuffers<B> {
+    /// The buffer that answers are written into, empty between two uses. It stays in the cache, and peers that stop
+    /// reading hold none. A connection whose engine panics takes the buffer with it.
+    pub(crate) answers: Cell<B>,
+    /// Spare buffers for delayed answers.
+    pub(crate) spare: Cell<SpareBuffers<B>>,
+}
+
+impl<B: Default> Default for OutputBuffers<B> {
+    fn default() -> Self {
+        Self {
+            answers: Cell::default(),
+            spare: Cell::default(),
+        }
+    }
+}
+
+/// One connection's protocol state, without a socket. The defaults suit a protocol that has no handshake and answers
+/// each request before it reads the next one.
+pub(crate) trait Protocol<X: Executor>: Sized {
+    type Input: InputBuffer;
+    type Output: OutputBuffer;
+
+    /// The protocol's word for a request, in messages to the peer.
+    const REQUEST: &'static str;
+
+    fn new(context: &ThreadContext<X>) -> Self;
+
+    /// Sets what the peer may do. Without this call it may do everything.
+    fn let_in(&mut self, peer: PeerAccess);
+
+    /// Whether [`Progress::Failed`] means that the peer may not do what it has asked for.
+    fn is_denied(&self) -> bool;
+
+    /// The thread's buffers for this protocol.
+    fn buffers(context: &ThreadContext<X>) -> &OutputBuffers<Self::Output>;
+
+    /// Appends an error after which the connection closes.
+    fn write_error(text: &str, out: &mut Self::Output);
+
+    /// Uses what has arrived and appends answers to `out`, until the input runs out or `out` holds about `bytes`.
+    fn advance(
+        &mut self,
+        executor: &X,
+        scratch: &mut WindowBuffer,
+        input: &mut Self::Input,
+        out: &mut Self::Output,
+        bytes: usize,
+    ) -> Progress;
+
+    /// Operations that were served so far.
+    fn counters(&self) -> Counters;
+
+    /// Number of requests, or complete parts of requests, that were used so far.
+    fn frames(&self) -> u64;
+
+    /// Whether a request is used in part.
+    fn is_mid_frame(&self) -> bool;
+
+    /// Whether [`Progress::Failed`] means that the peer has asked for the end of the connection.
+    fn has_quit(&self) -> bool {
+        false
+    }
+
+    /// The requests among [`frames`](Self::frames) that were answered at once.
+    fn frames_answered_at_once(&self) -> u64 {
+        self.frames()
+    }
+
+    /// Requests that were answered later, since the last call.
+    fn take_finished(&mut self) -> Vec<FinishedRequest> {
+        Vec::new()
+    }
+
+    /// Operations that were refused without a call to the engine.
+    fn ruled_out(&self) -> u64 {
+        0
+    }
+
+    /// Records when the input's last bytes were read.
+    fn read_at(&mut self, _time: Instant) {}
+
+    /// Whether the handshake is complete, if there is one.
+    fn is_greeted(&self) -> bool {
+        true
+    }
+
+    /// The client's id, if the protocol has one.
+    fn client(&self) -> Option<[u8; 16]> {
+        None
+    }
+
+    /// Whether the client is sent partition maps.
+    fn is_told_of_maps(&self) -> bool {
+        false
+    }
+
+    /// Whether requests wait for an answer that comes later.
+    fn has_pending(&self) -> bool {
+        false
+    }
+
+    /// Bytes of memory besides the buffers of the connection.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    /// Ready when such an answer has come since the last call.
+    fn completed(&self) -> impl Future<Output = ()> + use<Self, X> {
+        std::future::pending()
+    }
+}
+
+impl<X: Executor> Protocol<X> for Session<X::Resumption> {
+    type Input = ReceiveBuffer;
+    type Output = SendBuffer;
+    const REQUEST: &'static str = "frame";
+
+    fn new(context: &ThreadContext<X>) -> Self {
+        Self::new(context.identity.clone(), context.budget.clone())
+    }
+
+    fn let_in(&mut self, peer: PeerAccess) {
+        self.let_in(peer);
+    }
+
+    fn is_denied(&self) -> bool {
+        self.is_denied()
+    }
+
+    fn buffers(context: &ThreadContext<X>) -> &OutputBuffers<SendBuffer> {
+        &context.native_buffers
+    }
+
+    fn write_error(text: &str, out: &mut SendBuffer) {
+        write_error(text, out);
+    }
+
+    fn advance(
+        &mut self,
+        executor: &X,
+        scratch: &mut WindowBuffer,
+        input: &mut ReceiveBuffer,
+        out: &mut SendBuffer,
+        bytes: usize,
+    ) -> Progress {
+        self.advance(executor, scratch, input, out, bytes)
+    }
+
+    fn counters(&self) -> Counters {
+        self.counters()
+    }
+
+    fn frames(&self) -> u64 {
+        self.frames()
+    }
+
+    fn is_mid_frame(&self) -> bool {
+        self.is_mid_frame()
+    }
+
+    fn frames_answered_at_once(&self) -> u64 {
+        self.frames_answered_at_once()
+    }
+
+    fn take_finished(&mut self) -> Vec<FinishedRequest> {
+        self.take_finished()
+    }
+
+    fn ruled_out(&self) -> u64 {
+        self.ruled_out()
+    }
+
+    fn read_at(&mut self, time: Instant) {
+        self.read_at(time);
+    }
+
+    fn is_greeted(&self) -> bool {
+        self.is_greeted()
+    }
+
+    fn client(&self) -> Option<[u8; 16]> {
+        self.client()
+    }
+
+    fn is_told_of_maps(&self) -> bool {
+        self.is_told_of_maps()
+    }
+
+    fn has_pending(&self) -> bool {
+        self.has_pending()
+    }
+
+    fn completed(&self) -> impl Future<Output = ()> + use<X> {
+        self.completed()
+    }
+}
+
+impl InputBuffer for ReceiveBuffer {
+    fn is_empty(&self) -> bool {
+        self.is_empty()
+    }
+
+    fn capacity(&self) -> usize {
+        self.capacity()
+    }
+
+    fn release(&mut self) {
+        self.release();
+    }
+
+    fn spare_within(&mut self, buffer_bytes: usize) -> &mut [u8] {
+        self.spare_within(buffer_bytes)
+    }
+
+    fn filled(&mut self, count: usize) {
+        self.filled(count);
+    }
+}
+
+impl OutputBuffer for SendBuffer {
+    fn pending(&self) -> &[u8] {
+        self.pending()
+    }
+
+    fn sent(&mut self, count: usize) {
+        self.sent(count);
+    }
+
+    fn capacity(&self) -> usize {
+        self.capacity()
+    }
+
+    fn release(&mut self) {
+        self.release();
+    }
+
+    fn append(&mut self, other: &mut Self) {
+        self.append(other);
+    }
+}
