@@ -75,3 +75,17 @@ impl crate::cluster::retry_policy::RetryDecision {
     #[doc(hidden)]
     pub const Anew: Self = Self::NewSession;
 }
+
+#[doc(hidden)]
+impl crate::routing_table::RoutingTable {
+    /// Earlier name of [`generation`](Self::generation).
+    #[must_use]
+    pub fn news(&self) -> u64 {
+        self.generation()
+    }
+
+    /// Earlier name of [`changed_since`](Self::changed_since).
+    pub async fn more_than(&self, generation: u64) {
+        self.changed_since(generation).await;
+    }
+}

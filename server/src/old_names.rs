@@ -20,3 +20,11 @@ pub mod parked {
     pub use crate::pending::PendingGroup as ParkedGroup;
     pub use crate::pending::*;
 }
+
+impl crate::shared_map::SharedMap {
+    /// Earlier name of [`notifies_clients`](Self::notifies_clients).
+    #[doc(hidden)]
+    pub fn tells_clients(&self) -> bool {
+        self.notifies_clients()
+    }
+}

@@ -156,7 +156,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     }
 
     /// Goes on with other connections to the store.
-    pub(crate) fn go_on(&mut self, stores: Vec<StoreConnection<P>>) {
+    pub(crate) fn resume(&mut self, stores: Vec<StoreConnection<P>>) {
         self.stores = stores;
     }
 

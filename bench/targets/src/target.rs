@@ -175,7 +175,7 @@ async fn converse<P: StoreProtocol>(
         .await?;
     match offered & FEATURE_STATUS {
         0 => relay(access, Relay::new(driver, stores)).await,
-        _ => tell_status(target, driver, stores).await,
+        _ => send_status(target, driver, stores).await,
     }
 }
 
@@ -200,14 +200,14 @@ async fn relay<P: StoreProtocol>(
                     && (!servers.is_empty() || relay.is_idle() || relay.answered() > answered) =>
             {
                 relay.leave_unsettled().await?;
-                relay.go_on(access.reopen().await?);
+                relay.resume(access.reopen().await?);
             }
             ended => return ended,
         }
     }
 }
 
-async fn tell_status<P: StoreProtocol>(
+async fn send_status<P: StoreProtocol>(
     target: &Target,
     driver: &mut DriverStream,
     mut stores: Vec<StoreConnection<P>>,

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 /// How far a number may be above the floor. Partitions refuse none for less.
 pub const NUMBERS_AHEAD_MAX: u64 = 1024;
 
-/// A client session in one partition. On the wire it is called a stream.
+/// A client session in one partition. Public fields of the protocol call it a `stream`.
 ///
 /// ```
 /// use batchkv_client::cluster::client_session::ClientSession;

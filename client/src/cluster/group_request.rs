@@ -45,7 +45,7 @@ pub(super) struct InFlightGroup<G: PartitionGroup> {
     answered: usize,
     answered_now: usize,
     /// The number of updates of the routing table before the last sending.
-    pub(super) news: u64,
+    pub(super) generation: u64,
     pub(super) was_sent: bool,
     was_written: bool,
     pub(super) was_redirected: bool,
@@ -70,7 +70,7 @@ impl<G: PartitionGroup> InFlightGroup<G> {
             cause: None,
             answered: 0,
             answered_now: 0,
-            news: 0,
+            generation: 0,
             was_sent: false,
             was_written: false,
             was_redirected: false,
@@ -124,7 +124,7 @@ impl<G: PartitionGroup> InFlightGroup<G> {
 
     /// Whether a refusal is no final answer. The rest of the sending's answers is then ignored.
     #[cold]
-    fn is_passing(&mut self, refusal: Answer<'static>) -> bool {
+    fn is_transient(&mut self, refusal: Answer<'static>) -> bool {
         if refusal == Answer::Refused(Refusal::Busy) {
             self.sender.session(self.needs.partition).set_busy();
         }
@@ -199,7 +199,7 @@ impl<G: PartitionGroup> PipelinedRequest for GroupRequest<G> {
                 (index > 0 || group.begin_group(frame)) && group.group.write(index, frame)
             }
             RequestKind::OpenSession(opening) => {
-                frame.open_stream(opening.partition, opening.epoch)
+                frame.open_session(opening.partition, opening.epoch)
             }
         }
     }
@@ -231,8 +231,8 @@ impl<G: PartitionGroup> PipelinedRequest for GroupRequest<G> {
         };
         let is_ignored = !group.is_next(index)
             || match answer {
-                Answer::Refused(reason) => group.is_passing(Answer::Refused(reason)),
-                Answer::WrongOwner(leader) => group.is_passing(Answer::WrongOwner(leader)),
+                Answer::Refused(reason) => group.is_transient(Answer::Refused(reason)),
+                Answer::WrongOwner(leader) => group.is_transient(Answer::WrongOwner(leader)),
                 _ => false,
             };
         if is_ignored {

@@ -275,7 +275,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         mut group: Box<InFlightGroup<G>>,
     ) -> Result<(), (Box<InFlightGroup<G>>, Missing)> {
         let needs = group.needs;
-        group.news = self.routes().news();
+        group.generation = self.routes().generation();
         let leader = self.leader(needs.partition);
         let sequence = match self.sequence(&mut group) {
             Ok(sequence) => sequence,
@@ -435,7 +435,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         if Instant::now() + group.backoff.longest() >= group.deadline {
             return false;
         }
-        self.pause(group.news, &mut group.backoff).await;
+        self.pause(group.generation, &mut group.backoff).await;
         true
     }
 
@@ -459,14 +459,14 @@ impl<G: PartitionGroup> GroupSender<G> {
             },
         };
         if !is_there {
-            self.pause(group.news, &mut group.backoff).await;
+            self.pause(group.generation, &mut group.backoff).await;
         }
     }
 
-    /// Waits for a time that grows, or until the client has learnt more about the cluster than `news`.
-    async fn pause(&self, news: u64, backoff: &mut Backoff) {
+    /// Waits for a time that grows, or until the client has learnt more about the cluster than `generation`.
+    async fn pause(&self, generation: u64, backoff: &mut Backoff) {
         tokio::select! {
-            () = self.routes().more_than(news) => {}
+            () = self.routes().changed_since(generation) => {}
             () = sleep(backoff.next_pause()) => {}
         }
     }
@@ -474,11 +474,11 @@ impl<G: PartitionGroup> GroupSender<G> {
     /// Waits until the client knows a later leader than `known`.
     async fn another_leader(&self, partition: u32, known: Ownership) {
         loop {
-            let news = self.routes().news();
+            let generation = self.routes().generation();
             if self.leader(partition).epoch > known.epoch {
                 return;
             }
-            self.routes().more_than(news).await;
+            self.routes().changed_since(generation).await;
         }
     }
 

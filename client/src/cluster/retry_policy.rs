@@ -29,7 +29,7 @@ pub enum RetryDecision {
 /// let mut policy = RetryPolicy::default();
 /// assert_eq!(policy.refused(Refusal::NoLeader), Some(RetryDecision::Again(None)));
 /// policy.unanswered();
-/// assert_eq!(policy.refused(Refusal::StreamExpired), Some(RetryDecision::Unknown));
+/// assert_eq!(policy.refused(Refusal::SessionExpired), Some(RetryDecision::Unknown));
 /// ```
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RetryPolicy {
@@ -50,7 +50,7 @@ impl RetryPolicy {
                 self.unanswered();
                 Some(RetryDecision::Again(None))
             }
-            Refusal::StreamExpired | Refusal::Answered => Some(match self.may_be_applied {
+            Refusal::SessionExpired | Refusal::Answered => Some(match self.may_be_applied {
                 true => RetryDecision::Unknown,
                 false => RetryDecision::NewSession,
             }),
@@ -81,7 +81,7 @@ mod tests {
             Refusal::NoLeader,
             Refusal::Busy,
             Refusal::Unsettled,
-            Refusal::StreamExpired,
+            Refusal::SessionExpired,
             Refusal::Answered,
             Refusal::TooFarAhead,
             Refusal::VersionMismatch { found: 3 },

@@ -169,11 +169,11 @@ impl<X: PipelinedRequest> IoTask<X> {
     fn take_received(&mut self) -> Result<(), Loss> {
         self.session.feed(&mut self.receive)?;
         self.traffic.references = self.session.references();
-        self.tell_statuses();
+        self.deliver_statuses();
         self.learn_maps()
     }
 
-    fn tell_statuses(&mut self) {
+    fn deliver_statuses(&mut self) {
         while let Some(status) = self.session.take_detailed_status() {
             if let Some(asking) = self.asking.pop_front() {
                 // The caller may have stopped waiting.

@@ -40,7 +40,7 @@ impl AtMostOnce {
         let batch = Arc::new(batch);
         let mut backoff = Backoff::default();
         loop {
-            let news = routes.news();
+            let generation = routes.generation();
             let routed = Arc::new(routes.plan().route(&batch, &operations));
             self.send(&routed, deadline, &mut answers).await;
             operations = self.refused(&batch, &answers);
@@ -48,7 +48,7 @@ impl AtMostOnce {
                 return answers;
             }
             tokio::select! {
-                () = routes.more_than(news) => {}
+                () = routes.changed_since(generation) => {}
                 () = sleep(backoff.next_pause()) => {}
             }
         }

@@ -28,7 +28,7 @@ pub struct RoutingTable {
     live: OwnershipTable,
     known: Mutex<RoutingState>,
     /// Increases after each update.
-    news: watch::Sender<u64>,
+    generation: watch::Sender<u64>,
 }
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl RoutingTable {
                 told: BTreeMap::new(),
                 plan: (0, Arc::new(RoutingPlan::new(map.clone()))),
             }),
-            news: watch::Sender::new(0),
+            generation: watch::Sender::new(0),
         }
     }
 
@@ -73,7 +73,7 @@ impl RoutingTable {
         let servers = map.servers.iter();
         let addresses = servers.map(|server| (server.id, server.address.clone()));
         let told = AddressList {
-            learnt: self.news(),
+            learnt: self.generation(),
             addresses: addresses.collect(),
         };
         self.known().told.insert(from, told);
@@ -83,13 +83,13 @@ impl RoutingTable {
     /// Updates the owners of all partitions, given in the order of the partitions.
     pub fn hear(&self, partitions: &[Ownership]) {
         self.live.offer_all(partitions);
-        self.tell();
+        self.notify();
     }
 
     /// Updates an owner that a server named when it refused a group.
     pub fn offer(&self, partition: u32, heard: Ownership) {
         if self.live.offer(partition, heard) {
-            self.tell();
+            self.notify();
         }
     }
 
@@ -133,11 +133,12 @@ impl RoutingTable {
     /// another server got its number.
     pub(crate) async fn address_but(&self, server: u32, known: &[String]) -> String {
         loop {
-            let (news, mut addresses) = (self.news(), self.addresses(server).into_iter());
+            let (generation, mut addresses) =
+                (self.generation(), self.addresses(server).into_iter());
             if let Some(address) = addresses.find(|address| !known.contains(address)) {
                 return address;
             }
-            self.more_than(news).await;
+            self.changed_since(generation).await;
         }
     }
 
@@ -153,18 +154,22 @@ impl RoutingTable {
 
     /// The number of updates so far. Read it before the data that an update may change.
     #[must_use]
-    pub fn news(&self) -> u64 {
-        *self.news.borrow()
+    pub fn generation(&self) -> u64 {
+        *self.generation.borrow()
     }
 
-    /// Waits until the number of updates is above `news`.
-    pub async fn more_than(&self, news: u64) {
+    /// Waits until the number of updates is above `generation`.
+    pub async fn changed_since(&self, generation: u64) {
         // The sender lives as long as `self`.
-        let _ = self.news.subscribe().wait_for(|now| *now > news).await;
+        let _ = self
+            .generation
+            .subscribe()
+            .wait_for(|now| *now > generation)
+            .await;
     }
 
-    fn tell(&self) {
-        self.news.send_modify(|news| *news += 1);
+    fn notify(&self) {
+        self.generation.send_modify(|generation| *generation += 1);
     }
 
     fn known(&self) -> MutexGuard<'_, RoutingState> {
@@ -200,7 +205,7 @@ mod tests {
         let before = routes.plan();
         assert!(Arc::ptr_eq(&before, &routes.plan()));
         routes.learn(0, &map(2, "a:1", [owned(1, 3), owned(1, 1)]));
-        routes.more_than(0).await;
+        routes.changed_since(0).await;
         routes.learn(1, &map(1, "b:1", [owned(0, 2), owned(0, 2)]));
         let partitions = [owned(1, 3), owned(0, 2)];
         assert_eq!(routes.live().snapshot().partitions(), partitions);

@@ -94,7 +94,7 @@ fn answer_name(answer: &Answer<'_>) -> &'static str {
         Answer::Deleted { .. } => "\"deleted\"",
         Answer::Refused(_) => "\"refused\"",
         Answer::WrongOwner(_) => "\"wrong owner\"",
-        Answer::Opened { .. } => "the name of a stream",
+        Answer::Opened { .. } => "the name of a session",
         Answer::StoredAs { .. } => "\"stored\" with a version",
         Answer::Records(_) => "records",
     }
@@ -111,10 +111,10 @@ pub struct AnswerMismatch {
 }
 
 impl AnswerMismatch {
-    /// The error for an answer to the opening of a stream that names no stream.
+    /// The error for an answer to the opening of a session that names no session.
     pub(crate) fn of_opening(answer: &Answer<'_>) -> Self {
         Self {
-            asked: "stream to be opened",
+            asked: "session to be opened",
             answer: answer_name(answer),
         }
     }

@@ -287,7 +287,7 @@ impl<X: PipelinedRequest> Session<X> {
         if frame.references.answers > 0 && !self.may_refer {
             return Err(Loss::Unasked("a reference"));
         }
-        slot.tell_answered(tally.answers(), frame.server_time);
+        slot.notify_answered(tally.answers(), frame.server_time);
         outcome?;
         if let (Some(freshness), Some(exchange)) = (frame.freshness, &mut slot.exchange) {
             exchange.fresh(freshness);
@@ -438,7 +438,7 @@ impl<X: PipelinedRequest> RequestSlot<X> {
         Ok(start)
     }
 
-    fn tell_answered(&mut self, answers: usize, server_time: Option<Duration>) {
+    fn notify_answered(&mut self, answers: usize, server_time: Option<Duration>) {
         let exchange = self.exchange.as_mut().expect("checked by the caller");
         if answers > 0 {
             self.answered += answers;

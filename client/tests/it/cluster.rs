@@ -306,9 +306,9 @@ async fn an_expired_session_is_reopened_unless_the_group_may_be_applied() {
         *counted.lock().unwrap() += u64::from(options.opens);
         sent += u64::from(!options.opens);
         match sent {
-            1 if !options.opens => Act::Refuse(Refusal::StreamExpired),
+            1 if !options.opens => Act::Refuse(Refusal::SessionExpired),
             3 => Act::CutBehind,
-            4 => Act::Refuse(Refusal::StreamExpired),
+            4 => Act::Refuse(Refusal::SessionExpired),
             _ => Act::Serve,
         }
     });

@@ -181,3 +181,14 @@ fn other_names() {
     use batchkv_client::pump::Pump as _;
     use batchkv_client::system::SystemLimit as _;
 }
+
+/// Names of b2cc451.
+#[test]
+fn earlier_methods() {
+    use batchkv_client::routing_table::RoutingTable;
+    use batchkv_store::Movable as _;
+
+    let _ = (RoutingTable::news, RoutingTable::more_than);
+    let _ = batchkv_client::protocol::RequestWriter::open_stream;
+    let _ = batchkv_store::Partitioned::export;
+}

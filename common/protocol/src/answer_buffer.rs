@@ -51,7 +51,7 @@ enum AnswerKind {
     Refused(u8),
     /// Owner, then epoch.
     WrongOwner,
-    /// The stream.
+    /// The session.
     Opened,
     /// The version.
     StoredAs,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! flags   := sum of   1 sequence   2 any   4 all   8 leader   16 versions   32 opens   64 scans
-//! options := [stream number floor]  with the flag sequence
+//! options := [session number floor] with the flag sequence
 //!            [entry]                with the flag any
 //!            [records]              with the flag scans
 //! ```
@@ -24,7 +24,7 @@
 //!   - A get's value is followed by the record's version. A put is answered with the record's new version.
 //!   - A put's value is followed by 8 bytes that are not stored: the version that the record must have. 0 means that there
 //!     must be no record, and [`ANY_VERSION`] allows any. With [`RESTORED`] it is the version that the record gets.
-//! - *opens*, alone: the group opens a stream. Its only answer is the stream's name. The 3 bytes `3 0 0` replace the
+//! - *opens*, alone: the group opens a session. Its only answer is the session's name. The 3 bytes `3 0 0` replace the
 //!   operations.
 //! - *scans*, alone: each operation is a get. Its answer has the partition's records from the get's key on, in the order of the
 //!   keys' bytes.
@@ -47,7 +47,7 @@ pub const ALL: u8 = 4;
 pub const LEADER: u8 = 8;
 /// Flag: values come with versions.
 pub const VERSIONS: u8 = 16;
-/// Flag: the group opens a stream.
+/// Flag: the group opens a session.
 pub const OPENS: u8 = 32;
 /// Flag: the group's gets are scans.
 pub const SCANS: u8 = 64;
@@ -61,17 +61,17 @@ pub const ANY_VERSION: u64 = u64::MAX;
 /// [no longer assign](crate::OperatorRequest::RaiseVersions) this version itself.
 pub const RESTORED: u64 = 1 << 63;
 
-/// The bytes that replace the operations in a group that opens a stream.
+/// The bytes that replace the operations in a group that opens a session.
 pub(crate) const OPENING: [u8; OPENING_BYTES] = [3, 0, 0];
 /// Longest options: the three integers of a sequence, and an entry.
 pub(crate) const OPTIONS_BYTES_MAX: usize = 4 * VARINT_BYTES_MAX;
 
-/// Identifies a group within a stream, and says which answers the client has.
+/// Identifies a group within a session, and says which answers the client has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Sequence {
-    /// The stream's name, from the answer to its opening.
+    /// The session's name, from the answer to its opening.
     pub stream: u64,
-    /// The group's number among the stream's groups in this partition. Numbers start at 0 and increase.
+    /// The group's number among the session's groups in this partition. Numbers start at 0 and increase.
     pub number: u64,
     /// The lowest number without an answer at the client; it is at most `number`.
     pub floor: u64,
@@ -102,7 +102,7 @@ pub struct GroupOptions {
     pub ack: Ack,
     /// Values come with versions, and puts are conditional.
     pub versions: bool,
-    /// The group opens a stream; it has no other options.
+    /// The group opens a session; it has no other options.
     pub opens: bool,
     /// The group's gets are scans for at most this many records each, from 1 to [`SCAN_RECORDS_MAX`]. The group has no other
     /// options.
@@ -116,7 +116,7 @@ pub fn are_known(flags: u8) -> bool {
 }
 
 impl GroupOptions {
-    /// The options of a group that opens a stream.
+    /// The options of a group that opens a session.
     pub const OPENING: Self = Self {
         sequence: None,
         any: None,
@@ -144,7 +144,7 @@ impl GroupOptions {
     }
 
     /// Reads the options at the start of a group's body. Returns them and their length; the operations follow. A group that opens
-    /// a stream has no options.
+    /// a session has no options.
     ///
     /// # Errors
     /// When a flag is unknown or not allowed with the others; when the body ends inside the options; when a sequence's floor is
@@ -197,7 +197,7 @@ impl GroupOptions {
 }
 
 fn read_sequence(reader: &mut Reader<'_>) -> Result<Sequence, Malformed> {
-    let stream = reader.varint("stream")?;
+    let stream = reader.varint("session")?;
     let number = reader.varint("number")?;
     let floor = reader.varint("floor")?;
     if floor > number {
@@ -222,13 +222,13 @@ fn read_scan(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
     Ok(records as u32)
 }
 
-/// Checks the bytes that replace the operations in a group that opens a stream.
+/// Checks the bytes that replace the operations in a group that opens a session.
 pub(crate) fn check_opening(operations: u16, body: &[u8]) -> Result<(), Malformed> {
-    within("number of streams to open", operations.into(), 1, 1)?;
+    within("number of sessions to open", operations.into(), 1, 1)?;
     match body == OPENING {
         true => Ok(()),
         false => Err(Malformed::Unknown {
-            what: "opening of a stream, of length",
+            what: "opening of a session, of length",
             value: body.len() as u64,
         }),
     }

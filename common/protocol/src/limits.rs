@@ -27,7 +27,7 @@ pub const FRAME_BYTES_MAX: usize =
 pub const OPERATIONS_PER_REQUEST_MAX: usize = 1 << 16;
 /// Most groups in one request, over all its frames: one per operation.
 pub const GROUPS_PER_REQUEST_MAX: usize = OPERATIONS_PER_REQUEST_MAX;
-/// Length of the bytes that replace the operations in a group that opens a stream. No operation is shorter.
+/// Length of the bytes that replace the operations in a group that opens a session. No operation is shorter.
 pub const OPENING_BYTES: usize = 3;
 /// Most operations in one group, and most answers in one piece of a group. Their counts have 16 bits.
 pub const OPERATIONS_PER_GROUP_MAX: usize = u16::MAX as usize;

@@ -28,3 +28,18 @@ pub mod live {
 pub mod map {
     pub use crate::partition_map::*;
 }
+
+#[expect(non_upper_case_globals, reason = "it stands for an earlier variant")]
+impl crate::Refusal {
+    /// Earlier name of [`SessionExpired`](Self::SessionExpired).
+    #[doc(hidden)]
+    pub const StreamExpired: Self = Self::SessionExpired;
+}
+
+impl crate::RequestWriter<'_> {
+    /// Earlier name of [`open_session`](Self::open_session).
+    #[doc(hidden)]
+    pub fn open_stream(&mut self, partition: u32, epoch: u64) -> bool {
+        self.open_session(partition, epoch)
+    }
+}

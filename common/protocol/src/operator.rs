@@ -184,7 +184,7 @@ pub struct Digest {
     pub records: u64,
     /// Digest of the records with their versions.
     pub content: u64,
-    /// Digest of the version counter and the table of streams.
+    /// Digest of the version counter and the table of sessions.
     pub state: u64,
 }
 

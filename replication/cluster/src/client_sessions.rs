@@ -1,7 +1,7 @@
 //! Exactly-once writes: the table of client sessions that each partition keeps.
 //!
 //! A client that does not know whether its group took effect resends it, with the same number in the same session.
-//! (Fields and the protocol call a session a `stream`.) The table is part of the partition's replicated state and equal
+//! (Public fields call a session a `stream`.) The table is part of the partition's replicated state and equal
 //! on every replica. It decides how a group is handled, by its number:
 //!
 //! ```text
@@ -58,7 +58,7 @@ pub enum Admission {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientSessions {
     now_millis: u64,
-    streams: BTreeMap<u64, ClientSession>,
+    sessions: BTreeMap<u64, ClientSession>,
     /// (last use, name) of each session; the first one expires next.
     by_use: BTreeSet<(u64, u64)>,
     /// Sum over the sessions.
@@ -85,8 +85,8 @@ impl ClientSessions {
                 break;
             }
             self.by_use.pop_first();
-            if let Some(stream) = self.streams.remove(&name) {
-                self.bytes -= stream.bytes;
+            if let Some(session) = self.sessions.remove(&name) {
+                self.bytes -= session.bytes;
             }
         }
     }
@@ -96,7 +96,7 @@ impl ClientSessions {
     /// # Errors
     /// [`GroupRefusal::Full`] when there are [`SESSIONS_MAX`] sessions already.
     pub fn open(&mut self, name: u64) -> Result<(), GroupRefusal> {
-        if self.streams.len() >= SESSIONS_MAX {
+        if self.sessions.len() >= SESSIONS_MAX {
             return Err(GroupRefusal::Full);
         }
         self.insert(name, ClientSession::new(self.now_millis));
@@ -105,20 +105,20 @@ impl ClientSessions {
 
     /// Decides how a group is to be handled, and raises the session's floor to the group's.
     pub fn admit(&mut self, sequence: Sequence) -> Admission {
-        let Some(stream) = self.streams.get_mut(&sequence.stream) else {
-            return Admission::Refuse(GroupRefusal::StreamExpired);
+        let Some(session) = self.sessions.get_mut(&sequence.stream) else {
+            return Admission::Refuse(GroupRefusal::SessionExpired);
         };
-        self.by_use.remove(&(stream.used_millis, sequence.stream));
+        self.by_use.remove(&(session.used_millis, sequence.stream));
         self.by_use.insert((self.now_millis, sequence.stream));
-        stream.used_millis = self.now_millis;
-        self.bytes -= stream.raise_floor(sequence.floor.min(sequence.number));
-        stream.admit(sequence.number, self.bytes >= SESSIONS_BYTES_MAX)
+        session.used_millis = self.now_millis;
+        self.bytes -= session.raise_floor(sequence.floor.min(sequence.number));
+        session.admit(sequence.number, self.bytes >= SESSIONS_BYTES_MAX)
     }
 
     /// Stores the outcomes of a group that was admitted with [`Admission::Apply`].
     pub fn remember(&mut self, sequence: Sequence, outcomes: &WriteOutcomes) {
-        if let Some(stream) = self.streams.get_mut(&sequence.stream) {
-            self.bytes += stream.remember(sequence.number, outcomes);
+        if let Some(session) = self.sessions.get_mut(&sequence.stream) {
+            self.bytes += session.remember(sequence.number, outcomes);
         }
     }
 
@@ -131,13 +131,13 @@ impl ClientSessions {
     /// Number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.streams.len()
+        self.sessions.len()
     }
 
     /// Whether there is no session.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.streams.is_empty()
+        self.sessions.is_empty()
     }
 
     /// Memory used by the remembered outcomes, in bytes.
@@ -146,10 +146,10 @@ impl ClientSessions {
         self.bytes
     }
 
-    fn insert(&mut self, name: u64, stream: ClientSession) {
-        self.by_use.insert((stream.used_millis, name));
-        self.bytes += stream.bytes;
-        self.streams.insert(name, stream);
+    fn insert(&mut self, name: u64, session: ClientSession) {
+        self.by_use.insert((session.used_millis, name));
+        self.bytes += session.bytes;
+        self.sessions.insert(name, session);
     }
 }
 
@@ -222,7 +222,7 @@ fn without_values(outcomes: &[WriteOutcome]) -> WriteOutcomes {
 #[derive(SchemaRead, SchemaWrite)]
 struct StoredSessions {
     now_millis: u64,
-    streams: Vec<StoredSession>,
+    sessions: Vec<StoredSession>,
 }
 
 #[derive(SchemaRead, SchemaWrite)]
@@ -237,11 +237,11 @@ impl ClientSessions {
     /// Encodes the table.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let snapshot = |(name, stream): (&u64, &ClientSession)| StoredSession {
+        let snapshot = |(name, session): (&u64, &ClientSession)| StoredSession {
             name: *name,
-            floor: stream.floor,
-            used_millis: stream.used_millis,
-            remembered: stream
+            floor: session.floor,
+            used_millis: session.used_millis,
+            remembered: session
                 .remembered
                 .iter()
                 .map(|(number, outcomes)| (*number, outcomes.to_vec()))
@@ -249,7 +249,7 @@ impl ClientSessions {
         };
         let table = StoredSessions {
             now_millis: self.now_millis,
-            streams: self.streams.iter().map(snapshot).collect(),
+            sessions: self.sessions.iter().map(snapshot).collect(),
         };
         codec::encode(FORMAT, &table)
     }
@@ -260,22 +260,27 @@ impl ClientSessions {
     /// When the bytes have another format, are truncated, corrupt or followed by others, or describe an impossible
     /// table.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let snapshot: StoredSessions = codec::decode("table of streams", FORMAT, bytes)?;
-        within("number of streams", snapshot.streams.len(), 0, SESSIONS_MAX)?;
+        let snapshot: StoredSessions = codec::decode("table of sessions", FORMAT, bytes)?;
+        within(
+            "number of sessions",
+            snapshot.sessions.len(),
+            0,
+            SESSIONS_MAX,
+        )?;
         let mut table = Self {
             now_millis: snapshot.now_millis,
             ..Self::default()
         };
-        for stream in snapshot.streams {
-            let name = stream.name;
+        for session in snapshot.sessions {
+            let name = session.name;
             let is_rising = table
-                .streams
+                .sessions
                 .last_key_value()
                 .is_none_or(|(last, _)| *last < name);
-            if !is_rising || stream.used_millis > table.now_millis {
-                return Err(not_a_table("streams are out of order, or of the future"));
+            if !is_rising || session.used_millis > table.now_millis {
+                return Err(not_a_table("sessions are out of order, or of the future"));
             }
-            table.insert(name, stream.restore()?);
+            table.insert(name, session.restore()?);
         }
         Ok(table)
     }
@@ -283,24 +288,24 @@ impl ClientSessions {
 
 impl StoredSession {
     fn restore(self) -> Result<ClientSession, Malformed> {
-        let mut stream = ClientSession::new(self.used_millis);
-        stream.floor = self.floor;
+        let mut session = ClientSession::new(self.used_millis);
+        session.floor = self.floor;
         for (number, outcomes) in self.remembered {
-            let last = stream.remembered.last_key_value();
+            let last = session.remembered.last_key_value();
             let is_rising = last.is_none_or(|(last, _)| *last < number);
             if !is_rising || number < self.floor || number - self.floor >= NUMBERS_AHEAD_MAX {
                 return Err(not_a_table("numbers are out of order, or out of reach"));
             }
-            stream.bytes += bytes_of(&outcomes);
-            stream.remembered.insert(number, outcomes.into());
+            session.bytes += bytes_of(&outcomes);
+            session.remembered.insert(number, outcomes.into());
         }
-        Ok(stream)
+        Ok(session)
     }
 }
 
 fn not_a_table(reason: &str) -> Malformed {
     Malformed::Content {
-        what: "table of streams",
+        what: "table of sessions",
         reason: reason.to_owned(),
     }
 }

@@ -55,14 +55,14 @@ pub enum GroupRefusal {
     /// The session was not opened in this partition, or received no group for
     /// [`SESSION_IDLE_MAX`](crate::limits::SESSION_IDLE_MAX). It is unknown whether the group took effect when it was
     /// first sent.
-    #[error("the partition does not know the stream")]
-    StreamExpired,
+    #[error("the partition does not know the session")]
+    SessionExpired,
     /// The number is below the lowest unanswered one: the client already has its answer.
-    #[error("the group was answered before, as its stream says")]
+    #[error("the group was answered before, as its session says")]
     Answered,
     /// The number is [`NUMBERS_AHEAD_MAX`](crate::limits::NUMBERS_AHEAD_MAX) or more above the lowest unanswered one.
     /// The group was certainly not applied.
-    #[error("the group is too far ahead of the stream's lowest unanswered one")]
+    #[error("the group is too far ahead of the session's lowest unanswered one")]
     TooFarAhead,
     /// The remembered outcomes have reached the limit of the session or of the partition. The group was certainly not
     /// applied.

@@ -16,7 +16,7 @@
 //!           | format 1 | 1 | sequence | number of writes | write .. writes of a group
 //!           | format 1 | 2                                          consistency marker
 //!           | format 1 | 3 version                                  later writes get versions above this one
-//! sequence := 0 | 1 stream number floor
+//! sequence := 0 | 1 session number floor
 //! write    := 0 key value            put
 //!           | 1 key                  delete
 //!           | 2 key value version    put, if the key's version is this one; 0 = absent

@@ -139,7 +139,7 @@ fn with_contexts<P>(
 pub(crate) trait DynSnapshot {
     fn next(&mut self) -> LocalBoxFuture<'_, Option<Bytes>>;
 
-    fn is_pressed(&self) -> bool;
+    fn is_falling_behind(&self) -> bool;
 }
 
 impl<I: SnapshotStream> DynSnapshot for I {
@@ -147,8 +147,8 @@ impl<I: SnapshotStream> DynSnapshot for I {
         SnapshotStream::next(self).boxed_local()
     }
 
-    fn is_pressed(&self) -> bool {
-        SnapshotStream::is_pressed(self)
+    fn is_falling_behind(&self) -> bool {
+        SnapshotStream::is_falling_behind(self)
     }
 }
 

@@ -72,8 +72,14 @@ impl Node {
 
     /// Continues with the node's state on disk. Call it before any group starts; the groups then store their persistent state
     /// there. A group that the node [had](RecoveredJournal::groups) is started with its recovered state.
+    pub async fn recover(&self, kept: RecoveredJournal) -> Result<(), StartError> {
+        self.ask(async move |host| host.recover(kept)).await?
+    }
+
+    /// Earlier name of [`recover`](Self::recover).
+    #[doc(hidden)]
     pub async fn go_on(&self, kept: RecoveredJournal) -> Result<(), StartError> {
-        self.ask(async move |host| host.go_on(kept)).await?
+        self.recover(kept).await
     }
 
     /// Stores metadata for the next start, in place of the previous metadata. Returns when it is durable, if the node has a

@@ -47,7 +47,7 @@ impl NodeGroups {
     }
 
     /// Continues with the node's state on disk. Call it before any group starts.
-    pub(crate) fn go_on(self: &Rc<Self>, kept: RecoveredJournal) -> Result<(), StartError> {
+    pub(crate) fn recover(self: &Rc<Self>, kept: RecoveredJournal) -> Result<(), StartError> {
         self.left.borrow_mut().extend(&kept.left);
         let journal = NodeJournal::start(kept, self)?;
         let set = self.journal.set(journal);

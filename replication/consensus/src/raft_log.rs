@@ -117,7 +117,7 @@ impl MemoryLog {
     }
 
     /// Replaces the entries up to `last` by a snapshot. Later entries stay only if the log contains `last`.
-    pub(crate) fn begin_behind(&mut self, last: LogId) {
+    pub(crate) fn begin_after(&mut self, last: LogId) {
         let found = self.read(last.index, last.index + 1, 0);
         if found.first().is_none_or(|entry| entry.log_id != last) {
             self.truncate(0);

@@ -115,9 +115,9 @@ pub(crate) struct ThrottledSnapshot<'a> {
 }
 
 impl ThrottledSnapshot<'_> {
-    /// Pauses after a chunk of `bytes` that was begun at `began`, unless `is_pressed`.
-    pub(crate) async fn rest(&mut self, began: Duration, bytes: usize, is_pressed: bool) {
-        if is_pressed {
+    /// Pauses after a chunk of `bytes` that was begun at `began`, unless `is_falling_behind`.
+    pub(crate) async fn rest(&mut self, began: Duration, bytes: usize, is_falling_behind: bool) {
+        if is_falling_behind {
             self.owed = Duration::ZERO;
             return;
         }

@@ -58,8 +58,8 @@ pub(crate) async fn send(
         debug_assert!(bytes <= CHUNK_BYTES, "a chunk of {bytes}");
         send_chunk(line, transfer, number, chunk, time_limit).await?;
         number += 1;
-        let is_pressed = snapshot.is_pressed() || log.bytes() > log_bytes_max;
-        copy.rest(began, bytes, is_pressed).await;
+        let is_falling_behind = snapshot.is_falling_behind() || log.bytes() > log_bytes_max;
+        copy.rest(began, bytes, is_falling_behind).await;
         began = monotonic_clock::now();
     }
     let last = Request::End {

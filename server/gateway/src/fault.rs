@@ -105,7 +105,7 @@ impl From<Refusal> for Fault {
             Refusal::OutOfMemory | Refusal::DiskFull => FaultKind::Full,
             Refusal::NoLeader | Refusal::Busy | Refusal::TooFarAhead => FaultKind::Unavailable,
             Refusal::Unsettled
-            | Refusal::StreamExpired
+            | Refusal::SessionExpired
             | Refusal::Answered
             | Refusal::Forgotten => FaultKind::Unknown,
             Refusal::VersionMismatch { .. } => FaultKind::VersionMismatch,

@@ -22,7 +22,7 @@ use batchkv_protocol::{
     RequestCursor,
 };
 use batchkv_security::Rights;
-use batchkv_store::{Engine, Movable, Usage, WindowOperation};
+use batchkv_store::{Engine, Exportable, Usage, WindowOperation};
 
 use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
@@ -60,7 +60,7 @@ impl<'a> Group<'a> {
         cursor
     }
 
-    /// The operations, in their order. A group that opens a stream has none.
+    /// The operations, in their order. A group that opens a session has none.
     pub fn operations(&self) -> impl Iterator<Item = Operation<'a>> + use<'a> {
         let bytes = self.bytes;
         let mut cursor = self.cursor();
@@ -119,9 +119,19 @@ pub trait Executor: Send + Sync + 'static {
     type Resumption: Send + 'static;
 
     /// Decides on a group before its first operation is applied, and never afterwards. The call changes nothing: a
-    /// group that has to wait for room is decided on again when there is some. `is_behind`: earlier groups of the
+    /// group that has to wait for room is decided on again when there is some. `has_pending_before`: earlier groups of the
     /// connection are still pending.
-    fn rule(&self, group: &Group<'_>, is_behind: bool) -> GroupDecision;
+    ///
+    /// Every executor must implement it. The default only serves executors that implement its earlier name.
+    fn admit(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision {
+        self.rule(group, has_pending_before)
+    }
+
+    /// Earlier name of [`admit`](Self::admit).
+    #[doc(hidden)]
+    fn rule(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision {
+        self.admit(group, has_pending_before)
+    }
 
     /// Applies operations of groups with the decision [`Execute`](GroupDecision::Execute), as [`Engine::apply`] does.
     fn apply(
@@ -149,7 +159,7 @@ pub trait Executor: Send + Sync + 'static {
     }
 
     /// The engine, for callers that list its records. They write through the executor only.
-    fn records(&self) -> Option<&dyn Movable> {
+    fn records(&self) -> Option<&dyn Exportable> {
         None
     }
 
@@ -227,7 +237,7 @@ pub trait Executor: Send + Sync + 'static {
         Self: Sized,
     {
         let mut cursor = WindowCursor::of_group(group);
-        let refused = match self.rule(group, false) {
+        let refused = match self.admit(group, false) {
             GroupDecision::Refuse(answer) => Some(answer),
             GroupDecision::Scan => Some(Answer::Refused(Refusal::NoScans)),
             GroupDecision::Execute | GroupDecision::Defer => None,
@@ -256,7 +266,7 @@ pub struct ImmediateExecutor<E> {
     engine: E,
     map: Arc<SharedMap>,
     server_index: u32,
-    records: Option<fn(&E) -> &dyn Movable>,
+    records: Option<fn(&E) -> &dyn Exportable>,
 }
 
 impl<E: Engine> ImmediateExecutor<E> {
@@ -273,7 +283,7 @@ impl<E: Engine> ImmediateExecutor<E> {
     }
 }
 
-impl<E: Movable> ImmediateExecutor<E> {
+impl<E: Exportable> ImmediateExecutor<E> {
     /// Lets callers list the records.
     #[must_use]
     pub fn listing(self) -> Self {
@@ -322,7 +332,7 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
     type Resumption = ();
 
     #[inline]
-    fn rule(&self, group: &Group<'_>, _: bool) -> GroupDecision {
+    fn admit(&self, group: &Group<'_>, _: bool) -> GroupDecision {
         let known = self.map.live().ownership(group.header.partition);
         owner_check(&group.header, known, self.server_index)
     }
@@ -341,7 +351,7 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         self.engine.usage()
     }
 
-    fn records(&self) -> Option<&dyn Movable> {
+    fn records(&self) -> Option<&dyn Exportable> {
         self.records.map(|records| records(&self.engine))
     }
 }

@@ -138,7 +138,7 @@ impl<R> PendingGroup<R> {
     fn complete(mut self, answers: AnswerBuffer, counters: Counters, ruled_out: u64) {
         self.taken.charge.grow(answers.bytes() as u64);
         let completion = Completion::Answered(self.taken, answers, counters, ruled_out);
-        self.reply.tell(completion);
+        self.reply.notify(completion);
     }
 
     /// Completes a group that consists of puts, all of which were stored.
@@ -182,12 +182,13 @@ impl<R> PendingGroup<R> {
     /// written directly into the answers and are not buffered elsewhere. `resumption` is dropped when the whole group
     /// is answered, or never will be.
     pub fn resume(self, resumption: R) {
-        self.reply.tell(Completion::Resumed(self.taken, resumption));
+        self.reply
+            .notify(Completion::Resumed(self.taken, resumption));
     }
 }
 
 impl<R> CompletionSender<R> {
-    fn tell(mut self, completion: Completion<R>) {
+    fn notify(mut self, completion: Completion<R>) {
         self.owed = None;
         self.mailbox.post(completion);
     }

@@ -15,7 +15,7 @@ pub struct SharedMap {
     servers: Mutex<Vec<ServerAddress>>,
     /// Increases with every change. A version is published only when its changes can be read.
     version: watch::Sender<u64>,
-    tells_clients: bool,
+    notifies_clients: bool,
 }
 
 impl SharedMap {
@@ -24,7 +24,7 @@ impl SharedMap {
     pub fn new(map: &PartitionMap, servers: Vec<ServerAddress>) -> Self {
         Self {
             live: OwnershipTable::new(map),
-            tells_clients: !servers.is_empty(),
+            notifies_clients: !servers.is_empty(),
             servers: Mutex::new(servers),
             version: watch::Sender::new(1),
         }
@@ -57,8 +57,8 @@ impl SharedMap {
 
     /// Whether changes are sent to clients.
     #[must_use]
-    pub fn tells_clients(&self) -> bool {
-        self.tells_clients
+    pub fn notifies_clients(&self) -> bool {
+        self.notifies_clients
     }
 
     /// The current version. The first is 1.

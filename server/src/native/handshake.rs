@@ -125,7 +125,7 @@ impl ServerIdentity {
 
     fn features(&self, is_member: bool) -> u64 {
         FEATURES
-            | (u64::from(self.map.tells_clients()) * FEATURE_MAP)
+            | (u64::from(self.map.notifies_clients()) * FEATURE_MAP)
             | (u64::from(is_member) * FEATURE_CLUSTER)
     }
 

@@ -47,7 +47,7 @@ pub(crate) struct WindowCursor {
     next_group: u32,
     held: Option<CursorStop>,
     /// Whether earlier groups of the connection are still pending.
-    pub(crate) is_behind: bool,
+    pub(crate) has_pending_before: bool,
     /// What the peer may do.
     rights: Rights,
 }
@@ -79,7 +79,7 @@ impl WindowCursor {
             partition: 0,
             next_group: first_group,
             held: None,
-            is_behind: false,
+            has_pending_before: false,
             rights,
         }
     }
@@ -95,7 +95,7 @@ impl WindowCursor {
             partition: group.header.partition,
             next_group: group.number + 1,
             held: None,
-            is_behind: false,
+            has_pending_before: false,
             rights: ANY_GROUP,
         }
     }
@@ -202,7 +202,7 @@ impl WindowCursor {
             self.refuse_all(Answer::Refused(Refusal::NotAllowed));
             return Ok(true);
         }
-        match executor.rule(&group, self.is_behind) {
+        match executor.admit(&group, self.has_pending_before) {
             GroupDecision::Execute => {}
             GroupDecision::Refuse(answer) => self.refuse_all(answer),
             GroupDecision::Defer => self.held = Some(CursorStop::Later(group.header)),

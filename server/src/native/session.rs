@@ -344,7 +344,7 @@ impl<R: Send + 'static> Session<R> {
             read_at: self.read_at,
         };
         loop {
-            current.cursor.is_behind = self.has_pending();
+            current.cursor.has_pending_before = self.has_pending();
             let (requests, late) = (&mut self.requests, &mut self.frames_late);
             let is_last = || {
                 let is_late = !requests.none_pending() && requests.frame_read(id, last);

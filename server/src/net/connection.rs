@@ -122,7 +122,7 @@ pub(crate) async fn serve<X: Executor, P: Protocol<X>>(
     let mut connection = Connection::<X, P>::new(stream, context);
     connection.session.let_in(peer);
     let end = connection.converse().await;
-    connection.tell();
+    connection.publish_counters();
     open.dropped = !matches!(end, ConnectionEnd::ClosedWithReason(_)) && !connection.is_clean();
     if let ConnectionEnd::ClosedWithReason(reason) = end {
         context.stats.closed(reason);
@@ -179,7 +179,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     async fn converse(&mut self) -> ConnectionEnd {
         loop {
             let progress = self.answer();
-            self.tell();
+            self.publish_counters();
             let buffers = self.input.capacity() + self.output.capacity();
             let held = self.session.held_bytes() + self.stream.held_bytes();
             if !self.charge.set(buffers + held) {
@@ -428,7 +428,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     }
 
     /// Adds the work since the last call to the thread's counters.
-    fn tell(&mut self) {
+    fn publish_counters(&mut self) {
         let (counters, frames) = (self.session.counters(), self.session.frames());
         let delta = ConnectionDelta {
             counters: counters - self.reported,
@@ -462,7 +462,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     async fn linger(&mut self) {
         let farewell = async {
             self.write_rest().await.ok();
-            self.tell();
+            self.publish_counters();
             self.stream.shutdown().await?;
             let mut discarded = 0;
             while discarded < LINGER_BYTES_MAX {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use batchkv_security::ServerFiles;
 use clap::ValueEnum;
 
-use crate::parts;
+use crate::features;
 
 /// The flags of TLS and users.
 #[derive(Debug, clap::Args)]
@@ -55,7 +55,7 @@ impl AccessArgs {
         let Some(flag) = given.or(other.map(|(flag, _)| *flag)) else {
             return Ok(None);
         };
-        parts::check(flag, true, cfg!(feature = "tls"))?;
+        features::check(flag, true, cfg!(feature = "tls"))?;
         let [Some(certificate), Some(key), Some(ca)] = tls.map(|(_, file)| file.clone()) else {
             let missing = { tls.iter() }.filter(|(_, file)| file.is_none());
             let missing: Vec<&str> = missing.map(|(flag, _)| *flag).collect();

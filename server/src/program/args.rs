@@ -10,7 +10,7 @@ use crate::cluster_args::ClusterArgs;
 use crate::gateway::GatewaySettings;
 use crate::gateway_args::GatewayArgs;
 use crate::member::ClusterSettings;
-use crate::{memory_limit, parts};
+use crate::{features, memory_limit};
 use batchkv_cli::listen_address::address_unless_public;
 use batchkv_cli::{parse_with_config, value_parsers};
 use batchkv_protocol::PartitionMap;
@@ -26,7 +26,7 @@ use clap::{CommandFactory, Parser, ValueEnum};
 
 /// A key-value store that is driven by batches.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-server", version = parts::VERSION)]
+#[command(name = "batchkv-server", version = features::VERSION)]
 pub(crate) struct Args {
     /// Address and port to listen on; port 0 takes a free one
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
@@ -191,8 +191,8 @@ pub(crate) fn parse(
 
 fn validate(args: Args) -> Result<ServerSettings, String> {
     let has_resp = args.resp_listen.is_some();
-    parts::check("--cluster", args.cluster.cluster, cfg!(feature = "cluster"))?;
-    parts::check("--resp-listen", has_resp, cfg!(feature = "resp"))?;
+    features::check("--cluster", args.cluster.cluster, cfg!(feature = "cluster"))?;
+    features::check("--resp-listen", has_resp, cfg!(feature = "resp"))?;
     let access = args.access.validate()?;
     let mut listen = args.address("--listen", &args.listen)?;
     if let Some(port) = args.port {
@@ -296,7 +296,7 @@ fn lsm_engine(args: &Args, is_member: bool) -> Result<EngineKind, String> {
 
 #[cfg(not(feature = "lsm"))]
 fn lsm_engine(_: &Args, _: bool) -> Result<EngineKind, String> {
-    Err(parts::absent("--engine lsm"))
+    Err(features::absent("--engine lsm"))
 }
 
 /// The first owner of each partition.

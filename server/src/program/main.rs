@@ -4,6 +4,7 @@
 mod access_args;
 mod args;
 mod cluster_args;
+mod features;
 #[cfg_attr(not(feature = "gateway"), path = "no_gateway.rs")]
 mod gateway;
 mod gateway_args;
@@ -12,7 +13,6 @@ mod member;
 mod memory_limit;
 mod metrics;
 mod open_file_limit;
-mod parts;
 mod report;
 mod settings_list;
 

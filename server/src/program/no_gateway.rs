@@ -8,8 +8,8 @@ use batchkv_security::AccessControl;
 use batchkv_server::Observer;
 use batchkv_server::config::Config;
 
+use crate::features;
 use crate::gateway_args::GatewayArgs;
-use crate::parts;
 
 /// No listeners.
 #[derive(Debug)]
@@ -29,8 +29,8 @@ impl GatewayArgs {
         _servers: u32,
         _address: impl Fn(&str, &Option<String>) -> Result<Option<SocketAddr>, String>,
     ) -> Result<GatewaySettings, String> {
-        parts::check("--http-listen", self.http_listen.is_some(), false)?;
-        parts::check("--grpc-listen", self.grpc_listen.is_some(), false)?;
+        features::check("--http-listen", self.http_listen.is_some(), false)?;
+        features::check("--grpc-listen", self.grpc_listen.is_some(), false)?;
         Ok(GatewaySettings)
     }
 }

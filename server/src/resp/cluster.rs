@@ -19,7 +19,7 @@ use batchkv_client::{Answers, Batch, Client, Options, Outcome};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Refusal};
 use batchkv_security::{AccessControl, PeerAccess};
-use batchkv_store::{Movable, Usage, WindowOperation};
+use batchkv_store::{Exportable, Usage, WindowOperation};
 use tokio::sync::{Notify, OnceCell, Semaphore};
 use tokio::time::{Instant, sleep};
 
@@ -260,7 +260,7 @@ impl<X: Executor> Operations for Answered<'_, X> {
         self.executor.usage()
     }
 
-    fn records(&self) -> Option<&dyn Movable> {
+    fn records(&self) -> Option<&dyn Exportable> {
         None
     }
 

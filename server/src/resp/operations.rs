@@ -1,7 +1,7 @@
 //! What a session needs to execute commands. An [`Executor`] has it, and so have the answers of a cluster.
 
 use batchkv_protocol::{AnswerSink, Counters};
-use batchkv_store::{Movable, Usage, WindowOperation};
+use batchkv_store::{Exportable, Usage, WindowOperation};
 
 use super::all_records::AllRecords;
 use crate::executor::Executor;
@@ -20,7 +20,7 @@ pub(super) trait Operations {
     fn usage(&self) -> Usage;
 
     /// All records, if they can be listed.
-    fn records(&self) -> Option<&dyn Movable>;
+    fn records(&self) -> Option<&dyn Exportable>;
 
     /// Counts or deletes the records of the whole cluster, of which this server has only a part. `None`: the answer will come,
     /// and the session must ask again.
@@ -52,7 +52,7 @@ impl<X: Executor> Operations for X {
         Executor::usage(self)
     }
 
-    fn records(&self) -> Option<&dyn Movable> {
+    fn records(&self) -> Option<&dyn Exportable> {
         Executor::records(self)
     }
 

@@ -230,7 +230,7 @@ fn pause(server: &Server) {
     }
 }
 
-fn go_on(server: &Server) {
+fn resume(server: &Server) {
     signal(server, "-CONT");
 }
 
@@ -258,7 +258,7 @@ fn ack_all_waits_for_a_stopped_replica() {
         let answers = client.execute(all_keys("two")).await;
         assert!(answers.iter().all(|outcome| outcome != Outcome::Stored));
         assert!(answers.iter().any(|outcome| outcome == Outcome::Unknown));
-        go_on(&third);
+        resume(&third);
         put_all(&client, "three").await;
         let reader = connect(first.address).await;
         check_all(&reader, |number, value| {
@@ -292,8 +292,8 @@ fn ack_leader_answers_before_replication() {
                 batch.delete(&key(number)).unwrap();
             }
             let deletes = client.execute(batch).await;
-            go_on(&second);
-            go_on(&third);
+            resume(&second);
+            resume(&third);
             let is_deleted = |outcome| matches!(outcome, Outcome::Deleted { .. });
             assert!(!deletes.iter().any(is_deleted), "{deletes:?}");
             if puts.iter().any(|outcome| outcome == Outcome::Stored) {

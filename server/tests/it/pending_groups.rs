@@ -36,8 +36,8 @@ struct Later {
 impl Executor for Later {
     type Resumption = Outcomes;
 
-    fn rule(&self, group: &Group<'_>, is_behind: bool) -> GroupDecision {
-        match self.store.rule(group, is_behind) {
+    fn admit(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision {
+        match self.store.admit(group, has_pending_before) {
             GroupDecision::Execute
                 if !self.some_now || !group.header.partition.is_multiple_of(3) =>
             {

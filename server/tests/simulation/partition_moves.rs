@@ -13,7 +13,7 @@ use batchkv_protocol::{
 };
 use batchkv_simulation::mutant::Mutant;
 use batchkv_simulation::net::{self, Way};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -133,7 +133,7 @@ impl SimCluster {
                 let machine = number as u64;
                 let started =
                     Server::start(reached, machine, entry.clone(), self.read_by, durability).await;
-                if !started.as_ref().is_err_and(StartError::is_passing) {
+                if !started.as_ref().is_err_and(StartError::is_transient) {
                     return started;
                 }
             }
@@ -165,7 +165,8 @@ impl SimCluster {
             return self.join(number).await;
         }
         let seed = SocketAddr::from(([10, 0, 9, 9], 7000));
-        let _answers = tokio::task::spawn_local(tell_old_name(net::Listener::bind(seed), old));
+        let _answers =
+            tokio::task::spawn_local(answer_as_old_member(net::Listener::bind(seed), old));
         let seeds = vec![seed.to_string()];
         self.start(number, JoinMode::Join { seeds }).await
     }
@@ -263,7 +264,7 @@ impl SimCluster {
 }
 
 /// Answers one join request with the server's former id.
-async fn tell_old_name(mut listener: net::Listener, (cluster, server): (u128, u64)) {
+async fn answer_as_old_member(mut listener: net::Listener, (cluster, server): (u128, u64)) {
     if let Some(mut stream) = listener.accept().await {
         let mut out = SendBuffer::default();
         let joined = JoinAnswer::Joined {

@@ -105,7 +105,7 @@ impl Server {
         let member = Arc::new(Member::start(settings, store).await?);
         let (server_index, map) = member.first_map()?;
         let map = Arc::new(SharedMap::new(&map, member.servers()));
-        member.tell(map.clone());
+        member.set_ownership_listener(map.clone());
         let executor = ReplicatedExecutor::new(&member, map.clone(), server_index, read_by, None);
         let service = Rc::new(Service {
             executor,

@@ -255,7 +255,7 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
     }
 
     /// Makes the committer remove the segments whose records are all at most `sequence`, because a checkpoint includes them.
-    pub fn let_go(&self, sequence: u64) {
+    pub fn purge_through(&self, sequence: u64) {
         self.superfluous.store(sequence, Ordering::Release);
         self.signals.work();
     }
@@ -405,17 +405,17 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
     ///
     /// # Errors
     /// The log's permanent fault.
-    pub fn turn(&self, directory: &D) -> Result<(), JournalFault> {
-        let Some(turn) = self.files().journal.begin_turn()? else {
+    pub fn rotate(&self, directory: &D) -> Result<(), JournalFault> {
+        let Some(rotation) = self.files().journal.begin_rotation()? else {
             return Ok(());
         };
-        let run = turn.run(directory);
+        let run = rotation.run(directory);
         let mut files = self.files();
-        if let Err(fault) = files.journal.end_turn(&turn, run) {
+        if let Err(fault) = files.journal.end_rotation(&rotation, run) {
             return Err(self.fail(&mut files, fault));
         }
         drop(files);
-        turn.cut();
+        rotation.cut();
         Ok(())
     }
 

@@ -30,6 +30,7 @@ mod durability;
 mod error;
 pub mod format;
 mod group_commit;
+mod old_names;
 mod recovery;
 mod recovery_progress;
 mod write_buffer;
@@ -50,4 +51,7 @@ pub use self::group_commit::{
 pub use self::recovery::{RecoveryReport, Replay, check, open};
 pub use self::recovery_progress::Progress;
 pub use self::write_buffer::WriteBuffer;
-pub use self::writer::{Journal, Options, PendingSync, Spare, Turn};
+pub use self::writer::{Journal, Options, PendingSync, SegmentRotation, Spare};
+
+#[doc(hidden)]
+pub use self::old_names::Turn;

@@ -273,11 +273,11 @@ impl JournalFiles {
     ) -> Result<(), OpenError> {
         let (first, checkpoint) = (self.needed[place], self.checkpoint.unwrap_or(0));
         let name = FileKind::Segment.name(first);
-        let is_behind = match place {
+        let is_after = match place {
             0 => first <= checkpoint + 1,
             _ => first == found.last + 1,
         };
-        if !is_behind {
+        if !is_after {
             let what = "records before this file's are missing";
             Err(Damage {
                 file: name.clone(),
@@ -430,7 +430,7 @@ impl<'a> LoadedSegment<'a> {
         let garbage = self.garbage_bytes(end);
         let is_damaged = match next {
             Some(next) => garbage > 0 && end.last + 1 < next,
-            None => self.is_synced_behind(end, garbage),
+            None => self.is_synced_after(end, garbage),
         };
         is_damaged.then(|| Damage {
             file: self.name.to_owned(),
@@ -440,7 +440,7 @@ impl<'a> LoadedSegment<'a> {
     }
 
     /// Whether a record or mark after the end proves that the record expected there was synced.
-    fn is_synced_behind(&self, end: &LogEnd, garbage_bytes: usize) -> bool {
+    fn is_synced_after(&self, end: &LogEnd, garbage_bytes: usize) -> bool {
         (end.offset..end.offset + garbage_bytes).any(|at| {
             // Nearly all offsets are ruled out by their sequence number, before a checksum is computed.
             let is_near = |number: u64| number.wrapping_sub(end.last) <= u64::from(u32::MAX);

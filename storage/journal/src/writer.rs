@@ -43,7 +43,7 @@ pub struct Journal<D: Directory> {
     /// The first sequence numbers of older segments, in order.
     closed: VecDeque<u64>,
     spare: Option<Spare<D::File>>,
-    /// The next segment while it is being made durable: see [`begin_turn`](Self::begin_turn).
+    /// The next segment while it is being made durable: see [`begin_rotation`](Self::begin_rotation).
     next: Option<Segment<D::File>>,
     /// The sequence number of the last record that was written to the file.
     written: u64,
@@ -118,7 +118,7 @@ impl<F: File> PendingSync<F> {
 
 /// The change from one segment to the next. Meanwhile new records are written to both.
 #[derive(Debug)]
-pub struct Turn<F> {
+pub struct SegmentRotation<F> {
     old: Arc<F>,
     /// The offset in the old segment at which the records end that the new segment does not have.
     end: u64,
@@ -126,7 +126,7 @@ pub struct Turn<F> {
     name: String,
 }
 
-impl<F: File> Turn<F> {
+impl<F: File> SegmentRotation<F> {
     /// Makes both segments durable, the old one first. A segment whose preceding records are missing would be treated as
     /// damaged.
     ///
@@ -168,7 +168,7 @@ impl<D: Directory> Journal<D> {
         let active = match (file.and_then(begin), old) {
             (Err(error), Some(old)) if is_no_room(&error) && old.last == last => {
                 closed.retain(|first| *first != old.first);
-                Segment::go_on(old, FULL_BYTES.min(bytes / 4))
+                Segment::resume(old, FULL_BYTES.min(bytes / 4))
             }
             (begun, _) => begun.map_err(system)?,
         };
@@ -312,12 +312,12 @@ impl<D: Directory> Journal<D> {
     }
 
     /// Begins the next segment if the present one is nearly full and a [spare](Self::give_spare) is ready. Until the
-    /// [end](Self::end_turn) of the change, records are written to both segments. They therefore survive the end of the
+    /// [end](Self::end_rotation) of the change, records are written to both segments. They therefore survive the end of the
     /// process, and no writer waits for a sync. No other sync may run meanwhile.
     ///
     /// # Errors
     /// The permanent fault of the journal, if it has one.
-    pub fn begin_turn(&mut self) -> Result<Option<Turn<D::File>>, JournalFault> {
+    pub fn begin_rotation(&mut self) -> Result<Option<SegmentRotation<D::File>>, JournalFault> {
         self.check()?;
         let is_time = self.next.is_none() && self.room_bytes() < self.active.bytes * 3 / 8;
         let Some(spare) = self.spare.take_if(|_| is_time) else {
@@ -337,27 +337,27 @@ impl<D: Directory> Journal<D> {
             begun => latch(&mut self.fault, &name, begun)?,
         }
         let next = Segment::with_header(spare.file, header, spare.bytes);
-        let turn = Turn {
+        let rotation = SegmentRotation {
             old: Arc::clone(&self.active.file),
             end: self.active.end,
             new: Arc::clone(&next.file),
             name,
         };
         self.next = Some(next);
-        Ok(Some(turn))
+        Ok(Some(rotation))
     }
 
-    /// Continues in the next segment alone, once the change [has run](Turn::run).
+    /// Continues in the next segment alone, once the change [has run](SegmentRotation::run).
     ///
     /// # Errors
     /// The permanent fault of the journal, if it has one.
-    pub fn end_turn(
+    pub fn end_rotation(
         &mut self,
-        turn: &Turn<D::File>,
+        rotation: &SegmentRotation<D::File>,
         run: io::Result<()>,
     ) -> Result<(), JournalFault> {
         self.check()?;
-        latch(&mut self.fault, &turn.name, run)?;
+        latch(&mut self.fault, &rotation.name, run)?;
         if let Some(next) = self.next.take() {
             self.durable = self.durable.max(next.first - 1);
             self.leave_for(next);
@@ -432,7 +432,7 @@ impl<D: Directory> Journal<D> {
         }
         if self.durable < self.written {
             let synced = match self.is_syncing {
-                true => self.active.sync_anew(),
+                true => self.active.sync_again(),
                 false => self.active.file.sync(),
             };
             latch(&mut self.fault, &self.active.name, synced)?;
@@ -519,7 +519,7 @@ impl<F: File> Segment<F> {
 
     /// Continues in a recovered segment, which ends with its last record. It accepts `room_bytes` more bytes, if the disk has
     /// them.
-    fn go_on(old: LastSegment<F>, room_bytes: u64) -> Self {
+    fn resume(old: LastSegment<F>, room_bytes: u64) -> Self {
         let end = old.end();
         Self {
             file: Arc::new(old.file),
@@ -549,7 +549,7 @@ impl<F: File> Segment<F> {
 
     /// Syncs while another sync is running. If that other sync fails, the system drops the unwritten data and reports the
     /// error only once. The data is therefore written again first.
-    fn sync_anew(&self) -> io::Result<()> {
+    fn sync_again(&self) -> io::Result<()> {
         let mut unsynced = vec![0; (self.end - self.synced) as usize];
         self.file.read_at(&mut unsynced, self.synced)?;
         self.file.write_at(&unsynced, self.synced)?;

@@ -1,7 +1,8 @@
 //! The baseline engine: one sharded hash map for each partition, with boxed keys and values and one lookup per operation.
 
 use crate::engine::{
-    Engine, ExportCursor, Movable, OutOfMemory, Usage, WindowOperation, answer_delete, answer_put,
+    Engine, ExportCursor, Exportable, OutOfMemory, Usage, WindowOperation, answer_delete,
+    answer_put,
 };
 use ::dashmap::DashMap;
 use ::dashmap::mapref::entry::Entry;
@@ -151,7 +152,7 @@ impl Engine for Dashmap {
     }
 }
 
-impl Movable for Dashmap {
+impl Exportable for Dashmap {
     /// Exports in the order of the keys' hashes. The map keeps no order, so each call reads all its records.
     fn export(
         &self,

@@ -53,7 +53,7 @@ pub trait Engine: Send + Sync + 'static {
 }
 
 /// An engine whose partitions can be moved and saved while it serves.
-pub trait Movable: Engine {
+pub trait Exportable: Engine {
     /// Passes the records of `partition` to `sink`, key and value, from `cursor` on. The engine's order of records never changes.
     /// A call passes as many records as have `limit_bytes` together, and at least one if it finds any. Returns the cursor to
     /// continue from, `None` after the last record.

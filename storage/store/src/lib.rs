@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  window of operations -> Engine::apply -> AnswerSink: a response frame, or a buffer of answers
-//!  a partition's records <- Movable::export, import, clear: used to move and to save a partition
+//!  a partition's records <- Exportable::export, import, clear: used to move and to save a partition
 //! ```
 //!
 //! Start at [`Engine`]. [`Partitioned`] is the default engine. [`Dashmap`] is a simple hash map that serves as the baseline.
@@ -19,9 +19,13 @@ mod system;
 
 pub use self::dashmap::Dashmap;
 pub use self::engine::{
-    DiskEngine, Engine, ExportCursor, Movable, OutOfMemory, Usage, WINDOW_OPERATIONS,
+    DiskEngine, Engine, ExportCursor, Exportable, OutOfMemory, Usage, WINDOW_OPERATIONS,
     WindowOperation,
 };
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;
+
+/// Earlier name of [`Exportable`].
+#[doc(hidden)]
+pub use self::engine::Exportable as Movable;

@@ -12,7 +12,7 @@
 use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, SendBuffer,
 };
-use batchkv_store::{Engine, ExportCursor, Movable, Partitioned, WindowOperation};
+use batchkv_store::{Engine, ExportCursor, Exportable, Partitioned, WindowOperation};
 use loom::sync::Arc;
 use loom::thread;
 

@@ -150,7 +150,7 @@ impl Barrier {
 
     /// Tells the other clients that a user ends this client.
     pub(crate) async fn end_by_hand(&mut self) {
-        self.tell(BY_HAND).await;
+        self.send(BY_HAND).await;
     }
 
     /// Client 0's side of [`join`](Self::join).
@@ -183,9 +183,9 @@ impl Barrier {
         let outcome = timeout(limit, joined).await;
         let join = BarrierPoint("join", limit);
         let outcome = outcome.unwrap_or_else(|_| Err(late("a client", join)));
-        barrier.tell_failure(outcome).await?;
+        barrier.send_failure(outcome).await?;
         let run = random_run();
-        barrier.tell(&format!("run {run}")).await;
+        barrier.send(&format!("run {run}")).await;
         Ok((barrier, run))
     }
 
@@ -210,7 +210,7 @@ impl Barrier {
             ..Self::default()
         };
         let hello = format!("batchkv 1 client {member} {agreement}");
-        barrier.tell(&hello).await;
+        barrier.send(&hello).await;
         let join = BarrierPoint("join", limit);
         let run = barrier.peers[0].hear("run ", join).await?;
         Ok((barrier, run))
@@ -223,14 +223,14 @@ impl Barrier {
     /// When a client has ended, or does not arrive in time.
     pub(crate) async fn meet(&mut self, point: BarrierPoint) -> Result<Instant, BarrierError> {
         let start_secs = if self.follows {
-            self.tell(&format!("at {}", point.0)).await;
+            self.send(&format!("at {}", point.0)).await;
             self.compare_clocks(point).await?;
             self.peers[0].hear::<f64>("go ", point).await? - self.offset.secs
         } else {
             let gathered = self.gather(point).await;
-            self.tell_failure(gathered).await?;
+            self.send_failure(gathered).await?;
             let start_secs = self.now_secs() + START_DELAY.as_secs_f64();
-            self.tell(&format!("go {start_secs}")).await;
+            self.send(&format!("go {start_secs}")).await;
             start_secs
         };
         Ok(instant_at(start_secs - self.ahead_secs).into())
@@ -264,7 +264,7 @@ impl Barrier {
         let mut offsets = Vec::with_capacity(READINGS);
         for _ in 0..READINGS {
             let asked_secs = self.now_secs();
-            self.tell("clock").await;
+            self.send("clock").await;
             let said_secs = self.peers[0].hear("clock ", point).await?;
             offsets.push(Offset::reading(asked_secs, said_secs, self.now_secs()));
         }
@@ -312,19 +312,19 @@ impl Barrier {
     }
 
     /// Sends a failure to the remaining peers.
-    async fn tell_failure(
+    async fn send_failure(
         &mut self,
         outcome: Result<(), BarrierError>,
     ) -> Result<(), BarrierError> {
         match &outcome {
             Ok(()) => {}
             Err(BarrierError::ByHand(_)) => self.end_by_hand().await,
-            Err(error) => self.tell(&format!("failed {error}")).await,
+            Err(error) => self.send(&format!("failed {error}")).await,
         }
         outcome
     }
 
-    async fn tell(&mut self, line: &str) {
+    async fn send(&mut self, line: &str) {
         for peer in &mut self.peers {
             peer.say(line).await;
         }

@@ -128,21 +128,21 @@ async fn work(
     let mut worker = Worker::new(config, run, index, routes, traffic, presence, report);
     worker.cluster = links.cluster.clone();
     if let Some(fault) = misfit(config, &links) {
-        return worker.tell(Message::WrongHosts(fault.into()));
+        return worker.send(Message::WrongHosts(fault.into()));
     }
     if config.offer.is_some() {
         let timer = match PreciseTimer::new() {
             Ok(timer) => Rc::new(timer),
             Err(error) => {
                 let text = format!("A worker needs a timer of the system, but gets none: {error}.");
-                return worker.tell(Message::Failed(text));
+                return worker.send(Message::Failed(text));
             }
         };
         worker.timer = Some(Rc::clone(&timer));
         pumps.spawn_local(async move { timer.run().await });
     }
     let worker = Rc::new(worker);
-    worker.tell(Message::Connected(links.count));
+    worker.send(Message::Connected(links.count));
     let mut tasks = JoinSet::new();
     loop {
         let boundary = worker.stats.borrow().boundary();
@@ -158,7 +158,7 @@ async fn work(
                 Some(command) => obey(command, config, (&worker, &links), &mut tasks),
             },
             Some(_) = tasks.join_next() => if tasks.is_empty() {
-                worker.tell(Message::Done);
+                worker.send(Message::Done);
             },
             () = second_over => worker.close_seconds(Instant::now()),
         }
@@ -166,7 +166,7 @@ async fn work(
     let accounts = links.settle(&worker, SETTLE_TIME).await;
     links.give_up();
     let totals = totals(&worker, accounts);
-    worker.tell(Message::Finished(Box::new(totals)));
+    worker.send(Message::Finished(Box::new(totals)));
 }
 
 /// What the run asks for that its servers do not have.

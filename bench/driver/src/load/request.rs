@@ -301,7 +301,7 @@ impl Request {
         self.memory.acknowledged.push((record, frame.write_floor));
     }
 
-    fn tell_acknowledged(&mut self) {
+    fn record_acknowledged(&mut self) {
         let mut witness = self.worker.witness.borrow_mut();
         for (record, floor) in self.memory.acknowledged.drain(..) {
             witness.write_acknowledged(record, floor);

@@ -362,7 +362,7 @@ impl Worker {
         let mut stats = self.stats.borrow_mut();
         while let Some(mut closed) = stats.close(now, volume) {
             closed.interval.trouble = mem::take(&mut trouble);
-            self.tell(Message::Second(Box::new(closed)));
+            self.send(Message::Second(Box::new(closed)));
         }
         // An open loop goes on until all that arrived in the window is sent.
         if stats.stage() == Stage::Over && !self.is_open_loop() {
@@ -385,7 +385,7 @@ impl Worker {
                 Loss::Dropped => "requests were given up that it did not answer".into(),
                 _ => format!("it was lost: {cause}"),
             };
-            self.tell(Message::Failed(format!(
+            self.send(Message::Failed(format!(
                 "Server {server} must answer until the end, but {what}; look at its log."
             )));
         }
@@ -411,7 +411,7 @@ impl Worker {
     pub(crate) fn load_failed(&self, why: &str) {
         if !self.stopping.replace(true) {
             let text = format!("Every record must be loaded, but {why}.");
-            self.tell(Message::Failed(text));
+            self.send(Message::Failed(text));
         }
     }
 
@@ -440,7 +440,7 @@ impl Worker {
         self.unknown.borrow().get(link).copied().unwrap_or_default()
     }
 
-    pub(crate) fn tell(&self, message: Message) {
+    pub(crate) fn send(&self, message: Message) {
         // The main thread goes away only when the run is over.
         let _ = self.report.send(message);
     }

@@ -275,10 +275,10 @@ impl Run {
 
     fn command(&mut self, command: Command) {
         self.done = 0;
-        self.tell(command);
+        self.broadcast(command);
     }
 
-    fn tell(&self, command: Command) {
+    fn broadcast(&self, command: Command) {
         for worker in &self.workers {
             // A worker that has ended has reported the reason.
             let _ = worker.send(command);
@@ -293,7 +293,7 @@ impl Run {
         while self.done < self.workers.len() {
             if self.is_ending() && !ending {
                 ending = true;
-                self.tell(Command::Stop);
+                self.broadcast(Command::Stop);
                 deadline = Some(Instant::now() + drain_time);
             }
             if self.event(deadline).await {
@@ -312,7 +312,7 @@ impl Run {
                 "Every request must be answered within {limit} s of the end, but some were not; look \
                  at the servers' logs."
             ));
-            self.tell(Command::Abort);
+            self.broadcast(Command::Abort);
         }
     }
 

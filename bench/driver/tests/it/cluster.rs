@@ -112,7 +112,7 @@ fn a_load_of_unknown_outcome_is_no_load() {
     let world = FakeCluster::start(3, move |_, _, options| match options.sequence {
         Some(sequence) if sequence.number == 0 => match doubtful.insert(sequence.stream) {
             true => Act::Unsettle,
-            false => Act::Refuse(Refusal::StreamExpired),
+            false => Act::Refuse(Refusal::SessionExpired),
         },
         _ => Act::Serve,
     });

@@ -42,7 +42,7 @@ impl Ordered {
 impl Executor for Ordered {
     type Resumption = ();
 
-    fn rule(&self, group: &Group<'_>, _: bool) -> GroupDecision {
+    fn admit(&self, group: &Group<'_>, _: bool) -> GroupDecision {
         match group.header.flags {
             group_options::SCANS => GroupDecision::Scan,
             _ => GroupDecision::Execute,

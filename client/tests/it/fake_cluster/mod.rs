@@ -160,7 +160,7 @@ impl FakeCluster {
     }
 
     /// Makes all servers except `silent` send the current map to their clients.
-    fn tell(&self, silent: u32) {
+    fn notify(&self, silent: u32) {
         let map = self.map_frame(2);
         for (server, stream) in self.peers.lock().unwrap().iter_mut() {
             if *server != silent {
@@ -210,7 +210,7 @@ impl FakeCluster {
         }
         if act == Act::Hang {
             drop(partition);
-            self.tell(server);
+            self.notify(server);
             return true;
         }
         let answers = match act {
@@ -301,8 +301,8 @@ impl Partition {
                 .iter()
                 .map(|outcome| (outcome.clone(), options.versions))
                 .collect()),
-            Applied::Refused(GroupRefusal::StreamExpired) => {
-                Err(Answer::Refused(Refusal::StreamExpired))
+            Applied::Refused(GroupRefusal::SessionExpired) => {
+                Err(Answer::Refused(Refusal::SessionExpired))
             }
             Applied::Refused(GroupRefusal::Answered) => Err(Answer::Refused(Refusal::Answered)),
             Applied::Refused(GroupRefusal::Full) => Err(Answer::Refused(Refusal::Busy)),

@@ -211,7 +211,7 @@ impl<'a> AnswerFrame<'a> {
             }),
             TAG_REFERENCE => Answer::Value(self.read_reference()?),
             TAG_OPENED => Answer::Opened {
-                stream: self.reader.varint("stream")?,
+                stream: self.reader.varint("session")?,
             },
             TAG_STORED_AS => Answer::StoredAs {
                 version: self.reader.varint("version")?,

@@ -11,12 +11,12 @@
 //!         | 5 owner epoch        wrong owner, certainly not applied
 //!         | 6 distance           the get's value: that of the answer whose first byte is `distance`
 //!                                bytes before the first byte of this one, in the same frame and with tag 0
-//!         | 7 stream             the stream is open under this name
+//!         | 7 session            the session is open under this name
 //!         | 8 version            stored, as this version of the record
 //!         | 9 records            the records that the scan found, see [`Records`]
 //! ```
 //!
-//! Tags 7 to 9 answer groups with [options](crate::group_options): groups that open a stream, ask for versions, or scan.
+//! Tags 7 to 9 answer groups with [options](crate::group_options): groups that open a session, ask for versions, or scan.
 //!
 //! `group` is the number of the group in its request. `first` is the number of the first answered operation in that group.
 //! Both count from 0. `last` is 1 in the frame with the last answer to the request.
@@ -98,9 +98,9 @@ pub enum Answer<'a> {
     Refused(Refusal),
     /// The operation was not applied: this server knows that another one owns the partition.
     WrongOwner(Ownership),
-    /// The stream is open.
+    /// The session is open.
     Opened {
-        /// The stream's name, which its groups must carry, see [`Sequence`](crate::group_options::Sequence).
+        /// The session's name, which its groups must carry, see [`Sequence`](crate::group_options::Sequence).
         stream: u64,
     },
     /// The put took effect. This answers puts in a group that asks for versions.

@@ -18,7 +18,7 @@ pub enum Refusal {
     #[error("the group has a flag that the server does not know")]
     UnknownFlag,
     /// The group asks for an option that only clusters have.
-    #[error("the server is in no cluster: it has no streams, no levels and no versions")]
+    #[error("the server is in no cluster: it has no sessions, no levels and no versions")]
     NoCluster,
     /// The partition has no leader at the moment.
     #[error("the partition has no leader at the moment")]
@@ -32,15 +32,15 @@ pub enum Refusal {
         "the partition's leader has changed before the group was agreed on: it may take effect, or not"
     )]
     Unsettled,
-    /// The stream was not opened in this partition, or it was unused for too long. If the group was sent before, it is unknown
+    /// The session was not opened in this partition, or it was unused for too long. If the group was sent before, it is unknown
     /// whether it took effect then.
-    #[error("the partition does not know the stream")]
-    StreamExpired,
-    /// The group's number is below the lowest for which the stream's client waits.
-    #[error("the group was answered before, as its stream says")]
+    #[error("the partition does not know the session")]
+    SessionExpired,
+    /// The group's number is below the lowest for which the session's client waits.
+    #[error("the group was answered before, as its session says")]
     Answered,
-    /// The group's number is too far above the lowest for which the stream's client waits.
-    #[error("the group is too far ahead of the stream's lowest unanswered one")]
+    /// The group's number is too far above the lowest for which the session's client waits.
+    #[error("the group is too far ahead of the session's lowest unanswered one")]
     TooFarAhead,
     /// The record does not have the version that the put expects.
     #[error("the record has version {found}")]
@@ -82,7 +82,7 @@ impl Refusal {
             Self::NoLeader => 3,
             Self::Busy => 4,
             Self::Unsettled => 5,
-            Self::StreamExpired => 6,
+            Self::SessionExpired => 6,
             Self::Answered => 7,
             Self::TooFarAhead => 8,
             Self::VersionMismatch { .. } => VERSION_MISMATCH,
@@ -105,7 +105,7 @@ impl Refusal {
             3 => Self::NoLeader,
             4 => Self::Busy,
             5 => Self::Unsettled,
-            6 => Self::StreamExpired,
+            6 => Self::SessionExpired,
             7 => Self::Answered,
             8 => Self::TooFarAhead,
             VERSION_MISMATCH => Self::VersionMismatch { found },

@@ -297,7 +297,7 @@ impl RequestCursor {
     }
 
     /// Reads the options of the current group and moves past them. The group's `flags` must not be 0, and nothing of it may have
-    /// been read. A group that opens a stream has no operations after its options: skip it.
+    /// been read. A group that opens a session has no operations after its options: skip it.
     ///
     /// # Errors
     /// As [`GroupOptions::read`].

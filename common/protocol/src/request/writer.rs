@@ -193,8 +193,8 @@ impl<'a> RequestWriter<'a> {
         self.out.put(operations.as_bytes());
     }
 
-    /// Adds a group that opens a stream in `partition`. Returns `false` if it does not fit.
-    pub fn open_stream(&mut self, partition: u32, epoch: u64) -> bool {
+    /// Adds a group that opens a session in `partition`. Returns `false` if it does not fit.
+    pub fn open_session(&mut self, partition: u32, epoch: u64) -> bool {
         let fits = self.open_flagged((partition, epoch), &GroupOptions::OPENING, OPENING.len());
         if fits {
             self.out.put(&OPENING);

@@ -93,7 +93,7 @@ impl Directory {
 
     /// The directory's next incarnation, which starts with this content.
     #[must_use]
-    pub fn begun_anew(&self) -> Self {
+    pub fn reincarnated(&self) -> Self {
         let mut cluster = self.cluster.clone();
         if let Some(cluster) = &mut cluster {
             cluster.incarnation += 1;

@@ -8,9 +8,9 @@ use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::ProposeError;
 use batchkv_protocol::operator::{ClusterStatus, OperatorAnswer, OperatorRequest, OtherCluster};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 
-impl<E: Movable, P: ProposalContext> Node<E, P> {
+impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Answers an operator's request. If only another server can handle it, the answer names that server.
     pub async fn operate(&self, request: OperatorRequest) -> OperatorAnswer {
         let command = match request {
@@ -104,7 +104,7 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
             Ok(RecoveryServer::Other(next_leader)) => self.ask(Some(next_leader), || {
                 format!("server {next_leader} is gone")
             }),
-            Ok(RecoveryServer::Me) => match directory_recovery::begin_anew(shared).await {
+            Ok(RecoveryServer::Me) => match directory_recovery::reincarnate(shared).await {
                 Ok(()) => OperatorAnswer::Done,
                 Err(error) => refused(error.to_string()),
             },

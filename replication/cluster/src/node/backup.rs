@@ -15,7 +15,7 @@ use crate::state_machines::{PartitionSnapshot, ProposalContext};
 use batchkv_consensus::limits::{COPY_REST_MAX, IMPORT_IDLE_MAX};
 use batchkv_consensus::{LeaderCheck, SnapshotStream};
 use batchkv_protocol::operator::OperatorAnswer;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Snapshots {
     }
 
     /// Starts a task that serves the snapshot until it ends; returns the snapshot's number.
-    fn open<E: Movable>(&self, snapshot: PartitionSnapshot<E>) -> u64 {
+    fn open<E: Exportable>(&self, snapshot: PartitionSnapshot<E>) -> u64 {
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         let (ask, asked) = mpsc::channel(1);
         self.open.lock().insert(number, ask);
@@ -72,7 +72,7 @@ impl Snapshots {
     }
 }
 
-async fn serve<E: Movable>(
+async fn serve<E: Exportable>(
     mut snapshot: PartitionSnapshot<E>,
     mut asked: mpsc::Receiver<ChunkReply>,
     rate: Option<u64>,
@@ -88,7 +88,7 @@ async fn serve<E: Movable>(
             return;
         }
         owed += rest(rate, bytes, began.elapsed());
-        if snapshot.is_pressed() {
+        if snapshot.is_falling_behind() {
             owed = Duration::ZERO;
         }
         if owed >= REST_MIN {
@@ -108,7 +108,7 @@ fn rest(rate: Option<u64>, bytes: usize, took: Duration) -> Duration {
     }
 }
 
-impl<E: Movable, P: ProposalContext> Node<E, P> {
+impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Begins a snapshot of a partition that this server leads.
     pub(super) async fn begin_snapshot(&self, partition: u32) -> OperatorAnswer {
         let group = match self.led(partition) {

@@ -1,7 +1,7 @@
 //! Startup of a member: determines the server's identity, creates the cluster if needed, and answers servers that want
 //! to join.
 
-use super::discovery::{self, Returned};
+use super::discovery::{self, Rejoin};
 use super::identity::Identity;
 use super::join::{self, JoinedCluster};
 use super::prejoin_listener::Lobby;
@@ -13,7 +13,7 @@ use batchkv_consensus::{GroupHandle, ProposeError, Role};
 use batchkv_protocol::join::Intent;
 use batchkv_protocol::{JoinAnswer, JoinRequest};
 use batchkv_security::AccessControl;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl JoinMode {
 }
 
 /// Determines the server's identity: its previous one if no other server has replaced it, otherwise a new one.
-pub(super) async fn enter<E: Movable, F: EngineFactory<E>>(
+pub(super) async fn enter<E: Exportable, F: EngineFactory<E>>(
     settings: &NodeSettings,
     had: &mut RestoredServer<E, F>,
 ) -> Result<Introduction, StartError> {
@@ -95,7 +95,7 @@ pub(super) async fn enter<E: Movable, F: EngineFactory<E>>(
             Arc::new(had.directory.clone()),
         );
         match discovery::rejoin(identity, &had.directory, &request, settings).await? {
-            Returned::Itself(peers) => {
+            Rejoin::SameMember(peers) => {
                 if let JoinMode::Bootstrap { .. } = settings.entry {
                     (settings.notice)(format!(
                         "--bootstrap founds nothing: --data-dir is that of server {} of cluster {:032x}, which comes back",
@@ -110,7 +110,7 @@ pub(super) async fn enter<E: Movable, F: EngineFactory<E>>(
                 introduced.peers = peers;
                 return Ok(introduced);
             }
-            Returned::Replaced => had.renounce(),
+            Rejoin::Replaced => had.renounce(),
         }
     }
     let new_cluster = match had.replaced.take() {
@@ -288,7 +288,7 @@ impl ServerDescription {
 }
 
 /// Answers a server that wants to join or to return.
-pub(super) async fn answer<E: Movable, P: ProposalContext>(
+pub(super) async fn answer<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     request: JoinRequest,
 ) -> JoinAnswer {

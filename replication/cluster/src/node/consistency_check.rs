@@ -9,14 +9,14 @@ use super::{LocalGroup, Node};
 use crate::proposal::Proposal;
 use crate::state_machines::ProposalContext;
 use batchkv_protocol::operator::{Digest, OperatorAnswer};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a replica may take to reach a marker.
 const MARK_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl<E: Movable, P: ProposalContext> Node<E, P> {
+impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Writes a consistency marker to the log of a partition that this server leads.
     pub(super) async fn mark(&self, partition: u32) -> OperatorAnswer {
         let group = match self.led(partition) {

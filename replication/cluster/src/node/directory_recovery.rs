@@ -11,7 +11,7 @@ use super::{NodeShared, system};
 use crate::incarnation;
 use crate::state_machines::{DirectoryMachine, ProposalContext};
 use batchkv_consensus::{ForcedGroup, GroupHandle, StartError};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::sync::Arc;
 
 /// The server that can recreate the directory.
@@ -60,12 +60,12 @@ pub(super) fn directory_group(had: &[(u32, bool)], message: u64) -> u32 {
 }
 
 /// Recreates the directory from this server's copy.
-pub(super) async fn begin_anew<E: Movable, P: ProposalContext>(
+pub(super) async fn reincarnate<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
 ) -> Result<(), StartError> {
     let old = shared.directory_group().group();
     let last = shared.consensus.unapplied(old).await?;
-    let machine = shared.directory_place.begin_anew(last);
+    let machine = shared.directory_place.reincarnate(last);
     let machine = machine.ok_or(StartError::Stopped)?;
     let incarnation = shared.directory().incarnation();
     let forced = ForcedGroup {
@@ -83,7 +83,7 @@ pub(super) async fn begin_anew<E: Movable, P: ProposalContext>(
 }
 
 /// Switches to a later incarnation of the directory.
-pub(super) async fn follow<E: Movable, P: ProposalContext>(
+pub(super) async fn follow<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     incarnation: u64,
 ) -> Result<(), StartError> {
@@ -99,7 +99,7 @@ pub(super) async fn follow<E: Movable, P: ProposalContext>(
     shared.consensus.stop_group(old).await
 }
 
-fn put<E: Movable, P: ProposalContext>(
+fn put<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     group: GroupHandle<DirectoryMachine>,
 ) {

@@ -23,7 +23,7 @@ use batchkv_protocol::join::Membership;
 use batchkv_protocol::{JoinAnswer, JoinRequest};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -72,9 +72,9 @@ impl Heard {
 }
 
 /// The status of a server that returns with its data.
-pub(super) enum Returned {
+pub(super) enum Rejoin {
     /// It is still the same member. The map has the addresses of other members, by id.
-    Itself(BTreeMap<u64, String>),
+    SameMember(BTreeMap<u64, String>),
     /// Other servers have replaced it.
     Replaced,
 }
@@ -85,7 +85,7 @@ pub(super) async fn rejoin(
     directory: &Directory,
     request: &JoinRequest,
     settings: &NodeSettings,
-) -> Result<Returned, StartError> {
+) -> Result<Rejoin, StartError> {
     let me = (identity.cluster, identity.server);
     let seeds = settings.entry.seeds();
     let others = directory.servers().iter();
@@ -102,7 +102,7 @@ pub(super) async fn rejoin(
     });
     let _some_are_silent = timeout(RETURN_TIMEOUT, asking).await;
     if contact.is_replaced {
-        return Ok(Returned::Replaced);
+        return Ok(Rejoin::Replaced);
     }
     let stranger = contact
         .strangers
@@ -123,12 +123,12 @@ pub(super) async fn rejoin(
             ),
         });
     }
-    Ok(Returned::Itself(contact.peers))
+    Ok(Rejoin::SameMember(contact.peers))
 }
 
 /// Starts the task that finds other members and reports this one's addresses, as long as the node runs. `seeds` are
 /// further names of other servers, besides the directory's addresses.
-pub(super) fn start<E: Movable, P: ProposalContext>(
+pub(super) fn start<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     seeds: Vec<String>,
     me: JoinRequest,
@@ -136,7 +136,7 @@ pub(super) fn start<E: Movable, P: ProposalContext>(
     tokio::spawn(look(Arc::downgrade(shared), seeds, me));
 }
 
-async fn look<E: Movable, P: ProposalContext>(
+async fn look<E: Exportable, P: ProposalContext>(
     shared: Weak<NodeShared<E, P>>,
     seeds: Vec<String>,
     me: JoinRequest,
@@ -196,7 +196,7 @@ async fn look<E: Movable, P: ProposalContext>(
 }
 
 /// Names of the servers that should learn this server's addresses, or that are silent.
-fn whom_to_ask<E: Movable, P: ProposalContext>(
+fn whom_to_ask<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     seeds: &[String],
     me: &JoinRequest,
@@ -220,7 +220,7 @@ fn whom_to_ask<E: Movable, P: ProposalContext>(
 }
 
 /// Answers a member that reports its addresses.
-pub(super) async fn answer<E: Movable, P: ProposalContext>(
+pub(super) async fn answer<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     (its_cluster, server): (u128, u64),
     request: &JoinRequest,
@@ -244,7 +244,7 @@ pub(super) async fn answer<E: Movable, P: ProposalContext>(
 }
 
 /// Records a server's addresses in the directory, if this server leads it.
-async fn record<E: Movable, P: ProposalContext>(
+async fn record<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     server: u64,
     now: &JoinRequest,

@@ -6,7 +6,7 @@ use super::{EndReason, Node, TRANSFER_TIMEOUT, join, leader_transfer};
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl ClusterView<'_> {
     }
 }
 
-impl<E: Movable, P: ProposalContext> Node<E, P> {
+impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Moves all data of this server to others, like an operator's drain, for at most `time_limit`. Returns why the
     /// server is no longer a member. If the drain does not complete, it reports the reason, transfers this server's
     /// leaderships, and returns `None`.

@@ -15,7 +15,7 @@ use batchkv_consensus::{ChangeError, GroupHandle, Role, StartError, StateMachine
 use batchkv_protocol::partition_map::Ownership;
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -38,7 +38,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const DIRECTORY: u32 = u32::MAX;
 
 /// The event loop of a member.
-pub(super) struct EventLoop<E: Movable, P: ProposalContext> {
+pub(super) struct EventLoop<E: Exportable, P: ProposalContext> {
     shared: Arc<NodeShared<E, P>>,
     last_reconciled: Duration,
     /// The version of the directory whose servers were last published.
@@ -52,7 +52,7 @@ pub(super) struct EventLoop<E: Movable, P: ProposalContext> {
     events: Events,
 }
 
-impl<E: Movable, P: ProposalContext> EventLoop<E, P> {
+impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     /// `bootstrapped`: groups that existed before this start, as in the field.
     pub(super) fn new(shared: Arc<NodeShared<E, P>>, bootstrapped: BTreeSet<(u32, u64)>) -> Self {
         Self {
@@ -397,7 +397,7 @@ fn owners(cluster_view: &ClusterView<'_>) -> Vec<(u32, Ownership)> {
     reported.chain(followed).collect()
 }
 
-async fn execute<E: Movable, P: ProposalContext>(
+async fn execute<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     action: Action,
     directory: &Directory,
@@ -438,7 +438,7 @@ async fn execute<E: Movable, P: ProposalContext>(
 }
 
 /// Reports a refused change. Failed changes are retried by later reconciliations, if they are still needed.
-fn report<E: Movable, P: ProposalContext>(
+fn report<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     changed: Result<(), ChangeError>,
 ) {
@@ -449,14 +449,17 @@ fn report<E: Movable, P: ProposalContext>(
     }
 }
 
-async fn bootstrap<E: Movable, P: ProposalContext>(shared: &Arc<NodeShared<E, P>>, partition: u32) {
+async fn bootstrap<E: Exportable, P: ProposalContext>(
+    shared: &Arc<NodeShared<E, P>>,
+    partition: u32,
+) {
     if let Some(group) = shared.groups.of(partition) {
         let voters = BTreeMap::from([(shared.id, shared.peer_address.clone())]);
         report(shared, group.bootstrap(voters).await);
     }
 }
 
-async fn stop<E: Movable, P: ProposalContext>(shared: &Arc<NodeShared<E, P>>, partition: u32) {
+async fn stop<E: Exportable, P: ProposalContext>(shared: &Arc<NodeShared<E, P>>, partition: u32) {
     let Some(incarnation) = shared.groups.with(partition, |running| running.incarnation) else {
         return;
     };
@@ -475,7 +478,7 @@ async fn stop<E: Movable, P: ProposalContext>(shared: &Arc<NodeShared<E, P>>, pa
     }
 }
 
-async fn propose<E: Movable, P: ProposalContext>(
+async fn propose<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     command: &Command,
 ) {

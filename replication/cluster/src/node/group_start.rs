@@ -5,14 +5,14 @@ use crate::incarnation;
 use crate::replica::Replica;
 use crate::state_machines::{PartitionMachine, ProposalContext};
 use batchkv_consensus::{ForcedGroup, Status};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
 /// Starts the group of one incarnation of a partition, without data.
-pub(super) async fn start<E: Movable, P: ProposalContext>(
+pub(super) async fn start<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     partition: u32,
     incarnation: u64,
@@ -23,7 +23,7 @@ pub(super) async fn start<E: Movable, P: ProposalContext>(
 }
 
 /// Recreates a partition from this server's data, with this server as the only member.
-pub(super) async fn force_new_group<E: Movable, P: ProposalContext>(
+pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     partition: u32,
     incarnation: u64,
@@ -38,11 +38,11 @@ pub(super) async fn force_new_group<E: Movable, P: ProposalContext>(
                 .await;
             // If consensus has ended, the server ends too.
             let last = last.unwrap_or_default();
-            replica.begin_anew(incarnation, last).await
+            replica.reincarnate(incarnation, last).await
         }
         None => {
             let (engine, slot) = (Arc::clone(&shared.engine), shared.slots.of(partition));
-            Some(Replica::new(engine, slot).begin_anew(incarnation))
+            Some(Replica::new(engine, slot).reincarnate(incarnation))
         }
     };
     let Some(replica) = replica else {
@@ -60,7 +60,7 @@ pub(super) async fn force_new_group<E: Movable, P: ProposalContext>(
 
 /// Restarts the groups that the server `had`, with their restored replicas. The flag of each group tells whether it was
 /// bootstrapped. Returns the incarnations of partitions that were bootstrapped, as far as this server knows.
-pub(super) async fn start_had<E: Movable, P: ProposalContext>(
+pub(super) async fn start_had<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     had: Vec<(u32, bool)>,
     mut replicas: BTreeMap<u32, Replica<E>>,
@@ -109,7 +109,7 @@ fn of_one_incarnation(had: Vec<(u32, bool)>) -> (BTreeMap<u32, (u64, bool)>, Vec
     (held, over)
 }
 
-async fn start_with<E: Movable, P: ProposalContext>(
+async fn start_with<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     replica: Replica<E>,
     (partition, incarnation): (u32, u64),
@@ -152,7 +152,7 @@ async fn start_with<E: Movable, P: ProposalContext>(
 }
 
 /// Triggers a reconciliation whenever a group's leader changes. The task keeps neither the server nor the group alive.
-async fn wake_when_led_by_another<E: Movable, P: ProposalContext>(
+async fn wake_when_led_by_another<E: Exportable, P: ProposalContext>(
     shared: Weak<NodeShared<E, P>>,
     mut status: watch::Receiver<Status>,
 ) {

@@ -5,7 +5,7 @@ use super::reconcile::is_caught_up;
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::{GroupHandle, Role, StateMachine, Status};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 const LOOK_TIME: Duration = Duration::from_millis(50);
 
 /// Transfers all leaderships of this server to live voters, for all groups in parallel.
-pub(super) async fn transfer_leaderships<E: Movable, P: ProposalContext>(
+pub(super) async fn transfer_leaderships<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     time_limit: Duration,
 ) {
@@ -40,7 +40,7 @@ pub(super) async fn transfer_leaderships<E: Movable, P: ProposalContext>(
 
 /// The next leader of a partition's group. The candidates are chosen in turn, so that no single one gets all
 /// partitions.
-fn next_leader<E: Movable, P: ProposalContext>(
+fn next_leader<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     partition: u32,
 ) -> Option<u64> {
@@ -51,7 +51,10 @@ fn next_leader<E: Movable, P: ProposalContext>(
 }
 
 /// Other voters of a group that this server leads, if they have caught up and stay.
-fn others<E: Movable, P: ProposalContext>(shared: &NodeShared<E, P>, status: &Status) -> Vec<u64> {
+fn others<E: Exportable, P: ProposalContext>(
+    shared: &NodeShared<E, P>,
+    status: &Status,
+) -> Vec<u64> {
     let (peers, directory, now) = (
         shared.peers.lock(),
         shared.directory(),
@@ -70,7 +73,7 @@ fn others<E: Movable, P: ProposalContext>(shared: &NodeShared<E, P>, status: &St
         .collect()
 }
 
-async fn hand_on<E: Movable, P: ProposalContext, S: StateMachine>(
+async fn hand_on<E: Exportable, P: ProposalContext, S: StateMachine>(
     shared: Arc<NodeShared<E, P>>,
     group: GroupHandle<S>,
     next_leader: u64,
@@ -87,7 +90,7 @@ async fn hand_on<E: Movable, P: ProposalContext, S: StateMachine>(
 }
 
 /// Completes when `server` is about to end too, for example because all servers are stopped at once.
-async fn has_left<E: Movable, P: ProposalContext>(shared: &NodeShared<E, P>, server: u64) {
+async fn has_left<E: Exportable, P: ProposalContext>(shared: &NodeShared<E, P>, server: u64) {
     while shared.look(|cluster_view| cluster_view.is_fit(server)) {
         sleep(LOOK_TIME).await;
     }

@@ -2,7 +2,7 @@
 
 use crate::state_machines::{PartitionMachine, PartitionView, ProposalContext};
 use batchkv_consensus::{GroupHandle, Status};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 
@@ -10,7 +10,7 @@ use std::sync::{PoisonError, RwLock};
 pub type PartitionGroup<E, P> = GroupHandle<PartitionMachine<E, Option<P>>>;
 
 /// A partition's group on this server.
-pub struct LocalGroup<E: Movable, P: ProposalContext> {
+pub struct LocalGroup<E: Exportable, P: ProposalContext> {
     /// Handle for proposals and reads.
     pub handle: PartitionGroup<E, P>,
     /// View of the replica.
@@ -31,11 +31,11 @@ pub struct LocalReplica {
 }
 
 /// The groups that run on this server, by partition. Each has its own lock, which is never held across an await.
-pub struct LocalGroups<E: Movable, P: ProposalContext>(Box<[GroupSlot<E, P>]>);
+pub struct LocalGroups<E: Exportable, P: ProposalContext>(Box<[GroupSlot<E, P>]>);
 
 type GroupSlot<E, P> = RwLock<Option<LocalGroup<E, P>>>;
 
-impl<E: Movable, P: ProposalContext> LocalGroups<E, P> {
+impl<E: Exportable, P: ProposalContext> LocalGroups<E, P> {
     pub(super) fn new(partitions: usize) -> Self {
         Self((0..partitions).map(|_| RwLock::default()).collect())
     }
@@ -84,7 +84,7 @@ impl<E: Movable, P: ProposalContext> LocalGroups<E, P> {
     }
 }
 
-impl<E: Movable, P: ProposalContext> std::fmt::Debug for LocalGroups<E, P> {
+impl<E: Exportable, P: ProposalContext> std::fmt::Debug for LocalGroups<E, P> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "groups of {} partitions", self.0.len())
     }

@@ -65,7 +65,7 @@ use batchkv_protocol::join::Intent;
 use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{JoinAnswer, JoinRequest, PartitionMap, ServerAddress};
 use batchkv_security::AccessControl;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -156,13 +156,13 @@ pub trait OwnershipListener: Send + Sync {
 }
 
 /// A member of a cluster. `P` is the context that is attached to a proposal, see [`ProposalContext`].
-pub struct Node<E: Movable, P: ProposalContext> {
+pub struct Node<E: Exportable, P: ProposalContext> {
     shared: Arc<NodeShared<E, P>>,
     running: JoinHandle<()>,
 }
 
 /// State shared by the node's event loop and all holders of the node.
-struct NodeShared<E: Movable, P: ProposalContext> {
+struct NodeShared<E: Exportable, P: ProposalContext> {
     id: u64,
     peer_address: String,
     access: AccessControl,
@@ -208,7 +208,7 @@ struct NodeShared<E: Movable, P: ProposalContext> {
     ended: watch::Sender<Option<EndReason>>,
 }
 
-impl<E: Movable, P: ProposalContext> NodeShared<E, P> {
+impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     fn directory_group(&self) -> GroupHandle<DirectoryMachine> {
         self.directory_group.lock().clone()
     }
@@ -274,7 +274,7 @@ impl<E: Movable, P: ProposalContext> NodeShared<E, P> {
 
 /// Continues with the journal that a server had, if it had one. Returns its groups, and whether each had members, and
 /// the flag that tells whether the disk is full.
-async fn go_on(
+async fn recover(
     consensus: &Consensus,
     kept: Option<RecoveredJournal>,
 ) -> Result<(Vec<(u32, bool)>, Arc<AtomicBool>), StartError> {
@@ -282,7 +282,7 @@ async fn go_on(
         return Ok(Default::default());
     };
     let had = (kept.groups().collect(), kept.is_full());
-    consensus.go_on(kept).await?;
+    consensus.recover(kept).await?;
     Ok(had)
 }
 
@@ -300,7 +300,7 @@ async fn start_directory(
     Ok(group)
 }
 
-impl<E: Movable, P: ProposalContext> Node<E, P> {
+impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Becomes a member, however long that takes, and then runs as a task of the current runtime. `engine` creates the
     /// store for the given number of partitions. Only the node may write to the store.
     ///
@@ -319,7 +319,7 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
         let consensus = system::start_consensus(&introduced, settings.peers, access, notice)?;
         let rules = copy_options::rules(settings.move_bytes_per_second, &settings.notice);
         consensus.set_snapshot_rules(rules)?;
-        let (had, disk_is_full) = go_on(&consensus, kept.kept).await?;
+        let (had, disk_is_full) = recover(&consensus, kept.kept).await?;
         let has_returned = kept.identity.is_some();
         let mut identity = kept.identity.unwrap_or_else(|| introduced.identity());
         consensus.save_metadata(identity.encode().into()).await?;
@@ -406,7 +406,7 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
     }
 
     /// Registers `owners`, which from now on receives the owners of partitions. Call it once.
-    pub fn tell(&self, owners: Arc<dyn OwnershipListener>) {
+    pub fn set_ownership_listener(&self, owners: Arc<dyn OwnershipListener>) {
         let _told_already = self.shared.owners.set(owners);
         self.shared.wake.notify_one();
     }
@@ -472,13 +472,13 @@ impl<E: Movable, P: ProposalContext> Node<E, P> {
     }
 }
 
-impl<E: Movable, P: ProposalContext> Drop for Node<E, P> {
+impl<E: Exportable, P: ProposalContext> Drop for Node<E, P> {
     fn drop(&mut self) {
         self.running.abort();
     }
 }
 
-impl<E: Movable, P: ProposalContext> std::fmt::Debug for Node<E, P> {
+impl<E: Exportable, P: ProposalContext> std::fmt::Debug for Node<E, P> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "server {}", self.shared.id)
     }

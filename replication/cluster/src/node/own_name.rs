@@ -8,7 +8,7 @@ use super::{NodeShared, join};
 use crate::state_machines::ProposalContext;
 use batchkv_protocol::{JoinAnswer, JoinRequest};
 use batchkv_security::AccessControl;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -25,7 +25,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Begins the wait, unless the server advertises an IP address. `me` is the server's request to return to `cluster`.
-pub(super) fn start<E: Movable, P: ProposalContext>(
+pub(super) fn start<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
     cluster: u128,
     me: JoinRequest,

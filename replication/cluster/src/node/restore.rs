@@ -8,7 +8,7 @@ use crate::replica::{Replica, ReplicaImport};
 use crate::state_machines::{PartitionSlots, directory_after};
 use batchkv_consensus::{CommittedEntry, RecoveredJournal, Restore};
 use batchkv_journal::Durability;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) struct RestoredStore<E> {
     imports: BTreeMap<u32, ReplicaImport<E>>,
 }
 
-impl<E: Movable> RestoredStore<E> {
+impl<E: Exportable> RestoredStore<E> {
     /// Creates an empty store.
     pub(super) fn new(make: &impl EngineFactory<E>, partitions: u32) -> Self {
         let slots = PartitionSlots::new(partitions);
@@ -79,7 +79,7 @@ pub(super) struct Replaced {
     pub(super) others: Vec<String>,
 }
 
-impl<E: Movable, F: EngineFactory<E>> RestoredServer<E, F> {
+impl<E: Exportable, F: EngineFactory<E>> RestoredServer<E, F> {
     /// The state of a new server, without data.
     pub(super) fn nothing(make: F) -> Self {
         Self {
@@ -138,7 +138,7 @@ impl<E: Movable, F: EngineFactory<E>> RestoredServer<E, F> {
     }
 }
 
-impl<E: Movable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
+impl<E: Exportable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
     fn metadata(&mut self, metadata: &[u8]) -> Result<(), String> {
         let identity = Identity::decode(metadata).map_err(|error| error.to_string())?;
         if self.store.is_none() && identity.partitions > 0 {

@@ -70,7 +70,7 @@ pub enum StartError {
 impl StartError {
     /// Whether the server should try to join again, as a new one. For example, its name may resolve by then.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self, Self::Vanished { .. } | Self::Unreached { .. })
     }
 }

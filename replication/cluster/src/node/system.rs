@@ -9,7 +9,7 @@ use batchkv_consensus::transport::tcp::{ClosedConnection, TcpConfig, TcpTranspor
 use batchkv_consensus::{Config, Node as Consensus};
 use batchkv_journal::Durability;
 use batchkv_security::{AccessControl, ListenerKind, PeerAccess, SecureStream};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -70,7 +70,7 @@ impl Listener {
 }
 
 /// Reads a server's data directory.
-pub(super) async fn read<E: Movable, F: EngineFactory<E>>(
+pub(super) async fn read<E: Exportable, F: EngineFactory<E>>(
     make: F,
     durability: Durability,
 ) -> Result<RestoredServer<E, F>, StartError> {

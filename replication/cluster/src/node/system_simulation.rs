@@ -8,7 +8,7 @@ use batchkv_consensus::{Config, Node as Consensus};
 use batchkv_journal::Durability;
 use batchkv_security::{AccessControl, PeerAccess};
 use batchkv_simulation::net;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Listener {
     }
 }
 
-pub(super) async fn read<E: Movable, F: EngineFactory<E>>(
+pub(super) async fn read<E: Exportable, F: EngineFactory<E>>(
     make: F,
     durability: Durability,
 ) -> Result<RestoredServer<E, F>, StartError> {

@@ -4,17 +4,17 @@ use super::{Replica, ReplicaState};
 use crate::limits::CHUNK_BYTES;
 use batchkv_protocol::key_placement;
 pub use batchkv_protocol::operator::Digest;
-use batchkv_store::{ExportCursor, Movable};
+use batchkv_store::{ExportCursor, Exportable};
 
 impl ReplicaState {
     fn hash(&self) -> u64 {
         let mut bytes = self.version.to_le_bytes().to_vec();
-        bytes.extend_from_slice(&self.streams.encode());
+        bytes.extend_from_slice(&self.sessions.encode());
         key_placement(&bytes)
     }
 }
 
-impl<E: Movable> Replica<E> {
+impl<E: Exportable> Replica<E> {
     /// Computes the digest of the whole state by a read of each record. Writes need no bookkeeping for it, but no entry
     /// can be applied while it runs.
     #[must_use]

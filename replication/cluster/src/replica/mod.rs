@@ -34,7 +34,7 @@ use crate::proposal::{Proposal, Write};
 use batchkv_protocol::Sequence;
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{Engine, Movable};
+use batchkv_store::{Engine, Exportable};
 use std::sync::Arc;
 
 /// Bits of a session's name that hold the position of its proposal within the entry; the entry's index is in the bits
@@ -72,7 +72,7 @@ pub enum ReplicaFault {
     NoVersion,
     /// The replica's records now belong to a later incarnation of the partition.
     #[error("the partition was recreated")]
-    BegunAnew,
+    Superseded,
 }
 
 /// One member's copy of a partition, whose records are in `engine`.
@@ -96,7 +96,7 @@ struct ReplicaState {
     applied: u64,
     /// The last version that was assigned.
     version: u64,
-    streams: ClientSessions,
+    sessions: ClientSessions,
 }
 
 impl<E: Engine> Replica<E> {
@@ -138,13 +138,13 @@ impl<E: Engine> Replica<E> {
     /// Returns the first replica of the partition's next `incarnation`, which starts with these records. This replica
     /// stops.
     #[must_use]
-    pub fn begin_anew(&mut self, incarnation: u64) -> Self {
-        self.fault = Some(ReplicaFault::BegunAnew);
+    pub fn reincarnate(&mut self, incarnation: u64) -> Self {
+        self.fault = Some(ReplicaFault::Superseded);
         let state = ReplicaState {
             applied: incarnation::before_entries(incarnation),
             version: incarnation::before_versions(incarnation)
                 .max(incarnation::above_versions(self.state.version)),
-            streams: ClientSessions::default(),
+            sessions: ClientSessions::default(),
         };
         Self::with_state(Arc::clone(&self.engine), self.partition, state)
     }
@@ -156,7 +156,7 @@ impl<E: Engine> Replica<E> {
     }
 }
 
-impl<E: Movable> Replica<E> {
+impl<E: Exportable> Replica<E> {
     /// Applies the entry `index`, with the group's log time and the bytes of its proposals. `answer` is called with the
     /// result of each proposal before the next one is applied.
     ///
@@ -178,7 +178,7 @@ impl<E: Movable> Replica<E> {
                 .for_each(|_| answer(ProposalAnswer::Unknown));
             return Ok(());
         }
-        self.state.streams.advance(time_millis);
+        self.state.sessions.advance(time_millis);
         for (place, bytes) in (0..).zip(proposals) {
             let applied = self.apply_one(index << PLACE_BITS | place, bytes);
             answer(applied.inspect_err(|fault| self.fault = Some(fault.clone()))?);
@@ -189,7 +189,7 @@ impl<E: Movable> Replica<E> {
 
     fn apply_one(&mut self, name: u64, bytes: &[u8]) -> Result<ProposalAnswer, ReplicaFault> {
         match Proposal::decode(bytes)? {
-            Proposal::OpenSession => Ok(match self.state.streams.open(name) {
+            Proposal::OpenSession => Ok(match self.state.sessions.open(name) {
                 Ok(()) => ProposalAnswer::Opened { stream: name },
                 Err(refused) => ProposalAnswer::Refused(refused),
             }),
@@ -225,12 +225,12 @@ impl<E: Movable> Replica<E> {
         if mutant::is(Mutant::SequencesIgnored) {
             return self.execute(writes).map(ProposalAnswer::Applied);
         }
-        match self.state.streams.admit(sequence) {
+        match self.state.sessions.admit(sequence) {
             Admission::Repeat(outcomes) => Ok(ProposalAnswer::Applied(outcomes)),
             Admission::Refuse(refused) => Ok(ProposalAnswer::Refused(refused)),
             Admission::Apply => {
                 let outcomes = self.execute(writes)?;
-                self.state.streams.remember(sequence, &outcomes);
+                self.state.sessions.remember(sequence, &outcomes);
                 Ok(ProposalAnswer::Applied(outcomes))
             }
         }

@@ -23,7 +23,7 @@ use crate::limits::{CHUNK_BYTES, SNAPSHOT_BYTES_MAX};
 use batchkv_protocol::snapshot;
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{ExportCursor, Movable};
+use batchkv_store::{ExportCursor, Exportable};
 use std::collections::BTreeMap;
 
 /// Identifies a snapshot of a replica.
@@ -59,7 +59,7 @@ struct SnapshotCursor {
     /// Bytes written since the last chunk was fetched.
     written_bytes: usize,
     /// Whether more than half a chunk was written between the last two fetches.
-    is_pressed: bool,
+    is_falling_behind: bool,
     /// Data for the receiver; the part from `fetched` on was not fetched yet.
     waiting: Vec<u8>,
     fetched: usize,
@@ -97,14 +97,14 @@ impl SnapshotCursor {
             cursor: Some(ExportCursor::default()),
             is_too_slow: false,
             written_bytes: 0,
-            is_pressed: false,
+            is_falling_behind: false,
             waiting,
             fetched: 0,
         }
     }
 
     /// Copies records until a full chunk is ready, or all are copied.
-    fn fill(&mut self, engine: &impl Movable, partition: u32, state: &ReplicaState) {
+    fn fill(&mut self, engine: &impl Exportable, partition: u32, state: &ReplicaState) {
         while self.waiting.len() - self.fetched < CHUNK_BYTES
             && let Some(cursor) = self.cursor.take()
         {
@@ -114,7 +114,7 @@ impl SnapshotCursor {
                 snapshot::write_stored(waiting, key, stored);
             });
             if self.cursor.is_none() {
-                let table = state.streams.encode();
+                let table = state.sessions.encode();
                 #[cfg(feature = "mutants")]
                 let table = match mutant::is(Mutant::ImageWithoutStreams) {
                     true => crate::ClientSessions::default().encode(),
@@ -135,7 +135,7 @@ impl SnapshotCursor {
     }
 
     fn fetch(&mut self) -> Option<Vec<u8>> {
-        self.is_pressed = std::mem::take(&mut self.written_bytes) > CHUNK_BYTES / 2;
+        self.is_falling_behind = std::mem::take(&mut self.written_bytes) > CHUNK_BYTES / 2;
         let waiting = &self.waiting[self.fetched..];
         let chunk = waiting[..waiting.len().min(CHUNK_BYTES)].to_vec();
         self.fetched += chunk.len();
@@ -148,7 +148,7 @@ impl SnapshotCursor {
     }
 }
 
-impl<E: Movable> Replica<E> {
+impl<E: Exportable> Replica<E> {
     /// Begins a snapshot. From now on, writes are recorded for it until it ends.
     pub fn begin_snapshot(&mut self) -> SnapshotId {
         let id = SnapshotId(self.snapshots.next);
@@ -184,9 +184,9 @@ impl<E: Movable> Replica<E> {
     /// Whether more than half a chunk was written between the snapshot's last two fetches. If it were fetched more
     /// slowly, it might never end.
     #[must_use]
-    pub fn is_pressed(&self, id: SnapshotId) -> bool {
+    pub fn is_falling_behind(&self, id: SnapshotId) -> bool {
         let snapshot = self.snapshots.snapshots.get(&id);
-        snapshot.is_some_and(|snapshot| snapshot.is_pressed)
+        snapshot.is_some_and(|snapshot| snapshot.is_falling_behind)
     }
 
     /// Ends a snapshot that will not be fetched any further.

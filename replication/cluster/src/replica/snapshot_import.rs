@@ -6,7 +6,7 @@ use crate::client_sessions::ClientSessions;
 use crate::codec;
 use batchkv_protocol::Operation;
 use batchkv_protocol::snapshot::{self, Expected, Part};
-use batchkv_store::{Movable, WINDOW_OPERATIONS};
+use batchkv_store::{Exportable, WINDOW_OPERATIONS};
 use std::sync::Arc;
 
 /// Why a snapshot cannot be imported. The caller must clear the partition.
@@ -38,7 +38,7 @@ pub struct ReplicaImport<E> {
     state: Option<ReplicaState>,
 }
 
-impl<E: Movable> ReplicaImport<E> {
+impl<E: Exportable> ReplicaImport<E> {
     /// Starts an import, and clears `partition`.
     #[must_use]
     pub fn begin(engine: Arc<E>, partition: u32) -> Self {
@@ -77,11 +77,11 @@ impl<E: Movable> ReplicaImport<E> {
                     table,
                 } => {
                     self.expected = Expected::Nothing;
-                    let streams = ClientSessions::decode(table)?;
+                    let sessions = ClientSessions::decode(table)?;
                     self.state = Some(ReplicaState {
                         applied,
                         version,
-                        streams,
+                        sessions,
                     });
                 }
             }

@@ -56,7 +56,7 @@ impl DirectoryReceiver {
 
     /// Creates the machine of the directory's next incarnation. It starts with this content and the `last` entries of
     /// this incarnation, which were not applied yet.
-    pub(crate) fn begin_anew(&self, last: Vec<CommittedEntry<()>>) -> Option<DirectoryMachine> {
+    pub(crate) fn reincarnate(&self, last: Vec<CommittedEntry<()>>) -> Option<DirectoryMachine> {
         let mut machine = self.machine()?;
         for proposal in last.iter().flat_map(|entry| &entry.proposals) {
             // The proposers no longer wait for an answer.
@@ -64,7 +64,7 @@ impl DirectoryReceiver {
         }
         machine
             .directory
-            .send_modify(|directory| *directory = Arc::new(directory.begun_anew()));
+            .send_modify(|directory| *directory = Arc::new(directory.reincarnated()));
         Some(machine)
     }
 }

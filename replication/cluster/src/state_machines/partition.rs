@@ -7,7 +7,7 @@ use crate::replica::{self, ProposalAnswer, Replica, ReplicaFault, SnapshotId};
 use batchkv_consensus::{
     CommittedEntry, ProposeError, SnapshotImport, SnapshotStream, StateMachine,
 };
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use bytes::Bytes;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ struct ReplicaMember<E> {
     newest: AtomicU64,
 }
 
-impl<E: Movable, P: ProposalContext> PartitionMachine<E, P> {
+impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
     /// Creates an empty replica of `partition`. The engine must have no record of it.
     #[must_use]
     pub fn new(
@@ -149,7 +149,7 @@ impl<E> Clone for PartitionView<E> {
     }
 }
 
-impl<E: Movable> PartitionView<E> {
+impl<E: Exportable> PartitionView<E> {
     /// Why the replica has stopped, if it has. Its server must then leave the group, and may get a new copy.
     #[must_use]
     pub fn fault(&self) -> Option<ReplicaFault> {
@@ -185,9 +185,9 @@ impl<E: Movable> PartitionView<E> {
         self.0.work(|replica| replica.marked()).await.flatten()
     }
 
-    /// Returns the first replica of the partition's next `incarnation`, see [`Replica::begin_anew`]. It contains the
+    /// Returns the first replica of the partition's next `incarnation`, see [`Replica::reincarnate`]. It contains the
     /// `last` entries of this incarnation, which were not applied yet. `None` if the partition's worker has ended.
-    pub(crate) async fn begin_anew(
+    pub(crate) async fn reincarnate(
         &self,
         incarnation: u64,
         last: Vec<CommittedEntry<()>>,
@@ -198,7 +198,7 @@ impl<E: Movable> PartitionView<E> {
                 // A replica that has stopped by a fault keeps the state that it has.
                 let _fault = replica.apply(entry.index, entry.time_millis, proposals, |_| {});
             }
-            replica.begin_anew(incarnation)
+            replica.reincarnate(incarnation)
         };
         self.0.work(begin).await
     }
@@ -210,7 +210,7 @@ impl<E: Movable> PartitionView<E> {
     }
 }
 
-impl<E: Movable> ReplicaMember<E> {
+impl<E: Exportable> ReplicaMember<E> {
     /// Runs `work` on the replica, on the partition's worker.
     async fn work<T: Send + 'static>(
         self: &Arc<Self>,
@@ -222,7 +222,7 @@ impl<E: Movable> ReplicaMember<E> {
     }
 }
 
-impl<E: Movable, P: ProposalContext> StateMachine for PartitionMachine<E, P> {
+impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> {
     type Context = P;
     type Answer = P::Done;
     type Snapshot = PartitionSnapshot<E>;
@@ -292,7 +292,7 @@ impl<E: Movable, P: ProposalContext> StateMachine for PartitionMachine<E, P> {
 }
 
 /// Applies an entry and answers its proposers. If the replica has stopped, the outcome is unknown.
-fn apply<E: Movable, P: ProposalContext>(
+fn apply<E: Exportable, P: ProposalContext>(
     replica: &mut Replica<E>,
     entry: CommittedEntry<P>,
     slot: u32,
@@ -321,34 +321,35 @@ fn apply<E: Movable, P: ProposalContext>(
 
 /// A snapshot that is being sent. An empty chunk tells the receiver that it was aborted.
 #[derive(Debug)]
-pub struct PartitionSnapshot<E: Movable> {
+pub struct PartitionSnapshot<E: Exportable> {
     member: Arc<ReplicaMember<E>>,
     id: SnapshotId,
     is_ended: bool,
-    is_pressed: bool,
+    is_falling_behind: bool,
 }
 
-impl<E: Movable> PartitionSnapshot<E> {
+impl<E: Exportable> PartitionSnapshot<E> {
     fn new(member: &Arc<ReplicaMember<E>>, id: SnapshotId) -> Self {
         Self {
             member: Arc::clone(member),
             id,
             is_ended: false,
-            is_pressed: false,
+            is_falling_behind: false,
         }
     }
 }
 
-impl<E: Movable> SnapshotStream for PartitionSnapshot<E> {
+impl<E: Exportable> SnapshotStream for PartitionSnapshot<E> {
     async fn next(&mut self) -> Option<Bytes> {
         if self.is_ended {
             return None;
         }
         let id = self.id;
-        let next = move |replica: &mut Replica<E>| (replica.next_chunk(id), replica.is_pressed(id));
+        let next =
+            move |replica: &mut Replica<E>| (replica.next_chunk(id), replica.is_falling_behind(id));
         match self.member.work(next).await {
-            Some((Ok(Some(chunk)), is_pressed)) => {
-                self.is_pressed = is_pressed;
+            Some((Ok(Some(chunk)), is_falling_behind)) => {
+                self.is_falling_behind = is_falling_behind;
                 Some(chunk.into())
             }
             Some((Ok(None), _)) => {
@@ -362,12 +363,12 @@ impl<E: Movable> SnapshotStream for PartitionSnapshot<E> {
         }
     }
 
-    fn is_pressed(&self) -> bool {
-        self.is_pressed
+    fn is_falling_behind(&self) -> bool {
+        self.is_falling_behind
     }
 }
 
-impl<E: Movable> Drop for PartitionSnapshot<E> {
+impl<E: Exportable> Drop for PartitionSnapshot<E> {
     fn drop(&mut self) {
         self.member.replica.lock().end_snapshot(self.id);
     }
@@ -375,7 +376,7 @@ impl<E: Movable> Drop for PartitionSnapshot<E> {
 
 /// A snapshot that is being received, into the partition's spare slot.
 #[derive(Debug)]
-pub struct PartitionImport<E: Movable> {
+pub struct PartitionImport<E: Exportable> {
     member: Arc<ReplicaMember<E>>,
     number: u64,
     /// `None` before the first chunk, and while a worker uses it.
@@ -400,7 +401,7 @@ impl<E> Drop for ImportCounter<E> {
     }
 }
 
-impl<E: Movable> SnapshotImport for PartitionImport<E> {
+impl<E: Exportable> SnapshotImport for PartitionImport<E> {
     async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
         if chunk.is_empty() {
             return Err("the sender aborted the snapshot".to_owned());
@@ -414,7 +415,7 @@ impl<E: Movable> SnapshotImport for PartitionImport<E> {
 }
 
 /// Deletes the received part of an aborted snapshot.
-impl<E: Movable> Drop for PartitionImport<E> {
+impl<E: Exportable> Drop for PartitionImport<E> {
     fn drop(&mut self) {
         let Some(import) = self.import.take() else {
             return;
@@ -431,7 +432,7 @@ impl<E: Movable> Drop for PartitionImport<E> {
 }
 
 /// Imports a chunk on the partition's worker, so that no other import can interfere.
-fn take<E: Movable>(
+fn take<E: Exportable>(
     member: &ReplicaMember<E>,
     number: u64,
     import: Option<replica::ReplicaImport<E>>,

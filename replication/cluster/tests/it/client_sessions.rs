@@ -158,7 +158,7 @@ impl Model {
             .find(|known| known.name == sequence.stream);
         let Some(known) = known.filter(|known| now_millis - known.used_millis <= IDLE_MILLIS)
         else {
-            return Admission::Refuse(GroupRefusal::StreamExpired);
+            return Admission::Refuse(GroupRefusal::SessionExpired);
         };
         known.used_millis = now_millis;
         known.floor = known.floor.max(sequence.floor);

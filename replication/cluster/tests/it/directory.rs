@@ -304,7 +304,7 @@ fn numbers_and_addresses_have_limits_that_the_refusals_name() {
 #[test]
 fn a_recovered_directory_reuses_no_id_of_the_lost_majority() {
     let (before, mut lost) = (three_up(), three_up());
-    let mut after = before.begun_anew();
+    let mut after = before.reincarnated();
     assert_eq!((before.incarnation(), after.incarnation()), (0, 1));
     assert!(after.version() > before.version());
     assert_eq!(after.servers(), before.servers());

@@ -5,7 +5,7 @@ use batchkv_cluster::{Proposal, ProposalAnswer as Applied, Replica, WriteOutcome
 use batchkv_protocol::{
     Answer, AnswerBuffer, AnswerBufferCursor, AnswerSink, Counters, Operation, Position, Refusal,
 };
-use batchkv_store::{Dashmap, Engine, Movable, Partitioned, WindowOperation};
+use batchkv_store::{Dashmap, Engine, Exportable, Partitioned, WindowOperation};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
 use std::sync::Arc;
@@ -83,7 +83,7 @@ fn directly(engine: &impl Engine, operations: &[Operation<'_>]) -> (Kept, Counte
     (kept, counters)
 }
 
-fn replicated<E: Movable>(
+fn replicated<E: Exportable>(
     engine: &Arc<E>,
     replica: &mut Replica<E>,
     operations: &[Operation<'_>],
@@ -134,7 +134,7 @@ fn handed_on((answers, counters): (AnswerBuffer, Counters)) -> (Kept, Counters) 
 /// Kind, key, length of the value.
 type Drawn = (u8, u8, u8);
 
-fn check<E: Movable>(make: fn() -> E, groups: &[Vec<Drawn>], conditional: bool) {
+fn check<E: Exportable>(make: fn() -> E, groups: &[Vec<Drawn>], conditional: bool) {
     let plain = make();
     let engine = Arc::new(make());
     let mut replica = Replica::new(Arc::clone(&engine), SLOT);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
-use super::eligibility::Asker;
+use super::eligibility::PeerQuery;
 use super::rpc_handler::GroupRpcHandler;
 use crate::runtime::sleep_aligned;
 
@@ -22,28 +22,28 @@ const TURN_TIME: Duration = Duration::from_millis(50);
 const ATTEMPTS: u32 = 3;
 
 /// Watches the leader of a member that may stand for election, until the group stops.
-pub(super) async fn run(member: &GroupRpcHandler, asker: &Asker) {
+pub(super) async fn run(member: &GroupRpcHandler, query: &PeerQuery) {
     loop {
-        let is_in_time = member.last_contact.since() < asker.lease + 2 * TURN_TIME;
-        if is_in_time && turn(member, asker).is_some() {
-            stand(member, asker).await;
+        let is_in_time = member.last_contact.since() < query.lease + 2 * TURN_TIME;
+        if is_in_time && election_order(member, query).is_some() {
+            stand(member, query).await;
         }
-        let lease_left = asker.lease.checked_sub(member.last_contact.since());
-        let pause = lease_left.unwrap_or(asker.lease);
+        let lease_left = query.lease.checked_sub(member.last_contact.since());
+        let pause = lease_left.unwrap_or(query.lease);
         sleep_aligned(pause.max(Duration::from_millis(1))).await;
     }
 }
 
 /// Stands for election in this member's turns, as long as the leader is gone. Turns count from the end of the lease, which is
 /// nearly the same moment for all followers.
-async fn stand(member: &GroupRpcHandler, asker: &Asker) {
+async fn stand(member: &GroupRpcHandler, query: &PeerQuery) {
     for attempt in 0..ATTEMPTS {
-        let Some((before, followers)) = turn(member, asker) else {
+        let Some((before, followers)) = election_order(member, query) else {
             return;
         };
-        let due = asker.lease + (attempt * followers + before) * TURN_TIME;
+        let due = query.lease + (attempt * followers + before) * TURN_TIME;
         sleep(due.saturating_sub(member.last_contact.since())).await;
-        if turn(member, asker).is_some() {
+        if election_order(member, query).is_some() {
             let _stopped = member.raft.trigger().elect(true).await;
         }
     }
@@ -51,15 +51,15 @@ async fn stand(member: &GroupRpcHandler, asker: &Asker) {
 
 /// Returns how many followers stand before this one, and the number of all. `None` unless the member follows a leader that it
 /// has no connection with.
-fn turn(member: &GroupRpcHandler, asker: &Asker) -> Option<(u32, u32)> {
+fn election_order(member: &GroupRpcHandler, query: &PeerQuery) -> Option<(u32, u32)> {
     let metrics = member.raft.server_metrics();
     let metrics = metrics.borrow_watched();
-    let is_gone = |leader: &u64| *leader != asker.node && !asker.rpc.is_connected(*leader);
+    let is_gone = |leader: &u64| *leader != query.node && !query.rpc.is_connected(*leader);
     let leader = metrics.current_leader.filter(is_gone)?;
     let voters = metrics.membership_config.membership().voter_ids();
     let followers: Vec<u64> = voters.filter(|id| *id != leader).collect();
-    let place = followers.iter().position(|id| *id == asker.node)?;
+    let place = followers.iter().position(|id| *id == query.node)?;
     // The order differs between groups, so that the groups of a dead server get different leaders.
-    let before = (place + asker.group as usize) % followers.len();
+    let before = (place + query.group as usize) % followers.len();
     Some((before as u32, followers.len() as u32))
 }

@@ -33,7 +33,7 @@ const ANSWER_LEASES: u32 = 4;
 const DEAD_AFTER: Duration = Duration::from_secs(30);
 
 /// Asks a group's other members.
-pub(super) struct Asker {
+pub(super) struct PeerQuery {
     pub(super) rpc: Rc<Rpc>,
     pub(super) group: u32,
     pub(super) node: u64,
@@ -42,21 +42,21 @@ pub(super) struct Asker {
 }
 
 /// Lets a restarted member take part in elections as soon as it may.
-pub(super) async fn restore(member: &GroupRpcHandler, asker: &Asker) {
+pub(super) async fn restore(member: &GroupRpcHandler, query: &PeerQuery) {
     if member.votes_from.get().is_some() {
         return;
     }
-    tokio::time::sleep(asker.lease).await;
+    tokio::time::sleep(query.lease).await;
     let began = monotonic_clock::now();
     while member.recovers.get() {
-        if asker
+        if query
             .has_recovered(member, monotonic_clock::now() - began)
             .await
         {
             member.recovers.set(false);
             member.log.recovered();
         } else {
-            tokio::time::sleep(asker.lease / 4).await;
+            tokio::time::sleep(query.lease / 4).await;
         }
     }
     member.votes_from.set(Some(member.had));
@@ -67,7 +67,7 @@ pub(super) async fn restore(member: &GroupRpcHandler, asker: &Asker) {
     }
 }
 
-impl Asker {
+impl PeerQuery {
     /// Asks all other members whether this one has recovered. Until then, lets it vote as far as it may.
     async fn has_recovered(&self, member: &GroupRpcHandler, waited: Duration) -> bool {
         let (voters, leads) = {

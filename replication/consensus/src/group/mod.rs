@@ -57,7 +57,7 @@ pub(crate) use proposer::ProposalBytes;
 pub use read_index::LeaderCheck;
 pub use status::{MemberStatus, Role, Status};
 
-use eligibility::Asker;
+use eligibility::PeerQuery;
 use handle::HandleReceivers;
 use last_contact::LastContact;
 use proposer::Proposer;
@@ -189,7 +189,7 @@ fn spawn_tasks(
     let purging =
         log_purge::keep_bounded(raft.clone(), log.clone(), config, ends.applied.subscribe());
     let finishing = membership::finish_begun(raft.clone(), ends.status.subscribe(), time_limit);
-    let asker = Asker {
+    let query = PeerQuery {
         rpc: Rc::clone(rpc),
         group,
         node,
@@ -197,10 +197,10 @@ fn spawn_tasks(
     };
     let candidate = Rc::clone(&member);
     let electing = async move {
-        eligibility::restore(&candidate, &asker).await;
-        early_election::run(&candidate, &asker).await;
+        eligibility::restore(&candidate, &query).await;
+        early_election::run(&candidate, &query).await;
     };
-    let telling = status::tell(raft.clone(), log, ends.status, move || {
+    let publishing = status::publish(raft.clone(), log, ends.status, move || {
         member.receiver.tidy();
     });
     vec![
@@ -213,7 +213,7 @@ fn spawn_tasks(
         task::spawn(membership::run(raft, (node, time_limit), ends.changes)),
         task::spawn(finishing),
         task::spawn(purging),
-        task::spawn(telling),
+        task::spawn(publishing),
     ]
 }
 

@@ -141,7 +141,7 @@ pub(super) fn matched(metrics: &RaftMetrics<Types>, member: u64) -> Option<u64> 
 }
 
 /// Publishes openraft's metrics in `status` until the group stops.
-pub(crate) async fn tell(
+pub(crate) async fn publish(
     raft: Raft,
     log: SharedLog,
     status: watch::Sender<Status>,

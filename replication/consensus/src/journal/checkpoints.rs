@@ -108,7 +108,7 @@ impl Checkpoints {
         let written = written.map_err(|_| "its thread ended in a panic".to_owned())?;
         let bytes = written.map_err(|error| error.to_string());
         let bytes = copied.and(bytes)?;
-        self.writer.let_go(sequence);
+        self.writer.purge_through(sequence);
         Ok(bytes)
     }
 

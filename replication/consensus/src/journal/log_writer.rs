@@ -189,7 +189,7 @@ impl LogWriter {
     }
 
     /// Notifies the waiting callbacks, as long as the writer lives.
-    pub(super) async fn tell(self: Rc<Self>) {
+    pub(super) async fn notify(self: Rc<Self>) {
         let mut progress = self.progress.clone();
         while progress.changed().await.is_ok() {
             // One state for all of them, so that they end in order.
@@ -205,8 +205,8 @@ impl LogWriter {
     }
 
     /// Records that a checkpoint includes all records up to `sequence`.
-    pub(super) fn let_go(&self, sequence: u64) {
-        self.log.let_go(sequence);
+    pub(super) fn purge_through(&self, sequence: u64) {
+        self.log.purge_through(sequence);
     }
 
     pub(super) fn close(&self) {

@@ -104,7 +104,7 @@ impl NodeJournal {
             writer.append(group, &Record::Forget);
         }
         let committing = Thread::start("commit".to_owned(), 0, || Ok(committer.run()))?;
-        let telling = task::spawn(Rc::clone(&writer).tell());
+        let notifying = task::spawn(Rc::clone(&writer).notify());
         let imaging = task::spawn(checkpoints.run(Rc::downgrade(host)));
         Ok(Self {
             writer,
@@ -114,7 +114,7 @@ impl NodeJournal {
             boot: kept.boot,
             persistent_states: RefCell::new(kept.groups),
             places: RefCell::default(),
-            tasks: [telling, imaging],
+            tasks: [notifying, imaging],
             committing,
         })
     }

@@ -294,7 +294,7 @@ impl PersistentState {
         self.time_millis = self.time_millis.max(state.time_millis);
         self.meta = state.meta;
         if let Some(last) = self.meta.last_log_id {
-            self.log.begin_behind(last);
+            self.log.begin_after(last);
         }
     }
 

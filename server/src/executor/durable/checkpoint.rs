@@ -15,7 +15,7 @@ use batchkv_journal::{
     CheckpointTrigger, CheckpointWriter, CommitSignals as _, Disk, IN_FILES, LogMark,
     ReleaseDecision,
 };
-use batchkv_store::{ExportCursor, Movable};
+use batchkv_store::{ExportCursor, Exportable};
 
 use super::DurableShared;
 use super::log_record::LogRow;
@@ -36,7 +36,7 @@ const SYNC_PAUSE: Duration = Duration::from_millis(5);
 const FULL_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Writes checkpoints of one store, one after the other.
-pub(super) struct Checkpointer<E: Movable> {
+pub(super) struct Checkpointer<E: Exportable> {
     store: Arc<DurableStore<E>>,
     trigger: CheckpointTrigger,
     notice: Arc<dyn Fn(String) + Send + Sync>,
@@ -51,7 +51,7 @@ pub(super) struct Checkpointer<E: Movable> {
 }
 
 /// A store, and the directory that keeps it.
-pub(super) struct DurableStore<E: Movable> {
+pub(super) struct DurableStore<E: Exportable> {
     pub(super) shared: Arc<DurableShared<E, Arc<Disk>>>,
     pub(super) partitions: u32,
     pub(super) disk: Arc<Disk>,
@@ -71,7 +71,7 @@ struct Saving {
     saved: Receiver<io::Result<u64>>,
 }
 
-impl<E: Movable> Checkpointer<E> {
+impl<E: Exportable> Checkpointer<E> {
     pub(super) fn new(
         store: Arc<DurableStore<E>>,
         trigger: CheckpointTrigger,
@@ -102,7 +102,7 @@ impl<E: Movable> Checkpointer<E> {
                 Ok(Ok(bytes)) => {
                     self.is_saved = true;
                     self.trigger.saved(saving.written_bytes, bytes);
-                    log.let_go(saving.sequence);
+                    log.purge_through(saving.sequence);
                 }
                 Ok(Err(error)) => self.not_saved(&error),
                 Err(_) => {
@@ -159,7 +159,7 @@ impl<E: Movable> Checkpointer<E> {
     }
 }
 
-impl<E: Movable> Drop for Checkpointer<E> {
+impl<E: Exportable> Drop for Checkpointer<E> {
     /// Aborts a checkpoint that is being written, so that its thread does not keep the directory locked.
     fn drop(&mut self) {
         self.store.stop.store(true, Ordering::Relaxed);
@@ -169,7 +169,7 @@ impl<E: Movable> Drop for Checkpointer<E> {
     }
 }
 
-impl<E: Movable> DurableStore<E> {
+impl<E: Exportable> DurableStore<E> {
     /// Writes a checkpoint, and returns its length. An engine with files flushes all writes up to `sequence` to them.
     fn save(&self, sequence: u64) -> io::Result<u64> {
         let mut checkpoint = CheckpointWriter::begin(&self.disk, self.id, sequence)?;

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use batchkv_journal::{CommitSchedule, JournalFault, SyncPolicy};
-use batchkv_store::{DiskEngine, Movable};
+use batchkv_store::{DiskEngine, Exportable};
 
 use super::checkpoint::{Checkpointer, DurableStore};
 
@@ -13,13 +13,13 @@ use super::checkpoint::{Checkpointer, DurableStore};
 const BEHIND_PAUSE: Duration = Duration::from_millis(5);
 
 /// The thread's state.
-pub(super) struct Committer<E: Movable> {
+pub(super) struct Committer<E: Exportable> {
     pub(super) store: Arc<DurableStore<E>>,
     pub(super) schedule: CommitSchedule,
     pub(super) checkpointer: Checkpointer<E>,
 }
 
-impl<E: Movable> Committer<E> {
+impl<E: Exportable> Committer<E> {
     /// Runs until the log is closed. All appended records are durable then, or the log's fault is returned.
     pub(super) fn run(mut self) -> Result<(), JournalFault> {
         let store = Arc::clone(&self.store);
@@ -36,7 +36,7 @@ impl<E: Movable> Committer<E> {
             self.prepare();
             if log.policy() != SyncPolicy::Always {
                 // Connections write the log themselves. None of them then syncs or waits for a sync.
-                let _fault = log.turn(&store.disk);
+                let _fault = log.rotate(&store.disk);
             }
             if is_closed {
                 return log.fault().cloned().map_or(Ok(()), Err);

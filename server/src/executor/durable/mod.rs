@@ -41,7 +41,7 @@ use std::sync::Arc;
 pub use batchkv_journal::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, SyncPolicy};
 use batchkv_journal::{Directory, Disk};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Operation, Refusal, group_options};
-use batchkv_store::{Movable, Usage, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation};
 
 use self::key_locks::{KeyLocks, WindowLocks};
 use self::log::Log;
@@ -54,14 +54,14 @@ use crate::executor::{Executor, Group, GroupDecision, owner_check};
 const MEMORY_SHARE_MAX: f64 = 0.9;
 
 /// Executes operations and appends their writes to the log.
-pub struct DurableExecutor<E: Movable, D: Directory = Arc<Disk>> {
+pub struct DurableExecutor<E: Exportable, D: Directory = Arc<Disk>> {
     shared: Arc<DurableShared<E, D>>,
     map: Arc<SharedMap>,
     server_index: u32,
 }
 
 /// The state that sessions and the committer share.
-struct DurableShared<E: Movable, D: Directory> {
+struct DurableShared<E: Exportable, D: Directory> {
     engine: Arc<E>,
     /// Length of the longest key that the engine accepts.
     key_bytes_max: usize,
@@ -110,13 +110,13 @@ impl<'a> Iterator for WindowWrites<'a> {
 
 impl<E, D> Executor for DurableExecutor<E, D>
 where
-    E: Movable,
+    E: Exportable,
     D: Directory<File: Send + Sync> + Send + Sync + 'static,
 {
     type Resumption = ();
 
     #[inline]
-    fn rule(&self, group: &Group<'_>, _: bool) -> GroupDecision {
+    fn admit(&self, group: &Group<'_>, _: bool) -> GroupDecision {
         let known = self.map.live().ownership(group.header.partition);
         let ruling = owner_check(&group.header, known, self.server_index);
         if ruling != GroupDecision::Execute {
@@ -162,7 +162,7 @@ where
         }
     }
 
-    fn records(&self) -> Option<&dyn Movable> {
+    fn records(&self) -> Option<&dyn Exportable> {
         Some(&*self.shared.engine)
     }
 
@@ -194,7 +194,7 @@ where
     }
 }
 
-impl<E: Movable, D: Directory> DurableShared<E, D> {
+impl<E: Exportable, D: Directory> DurableShared<E, D> {
     fn apply(
         &self,
         window: &[WindowOperation<'_>],

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use batchkv_journal::{IN_FILES, MEMBER, Progress, Replay};
 use batchkv_protocol::{AnswerBuffer, Counters, PartitionMap, Position};
-use batchkv_store::{Movable, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
 
 use super::log_record;
 use super::service::server_of;
@@ -18,7 +18,7 @@ pub(super) struct LogReplay<'a, E> {
     progress: Progress,
 }
 
-impl<'a, E: Movable> LogReplay<'a, E> {
+impl<'a, E: Exportable> LogReplay<'a, E> {
     pub(super) fn new(
         engine: &'a E,
         map: &'a PartitionMap,
@@ -67,7 +67,7 @@ impl<'a, E: Movable> LogReplay<'a, E> {
     }
 }
 
-impl<E: Movable> Replay for LogReplay<'_, E> {
+impl<E: Exportable> Replay for LogReplay<'_, E> {
     fn begin(&mut self, store: [u8; 16], bytes: u64) -> Result<(), String> {
         self.progress.begin(bytes);
         let name = |[index, servers]: [u32; 2]| format!("server {index} of {servers}");

@@ -13,7 +13,7 @@ use batchkv_journal::{
     OpenError, Options, RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
-use batchkv_store::{Dashmap, Movable, Partitioned};
+use batchkv_store::{Dashmap, Exportable, Partitioned};
 use tokio::sync::oneshot;
 
 use super::checkpoint::{Checkpointer, DurableStore};
@@ -119,7 +119,7 @@ fn run_here<'a>(
     }
 }
 
-async fn serve<E: Movable>(
+async fn serve<E: Exportable>(
     config: Config,
     durability: Durability,
     engine: impl FnOnce(&Path) -> io::Result<E> + Send + 'static,
@@ -168,7 +168,7 @@ async fn serve<E: Movable>(
 type StartedStore<E> = (Arc<DurableShared<E, Arc<Disk>>>, Committer<E>);
 
 /// Locks the directory and restores its records into an engine. `engine` gets the path for the engine's own files.
-fn start<E: Movable>(
+fn start<E: Exportable>(
     config: &Config,
     durability: Durability,
     engine: impl FnOnce(&Path) -> io::Result<E>,
@@ -222,7 +222,7 @@ fn read(
     config: &Config,
     durability: &Durability,
     disk: &Arc<Disk>,
-    engine: &impl Movable,
+    engine: &impl Exportable,
 ) -> Result<(Journal<Arc<Disk>>, RecoveryReport), DurableError> {
     let (directory, notice) = (&durability.directory, &durability.notice);
     let server = place(config);
@@ -254,7 +254,7 @@ fn read(
 }
 
 /// Checks that an engine's files contain the records that the log no longer has.
-fn check_files(engine: &impl Movable, checkpoint: Option<u64>) -> io::Result<()> {
+fn check_files(engine: &impl Exportable, checkpoint: Option<u64>) -> io::Result<()> {
     match engine.on_disk() {
         Some(files) if files.flushed()? < checkpoint.unwrap_or(0) => Err(io::Error::new(
             io::ErrorKind::InvalidData,

@@ -340,7 +340,7 @@ fn the_next_segment_begins_while_connections_write() {
         let (_, mark) = shared.converse(put("a", &long));
         assert_eq!(shared.log.pass(mark), ReleaseDecision::Now);
         shared.log.prepare(&directory, true).unwrap();
-        shared.log.turn(&directory).unwrap();
+        shared.log.rotate(&directory).unwrap();
     }
     assert!(!shared.log.needs_segment());
 }

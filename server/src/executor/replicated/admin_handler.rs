@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use batchkv_cluster::node::OwnershipListener;
 use batchkv_protocol::operator::OperatorAnswer;
 use batchkv_protocol::{Control, JoinAnswer, Ownership, ServerAddress};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use tokio::runtime::Handle;
 
 use super::Member;
@@ -13,12 +13,12 @@ use crate::executor::admin_api::{AdminApi, AdminReply};
 use crate::executor::shared_map::SharedMap;
 
 /// Answers requests through the member, in the runtime in which it was created.
-pub(super) struct AdminHandler<E: Movable> {
+pub(super) struct AdminHandler<E: Exportable> {
     member: Weak<Member<E>>,
     runtime: Handle,
 }
 
-impl<E: Movable> AdminHandler<E> {
+impl<E: Exportable> AdminHandler<E> {
     pub(super) fn new(member: &Arc<Member<E>>) -> Self {
         Self {
             member: Arc::downgrade(member),
@@ -27,7 +27,7 @@ impl<E: Movable> AdminHandler<E> {
     }
 }
 
-impl<E: Movable> AdminApi for AdminHandler<E> {
+impl<E: Exportable> AdminApi for AdminHandler<E> {
     fn ask(&self, question: Control, reply: AdminReply) {
         let member = self.member.upgrade();
         self.runtime.spawn(async move {

@@ -7,7 +7,7 @@ use batchkv_cluster::node::PartitionGroup;
 use batchkv_cluster::state_machines::PartitionView;
 use batchkv_consensus::Role;
 use batchkv_protocol::Freshness;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use tokio::time::timeout;
 
 use super::{PendingReplicated, ProposedGroup, QueueTurn, ReplicatedShared, Resumption};
@@ -16,13 +16,13 @@ use super::{PendingReplicated, ProposedGroup, QueueTurn, ReplicatedShared, Resum
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The replica that a group is read from.
-pub(super) struct AnyReplica<E: Movable> {
+pub(super) struct AnyReplica<E: Exportable> {
     handle: PartitionGroup<E, ProposedGroup<E>>,
     watch: PartitionView<E>,
 }
 
 /// Executes a group of gets on this server's replica, or refuses it.
-pub(super) fn read<E: Movable>(group: PendingReplicated<E>, turn: QueueTurn<E>, seen: u64) {
+pub(super) fn read<E: Exportable>(group: PendingReplicated<E>, turn: QueueTurn<E>, seen: u64) {
     let shared = &turn.partition.shared;
     let replica = AnyReplica::of(shared, turn.partition.number);
     let Some(replica) = replica.filter(AnyReplica::may_answer) else {
@@ -41,7 +41,7 @@ pub(super) fn read<E: Movable>(group: PendingReplicated<E>, turn: QueueTurn<E>, 
     });
 }
 
-fn resume<E: Movable>(group: PendingReplicated<E>, turn: QueueTurn<E>, replica: AnyReplica<E>) {
+fn resume<E: Exportable>(group: PendingReplicated<E>, turn: QueueTurn<E>, replica: AnyReplica<E>) {
     let versions = group.group().options().versions;
     group.resume(Resumption {
         _turn: turn,
@@ -51,7 +51,7 @@ fn resume<E: Movable>(group: PendingReplicated<E>, turn: QueueTurn<E>, replica: 
     });
 }
 
-impl<E: Movable> AnyReplica<E> {
+impl<E: Exportable> AnyReplica<E> {
     pub(super) fn of(shared: &ReplicatedShared<E>, partition: u32) -> Option<Self> {
         shared.groups.with(partition, |running| Self {
             handle: running.handle.clone(),

@@ -32,7 +32,7 @@ use batchkv_consensus::LeaderCheck;
 use batchkv_protocol::group_options;
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
-use batchkv_store::{Movable, Usage, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -62,14 +62,14 @@ type PendingReplicated<E> = PendingGroup<Resumption<E>>;
 pub type Member<E> = Node<E, ProposedGroup<E>>;
 
 /// Executes groups of the partitions that this member leads.
-pub struct ReplicatedExecutor<E: Movable> {
+pub struct ReplicatedExecutor<E: Exportable> {
     partitions: Box<[Arc<ReplicatedPartition<E>>]>,
     shared: Arc<ReplicatedShared<E>>,
     admin_handler: AdminHandler<E>,
 }
 
 /// The state that all partitions share.
-struct ReplicatedShared<E: Movable> {
+struct ReplicatedShared<E: Exportable> {
     engine: Arc<E>,
     slots: Arc<PartitionSlots>,
     groups: Arc<LocalGroups<E, ProposedGroup<E>>>,
@@ -82,7 +82,7 @@ struct ReplicatedShared<E: Movable> {
 }
 
 /// One partition, as sessions see it.
-struct ReplicatedPartition<E: Movable> {
+struct ReplicatedPartition<E: Exportable> {
     number: u32,
     shared: Arc<ReplicatedShared<E>>,
     order: Mutex<ConnectionOrder<PendingReplicated<E>>>,
@@ -92,13 +92,13 @@ struct ReplicatedPartition<E: Movable> {
 }
 
 /// A group's turn in its connection's queue. When it is dropped, the next groups continue.
-pub struct QueueTurn<E: Movable> {
+pub struct QueueTurn<E: Exportable> {
     partition: Arc<ReplicatedPartition<E>>,
     connection: u64,
 }
 
 /// The data with which a group is executed after it has waited for its read index.
-pub struct Resumption<E: Movable> {
+pub struct Resumption<E: Exportable> {
     _turn: QueueTurn<E>,
     /// Whether answers contain the values' versions.
     versions: bool,
@@ -108,7 +108,7 @@ pub struct Resumption<E: Movable> {
     any: Option<AnyReplica<E>>,
 }
 
-impl<E: Movable> ReplicatedExecutor<E> {
+impl<E: Exportable> ReplicatedExecutor<E> {
     /// Executes operations on the partitions that `member` holds and leads according to `map`. Reads get their read
     /// index by `read_by`. The tasks that wait for them run in the current runtime. `max_memory_bytes` is the store's
     /// bound; puts are refused before they reach it.
@@ -152,10 +152,10 @@ impl<E: Movable> ReplicatedExecutor<E> {
     }
 }
 
-impl<E: Movable> Executor for ReplicatedExecutor<E> {
+impl<E: Exportable> Executor for ReplicatedExecutor<E> {
     type Resumption = Resumption<E>;
 
-    fn rule(&self, group: &Group<'_>, is_behind: bool) -> GroupDecision {
+    fn admit(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision {
         if group.header.flags & group_options::ANY != 0 && !writes(group) {
             return GroupDecision::Defer;
         }
@@ -166,7 +166,7 @@ impl<E: Movable> Executor for ReplicatedExecutor<E> {
             ..group.header
         };
         match owner_check(&header, known, self.shared.server_index) {
-            GroupDecision::Execute if is_behind || !self.may_read_immediately(group) => {
+            GroupDecision::Execute if has_pending_before || !self.may_read_immediately(group) => {
                 GroupDecision::Defer
             }
             ruling => ruling,
@@ -235,7 +235,7 @@ impl<E: Movable> Executor for ReplicatedExecutor<E> {
     }
 }
 
-impl<E: Movable> ReplicatedShared<E> {
+impl<E: Exportable> ReplicatedShared<E> {
     /// Executes gets whose records are at `slot`: at most one window of an engine.
     fn read(
         &self,
@@ -289,7 +289,7 @@ impl<E: Movable> ReplicatedShared<E> {
     }
 }
 
-impl<E: Movable> ReplicatedPartition<E> {
+impl<E: Exportable> ReplicatedPartition<E> {
     fn order(&self) -> std::sync::MutexGuard<'_, ConnectionOrder<PendingReplicated<E>>> {
         self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -302,11 +302,11 @@ impl<E: Movable> ReplicatedPartition<E> {
         };
         let entered = self.order().enter(group.connection(), kind, group);
         if let Some(group) = entered {
-            self.go_on(kind, group);
+            self.dispatch(kind, group);
         }
     }
 
-    fn go_on(self: &Arc<Self>, kind: GroupKind, group: PendingReplicated<E>) {
+    fn dispatch(self: &Arc<Self>, kind: GroupKind, group: PendingReplicated<E>) {
         let turn = QueueTurn {
             partition: Arc::clone(self),
             connection: group.connection(),
@@ -344,11 +344,11 @@ fn writes(group: &Group<'_>) -> bool {
     group.options().opens || group.writes()
 }
 
-impl<E: Movable> Drop for QueueTurn<E> {
+impl<E: Exportable> Drop for QueueTurn<E> {
     fn drop(&mut self) {
         let next = self.partition.order().leave(self.connection);
         for (kind, group) in next {
-            self.partition.go_on(kind, group);
+            self.partition.dispatch(kind, group);
         }
     }
 }

@@ -9,7 +9,7 @@ use batchkv_cluster::state_machines::PartitionView;
 use batchkv_consensus::{LeaderCheck, ReadError, Role};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,13 +23,13 @@ const POINT_STEP: Duration = Duration::from_millis(5);
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Obtains the read indexes of one partition.
-pub(super) struct ReadIndexQueue<E: Movable> {
+pub(super) struct ReadIndexQueue<E: Exportable> {
     shared: Arc<ReplicatedShared<E>>,
     partition: u32,
     read_by: LeaderCheck,
 }
 
-impl<E: Movable> ReadIndexQueue<E> {
+impl<E: Exportable> ReadIndexQueue<E> {
     pub(super) fn new(
         shared: Arc<ReplicatedShared<E>>,
         partition: u32,

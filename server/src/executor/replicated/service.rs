@@ -10,7 +10,7 @@ use batchkv_cluster::node::{EndReason, JoinMode, NodeSettings, StartError};
 use batchkv_consensus::LeaderCheck;
 use batchkv_journal::Durability;
 use batchkv_protocol::operator::ClusterStatus;
-use batchkv_store::{Dashmap, Movable, Partitioned};
+use batchkv_store::{Dashmap, Exportable, Partitioned};
 use batchkv_telemetry::{Container, machine};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval};
@@ -121,7 +121,7 @@ fn run_here<'a>(
     }
 }
 
-async fn serve_member<E: Movable>(
+async fn serve_member<E: Exportable>(
     mut config: Config,
     membership: Membership,
     engine: impl Fn(u32) -> E + Clone + Send + 'static,
@@ -140,7 +140,7 @@ async fn serve_member<E: Movable>(
     config.addresses = member.servers();
     let (index, max_memory_bytes) = (config.server_index, config.max_memory_bytes);
     let executor = |map: Arc<SharedMap>| {
-        member.tell(map.clone());
+        member.set_ownership_listener(map.clone());
         ReplicatedExecutor::new(&member, map, index, read_by, max_memory_bytes)
     };
     let (handle_sender, handle) = oneshot::channel();
@@ -168,7 +168,7 @@ async fn serve_member<E: Movable>(
             handle.observer.is_ready = Some(Arc::new(is_ready));
             let observer = handle.observer().clone();
             started(handle);
-            tell_load(&member, &observer).await;
+            publish_load(&member, &observer).await;
         }
         std::future::pending().await
     };
@@ -185,7 +185,7 @@ async fn serve_member<E: Movable>(
 
 /// Becomes a member. The cluster that admitted the server may cease to exist before the server appears in its
 /// directory. Then the server starts again and may join another cluster.
-async fn become_member<E: Movable>(
+async fn become_member<E: Exportable>(
     membership: &Membership,
     listeners: &Listeners,
     workers: usize,
@@ -208,7 +208,7 @@ async fn become_member<E: Movable>(
             notice: Arc::clone(&membership.notice),
         };
         match Member::start(settings, engine.clone()).await {
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 (membership.notice)(format!("{error}. This server starts again as a new one"));
             }
             member => return Ok(member?),
@@ -251,7 +251,7 @@ fn check_expected(membership: &Membership, status: &ClusterStatus) {
 }
 
 /// Reports the server's load and memory use to the member periodically.
-async fn tell_load<E: Movable>(member: &Member<E>, observer: &Observer) {
+async fn publish_load<E: Exportable>(member: &Member<E>, observer: &Observer) {
     let mut turns = interval(LOAD_TIME);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = observer.snapshot();

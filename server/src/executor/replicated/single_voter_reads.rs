@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use batchkv_cluster::ownership;
 use batchkv_protocol::group_options;
 use batchkv_protocol::{AnswerSink, Counters};
-use batchkv_store::{Movable, WindowOperation};
+use batchkv_store::{Exportable, WindowOperation};
 
 use super::{ReplicatedExecutor, refuse_gets, writes};
 use crate::executor::Group;
@@ -18,7 +18,7 @@ use crate::executor::Group;
 /// Flags that have no effect on a group that only reads.
 const OF_WRITES: u8 = group_options::ALL | group_options::LEADER;
 
-impl<E: Movable> ReplicatedExecutor<E> {
+impl<E: Exportable> ReplicatedExecutor<E> {
     /// Whether a group is read at once. It must only read, and this member must be the partition's single voter in the
     /// group's epoch.
     pub(super) fn may_read_immediately(&self, group: &Group<'_>) -> bool {

@@ -16,7 +16,7 @@ use batchkv_protocol::group_options::{ANY_VERSION, Ack, GroupOptions, RESTORED};
 use batchkv_protocol::{Answer, AnswerBuffer, Counters, Freshness, Operation, Position, Refusal};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{Movable, WindowOperation};
+use batchkv_store::{Exportable, WindowOperation};
 use tokio::time::{Instant, timeout};
 
 use super::any_replica_reads::AnyReplica;
@@ -36,7 +36,7 @@ const HOLDERS_TIMEOUT: Duration = Duration::from_secs(60);
 const HOLDERS_STEP: Duration = Duration::from_secs(1);
 
 /// A group whose writes are proposed.
-pub struct ProposedGroup<E: Movable> {
+pub struct ProposedGroup<E: Exportable> {
     /// `None` once it is answered.
     group: Option<PendingReplicated<E>>,
     /// The position in the group of each of its writes.
@@ -52,23 +52,23 @@ pub struct ProposedGroup<E: Movable> {
 }
 
 /// Counts a group among those that are acknowledged and not applied yet, until it is dropped.
-struct EarlyAck<E: Movable>(Arc<ReplicatedPartition<E>>);
+struct EarlyAck<E: Exportable>(Arc<ReplicatedPartition<E>>);
 
-impl<E: Movable> EarlyAck<E> {
+impl<E: Exportable> EarlyAck<E> {
     fn new(partition: &Arc<ReplicatedPartition<E>>) -> Self {
         partition.early.fetch_add(1, Ordering::Release);
         Self(Arc::clone(partition))
     }
 }
 
-impl<E: Movable> Drop for EarlyAck<E> {
+impl<E: Exportable> Drop for EarlyAck<E> {
     fn drop(&mut self) {
         self.0.early.fetch_sub(1, Ordering::Release);
     }
 }
 
 /// Proposes a group's writes. The group is answered when they are applied.
-pub(super) fn propose<E: Movable>(mut group: PendingReplicated<E>, turn: QueueTurn<E>) {
+pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: QueueTurn<E>) {
     let (shared, epoch) = (&turn.partition.shared, group.group().header.epoch);
     let present = shared.groups.with(turn.partition.number, |running| {
         let is_present = running.incarnation == ownership::incarnation(epoch);
@@ -114,14 +114,14 @@ pub(super) fn propose<E: Movable>(mut group: PendingReplicated<E>, turn: QueueTu
 }
 
 /// Whether the only possible outcome of a group that is applied is that its values are stored.
-fn only_stores<E: Movable>(group: &PendingReplicated<E>) -> bool {
+fn only_stores<E: Exportable>(group: &PendingReplicated<E>) -> bool {
     let (options, mut operations) = (group.group().options(), group.group().operations());
     let is_put = |operation| matches!(operation, Operation::Put { .. });
     !options.versions && !options.opens && operations.all(is_put)
 }
 
 /// Whether no get of the group is left to be executed; `positions` are those of the proposed operations.
-fn is_all_proposed<E: Movable>(group: &PendingReplicated<E>, positions: &[u16]) -> bool {
+fn is_all_proposed<E: Exportable>(group: &PendingReplicated<E>, positions: &[u16]) -> bool {
     positions.len() == usize::from(group.group().header.operations)
 }
 
@@ -129,7 +129,7 @@ fn is_all_proposed<E: Movable>(group: &PendingReplicated<E>, positions: &[u16]) 
 type ProposalParts = (Vec<u8>, Vec<u16>, Vec<(u16, u16)>);
 
 /// The proposal for a group. `None` if a value is too long.
-fn proposal<E: Movable>(
+fn proposal<E: Exportable>(
     group: &PendingReplicated<E>,
     options: &GroupOptions,
 ) -> Option<ProposalParts> {
@@ -188,14 +188,14 @@ fn needs_this_disk<S: StateMachine>(group: &GroupHandle<S>) -> bool {
 }
 
 /// Whether the store is so full that committed writes might not fit into it.
-fn is_memory_short<E: Movable>(turn: &QueueTurn<E>) -> bool {
+fn is_memory_short<E: Exportable>(turn: &QueueTurn<E>) -> bool {
     let shared = &turn.partition.shared;
     shared.max_memory_bytes.is_some_and(|max| {
         shared.engine.usage().memory_bytes as f64 > max as f64 * MEMORY_SHARE_MAX
     })
 }
 
-impl<E: Movable> state_machines::ProposalContext for ProposedGroup<E> {
+impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
     type Done = ();
 
     fn appended(&mut self) {
@@ -244,7 +244,7 @@ impl<E: Movable> state_machines::ProposalContext for ProposedGroup<E> {
     }
 }
 
-impl<E: Movable> ProposedGroup<E> {
+impl<E: Exportable> ProposedGroup<E> {
     fn refuse(self, answer: Answer<'static>) {
         if let Some(group) = self.group {
             group.refuse(answer);
@@ -332,7 +332,7 @@ fn refuse(outcome: &WriteOutcome) -> Answer<'static> {
 
 fn refusal(reason: GroupRefusal) -> Refusal {
     match reason {
-        GroupRefusal::StreamExpired => Refusal::StreamExpired,
+        GroupRefusal::SessionExpired => Refusal::SessionExpired,
         GroupRefusal::Answered => Refusal::Answered,
         GroupRefusal::TooFarAhead => Refusal::TooFarAhead,
         GroupRefusal::Full => Refusal::Busy,

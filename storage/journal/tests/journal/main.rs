@@ -2,7 +2,7 @@
 
 mod backup;
 mod group_commit;
-mod turning;
+mod rotation;
 
 use batchkv_journal::{
     CheckpointWriter, Disk, Journal, JournalFault, OpenError, Options, RecoveryReport, Replay,

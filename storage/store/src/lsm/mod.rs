@@ -34,7 +34,7 @@ use self::compaction::Compactor;
 pub use self::files::{FilesReport, LsmFiles, check};
 use self::record_cache::RecordCache;
 use crate::engine::{
-    DiskEngine, Engine, ExportCursor, Movable, OutOfMemory, Usage, WindowOperation,
+    DiskEngine, Engine, ExportCursor, Exportable, OutOfMemory, Usage, WindowOperation,
 };
 
 /// The tree key of the engine's own data: the sequence of the last flush as 8 bytes, and the number of partitions as 4 bytes,
@@ -328,7 +328,7 @@ impl Engine for Lsm {
 }
 
 /// A damaged file causes a panic here: otherwise a part of a partition could pass for the whole.
-impl Movable for Lsm {
+impl Exportable for Lsm {
     /// Exports in the order of the keys.
     fn export(
         &self,

@@ -24,7 +24,7 @@ impl Partitioned {
         if let Some(room) = room {
             let words = self
                 .slab
-                .words_behind(hint.locator.unit(), hint.key.block_words());
+                .words_after(hint.locator.unit(), hint.key.block_words());
             copy_out(words, room);
         }
         if !hint.is_current() {

@@ -60,7 +60,7 @@ mod window;
 mod words;
 
 use crate::engine::{
-    Engine, ExportCursor, Movable, OutOfMemory, Usage, WINDOW_OPERATIONS, WindowOperation,
+    Engine, ExportCursor, Exportable, OutOfMemory, Usage, WINDOW_OPERATIONS, WindowOperation,
 };
 use crate::system::TABLES_MIN;
 use batchkv_protocol::{AnswerSink, Counters};
@@ -149,7 +149,7 @@ impl Engine for Partitioned {
     }
 }
 
-impl Movable for Partitioned {
+impl Exportable for Partitioned {
     fn export(
         &self,
         partition: u32,

@@ -187,7 +187,7 @@ impl Slab {
 
     /// As [`words`](Self::words), without the first `count` words.
     #[inline(always)]
-    pub(super) fn words_behind(&self, unit: u32, count: usize) -> &[AtomicU64] {
+    pub(super) fn words_after(&self, unit: u32, count: usize) -> &[AtomicU64] {
         let words = self.words.get(unit as usize * UNIT_WORDS + count..);
         words.unwrap_or(&[])
     }
@@ -201,7 +201,7 @@ impl Slab {
 
     /// The line that comes `lines` lines after `unit`.
     #[inline]
-    pub(super) fn line_behind(&self, unit: u32, lines: usize) -> Option<&Line> {
+    pub(super) fn line_after(&self, unit: u32, lines: usize) -> Option<&Line> {
         self.line(unit + (lines * LINE_UNITS) as u32)
     }
 

@@ -76,7 +76,7 @@ impl Table {
     fn bucket<'s>(&self, slab: &'s Slab, index: u64) -> &'s Line {
         let (segment, _, bucket) = locate(index as usize);
         let first = self.segments[segment].load(Ordering::Relaxed);
-        slab.line_behind(first, bucket)
+        slab.line_after(first, bucket)
             .expect("the slab has all that it gave")
     }
 

@@ -145,12 +145,12 @@ impl Partitioned {
                 return fits;
             }
         }
-        self.execute_anew(hint.key, placed, answers, counters)
+        self.execute_again(hint.key, placed, answers, counters)
     }
 
     /// Applies one operation without a hint.
     #[inline(never)]
-    fn execute_anew(
+    fn execute_again(
         &self,
         key: Key<'_>,
         placed: &WindowOperation<'_>,

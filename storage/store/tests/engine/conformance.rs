@@ -3,7 +3,7 @@
 use crate::harness::{Answered, PARTITIONS, Session, delete, get, key_bytes_max, put};
 use batchkv_protocol::limits::{FRAME_BYTES, VALUE_BYTES_MAX};
 use batchkv_protocol::{Counters, Refusal};
-use batchkv_store::{Dashmap, Engine, Movable, Partitioned};
+use batchkv_store::{Dashmap, Engine, Exportable, Partitioned};
 
 /// Every test of the suite on one engine, which is created with a memory limit.
 macro_rules! suite {
@@ -118,7 +118,7 @@ fn keys_that_look_alike_are_different<E: Engine>(new: impl Fn(Option<u64>) -> E)
     assert_eq!(engine.usage().records, keys.len() as u64);
 }
 
-fn extreme_sizes_work<E: Movable>(new: impl Fn(Option<u64>) -> E) {
+fn extreme_sizes_work<E: Exportable>(new: impl Fn(Option<u64>) -> E) {
     let engine = new(None);
     let mut session = Session::new(&engine);
     let long_key = vec![b'k'; key_bytes_max(&engine)];

@@ -5,7 +5,7 @@ use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, Refusal, SendBuffer,
     key_placement,
 };
-use batchkv_store::{Engine, Movable, WindowOperation};
+use batchkv_store::{Engine, Exportable, WindowOperation};
 
 pub(crate) const PARTITIONS: u32 = 64;
 
@@ -35,7 +35,7 @@ pub(crate) fn delete(key: &[u8]) -> Operation<'_> {
 }
 
 /// The longest key that an engine accepts.
-pub(crate) fn key_bytes_max(engine: &impl Movable) -> usize {
+pub(crate) fn key_bytes_max(engine: &impl Exportable) -> usize {
     let on_disk = engine.on_disk();
     on_disk.map_or(KEY_BYTES_MAX, |files| files.key_bytes_max())
 }

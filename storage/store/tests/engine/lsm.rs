@@ -4,7 +4,8 @@ use crate::harness::{Answered, PARTITIONS, Session, Stream, delete, get, put};
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_protocol::{AnswerSink, Counters, Refusal};
 use batchkv_store::{
-    DiskEngine, Engine, ExportCursor, Lsm, LsmMemory, Movable, OutOfMemory, Usage, WindowOperation,
+    DiskEngine, Engine, ExportCursor, Exportable, Lsm, LsmMemory, OutOfMemory, Usage,
+    WindowOperation,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -91,7 +92,7 @@ impl Engine for Settling {
     }
 }
 
-impl Movable for Settling {
+impl Exportable for Settling {
     fn export(
         &self,
         partition: u32,

@@ -3,7 +3,7 @@
 use crate::harness::{Stream, delete, get, key_bytes_max, put};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position};
-use batchkv_store::{Dashmap, Engine, ExportCursor, Movable, Partitioned, WindowOperation};
+use batchkv_store::{Dashmap, Engine, ExportCursor, Exportable, Partitioned, WindowOperation};
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, prop_oneof, proptest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,7 @@ fn replay(content: &mut Content, (key, value): &Write) {
 
 /// One call of an export; no key may occur twice.
 fn export_step(
-    engine: &impl Movable,
+    engine: &impl Exportable,
     cursor: &ExportCursor,
     limit_bytes: usize,
     content: &mut Content,
@@ -74,7 +74,7 @@ fn export_step(
     next
 }
 
-fn export_all(engine: &impl Movable, limit_bytes: usize) -> Content {
+fn export_all(engine: &impl Exportable, limit_bytes: usize) -> Content {
     let (mut content, mut next) = (Content::new(), Some(ExportCursor::default()));
     while let Some(cursor) = next {
         next = export_step(engine, &cursor, limit_bytes, &mut content);
@@ -108,7 +108,7 @@ fn writes(between: &Between, step: usize) -> Vec<Write> {
 }
 
 /// Exports in steps with writes in between, and checks the content that the export and those writes give together.
-fn check_export(engine: &impl Movable, before: u64, limit_bytes: usize, steps: &[Between]) {
+fn check_export(engine: &impl Exportable, before: u64, limit_bytes: usize, steps: &[Between]) {
     let mut model = Content::new();
     for number in 0..before {
         let write = (key(number), Some(number.to_le_bytes().to_vec()));
@@ -198,7 +198,7 @@ fn key_throughout(number: u64) -> Vec<u8> {
     key(4 * number + 3)
 }
 
-fn writers_do_not_disturb_an_export<E: Movable>(engine: &E) {
+fn writers_do_not_disturb_an_export<E: Exportable>(engine: &E) {
     const THROUGHOUT: Range<u64> = 0..2000;
     for key in THROUGHOUT.map(key_throughout) {
         engine.import(PARTITION, &key, &key).unwrap();
@@ -219,7 +219,7 @@ fn writers_do_not_disturb_an_export<E: Movable>(engine: &E) {
 }
 
 /// So many buckets that a call ends between two of them, and not at its limit of bytes.
-fn many_small_records_move<E: Movable>(engine: &E) {
+fn many_small_records_move<E: Exportable>(engine: &E) {
     const RECORDS: u64 = 40_000;
     for number in 0..RECORDS {
         engine.import(PARTITION, &key(number), b"").unwrap();
@@ -232,7 +232,7 @@ fn many_small_records_move<E: Movable>(engine: &E) {
     );
 }
 
-fn extreme_records_move<E: Movable>(engine: &E) {
+fn extreme_records_move<E: Exportable>(engine: &E) {
     let long: Vec<u8> = (0..VALUE_BYTES_MAX).map(|at| (at % 251) as u8).collect();
     let mut model = Content::new();
     for key_bytes in [1, 7, 8, 9, 16, 17, 1000, key_bytes_max(engine)] {
@@ -249,7 +249,7 @@ fn extreme_records_move<E: Movable>(engine: &E) {
     }
 }
 
-fn an_import_is_a_put<E: Movable>(engine: &E) {
+fn an_import_is_a_put<E: Exportable>(engine: &E) {
     for value in [&b"first"[..], b"", b"third"] {
         engine.import(PARTITION, b"key", value).unwrap();
         assert_eq!(engine.usage().records, 1);
@@ -268,7 +268,7 @@ fn an_import_is_a_put<E: Movable>(engine: &E) {
     assert_eq!(counters.hits, 1);
 }
 
-fn clear_removes_one_partition<E: Movable>(engine: &E) {
+fn clear_removes_one_partition<E: Exportable>(engine: &E) {
     for number in 0..3000 {
         engine
             .import(PARTITION, &key(number), &key(number))
@@ -286,7 +286,7 @@ fn clear_removes_one_partition<E: Movable>(engine: &E) {
 }
 
 /// Other threads write while a partition is cleared repeatedly: no record is counted twice or lost.
-fn clear_beside_writers_counts_right<E: Movable>(engine: &E) {
+fn clear_beside_writers_counts_right<E: Exportable>(engine: &E) {
     let mut number = 0;
     beside_writers(engine, || {
         number += 1;
@@ -301,7 +301,7 @@ fn clear_beside_writers_counts_right<E: Movable>(engine: &E) {
     assert_eq!(engine.usage().records, 0);
 }
 
-fn refuses_when_full<E: Movable>(engine: &E) {
+fn refuses_when_full<E: Exportable>(engine: &E) {
     let value = vec![1; 10_000];
     let refused =
         (0..10_000).find(|number| engine.import(PARTITION, &key(*number), &value).is_err());

@@ -130,7 +130,7 @@ impl PipelinedRequest for Request {
         let cluster = self.worker.cluster.as_ref();
         match cluster.is_some_and(|cluster| cluster.levels.may_lose()) && !self.loads() {
             true => self.memory.acknowledged.clear(),
-            false => self.tell_acknowledged(),
+            false => self.record_acknowledged(),
         }
         let mut gain = mem::take(&mut self.gain);
         self.answered.gets += gain.counts.hits + gain.counts.misses;

@@ -140,7 +140,7 @@ fn a_group_with_options() {
 fn a_group_that_opens_a_stream() {
     let mut out = SendBuffer::default();
     let mut writer = RequestWriter::begin(&mut out, 9);
-    assert!(writer.open_stream(3, 1 << 41));
+    assert!(writer.open_session(3, 1 << 41));
     writer.finish(true);
     let header = Group {
         partition: 3,
@@ -156,7 +156,7 @@ fn a_group_that_opens_a_stream() {
     ];
     assert_eq!(body(&out), expected.concat());
     assert_eq!(read(&body(&out)), Ok((GroupOptions::OPENING, vec![])));
-    for (at, byte, reason) in [(10, 2, "operation count"), (13, 0, "opening of a stream")] {
+    for (at, byte, reason) in [(10, 2, "operation count"), (13, 0, "opening of a session")] {
         let mut forged = body(&out);
         let at = forged.len() - (16 - at);
         forged[at] = byte;
@@ -265,7 +265,7 @@ fn every_refusal_is_read_as_it_was_written() {
         Refusal::NoLeader,
         Refusal::Busy,
         Refusal::Unsettled,
-        Refusal::StreamExpired,
+        Refusal::SessionExpired,
         Refusal::Answered,
         Refusal::TooFarAhead,
         Refusal::VersionMismatch { found: 300 },
@@ -313,7 +313,7 @@ fn flags_without_a_meaning_are_measured_and_others_read() {
         (128 + 1, None),
         (12, Some("unknown group flags 12")),
         (33, Some("unknown group flags 33")),
-        (32, Some("unknown opening of a stream")),
+        (32, Some("unknown opening of a session")),
         (1, Some("floor is 107: allowed are 0 to 1")),
         (2, Some("")),
     ] {

@@ -60,7 +60,7 @@ fn sessions_of_one_entry_are_distinct_and_expire_with_log_time() {
     let answers = apply_all(&mut replica, 7, later, [&group(two)[..]]).unwrap();
     assert_eq!(
         answers,
-        [ProposalAnswer::Refused(GroupRefusal::StreamExpired)]
+        [ProposalAnswer::Refused(GroupRefusal::SessionExpired)]
     );
     assert_eq!((replica.applied(), replica.version()), (7, 1));
 }
@@ -164,7 +164,7 @@ fn restored_records_keep_their_versions_and_none_is_given_twice() {
         7,
         &(Proposal::RaiseVersions { version }).encode().unwrap(),
     );
-    assert!(replica.begin_anew(1).version() > version);
+    assert!(replica.reincarnate(1).version() > version);
 }
 
 #[test]
@@ -186,11 +186,15 @@ fn chunks_are_bounded_and_slow_snapshots_are_aborted() {
 
     // If a snapshot is fetched no faster than the records change, it never ends.
     let pressed = replica.begin_snapshot();
-    for (value_bytes, is_pressed) in [(0, false), (150_000, true), (100_000, false)] {
+    for (value_bytes, is_falling_behind) in [(0, false), (150_000, true), (100_000, false)] {
         index += 1;
         apply(&mut replica, index, &put(1, value_bytes));
         replica.next_chunk(pressed).unwrap();
-        assert_eq!(replica.is_pressed(pressed), is_pressed, "{value_bytes}");
+        assert_eq!(
+            replica.is_falling_behind(pressed),
+            is_falling_behind,
+            "{value_bytes}"
+        );
     }
 
     let slow = replica.begin_snapshot();

@@ -4,7 +4,7 @@ use super::model::Model;
 use super::snapshots::{Spliced, split_end, whole_snapshot};
 use batchkv_cluster::replica::{ReplicaFault, ReplicaImport, SnapshotId};
 use batchkv_cluster::{ProposalAnswer, Replica};
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 use std::sync::Arc;
 
 /// Mutants of the copy procedure.
@@ -47,7 +47,7 @@ fn borrowed(proposals: &[Vec<u8>]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Applies an entry and returns the answers to its proposals.
-pub(crate) fn apply_all<'p, E: Movable>(
+pub(crate) fn apply_all<'p, E: Exportable>(
     replica: &mut Replica<E>,
     index: u64,
     time_millis: u64,
@@ -58,7 +58,7 @@ pub(crate) fn apply_all<'p, E: Movable>(
     Ok(answers)
 }
 
-impl<E: Movable> CopiedReplica<E> {
+impl<E: Exportable> CopiedReplica<E> {
     pub(crate) fn new(make: fn() -> E, mutant: Mutant) -> Self {
         Self {
             make,
@@ -174,7 +174,7 @@ impl<E: Movable> CopiedReplica<E> {
 }
 
 /// Checks that the copy gives the same answers as the original, except for entries that the copy already contained.
-fn follow<E: Movable>(copy: &mut Replica<E>, entry: &Entry, shift: u64) -> Result<(), String> {
+fn follow<E: Exportable>(copy: &mut Replica<E>, entry: &Entry, shift: u64) -> Result<(), String> {
     let has_it = entry.index + shift <= copy.applied();
     let answers = apply_all(
         copy,

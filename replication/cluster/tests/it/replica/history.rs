@@ -4,7 +4,7 @@ use super::copied_replica::{CopiedReplica, Mutant};
 use super::model::{Owned, encoded};
 use batchkv_cluster::limits::SESSION_BYTES_MAX;
 use batchkv_cluster::{Proposal, ProposalAnswer, Sequence};
-use batchkv_store::{Dashmap, Movable, Partitioned};
+use batchkv_store::{Dashmap, Exportable, Partitioned};
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
@@ -55,7 +55,7 @@ struct History<E> {
     gets: usize,
 }
 
-impl<E: Movable> History<E> {
+impl<E: Exportable> History<E> {
     fn begin(make: fn() -> E, mutant: Mutant) -> Result<Self, String> {
         let mut world = CopiedReplica::new(make, mutant);
         let answers = world.apply(vec![Proposal::OpenSession.encode().unwrap()])?;
@@ -146,7 +146,7 @@ impl<E: Movable> History<E> {
     }
 }
 
-fn check<E: Movable>(make: fn() -> E, mutant: Mutant, steps: &[Step]) -> Result<(), String> {
+fn check<E: Exportable>(make: fn() -> E, mutant: Mutant, steps: &[Step]) -> Result<(), String> {
     let mut history = History::begin(make, mutant)?;
     for step in steps {
         history.step(step)?;

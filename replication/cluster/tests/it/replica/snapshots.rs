@@ -1,9 +1,9 @@
 //! Snapshots as bytes: fetched whole, split, and recombined.
 
 use batchkv_cluster::Replica;
-use batchkv_store::Movable;
+use batchkv_store::Exportable;
 
-pub(crate) fn whole_snapshot<E: Movable>(replica: &mut Replica<E>) -> Vec<u8> {
+pub(crate) fn whole_snapshot<E: Exportable>(replica: &mut Replica<E>) -> Vec<u8> {
     let id = replica.begin_snapshot();
     let mut snapshot = Vec::new();
     while let Some(chunk) = replica.next_chunk(id).unwrap() {

@@ -16,20 +16,20 @@ fn write_if_fits(store: &mut Store) -> Result<(), JournalFault> {
 }
 
 /// Writes through several changes of segments, until the last step or until the machine has stopped.
-fn turn(disk: &Faulty, store: &mut Store) -> Result<(), JournalFault> {
+fn rotate(disk: &Faulty, store: &mut Store) -> Result<(), JournalFault> {
     for _ in 0..60 {
         store.append();
         store.write()?;
         store.prepare();
-        let Some(turn) = store.journal.begin_turn()? else {
+        let Some(rotation) = store.journal.begin_rotation()? else {
             continue;
         };
         write_if_fits(store)?;
-        let run = turn.run(disk);
+        let run = rotation.run(disk);
         write_if_fits(store)?;
-        store.journal.end_turn(&turn, run)?;
+        store.journal.end_rotation(&rotation, run)?;
         store.acknowledged = store.journal.durable();
-        turn.cut();
+        rotation.cut();
         store.append();
         store.sync()?;
     }
@@ -45,7 +45,7 @@ fn what_is_written_while_the_next_segment_begins_is_there_after_it() {
             let disk = Faulty::new(call);
             let mut store = Store::start(&disk, 0, 0).expect("a new store");
             disk.plan(call, Trouble::Crash);
-            let is_over = turn(&disk, &mut store).is_ok();
+            let is_over = rotate(&disk, &mut store).is_ok();
             turns += usize::from(store.journal.segments() > 1);
             let acknowledged = match loses_power {
                 true => store.acknowledged,
