@@ -1,0 +1,118 @@
+"""The files of a Rust crate do not import each other in large rings.
+
+A module and its children may know each other. So the test looks for rings twice: without the imports from a child to its
+parents, and without those from a parent to its children. `.venv/bin/python tests/test_import_rings.py` lists all rings.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+CHECKOUT = Path(__file__).resolve().parent.parent
+RING_FILES_MAX = 4
+CRATE_ROOTS = sorted(
+    root
+    for pattern in ("*/src/*.rs", "*/*/src/*.rs", "server/src/program/*.rs")
+    for root in CHECKOUT.glob(pattern)
+    if root.name in ("lib.rs", "main.rs") and root.relative_to(CHECKOUT).parts[0] not in ("target", "studies", ".cache")
+)
+
+Module = tuple[str, ...]
+Imports = dict[Module, set[Module]]
+
+
+def paths_of(tree: str) -> list[list[str]]:
+    """The paths in the tree of a `use`: `a::{b, c::d}` has two."""
+    paths, prefixes, path = [], [[]], []
+    for token in re.findall(r"\w+|[{},]", re.sub(r"\bas\s+\w+", "", tree) + ","):
+        if token == "{":
+            prefixes.append(prefixes[-1] + path)
+        elif token not in ",}":
+            path = [*path, token]
+            continue
+        elif path:
+            paths.append(prefixes[-1] + path)
+        if token == "}":
+            prefixes.pop()
+        path = []
+    return paths
+
+
+def imports_of(texts: dict[Module, str]) -> Imports:
+    """The modules that each module names, outside comments and tests."""
+    imports: Imports = {}
+    for module, text in texts.items():
+        code = re.sub(r"//.*", "", re.split(r"#\[cfg\(test\)\]\nmod \w+ \{", text)[0])
+        trees = re.findall(r"^ *(?:pub\S* )?use ([^;]+);", code, re.MULTILINE)
+        trees += re.findall(r"(?<![:\w])\w+(?:::\w+)+", code)
+        named = {resolved(path, module, texts) for tree in trees for path in paths_of(tree)}
+        imports[module] = (named & texts.keys()) - {module, ()}
+    return imports
+
+
+def resolved(path: list[str], module: Module, modules: dict[Module, str]) -> Module:
+    """The innermost file on a path; the module itself for a path into another crate."""
+    for name in path:
+        if name == "crate":
+            module = ()
+        elif name == "super":
+            module = module[:-1]
+        elif (*module, name) in modules:
+            module = (*module, name)
+        elif name != "self":
+            break
+    return module
+
+
+def reachable(imports: Imports, start: Module) -> set[Module]:
+    found, waiting = set(), [start]
+    while waiting:
+        new = imports[waiting.pop()] - found
+        found |= new
+        waiting += new
+    return found
+
+
+def rings(imports: Imports) -> set[frozenset[Module]]:
+    upwards = {each: {to for to in named if to[: len(each)] != each} for each, named in imports.items()}
+    downwards = {each: {to for to in named if each[: len(to)] != to} for each, named in imports.items()}
+    found = set()
+    for graph in (upwards, downwards):
+        reach = {module: reachable(graph, module) for module in graph}
+        found |= {frozenset(other for other in reach[module] if module in reach[other]) for module in graph}
+    return found - {frozenset()}
+
+
+def rings_of_crate(root: Path) -> list[list[str]]:
+    texts = {}
+    for file in root.parent.rglob("*.rs"):
+        parts = file.relative_to(root.parent).with_suffix("").parts
+        if not file.stem.endswith("tests"):
+            texts[parts[:-1] if file == root or file.stem == "mod" else parts] = file.read_text(encoding="utf-8")
+    return sorted(sorted("/".join(module) for module in ring) for ring in rings(imports_of(texts)))
+
+
+@pytest.mark.parametrize("root", CRATE_ROOTS, ids=lambda root: str(root.relative_to(CHECKOUT)))
+def test_no_ring_is_large(root: Path) -> None:
+    assert [ring for ring in rings_of_crate(root) if len(ring) > RING_FILES_MAX] == []
+
+
+def test_siblings_make_a_ring_and_a_parent_with_its_child_does_not() -> None:
+    texts = {
+        (): "",
+        ("a",): "use crate::{b::{B, C as D}, d};",
+        ("b",): "use self::c::C; // use crate::d::D;",
+        ("b", "c"): "use super::B; fn f() { crate::a::g() }",
+        ("d",): "use e::E;",
+        ("d", "e"): "use super::D;",
+    }
+    assert rings(imports_of(texts)) == {frozenset({("a",), ("b",), ("b", "c")})}
+
+
+if __name__ == "__main__":
+    for root in CRATE_ROOTS:
+        for ring in rings_of_crate(root):
+            print(root.relative_to(CHECKOUT), len(ring), *ring)
