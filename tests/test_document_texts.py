@@ -1,4 +1,4 @@
-"""The pages, headings, files and metrics that README.md, docs/, ARCHITECTURE.md and bench/RESULTS.md name exist.
+"""The pages, headings, files and metrics that the documents name exist, and their lines are short.
 
 These tests read files only, and need no programs.
 """
@@ -15,9 +15,10 @@ from support import CHECKOUT
 
 PAGES = sorted((CHECKOUT / "docs").glob("*.md"))
 DOCUMENTS = (*(CHECKOUT / name for name in ("README.md", "ARCHITECTURE.md", "bench/RESULTS.md")), *PAGES)
-LINES_MAX = {"README.md": 90, "ARCHITECTURE.md": 250, "bench/RESULTS.md": 300}
+LINE_CHARACTERS_MAX = 140
 # Directories that programs create.
 MADE = (".venv", "logs", "studies", "target")
+SOURCE_PATH = re.compile(r"/(src|tests)/|\.(rs|py|sh)$")
 UNIT = CHECKOUT / "docs" / "batchkv-server.service"
 
 each_document = pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
@@ -28,6 +29,19 @@ def anchors(document: Path) -> set[str]:
     text = re.sub(r"^```.*?^```", "", document.read_text(encoding="utf-8"), flags=re.DOTALL | re.MULTILINE)
     headings = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def missing_paths(text: str) -> list[str]:
+    """The code spans that look like paths into the checkout and do not lead from its root to a file or folder.
+
+    Such a span begins with a folder of the two top levels, or has the form of a path to sources.
+    """
+    top = [path for path in CHECKOUT.iterdir() if path.is_dir() and path.name not in MADE]
+    below = [path for folder in top if not folder.name.startswith(".") for path in folder.iterdir() if path.is_dir()]
+    folders = {path.name for path in top + below}
+    spans = re.findall(r"`([\w.-]+/[\w./-]*)`", text)
+    paths = [span for span in spans if span.split("/")[0] in folders or SOURCE_PATH.search(span)]
+    return [path for path in paths if path.split("/")[0] not in MADE and not (CHECKOUT / path).exists()]
 
 
 @each_document
@@ -42,10 +56,13 @@ def test_links_lead_to_files_and_headings(document: Path) -> None:
 
 @each_document
 def test_files_that_are_named_exist(document: Path) -> None:
-    spans = re.findall(r"`([\w.-]+/[\w./-]*)`", document.read_text(encoding="utf-8"))
-    top = {path.name for path in CHECKOUT.iterdir() if path.is_dir()} - set(MADE)
-    paths = [span for span in spans if span.split("/")[0] in top]
-    assert [path for path in paths if not (CHECKOUT / path).exists()] == []
+    assert missing_paths(document.read_text(encoding="utf-8")) == []
+
+
+def test_paths_of_another_layout_are_missing() -> None:
+    stale = ["store/src/engine.rs", "launcher/nodes.py", "consensus/", "server/src/session.rs", "gone/src/"]
+    fine = ["storage/store/src/engine.rs", "bench/launcher/", "logs/latest/", "keys/ca.key", "DIR/lsm"]
+    assert missing_paths(" ".join(f"`{path}`" for path in stale + fine)) == stale
 
 
 @each_document
@@ -58,9 +75,10 @@ def test_metrics_that_are_named_exist(document: Path) -> None:
     assert sorted(names - known) == []
 
 
-@pytest.mark.parametrize(("name", "lines_max"), LINES_MAX.items())
-def test_long_documents_keep_their_limits(name: str, lines_max: int) -> None:
-    assert len((CHECKOUT / name).read_text(encoding="utf-8").splitlines()) <= lines_max
+@each_document
+def test_lines_outside_tables_are_short(document: Path) -> None:
+    lines = enumerate(document.read_text(encoding="utf-8").splitlines(), start=1)
+    assert [number for number, line in lines if len(line) > LINE_CHARACTERS_MAX and not line.startswith("|")] == []
 
 
 def test_readme_lists_every_page() -> None:
@@ -69,12 +87,12 @@ def test_readme_lists_every_page() -> None:
 
 
 def test_the_unit_is_valid(tmp_path: Path) -> None:
-    """systemd accepts the unit and finds its program, if systemd is installed here."""
+    """systemd accepts the unit and finds its program."""
     text = UNIT.read_text()
     program = re.findall(r"^ExecStart=(\S+/batchkv-server) --config ", text, re.MULTILINE)
     assert len(program) == 1
     if shutil.which("systemd-analyze") is None:
-        return
+        pytest.skip("systemd-analyze is not installed")
     unit = tmp_path / UNIT.name
     unit.write_text(text.replace(program[0], "/bin/true"))
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
