@@ -19,7 +19,7 @@
 //! - [`executor`]: executes operations in memory, with a data directory ([`durable`]), or in a cluster ([`replicated`]).
 //! - `program`: the binary `batchkv-server`: flags, output and metrics.
 //!
-//! [`config`] has a server's settings; [`handle`] and [`stats`] give access to a running one.
+//! [`config`] has a server's settings, and `startup` chooses its engine. [`handle`] and [`stats`] give access to a running one.
 
 pub mod config;
 pub mod executor;
@@ -31,6 +31,7 @@ mod old_names;
 #[cfg(feature = "resp")]
 pub mod resp;
 mod service;
+mod startup;
 pub mod stats;
 
 #[cfg(feature = "cluster")]

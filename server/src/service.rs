@@ -3,18 +3,17 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Instant;
 
 use batchkv_protocol::Status;
-use batchkv_store::{Dashmap, Engine, Partitioned};
+use batchkv_store::{Engine, Exportable};
 use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
 
-use crate::config::{Config, EngineKind};
+use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::{Executor, ImmediateExecutor};
 use crate::handle::{Handle, Observer};
@@ -25,6 +24,7 @@ use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::OutputBuffers;
 use crate::net::listeners::Listeners;
 use crate::net::threads::{ConnectionThread, THREAD_NAME};
+use crate::startup::{Server, Service, Startup};
 use crate::stats::{Snapshot, Stats};
 
 /// Serves connections of `listeners` until `shutdown` is ready. The server then accepts no more connections, and
@@ -39,51 +39,40 @@ pub async fn run(
     started: impl FnOnce(Handle),
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<Snapshot> {
-    run_here(
-        config,
-        listeners.into(),
-        Box::new(started),
-        Box::pin(shutdown),
-    )
-    .await
+    InMemory
+        .run(Startup::new(config, listeners, started, shutdown))
+        .await
 }
 
-/// The callback that is called when connections are accepted.
-pub(crate) type OnStarted<'a> = Box<dyn FnOnce(Handle) + 'a>;
-/// A boxed future.
-pub(crate) type BoxedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+/// A server outside a cluster, without a data directory.
+struct InMemory;
 
-/// [`run`] without type parameters; the other executors have such a function, too. Sessions over both engines are
-/// therefore compiled here, once, and not in each program and test that starts a server.
-fn run_here<'a>(
-    config: Config,
-    listeners: Listeners,
-    started: OnStarted<'a>,
-    shutdown: BoxedFuture<'a, ()>,
-) -> BoxedFuture<'a, io::Result<Snapshot>> {
-    let partitions = config.map.partitioning().partitions();
-    let server_index = config.server_index;
-    match config.engine {
-        EngineKind::Partitioned => {
-            let engine = Partitioned::new(partitions, config.max_memory_bytes);
-            let executor = move |map| ImmediateExecutor::new(engine, map, server_index).listing();
-            Box::pin(serve_with(config, executor, listeners, started, shutdown))
-        }
-        EngineKind::Dashmap => {
-            let engine = Dashmap::new(partitions, config.max_memory_bytes);
-            let executor = move |map| ImmediateExecutor::new(engine, map, server_index).listing();
-            Box::pin(serve_with(config, executor, listeners, started, shutdown))
-        }
-        #[cfg(feature = "lsm")]
-        EngineKind::Lsm(_) => Box::pin(std::future::ready(Err(needs_directory()))),
+impl Service for InMemory {
+    type Totals = Snapshot;
+    type Error = io::Error;
+
+    fn run(self, startup: Startup<'_>) -> Server<'_, Self> {
+        startup.start(self)
     }
-}
 
-/// The error for the engine `lsm` where it cannot serve.
-#[cfg(feature = "lsm")]
-pub(crate) fn needs_directory() -> io::Error {
-    let reason = "the engine lsm serves a data directory outside a cluster";
-    io::Error::new(io::ErrorKind::Unsupported, reason)
+    async fn serve<E: Exportable>(
+        self,
+        startup: Startup<'_>,
+        engine: impl Fn(u32) -> E,
+    ) -> io::Result<Snapshot> {
+        let config = startup.config;
+        let engine = engine(config.map.partitioning().partitions());
+        let server_index = config.server_index;
+        let executor = |map| ImmediateExecutor::new(engine, map, server_index).listing();
+        serve_with(
+            config,
+            executor,
+            startup.listeners,
+            startup.started,
+            startup.shutdown,
+        )
+        .await
+    }
 }
 
 /// [`run`] with an engine that the caller provides.
@@ -169,7 +158,7 @@ pub async fn serve_with<X: Executor>(
     })
 }
 
-/// What the server tells its clients of itself.
+/// The description of this server that clients receive.
 fn identity(config: &Config, map: &Arc<SharedMap>) -> ServerIdentity {
     ServerIdentity {
         server_index: config.server_index,

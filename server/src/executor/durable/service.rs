@@ -13,7 +13,7 @@ use batchkv_journal::{
     OpenError, Options, RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
-use batchkv_store::{Dashmap, Exportable, Partitioned};
+use batchkv_store::Exportable;
 use tokio::sync::oneshot;
 
 use super::checkpoint::{Checkpointer, DurableStore};
@@ -22,11 +22,12 @@ use super::key_locks::KeyLocks;
 use super::log::Log;
 use super::restore::LogReplay;
 use super::{DurableExecutor, DurableShared};
-use crate::config::{Config, EngineKind};
+use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
 use crate::handle::Handle;
 use crate::net::listeners::Listeners;
-use crate::service::{self, BoxedFuture, serve_with};
+use crate::service::serve_with;
+use crate::startup::{Server, Service, Startup};
 use crate::stats::Snapshot;
 
 /// The subdirectory of the data directory for an engine's own files.
@@ -83,51 +84,43 @@ pub async fn run_durable(
     started: impl FnOnce(Handle),
     shutdown: impl Future<Output = ()>,
 ) -> Result<Option<Snapshot>, DurableError> {
-    let (started, shutdown) = (Box::new(started), Box::pin(shutdown));
-    run_here(config, durability, listeners.into(), started, shutdown).await
+    durability
+        .run(Startup::new(config, listeners, started, shutdown))
+        .await
 }
 
-fn run_here<'a>(
-    config: Config,
-    durability: Durability,
-    listeners: Listeners,
-    started: service::OnStarted<'a>,
-    shutdown: BoxedFuture<'a, ()>,
-) -> BoxedFuture<'a, Result<Option<Snapshot>, DurableError>> {
-    let partitions = config.map.partitioning().partitions();
-    let max = config.max_memory_bytes;
-    match config.engine {
-        EngineKind::Partitioned => {
-            let engine = move |_: &Path| Ok(Partitioned::new(partitions, max));
-            Box::pin(serve(
-                config, durability, engine, listeners, started, shutdown,
-            ))
-        }
-        EngineKind::Dashmap => {
-            let engine = move |_: &Path| Ok(Dashmap::new(partitions, max));
-            Box::pin(serve(
-                config, durability, engine, listeners, started, shutdown,
-            ))
-        }
-        #[cfg(feature = "lsm")]
-        EngineKind::Lsm(memory) => {
-            let engine = move |files: &Path| batchkv_store::Lsm::open(files, partitions, memory);
-            Box::pin(serve(
-                config, durability, engine, listeners, started, shutdown,
-            ))
-        }
+impl Service for Durability {
+    type Totals = Option<Snapshot>;
+    type Error = DurableError;
+
+    fn run(self, startup: Startup<'_>) -> Server<'_, Self> {
+        startup.start(self)
+    }
+
+    async fn serve<E: Exportable>(
+        self,
+        startup: Startup<'_>,
+        engine: impl Fn(u32) -> E + Send + 'static,
+    ) -> Result<Option<Snapshot>, DurableError> {
+        restore_and_serve(self, startup, move |_, partitions| Ok(engine(partitions))).await
+    }
+
+    #[cfg(feature = "lsm")]
+    async fn serve_on_disk<E: Exportable>(
+        self,
+        startup: Startup<'_>,
+        open: impl FnOnce(&Path, u32) -> io::Result<E> + Send + 'static,
+    ) -> Result<Option<Snapshot>, DurableError> {
+        restore_and_serve(self, startup, open).await
     }
 }
 
-async fn serve<E: Exportable>(
-    config: Config,
+async fn restore_and_serve<E: Exportable>(
     durability: Durability,
-    engine: impl FnOnce(&Path) -> io::Result<E> + Send + 'static,
-    listeners: Listeners,
-    started: impl FnOnce(Handle),
-    shutdown: impl Future<Output = ()>,
+    startup: Startup<'_>,
+    engine: impl FnOnce(&Path, u32) -> io::Result<E> + Send + 'static,
 ) -> Result<Option<Snapshot>, DurableError> {
-    let mut shutdown = std::pin::pin!(shutdown);
+    let (config, mut shutdown) = (startup.config, startup.shutdown);
     let (read, started_from) = oneshot::channel();
     let reading = {
         let config = config.clone();
@@ -153,7 +146,14 @@ async fn serve<E: Exportable>(
     let committing = Builder::new()
         .name("commit".to_owned())
         .spawn(move || committer.run())?;
-    let served = serve_with(config, executor, listeners, started, shutdown).await;
+    let served = serve_with(
+        config,
+        executor,
+        startup.listeners,
+        startup.started,
+        shutdown,
+    )
+    .await;
     shared.log.close();
     match committing.join() {
         Ok(committed) => committed.map_err(DurableError::Disk)?,
@@ -167,11 +167,12 @@ async fn serve<E: Exportable>(
 /// The restored store, and the committer of its log.
 type StartedStore<E> = (Arc<DurableShared<E, Arc<Disk>>>, Committer<E>);
 
-/// Locks the directory and restores its records into an engine. `engine` gets the path for the engine's own files.
+/// Locks the directory and restores its records into an engine. `engine` gets the path for the engine's own files, and
+/// the number of partitions.
 fn start<E: Exportable>(
     config: &Config,
     durability: Durability,
-    engine: impl FnOnce(&Path) -> io::Result<E>,
+    engine: impl FnOnce(&Path, u32) -> io::Result<E>,
 ) -> Result<StartedStore<E>, DurableError> {
     let directory = &durability.directory;
     let refused = |cause| DurableError::Directory {
@@ -179,7 +180,8 @@ fn start<E: Exportable>(
         cause,
     };
     let disk = Arc::new(Disk::take(directory).map_err(refused)?);
-    let engine = engine(&directory.join(ENGINE_FILES)).map_err(refused)?;
+    let partitions = config.map.partitioning().partitions();
+    let engine = engine(&directory.join(ENGINE_FILES), partitions).map_err(refused)?;
     let (journal, recovered) = read(config, &durability, &disk, &engine)?;
     check_files(&engine, recovered.checkpoint).map_err(refused)?;
     let Durability {
@@ -201,7 +203,7 @@ fn start<E: Exportable>(
     });
     let store = Arc::new(DurableStore {
         shared: Arc::clone(&shared),
-        partitions: config.map.partitioning().partitions(),
+        partitions,
         disk,
         id,
         stop: AtomicBool::new(false),

@@ -10,18 +10,19 @@ use batchkv_cluster::node::{EndReason, JoinMode, NodeSettings, StartError};
 use batchkv_consensus::LeaderCheck;
 use batchkv_journal::Durability;
 use batchkv_protocol::operator::ClusterStatus;
-use batchkv_store::{Dashmap, Exportable, Partitioned};
+use batchkv_store::Exportable;
 use batchkv_telemetry::{Container, machine};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::host_load::HostLoad;
 use super::{Member, ReplicatedExecutor};
-use crate::config::{Config, EngineKind};
+use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
 use crate::handle::{Handle, Observer};
 use crate::net::listeners::Listeners;
-use crate::service::{BoxedFuture, OnStarted, serve_with};
+use crate::service::serve_with;
+use crate::startup::{Server, Service, Startup};
 use crate::stats::Snapshot;
 
 /// How often the server reports its load to the other servers.
@@ -88,48 +89,39 @@ pub async fn run_member(
     started: impl FnOnce(Handle),
     shutdown: impl Future<Output = ()>,
 ) -> Result<Option<Snapshot>, MemberError> {
-    let (started, shutdown) = (Box::new(started), Box::pin(shutdown));
-    run_here(config, membership, listeners.into(), started, shutdown).await
+    membership
+        .run(Startup::new(config, listeners, started, shutdown))
+        .await
 }
 
-fn run_here<'a>(
-    config: Config,
-    membership: Membership,
-    listeners: Listeners,
-    started: OnStarted<'a>,
-    shutdown: BoxedFuture<'a, ()>,
-) -> BoxedFuture<'a, Result<Option<Snapshot>, MemberError>> {
-    let max = config.max_memory_bytes;
-    match config.engine {
-        EngineKind::Partitioned => {
-            let engine = move |partitions| Partitioned::new(partitions, max);
-            Box::pin(serve_member(
-                config, membership, engine, listeners, started, shutdown,
-            ))
-        }
-        EngineKind::Dashmap => {
-            let engine = move |partitions| Dashmap::new(partitions, max);
-            Box::pin(serve_member(
-                config, membership, engine, listeners, started, shutdown,
-            ))
-        }
-        #[cfg(feature = "lsm")]
-        EngineKind::Lsm(_) => {
-            let refused = crate::service::needs_directory().into();
-            Box::pin(std::future::ready(Err(refused)))
-        }
+impl Service for Membership {
+    type Totals = Option<Snapshot>;
+    type Error = MemberError;
+
+    fn run(self, startup: Startup<'_>) -> Server<'_, Self> {
+        startup.start(self)
+    }
+
+    async fn serve<E: Exportable>(
+        self,
+        startup: Startup<'_>,
+        engine: impl Fn(u32) -> E + Clone + Send + 'static,
+    ) -> Result<Option<Snapshot>, MemberError> {
+        join_and_serve(self, startup, engine).await
     }
 }
 
-async fn serve_member<E: Exportable>(
-    mut config: Config,
+async fn join_and_serve<E: Exportable>(
     membership: Membership,
+    startup: Startup<'_>,
     engine: impl Fn(u32) -> E + Clone + Send + 'static,
-    listeners: Listeners,
-    started: impl FnOnce(Handle),
-    shutdown: impl Future<Output = ()>,
 ) -> Result<Option<Snapshot>, MemberError> {
-    let mut shutdown = std::pin::pin!(shutdown);
+    let Startup {
+        mut config,
+        listeners,
+        started,
+        mut shutdown,
+    } = startup;
     let (read_by, drain_within) = (membership.read_by, membership.drain_within);
     let member = tokio::select! {
         member = become_member(&membership, &listeners, config.threads, engine) => Arc::new(member?),
