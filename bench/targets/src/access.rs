@@ -6,7 +6,7 @@ use batchkv_security::Credentials;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::address::StoreAddress;
+use crate::endpoint::Endpoint;
 use crate::relay::StoreConnection;
 use crate::store::{Fault, Received, StoreProtocol, StoreStream};
 
@@ -21,7 +21,7 @@ const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
 /// The address of a store, and what it takes to use it.
 pub(crate) struct StoreAccess {
-    pub(crate) address: StoreAddress,
+    pub(crate) endpoint: Endpoint,
     pub(crate) options: Vec<String>,
     pub(crate) credentials: Credentials,
 }
@@ -29,7 +29,7 @@ pub(crate) struct StoreAccess {
 impl StoreAccess {
     /// Whether the store can go on without a server: then the address has several.
     pub(crate) fn fails_over(&self) -> bool {
-        self.address.hosts.len() > 1
+        self.endpoint.hosts.len() > 1
     }
 
     /// Connects to all servers that hold a part of the keys.
@@ -80,13 +80,13 @@ impl StoreAccess {
 
     /// Connects to the first server of the address that answers.
     async fn open_first<P: StoreProtocol>(&self) -> Result<StoreConnection<P>, Fault> {
-        if self.address.has_tls == self.credentials.is_plain() {
+        if self.endpoint.has_tls == self.credentials.is_plain() {
             let cure = "TLS needs both the scheme with an s, like rediss://, and the authority of the store's certificate, --tls-ca FILE";
             return Err(Fault::new(cure));
         }
         let protocol = P::new(&self.options).map_err(Fault::new)?;
         let mut opened = Err(Fault::new("its address is empty"));
-        for host in &self.address.hosts {
+        for host in &self.endpoint.hosts {
             opened = self.open_one(protocol.clone(), host).await;
             if opened.is_ok() {
                 break;
@@ -112,7 +112,7 @@ impl StoreAccess {
                 socket: self.credentials.secure(host, socket).await?,
                 received: Received::default(),
             };
-            protocol.open(&self.address, &mut stream).await?;
+            protocol.open(&self.endpoint, &mut stream).await?;
             Ok(StoreConnection::new(stream, protocol))
         };
         let opened = timeout(OPEN_TIME, opening).await;

@@ -3,18 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::endpoint::Endpoint;
 use crate::stores::{KINDS, StoreKind};
 
 /// `STORE://[[USER]:PASSWORD@]HOST[:PORT],...[/DATABASE]`, with TLS `STOREs://`. Its texts leave user and password out.
 #[derive(Clone)]
 pub struct StoreAddress {
     pub(crate) kind: &'static StoreKind,
-    pub(crate) has_tls: bool,
-    /// `host:port` of at least one server. If there are several, each can tell who has the records, or has them itself.
-    pub(crate) hosts: Vec<String>,
-    pub(crate) user: Option<String>,
-    pub(crate) password: Option<String>,
-    pub(crate) database: Option<String>,
+    pub(crate) endpoint: Endpoint,
 }
 
 impl FromStr for StoreAddress {
@@ -50,8 +46,7 @@ impl FromStr for StoreAddress {
             let part = part.filter(|part| !part.is_empty());
             part.map(percent_decoded).transpose()
         };
-        Ok(Self {
-            kind,
+        let endpoint = Endpoint {
             has_tls,
             hosts: { hosts.split(',') }
                 .map(|host| with_port(host, kind.port))
@@ -59,7 +54,8 @@ impl FromStr for StoreAddress {
             user: decoded(user)?,
             password: decoded(password)?,
             database: database.map(str::to_owned),
-        })
+        };
+        Ok(Self { kind, endpoint })
     }
 }
 
@@ -101,9 +97,14 @@ fn percent_decoded(text: &str) -> Result<String, String> {
 
 impl fmt::Display for StoreAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tls = if self.has_tls { "s" } else { "" };
-        write!(f, "{}{tls}://{}", self.kind.scheme, self.hosts.join(","))?;
-        match &self.database {
+        let tls = if self.endpoint.has_tls { "s" } else { "" };
+        write!(
+            f,
+            "{}{tls}://{}",
+            self.kind.scheme,
+            self.endpoint.hosts.join(",")
+        )?;
+        match &self.endpoint.database {
             Some(database) => write!(f, "/{database}"),
             None => Ok(()),
         }
@@ -136,7 +137,7 @@ mod tests {
             assert_eq!(format!("{address} {address:?}"), format!("{shown} {shown}"));
         }
         let address = parsed("redis://me:a%40b@kv1").ok();
-        let login = address.map(|address| (address.user, address.password));
+        let login = address.map(|address| (address.endpoint.user, address.endpoint.password));
         assert_eq!(login, Some((Some("me".into()), Some("a@b".into()))));
         for (typed, words) in [
             ("kv1:6379", "allowed are redis://"),

@@ -5,9 +5,10 @@
 //!         <--- answer frames ---       <--- replies ---
 //! ```
 //!
-//! - `target`: listens for the driver on the loopback interface, says hello and reports the store's status.
+//! - `target`: the interface for the driver.
+//! - `listener`: listens for the driver on the loopback interface, says hello and reports the store's status.
 //! - `relay`: translates operations and answers, and moves the bytes.
-//! - `address`: `redis://127.0.0.1:6379`. `access` connects to it, again after a failover.
+//! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover.
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.
 //!
 //! A relay is a future in the driver's own threads. So the driver's checks of its own load include it.
@@ -17,6 +18,8 @@
 mod access;
 pub mod address;
 mod connection;
+mod endpoint;
+mod listener;
 mod relay;
 mod store;
 mod stores;

@@ -10,7 +10,7 @@ use batchkv_security::SecureStream;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::address::StoreAddress;
+use crate::endpoint::Endpoint;
 
 /// A connection to a store, plain or by TLS.
 pub(crate) type StoreSocket = SecureStream<TcpStream>;
@@ -134,7 +134,7 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
     /// Logs in on a new connection, and makes sure that the store speaks this protocol.
     fn open(
         &mut self,
-        address: &StoreAddress,
+        endpoint: &Endpoint,
         store: &mut StoreStream,
     ) -> impl Future<Output = Result<(), Fault>> + Send;
 

@@ -2,10 +2,10 @@
 
 use crate::api::answers::Answers;
 use crate::api::batch::Batch;
-use crate::api::client_builder::ClientBuilder;
-use crate::api::single_operations::OperationQueues;
+use crate::api::operation_queues::OperationQueues;
+pub use crate::api::options::{DEADLINE, Options};
 use crate::cluster::group_sender::CONNECTIONS_PER_TURN;
-use crate::cluster::{ExactlyOnce, Reads, Retries};
+use crate::cluster::{ExactlyOnce, Retries};
 use crate::error::{ConnectError, ConnectionError};
 use crate::net::connect::{ConnectOptions, Greeting, greet_each, random_id};
 use crate::net::connection::FinalCounts;
@@ -14,64 +14,14 @@ use crate::routing::at_most_once::AtMostOnce;
 use crate::routing::host_checks::{check_hosts, check_seeds};
 use crate::routing::routing_table::RoutingTable;
 use crate::wire::pipelined_request::PipelinedRequest;
-use batchkv_protocol::{Ack, Refusal};
+use batchkv_protocol::Refusal;
 use std::iter;
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Default of [`Options::deadline`].
-pub const DEADLINE: Duration = Duration::from_secs(10);
-
 /// Longer deadlines are as good as none, and a clock could not count them.
 const DEADLINE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// How a [`Client`] connects. [`Client::builder`] changes single settings.
-///
-/// ```
-/// use batchkv_client::Options;
-/// use std::time::Duration;
-///
-/// let options = Options {
-///     deadline: Duration::from_secs(2),
-///     ..Options::default()
-/// };
-/// assert_eq!(options.connections_per_server.get(), 1);
-/// ```
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// How the client makes and keeps each connection. The client sets `maps` and `cluster` itself, and `client_id`
-    /// if it is `None`.
-    pub connect: ConnectOptions,
-    /// Number of connections to each server; batches use them in turn. A server serves each connection on one of its
-    /// threads, so more connections than server threads gain nothing. A member of a cluster gets twice as many: reads have
-    /// their own, so they do not wait for writes.
-    pub connections_per_server: NonZeroUsize,
-    /// How long a batch may wait and retry, at most a year:
-    /// - for a lost connection to be made again;
-    /// - for the next owner of a partition, after a server refused a group because it no longer owns the partition;
-    /// - in a cluster, for every group without a final answer, which the client resends until then. A large batch may take longer
-    ///   as long as some of its groups are answered in this time.
-    pub deadline: Duration,
-    /// Which replicas of a cluster serve groups without writes. Servers outside a cluster have one copy of each record.
-    pub reads: Reads,
-    /// How many replicas of a cluster must have a write before the client gets its answer.
-    pub ack: Ack,
-}
-
-impl Default for Options {
-    /// One connection to each server, [`DEADLINE`], linearizable reads and writes acknowledged by a majority.
-    fn default() -> Self {
-        Self {
-            connect: ConnectOptions::default(),
-            connections_per_server: NonZeroUsize::MIN,
-            deadline: DEADLINE,
-            reads: Reads::default(),
-            ack: Ack::default(),
-        }
-    }
-}
 
 /// Connections to all servers. Clones share them, and any number of operations and batches may be in flight.
 ///
@@ -133,11 +83,6 @@ enum SendPath {
 }
 
 impl Client {
-    /// Settings for a new client, which begin with the defaults.
-    pub fn builder() -> ClientBuilder {
-        ClientBuilder::default()
-    }
-
     /// Connects to the servers at `hosts` (`host:port`) and checks that they belong together. Which hosts to name depends on
     /// the servers:
     /// - Servers with a fixed map: all of them, in the order of their numbers.

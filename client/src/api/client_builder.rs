@@ -29,6 +29,13 @@ pub struct ClientBuilder {
     options: Options,
 }
 
+impl Client {
+    /// Settings for a new client, which begin with the defaults.
+    pub fn builder() -> ClientBuilder {
+        ClientBuilder::default()
+    }
+}
+
 impl ClientBuilder {
     /// How long an operation may wait and retry; default [`DEADLINE`](crate::client::DEADLINE). See [`Options::deadline`].
     pub fn deadline(mut self, deadline: Duration) -> Self {

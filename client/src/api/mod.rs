@@ -6,6 +6,8 @@ pub mod client;
 pub(crate) mod client_builder;
 pub mod operation_error;
 pub(crate) mod operation_queue;
+pub(crate) mod operation_queues;
+pub(crate) mod options;
 pub(crate) mod readable_bytes;
 pub(crate) mod single_operations;
 pub(crate) mod value_buffer;

@@ -7,11 +7,9 @@ use crate::api::answers::{Answers, Outcome};
 use crate::api::batch::{Batch, BatchError};
 use crate::api::client::{Client, ClientShared};
 use crate::api::operation_error::{OperationError, ServerFailures};
-use crate::api::operation_queue::{
-    Admission, BatchSender, LoneOperation, OperationQueue, PendingOperation,
-};
+use crate::api::operation_queue::{Admission, BatchSender, LoneOperation, PendingOperation};
+use crate::api::operation_queues::Kind;
 use crate::error::{ConnectionError, Loss};
-use crate::routing::routing_table::RoutingTable;
 use batchkv_protocol::Refusal;
 use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
 use bytes::Bytes;
@@ -47,46 +45,6 @@ pub struct VersionedValue {
     pub value: Bytes,
     /// The record's version, for [`Client::put_if`].
     pub version: u64,
-}
-
-/// Operations of one kind travel together. Writes would delay reads, and a group has versions or none.
-#[derive(Debug, Clone, Copy)]
-enum Kind {
-    Get,
-    GetWithVersion,
-    /// A put or a delete.
-    Put,
-    PutIf,
-}
-
-const KINDS: usize = 4;
-
-/// The queues of a client: one for each kind and each destination.
-#[derive(Debug)]
-pub(crate) struct OperationQueues {
-    queues: Box<[Arc<OperationQueue>]>,
-    /// Whether a partition is a destination. Outside a cluster a server is one.
-    by_partition: bool,
-}
-
-impl OperationQueues {
-    pub(crate) fn new(routes: &RoutingTable, by_partition: bool) -> Self {
-        let queues = routes.live().partitioning().partitions() as usize * KINDS;
-        Self {
-            queues: (0..queues).map(|_| Arc::default()).collect(),
-            by_partition,
-        }
-    }
-
-    fn queue(&self, routes: &RoutingTable, key: &[u8], kind: Kind) -> &Arc<OperationQueue> {
-        let partition = routes.live().partition_of(key);
-        let destination = match routes.live().ownership(partition) {
-            Some(known) if !self.by_partition => known.owner,
-            _ => partition,
-        };
-        // The number of queues is a power of two. If two servers share one, their operations still reach the right server.
-        &self.queues[(destination as usize * KINDS + kind as usize) & (self.queues.len() - 1)]
-    }
 }
 
 /// # Single operations

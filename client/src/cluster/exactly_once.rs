@@ -8,7 +8,7 @@ use super::outbox::{Outbox, OutboxTicket};
 use super::shared_group::{PartSender, SharedGroup};
 use crate::api::answers::Answers;
 use crate::api::batch::Batch;
-use crate::api::client::Options;
+use crate::api::options::Options;
 use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;

@@ -24,6 +24,7 @@ mod partition_session;
 pub mod retry_policy;
 mod shared_group;
 
+pub use crate::api::options::Reads;
 pub(crate) use exactly_once::ExactlyOnce;
 pub use group_request::GroupRequest;
 pub use group_sender::GroupSender;
@@ -31,27 +32,6 @@ pub use partition_group::PartitionGroup;
 
 #[doc(hidden)]
 pub use crate::old_names::cluster::*;
-
-/// From where gets of groups without writes may be read.
-///
-/// ```no_run
-/// # async fn example() -> Result<(), batchkv_client::ConnectError> {
-/// use batchkv_client::{Client, Reads};
-///
-/// let hosts = ["10.0.0.1:8080", "10.0.0.2:8080"];
-/// let client = Client::builder().reads(Reads::Any).connect(&hosts).await?;
-/// # Ok(())
-/// # }
-/// ```
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Reads {
-    /// From the leader, as of a moment between call and answer.
-    #[default]
-    Linearizable,
-    /// From any replica, as of an earlier moment: never earlier than what this client has read or written of the
-    /// partition before. How fresh it is stands in [`Answers::freshness`](crate::Answers::freshness).
-    Any,
-}
 
 /// What a client did to get its answers, over its whole life.
 ///

@@ -6,7 +6,7 @@ use super::group_request::GroupRequest;
 use super::group_sender::{GroupSender, SenderTask};
 use super::partition_group::{GroupRequirements, PartitionGroup};
 use crate::api::answers::RequestOutcomes;
-use crate::api::client::Options;
+use crate::api::options::Options;
 use crate::net::connection_pool::ConnectionPool;
 use crate::wire::operation_kind::{AnswerMismatch, OperationKind};
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};

@@ -30,18 +30,14 @@
 
 use crate::buffer::SendBuffer;
 use crate::frame::{LENGTH_BYTES, Malformed, TAG_LOGIN, TAG_OPERATOR_REQUEST};
-use crate::hello::{ClientHello, Login, OperatorHello, PeerHello, ServerHello};
+use crate::hello::{ClientHello, Hello, Login, OperatorHello, PeerHello, Role, ServerHello};
+pub use crate::hello::{MAGIC, VERSION};
 use crate::join::{JoinAnswer, JoinRequest};
 use crate::limits::{self, ADDRESS_BYTES_MAX, FRAME_BYTES, FRAME_BYTES_MAX, SERVERS_MAX};
 use crate::operator::{ClusterStatus, OperatorAnswer, OperatorRequest};
 use crate::partition_map::{Ownership, PartitionMap};
 use wincode::config::{Config, Configuration};
 use wincode::{SchemaRead, SchemaWrite};
-
-/// The first bytes of every hello.
-pub const MAGIC: [u8; 4] = *b"bkv1";
-/// The only version of the protocol that this crate supports.
-pub const VERSION: u16 = 1;
 
 /// The server answers [`Control::StatusRequest`].
 pub const FEATURE_STATUS: u64 = 1;
@@ -302,6 +298,61 @@ impl Control {
             Self::OperatorAnswer(answer) => answer.check().map(|()| control),
             Self::JoinRequest(request) => request.check().map(|()| control),
             _ => Ok(control),
+        }
+    }
+}
+
+impl Hello {
+    /// Appends the frame to `out`, after the bytes that are pending.
+    pub fn write(&self, out: &mut SendBuffer) {
+        Control::from(*self).write(out);
+    }
+
+    /// The hello in a control frame; `None` if the frame is another one, or its magic is wrong.
+    #[must_use]
+    pub fn from_control(control: &Control) -> Option<Self> {
+        let (magic, hello) = match control {
+            Control::ClientHello(said) => (said.magic, Self::from(said)),
+            Control::PeerHello(said) => (said.magic, Self::from(said)),
+            Control::OperatorHello(said) => (said.magic, Self::from(said)),
+            _ => return None,
+        };
+        (magic == MAGIC).then_some(hello)
+    }
+}
+
+impl From<Hello> for Control {
+    fn from(hello: Hello) -> Self {
+        let Hello {
+            version_min,
+            version_max,
+            features,
+            role,
+        } = hello;
+        let magic = MAGIC;
+        match role {
+            Role::Client { id } => Self::ClientHello(ClientHello {
+                magic,
+                version_min,
+                version_max,
+                features,
+                client_id: id,
+            }),
+            Role::Peer { cluster, from, to } => Self::PeerHello(PeerHello {
+                magic,
+                version_min,
+                version_max,
+                features,
+                cluster,
+                from,
+                to,
+            }),
+            Role::Operator => Self::OperatorHello(OperatorHello {
+                magic,
+                version_min,
+                version_max,
+                features,
+            }),
         }
     }
 }

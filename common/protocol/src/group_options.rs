@@ -33,6 +33,7 @@
 //!   - This flag needs the feature [`FEATURE_SCANS`](crate::control::FEATURE_SCANS). Servers without it refuse the group.
 
 use crate::frame::{Malformed, within};
+pub use crate::limits::VERSION_BYTES;
 use crate::limits::{OPENING_BYTES, SCAN_RECORDS_MAX};
 use crate::wire::{Reader, VARINT_BYTES_MAX, put_varint};
 use wincode::{SchemaRead, SchemaWrite};
@@ -53,8 +54,6 @@ pub const OPENS: u8 = 32;
 pub const SCANS: u8 = 64;
 const KNOWN: u8 = SEQUENCE | ANY | ALL | LEADER | VERSIONS | OPENS | SCANS;
 
-/// Length of the version after a value.
-pub const VERSION_BYTES: usize = size_of::<u64>();
 /// The expected version of an unconditional put.
 pub const ANY_VERSION: u64 = u64::MAX;
 /// Bit in a put's version: the record gets this version, unless it already has this or a later one. The partition must

@@ -14,12 +14,15 @@
 //! A user of a server with users sends a login before its hello. Only TLS connections carry tokens, and servers without TLS do not
 //! know the frame. A wrong token ends the connection.
 
-use crate::buffer::SendBuffer;
-use crate::control::{Control, MAGIC, VERSION};
 use crate::limits;
 use crate::partition_map::Ownership;
 use std::fmt;
 use wincode::{SchemaRead, SchemaWrite};
+
+/// The first bytes of every hello.
+pub const MAGIC: [u8; 4] = *b"bkv1";
+/// The only version of the protocol that this crate supports.
+pub const VERSION: u16 = 1;
 
 /// The role of the peer that connects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,23 +68,6 @@ impl Hello {
             features,
             role,
         }
-    }
-
-    /// Appends the frame to `out`, after the bytes that are pending.
-    pub fn write(&self, out: &mut SendBuffer) {
-        Control::from(*self).write(out);
-    }
-
-    /// The hello in a control frame; `None` if the frame is another one, or its magic is wrong.
-    #[must_use]
-    pub fn from_control(control: &Control) -> Option<Self> {
-        let (magic, hello) = match control {
-            Control::ClientHello(said) => (said.magic, Self::from(said)),
-            Control::PeerHello(said) => (said.magic, Self::from(said)),
-            Control::OperatorHello(said) => (said.magic, Self::from(said)),
-            _ => return None,
-        };
-        (magic == MAGIC).then_some(hello)
     }
 
     /// Whether the peer supports this crate's version.
@@ -185,42 +171,6 @@ impl From<&OperatorHello> for Hello {
             version_max: said.version_max,
             features: said.features,
             role: Role::Operator,
-        }
-    }
-}
-
-impl From<Hello> for Control {
-    fn from(hello: Hello) -> Self {
-        let Hello {
-            version_min,
-            version_max,
-            features,
-            role,
-        } = hello;
-        let magic = MAGIC;
-        match role {
-            Role::Client { id } => Self::ClientHello(ClientHello {
-                magic,
-                version_min,
-                version_max,
-                features,
-                client_id: id,
-            }),
-            Role::Peer { cluster, from, to } => Self::PeerHello(PeerHello {
-                magic,
-                version_min,
-                version_max,
-                features,
-                cluster,
-                from,
-                to,
-            }),
-            Role::Operator => Self::OperatorHello(OperatorHello {
-                magic,
-                version_min,
-                version_max,
-                features,
-            }),
         }
     }
 }

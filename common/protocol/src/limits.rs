@@ -1,13 +1,14 @@
 //! Every limit of the protocol, in one place. The receiver checks data from a peer against these limits before it reserves
 //! memory for it.
 
-use crate::group_options::VERSION_BYTES;
 use std::time::Duration;
 
 /// Longest key, in bytes. The shortest has 1.
 pub const KEY_BYTES_MAX: usize = 65_535;
 /// Longest value, in bytes. The shortest has 0.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
+/// Length of the version after a value.
+pub const VERSION_BYTES: usize = size_of::<u64>();
 /// Longest value together with its version, as clusters store and send it, in bytes.
 pub const VERSIONED_VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX + VERSION_BYTES;
 

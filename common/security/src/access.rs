@@ -9,7 +9,6 @@
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -23,40 +22,13 @@ use crate::limits::{
     SESSION_BYTES, TOKEN_BYTES_MAX,
 };
 use crate::rights::Rights;
+use crate::server_settings::{ListenerKind, ServerFiles};
 use crate::stream::SecureStream;
 use crate::tls::{ClientSide, ServerSide};
 
 /// The first byte of a TLS connection. No other protocol of a server begins with it: it would be the length of a frame that is
 /// shorter than any hello, or no word.
 const TLS_HANDSHAKE: u8 = 0x16;
-
-/// The files by which a server knows itself and others.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServerFiles {
-    /// The server's certificate, followed by those that connect it to the authority, in PEM.
-    pub certificate: PathBuf,
-    /// Its key.
-    pub key: PathBuf,
-    /// The certificate of the cluster's own authority. Every certificate that it has signed gives all rights.
-    pub ca: PathBuf,
-    /// The [users](crate::users); `None`: clients need no token.
-    pub users: Option<PathBuf>,
-    /// Whether plain connections and clients without a token are let in, too.
-    pub is_optional: bool,
-}
-
-/// The peers that connect to a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ListenerKind {
-    /// Clients of a protocol that TLS does not name.
-    Clients,
-    /// Clients of HTTP/1.1.
-    Http,
-    /// Clients of gRPC.
-    Grpc,
-    /// Other servers, which must show a certificate.
-    Peers,
-}
 
 /// Decides who may connect. Clones share their state.
 #[derive(Clone, Default)]

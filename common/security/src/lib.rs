@@ -19,18 +19,18 @@ mod credentials;
 mod file_error;
 mod limits;
 mod rights;
+mod server_settings;
 mod stream;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 
-pub use access::{
-    AccessControl, ListenerKind, LoginFailed, PeerAccess, Rejected, ServerFiles, part,
-};
+pub use access::{AccessControl, LoginFailed, PeerAccess, Rejected, part};
 pub use blocking::BlockingStream;
 pub use credentials::{CredentialFiles, Credentials};
 pub use file_error::FileError;
 pub use limits::{FAILED_LOGIN_TIME, HANDSHAKE_TIME_MAX, RELOAD_TIME, TOKEN_BYTES_MAX};
 pub use rights::Rights;
+pub use server_settings::{ListenerKind, ServerFiles};
 pub use stream::SecureStream;
 #[cfg(feature = "tls")]
 pub use tls::users;

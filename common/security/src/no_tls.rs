@@ -7,8 +7,8 @@ use std::path::Path;
 use tokio::io::ReadBuf;
 
 use crate::Rights;
-use crate::access::{ListenerKind, ServerFiles};
 use crate::file_error::FileError;
+use crate::server_settings::{ListenerKind, ServerFiles};
 
 fn absent(path: &Path) -> FileError {
     FileError::new(path, "this program was built without TLS")

@@ -11,6 +11,7 @@ pub mod durable;
 pub mod pending;
 #[cfg(feature = "cluster")]
 pub mod replicated;
+pub(crate) mod request_reader;
 pub mod shared_map;
 
 use std::sync::Arc;
@@ -27,8 +28,8 @@ use batchkv_store::{Engine, Exportable, Usage, WindowOperation};
 use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::pending::PendingGroup;
+use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 use crate::executor::shared_map::SharedMap;
-use crate::native::request_reader::{WindowBuffer, WindowCursor};
 
 /// One group of a request: its header, and its operations in their wire format.
 #[derive(Debug, Clone, Copy)]

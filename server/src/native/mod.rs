@@ -3,6 +3,5 @@
 pub(crate) mod handshake;
 pub(crate) mod open_requests;
 pub(crate) mod protocol_error;
-pub(crate) mod request_reader;
 pub(crate) mod response_writer;
 pub mod session;

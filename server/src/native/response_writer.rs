@@ -9,7 +9,7 @@ use batchkv_protocol::{
 };
 
 use crate::executor::Executor;
-use crate::native::request_reader::{WindowBuffer, WindowCursor};
+use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 
 /// The arguments of one call of [`Session::advance`](crate::session::Session::advance).
 pub(crate) struct AdvanceContext<'t, X> {

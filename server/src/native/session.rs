@@ -25,12 +25,12 @@ use batchkv_security::{PeerAccess, Rights};
 use crate::executor::Executor;
 use crate::executor::admin_api::is_admin_request;
 use crate::executor::pending::{Completion, PendingGroupData, PendingGroups};
+pub use crate::executor::request_reader::WindowBuffer;
+use crate::executor::request_reader::WindowCursor;
 use crate::native::handshake::HandshakeResult;
 pub use crate::native::handshake::ServerIdentity;
 use crate::native::open_requests::{FinishedRequest, OpenRequests};
 use crate::native::protocol_error::{ProtocolError, write_error};
-pub use crate::native::request_reader::WindowBuffer;
-use crate::native::request_reader::WindowCursor;
 use crate::native::response_writer::{AdvanceContext, FrameHeader, ResponseWriter, StopReason};
 use crate::net::budget::Budget;
 

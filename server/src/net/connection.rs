@@ -14,6 +14,7 @@
 
 mod delayed_responses;
 pub(crate) mod protocol;
+mod response_queue;
 
 use std::cell::Cell;
 use std::io;
@@ -31,11 +32,12 @@ use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::executor::Executor;
-use crate::executor::commit_wait::{CommitWait, DelayedResponses, LogPosition};
+use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, OpenConnection, Stats};
 use protocol::{InputBuffer, OutputBuffer, OutputBuffers, Protocol};
+use response_queue::DelayedResponses;
 
 /// Capacity for requests: one full frame and the next.
 const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;

@@ -205,7 +205,10 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
     let metrics_listen = optional("--metrics-listen", &args.metrics_listen)?;
     let resp_listen = optional("--resp-listen", &args.resp_listen)?;
     check_has_all_keys("--resp-listen", &args.resp_listen, args.servers)?;
-    let gateway = args.gateway.validate(args.servers, optional)?;
+    let gateway = args.gateway.validate(|flag, text| {
+        check_has_all_keys(flag, text, args.servers)?;
+        optional(flag, text)
+    })?;
     let cluster = args.cluster.validate(&args, listen)?;
     let data = DataSettings::of(&args)?;
     let engine = engine(&args, cluster.is_some())?;
@@ -323,11 +326,7 @@ fn partition_map(args: &Args, is_member: bool) -> Result<PartitionMap, String> {
 }
 
 /// Checks that a server can answer for all keys, if the `flag` with the address `listen` needs that.
-pub(crate) fn check_has_all_keys(
-    flag: &str,
-    listen: &Option<String>,
-    servers: u32,
-) -> Result<(), String> {
+fn check_has_all_keys(flag: &str, listen: &Option<String>, servers: u32) -> Result<(), String> {
     match (listen, servers) {
         (None, _) | (_, 1) => Ok(()),
         (Some(_), servers) => Err(format!(

@@ -16,7 +16,6 @@ use batchkv_server::listeners::local_address;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use crate::args::check_has_all_keys;
 use crate::gateway_args::GatewayArgs;
 use crate::report::complain;
 
@@ -32,13 +31,8 @@ impl GatewayArgs {
     /// `address` checks the address of a flag.
     pub(crate) fn validate(
         &self,
-        servers: u32,
         address: impl Fn(&str, &Option<String>) -> Result<Option<SocketAddr>, String>,
     ) -> Result<GatewaySettings, String> {
-        let address = |flag, text: &Option<String>| {
-            check_has_all_keys(flag, text, servers)?;
-            address(flag, text)
-        };
         let grpc = address("--grpc-listen", &self.grpc_listen)?;
         let is_loopback = grpc.is_some_and(|address| address.ip().is_loopback());
         Ok(GatewaySettings {

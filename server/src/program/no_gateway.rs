@@ -26,7 +26,6 @@ pub(crate) struct GatewayThread(Infallible);
 impl GatewayArgs {
     pub(crate) fn validate(
         &self,
-        _servers: u32,
         _address: impl Fn(&str, &Option<String>) -> Result<Option<SocketAddr>, String>,
     ) -> Result<GatewaySettings, String> {
         features::check("--http-listen", self.http_listen.is_some(), false)?;

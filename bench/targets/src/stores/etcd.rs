@@ -9,7 +9,7 @@ use batchkv_protocol::{Answer, Counters, Operation};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::address::StoreAddress;
+use crate::endpoint::Endpoint;
 use crate::store::{Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number};
 
 const NAME: &str = "etcd";
@@ -120,7 +120,7 @@ impl StoreProtocol for Etcd {
         })
     }
 
-    async fn open(&mut self, _: &StoreAddress, store: &mut StoreStream) -> Result<(), Fault> {
+    async fn open(&mut self, _: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
         match maintenance_status(store).await?["leader"].as_str() {
             None | Some("0") => Err(Fault::new("it has no leader")),
             Some(_) => Ok(()),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Counters, Operation, Refusal};
 
-use crate::address::StoreAddress;
+use crate::endpoint::Endpoint;
 use crate::store::{
     Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number,
     put_number, value,
@@ -44,7 +44,7 @@ impl StoreProtocol for Memcached {
         }
     }
 
-    async fn open(&mut self, _: &StoreAddress, store: &mut StoreStream) -> Result<(), Fault> {
+    async fn open(&mut self, _: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
         // Only versions with meta commands know this one.
         store
             .ask(b"mn\r\n", |received| match line(received)? {

@@ -4,18 +4,23 @@ mod etcd;
 mod memcached;
 mod redis;
 
+use std::pin::Pin;
+use std::sync::Arc;
+
 use tokio::net::TcpListener;
 
+use crate::listener::{self, TargetState};
 use crate::store::{Fault, StoreProtocol};
-use crate::target::{self, BoxFuture, Target};
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A store's scheme, port and functions.
 pub(crate) struct StoreKind {
     pub(crate) scheme: &'static str,
     pub(crate) port: u16,
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
-    pub(crate) check: fn(Target) -> BoxFuture<Result<(), Fault>>,
-    pub(crate) serve: fn(Target, TcpListener, [u8; 16]) -> BoxFuture<()>,
+    pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
+    pub(crate) serve: fn(Arc<TargetState>, TcpListener, [u8; 16]) -> BoxFuture<()>,
 }
 
 const fn kind<P: StoreProtocol>() -> StoreKind {
@@ -23,8 +28,8 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
         scheme: P::SCHEME,
         port: P::PORT,
         check_options: |options| P::new(options).map(drop),
-        check: |target| Box::pin(target::check::<P>(target)),
-        serve: |target, listener, id| Box::pin(target::serve::<P>(target, listener, id)),
+        check: |target| Box::pin(listener::check::<P>(target)),
+        serve: |target, listener, id| Box::pin(listener::serve::<P>(target, listener, id)),
     }
 }
 

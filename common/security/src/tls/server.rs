@@ -12,8 +12,8 @@ use super::client::{ClientSide, check_signed};
 use super::session::{TlsSession, explained};
 use super::users::Users;
 use super::{Identity, certificate, provider, roots};
-use crate::access::{ListenerKind, ServerFiles};
 use crate::file_error::FileError;
+use crate::server_settings::{ListenerKind, ServerFiles};
 
 /// The contents of a server's files.
 pub(crate) struct ServerSide {

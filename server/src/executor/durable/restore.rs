@@ -1,5 +1,6 @@
 //! Restores the store's content from the checkpoint and the log at a start.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use batchkv_journal::{IN_FILES, MEMBER, Progress, Replay};
@@ -7,7 +8,6 @@ use batchkv_protocol::{AnswerBuffer, Counters, PartitionMap, Position};
 use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
 
 use super::log_record;
-use super::service::server_of;
 
 /// Executes the rows of a checkpoint or log on an engine.
 pub(super) struct LogReplay<'a, E> {
@@ -102,4 +102,23 @@ impl<E: Exportable> Replay for LogReplay<'_, E> {
     fn progress(&mut self, bytes: u64) {
         self.progress.add(bytes);
     }
+}
+
+/// A name for a new store of server `index` of `servers`.
+pub(super) fn store_name([index, servers]: [u32; 2]) -> [u8; 16] {
+    let mut name = [0; 16];
+    let random = RandomState::new().hash_one("store");
+    name[..8].copy_from_slice(&random.to_le_bytes());
+    name[8..12].copy_from_slice(&index.to_le_bytes());
+    name[12..].copy_from_slice(&servers.to_le_bytes());
+    name
+}
+
+/// The server whose store has this name: its index, and the number of servers.
+fn server_of(store: [u8; 16]) -> [u32; 2] {
+    let [.., a, b, c, d, e, f, g, h] = store;
+    [
+        u32::from_le_bytes([a, b, c, d]),
+        u32::from_le_bytes([e, f, g, h]),
+    ]
 }

@@ -1,6 +1,5 @@
 //! [`run_durable`]: restores the store from a data directory, and runs a server that keeps its records there.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use super::checkpoint::{Checkpointer, DurableStore};
 use super::committer::Committer;
 use super::key_locks::KeyLocks;
 use super::log::Log;
-use super::restore::LogReplay;
+use super::restore::{LogReplay, store_name};
 use super::{DurableExecutor, DurableShared};
 use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
@@ -270,23 +269,4 @@ fn check_files(engine: &impl Exportable, checkpoint: Option<u64>) -> io::Result<
 fn place(config: &Config) -> [u32; 2] {
     let owners = config.map.partitions().iter().map(|known| known.owner);
     [config.server_index, owners.max().unwrap_or(0) + 1]
-}
-
-/// A name for a new store of server `index` of `servers`.
-fn store_name([index, servers]: [u32; 2]) -> [u8; 16] {
-    let mut name = [0; 16];
-    let random = RandomState::new().hash_one("store");
-    name[..8].copy_from_slice(&random.to_le_bytes());
-    name[8..12].copy_from_slice(&index.to_le_bytes());
-    name[12..].copy_from_slice(&servers.to_le_bytes());
-    name
-}
-
-/// The server whose store has this name: its index, and the number of servers.
-pub(super) fn server_of(store: [u8; 16]) -> [u32; 2] {
-    let [.., a, b, c, d, e, f, g, h] = store;
-    [
-        u32::from_le_bytes([a, b, c, d]),
-        u32::from_le_bytes([e, f, g, h]),
-    ]
 }

@@ -1,9 +1,10 @@
 //! Answers that [wait for their log position](crate::commit_wait), and the work of their connection meanwhile.
 
 use super::protocol::{OutputBuffer, Protocol};
+use super::response_queue::{ServedFrames, keep};
 use super::{Connection, ConnectionEnd};
 use crate::executor::Executor;
-use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision, ServedFrames, keep};
+use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::native::session::Progress;
 use crate::stats::CloseReason;
 

@@ -11,7 +11,6 @@ use batchkv_protocol::{Counters, ReceiveBuffer, SendBuffer};
 use batchkv_security::PeerAccess;
 
 use crate::executor::Executor;
-use crate::executor::commit_wait::SpareBuffers;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{Progress, Session, WindowBuffer};
@@ -48,6 +47,9 @@ pub(crate) trait OutputBuffer: Default {
         self.pending().is_empty()
     }
 }
+
+/// Empty buffers of former delayed answers, for reuse by the thread's connections.
+pub(crate) type SpareBuffers<B> = Vec<B>;
 
 /// The output buffers that the connections of a thread share, one set for each protocol.
 pub(crate) struct OutputBuffers<B> {

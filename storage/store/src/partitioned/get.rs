@@ -2,7 +2,7 @@
 
 use super::bucket::{self, Slot};
 use super::table::{Finding, Lookup};
-use super::window::Hint;
+use super::table::Hint;
 use super::words::copy_out;
 use super::{DISTURBED_MAX, Partitioned};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Position};

@@ -8,7 +8,6 @@ use super::bucket::{self, Content, Guard, Slot};
 use super::key::{Key, Secrets};
 use super::locator::Locator;
 use super::slab::Slab;
-use super::window::Hint;
 use super::words::{LINE_BYTES, Line};
 use crate::engine::OutOfMemory;
 use crate::system::{AtomicU64, Mutex};
@@ -346,3 +345,14 @@ impl<'s, 'k> Lookup<'s, 'k> {
 
 #[cfg(test)]
 mod tests;
+
+/// The place of a key's record at the time when its bucket had this version.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Hint<'s, 'k> {
+    pub(super) key: Key<'k>,
+    /// The first line of the key's bucket.
+    pub(super) head: &'s Line,
+    /// The bucket's version; `NO_VERSION` of `window.rs` if no record was found.
+    pub(super) version: u64,
+    pub(super) locator: Locator,
+}

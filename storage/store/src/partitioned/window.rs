@@ -8,8 +8,8 @@ use super::Partitioned;
 use super::bucket;
 use super::key::Key;
 use super::locator::Locator;
-use super::table::Lookup;
-use super::words::{LINE_BYTES, Line};
+use super::table::{Hint, Lookup};
+use super::words::LINE_BYTES;
 use crate::engine::{WINDOW_OPERATIONS, WindowOperation, answer_delete, answer_put};
 use crate::system::prefetch;
 use batchkv_protocol::{AnswerSink, Counters, Operation};
@@ -18,17 +18,6 @@ use batchkv_protocol::{AnswerSink, Counters, Operation};
 const PREFETCH_BYTES_MAX: usize = 4 * LINE_BYTES;
 /// A version that no bucket has: even, and too large to be reached by counting.
 const NO_VERSION: u64 = u64::MAX - 1;
-
-/// The place of a key's record at the time when its bucket had this version.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Hint<'s, 'k> {
-    pub(super) key: Key<'k>,
-    /// The first line of the key's bucket.
-    pub(super) head: &'s Line,
-    /// The bucket's version; [`NO_VERSION`] if no record was found.
-    pub(super) version: u64,
-    pub(super) locator: Locator,
-}
 
 impl Hint<'_, '_> {
     /// Whether the record is still there, and all data that was read from it is still true.

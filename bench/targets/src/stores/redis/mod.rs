@@ -18,7 +18,7 @@ use batchkv_protocol::{Answer, Operation, Refusal};
 
 use self::slots::Slots;
 use self::value::{Value, ask};
-use crate::address::StoreAddress;
+use crate::endpoint::Endpoint;
 use crate::store::{
     Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number, put_number, value,
 };
@@ -135,9 +135,9 @@ impl StoreProtocol for Redis {
         Ok(redis)
     }
 
-    async fn open(&mut self, address: &StoreAddress, store: &mut StoreStream) -> Result<(), Fault> {
-        let login = log_in(address, store).await?;
-        let database = address.database.as_deref();
+    async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+        let login = log_in(endpoint, store).await?;
+        let database = endpoint.database.as_deref();
         if self.primary.is_none() {
             self.primary = sentinels::primary(store, database).await?;
             if self.primary.is_some() {
@@ -330,12 +330,12 @@ impl Due {
 }
 
 /// Sends user and password, if there are any. Returns the reply.
-async fn log_in(address: &StoreAddress, store: &mut StoreStream) -> Result<Value, Fault> {
+async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<Value, Fault> {
     let variable = env::var(PASSWORD_VARIABLE).ok();
-    let Some(password) = address.password.as_deref().or(variable.as_deref()) else {
+    let Some(password) = endpoint.password.as_deref().or(variable.as_deref()) else {
         return Ok(Value::Nothing);
     };
-    let words = ["AUTH"].into_iter().chain(address.user.as_deref());
+    let words = ["AUTH"].into_iter().chain(endpoint.user.as_deref());
     let words: Vec<&str> = words.chain([password]).collect();
     ask(store, &words).await
 }

@@ -1,0 +1,12 @@
+//! The parts of a store's address that connections use.
+
+/// The servers of a store, and the login there. It has no `Debug`, which would show the password.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) has_tls: bool,
+    /// `host:port` of at least one server. If there are several, each has the records or names the server that has them.
+    pub(crate) hosts: Vec<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    pub(crate) database: Option<String>,
+}

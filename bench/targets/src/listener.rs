@@ -1,0 +1,157 @@
+//! Accepts the driver's connections, answers their hello and their status requests, and starts their relays.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use batchkv_protocol::control::FEATURE_STATUS;
+use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, Status};
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+use crate::access::StoreAccess;
+use crate::connection::DriverStream;
+use crate::relay::{Relay, StoreConnection};
+use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
+
+/// Pause after a connection could not be accepted, which happens when this process has too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+
+/// The state that a target shares with its connections.
+pub(crate) struct TargetState {
+    pub(crate) access: StoreAccess,
+    /// The records that the store had removed when it was first asked, and when it was last asked.
+    removed: Mutex<Option<[Removed; 2]>>,
+}
+
+impl TargetState {
+    pub(crate) fn new(access: StoreAccess) -> Self {
+        let removed = Mutex::new(None);
+        Self { access, removed }
+    }
+
+    pub(crate) fn removed(&self) -> MutexGuard<'_, Option<[Removed; 2]>> {
+        let removed = self.removed.lock();
+        removed.expect("nothing panics while it holds the lock")
+    }
+
+    fn note(&self, removed: Removed) {
+        let mut known = self.removed();
+        let first = known.map_or(removed, |[first, _]| first);
+        *known = Some([first, removed]);
+    }
+}
+
+/// See [`Target::check`](crate::Target::check).
+pub(crate) async fn check<P: StoreProtocol>(target: Arc<TargetState>) -> Result<(), Fault> {
+    target.access.open::<P>().await.map(drop)
+}
+
+/// See [`Target::serve`](crate::Target::serve).
+pub(crate) async fn serve<P: StoreProtocol>(
+    target: Arc<TargetState>,
+    listener: TcpListener,
+    client_id: [u8; 16],
+) {
+    loop {
+        match listener.accept().await {
+            Ok((socket, _)) => {
+                let target = Arc::clone(&target);
+                tokio::spawn(async move {
+                    let mut driver = DriverStream::new(socket);
+                    if let Err(fault) = converse::<P>(&target, &mut driver, client_id).await {
+                        driver.fail(&fault).await;
+                    }
+                });
+            }
+            Err(_) => sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+/// Serves a connection until the driver closes it. One that may ask for the status has no operations.
+async fn converse<P: StoreProtocol>(
+    target: &TargetState,
+    driver: &mut DriverStream,
+    client_id: [u8; 16],
+) -> Result<(), Fault> {
+    driver.socket.set_nodelay(true)?;
+    let offered = driver.take_hello(client_id).await?;
+    let access = &target.access;
+    let stores = access.open::<P>().await?;
+    driver
+        .say_hello(offered, stores[0].protocol.threads())
+        .await?;
+    match offered & FEATURE_STATUS {
+        0 => relay(access, Relay::new(driver, stores)).await,
+        _ => send_status(target, driver, stores).await,
+    }
+}
+
+/// Relays operations until the driver closes the connection. If the store loses a server and can go on, so does the relay.
+async fn relay<P: StoreProtocol>(
+    access: &StoreAccess,
+    mut relay: Relay<'_, P>,
+) -> Result<(), Fault> {
+    loop {
+        let (servers, answered) = (relay.servers().to_vec(), relay.answered());
+        let ended = tokio::select! {
+            ended = relay.run() => ended,
+            () = access.moved::<P>(&servers), if access.fails_over() => {
+                Err(Fault::lost("it has another primary now"))
+            }
+        };
+        match ended {
+            // A server that answers nothing is none to go on with, unless others have named it.
+            Err(fault)
+                if fault.is_loss
+                    && access.fails_over()
+                    && (!servers.is_empty() || relay.is_idle() || relay.answered() > answered) =>
+            {
+                relay.leave_unsettled().await?;
+                relay.resume(access.reopen().await?);
+            }
+            ended => return ended,
+        }
+    }
+}
+
+async fn send_status<P: StoreProtocol>(
+    target: &TargetState,
+    driver: &mut DriverStream,
+    mut stores: Vec<StoreConnection<P>>,
+) -> Result<(), Fault> {
+    while let Some(asked) = driver.control().await? {
+        let answer = match asked {
+            Control::StatusRequest => {
+                let mut sum = StoreStatus::default();
+                for store in &mut stores {
+                    sum.add(store.protocol.status(&mut store.stream).await?);
+                }
+                target.note(sum.removed);
+                Control::DetailedStatus(detailed(sum))
+            }
+            Control::CountersRequest => Control::Counters(Counters::default()),
+            _ => {
+                return Err(Fault::new(
+                    "unexpected frame on a connection for the status",
+                ));
+            }
+        };
+        driver.say(&answer).await?;
+    }
+    Ok(())
+}
+
+/// The status as a server of batchkv tells it. No store tells its machine.
+fn detailed(status: StoreStatus) -> DetailedStatus {
+    DetailedStatus {
+        full: FullStatus::from(Status {
+            unix_nanos: status.unix_nanos,
+            machine: 0,
+            threads_cpu_micros: status.threads_cpu_micros,
+        }),
+        counters: status.counters,
+        settings: status.settings,
+        cluster: None,
+    }
+}
