@@ -37,7 +37,7 @@ def test_a_copy_has_what_was_answered_before_it_and_is_a_store(engine: str, tmp_
         with subprocess.Popen(load, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as loading:
             for number, copy in enumerate(copies):
                 run("batchkv-client", "put", "key", f"value {number}", "--hosts", address)
-                assert "all is as it was written" in run("batchkv-admin", "backup", data, copy)
+                assert "all checksums match" in run("batchkv-admin", "backup", data, copy)
             loading.terminate()
         refused = run("batchkv-admin", "backup", data, copies[0], code=1)
         assert str(copies[0]) in refused
@@ -46,7 +46,7 @@ def test_a_copy_has_what_was_answered_before_it_and_is_a_store(engine: str, tmp_
         with server(copy, engine) as address:
             got = run("batchkv-client", "get", "key", "--hosts", address)
             assert got == f"value {number}"
-    assert "all is as it was written" in run("batchkv-admin", "check-data", data)
+    assert "all checksums match" in run("batchkv-admin", "check-data", data)
     stopped = tmp_path / "stopped"
     run("batchkv-admin", "backup", data, stopped)
     with server(stopped, engine) as address:
@@ -85,7 +85,7 @@ def test_a_cluster_that_is_lost_as_a_whole_comes_back_from_its_backup(tmp_path: 
                 pass
             said = run("batchkv-admin", "--hosts", address, "backup", backup)
             loading.terminate()
-        assert "16 partitions" in said and "all is as it was written" in said
+        assert "16 partitions" in said and "all checksums match" in said
         refused = run("batchkv-admin", "--hosts", address, "restore", backup, code=1)
         assert "restore into a new one" in refused
     # The new cluster has other numbers of servers and partitions.
@@ -108,6 +108,6 @@ def test_a_cluster_that_is_lost_as_a_whole_comes_back_from_its_backup(tmp_path: 
     snapshot.write_bytes(whole[:-1])
     assert "partition-3.snapshot" in run("batchkv-admin", "check-data", backup, code=1)
     snapshot.write_bytes(whole)
-    assert "all is as it was written" in run("batchkv-admin", "check-data", backup)
+    assert "all checksums match" in run("batchkv-admin", "check-data", backup)
     (backup / "backup.json").unlink()
     assert "cut short" in run("batchkv-admin", "restore", backup, code=1)

@@ -182,6 +182,6 @@ def test_a_directory_is_checked_and_copied_where_nobody_may_write(engine: str, t
     admin = ["unshare", "--mount", "sh", "-c", mount, str(data), str(PROGRAMS / "batchkv-admin")]
     for words in (["check-data", data], ["backup", data, copy]):
         done = subprocess.run([*admin, *words], capture_output=True, text=True, check=False)
-        assert "all is as it was written" in done.stdout, done.stderr
+        assert "all checksums match" in done.stdout, done.stderr
     with server([], copy, *ALONE, "--engine", engine) as (address, _):
         assert run("batchkv-client", "get", "key", "--hosts", address) == "value"

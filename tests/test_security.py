@@ -119,7 +119,7 @@ def test_clients_with_certificates_talk_to_each_other_by_tls(tmp_path: Path) -> 
             first = [PROGRAMS / "batchkv-client", *words, *own, "--client", "0/2", "--metrics-listen", "127.0.0.1:0"]
             with subprocess.Popen(first, stdout=subprocess.PIPE, text=True) as client:
                 refused = run("batchkv-client", *words, *keys.client("root"), "--client", "1/2", code=1)
-                assert "give each client one by --tls-cert" in refused
+                assert "give each client one with --tls-cert" in refused
                 run("batchkv-client", *words, *own, "--client", "1/2")
                 assert "metrics https://" in client.stdout.read()
             assert client.returncode == 0

@@ -327,7 +327,7 @@ pub enum HelloError {
         client: u16,
     },
     /// The server enabled features that the client did not offer.
-    #[error("it put features {0:#x} into force, which were not offered")]
+    #[error("it enabled features {0:#x}, which were not offered")]
     Features(u64),
     /// The server lacks features that the client requires.
     #[error(

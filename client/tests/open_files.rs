@@ -22,7 +22,7 @@ async fn running_out_of_file_descriptors_is_reported() {
         open.push(file);
     }
     let expected = format!(
-        "this process may have only {OPEN_FILES_MAX} files open at a time, sockets included, and it has: \
+        "this process may have only {OPEN_FILES_MAX} files open at a time, sockets included, and has reached that number: \
          raise its limit (ulimit -n)"
     );
     // For a host name, the lookup already fails, and the resolver does not name the limit.

@@ -64,13 +64,13 @@ pub struct Observer {
     pub(crate) usage: Arc<dyn Fn() -> Usage + Send + Sync>,
     pub(crate) budget: Arc<Budget>,
     /// The status of the server's cluster, if it is in one.
-    pub(crate) cluster: Option<ClusterLook>,
+    pub(crate) cluster: Option<ClusterStatusFn>,
     /// Whether the server has all the data that it is to hold. `None`: as soon as it serves.
     pub(crate) is_ready: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
 
 /// Returns `None` once the server is no longer a member.
-type ClusterLook = Arc<dyn Fn() -> Option<ClusterStatus> + Send + Sync>;
+type ClusterStatusFn = Arc<dyn Fn() -> Option<ClusterStatus> + Send + Sync>;
 
 impl Observer {
     /// The status of the server's cluster, as the server knows it. `None` if the server is in no cluster.

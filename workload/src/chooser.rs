@@ -86,12 +86,12 @@ impl fmt::Display for ChooserName {
 #[derive(Debug)]
 pub(crate) struct Chooser {
     ranks: Ranks,
-    placing: Placing,
+    placing: RankMapping,
 }
 
 /// The mapping from ranks to records.
 #[derive(Debug)]
-enum Placing {
+enum RankMapping {
     /// A rank is a record number.
     Plain,
     /// A rank is a permuted record number.
@@ -108,14 +108,16 @@ impl Chooser {
     /// evenly.
     pub(crate) fn strayed_share(&self, first: u64) -> f64 {
         match self.placing {
-            Placing::Scrambled(records) => (1.0 - self.ranks.share_below(first)) / records as f64,
+            RankMapping::Scrambled(records) => {
+                (1.0 - self.ranks.share_below(first)) / records as f64
+            }
             _ => 0.0,
         }
     }
 
     /// Whether inserted records become hot.
     pub(crate) fn follows_inserts(&self) -> bool {
-        matches!(self.placing, Placing::Latest)
+        matches!(self.placing, RankMapping::Latest)
     }
 
     pub(crate) fn new(name: ChooserName, records: u64, theta: f64, scatter: bool) -> Self {
@@ -139,10 +141,10 @@ impl Chooser {
             } => Ranks::Hotspot(Hotspot::new(records, fraction, operations)),
         };
         let placing = match name {
-            ChooserName::Ycsb => Placing::Scrambled(records),
-            ChooserName::Latest => Placing::Latest,
-            _ if scatter => Placing::Scattered(Permutation::new(records, SCATTER)),
-            _ => Placing::Plain,
+            ChooserName::Ycsb => RankMapping::Scrambled(records),
+            ChooserName::Latest => RankMapping::Latest,
+            _ if scatter => RankMapping::Scattered(Permutation::new(records, SCATTER)),
+            _ => RankMapping::Plain,
         };
         Self { ranks, placing }
     }
@@ -156,7 +158,7 @@ impl Chooser {
     /// The exact Zipf distribution, if the chooser is the one whose ranks are record numbers.
     pub(crate) fn plain_zipf(&self) -> Option<&Zipf> {
         match (&self.ranks, &self.placing) {
-            (Ranks::Zipf(zipf), Placing::Plain) => Some(zipf),
+            (Ranks::Zipf(zipf), RankMapping::Plain) => Some(zipf),
             _ => None,
         }
     }
@@ -165,10 +167,10 @@ impl Chooser {
     #[inline]
     pub(crate) fn record(&self, rank: u64, inserts: &Inserts) -> u64 {
         match &self.placing {
-            Placing::Plain => rank,
-            Placing::Scattered(permutation) => permutation.apply(rank),
-            Placing::Latest => inserts.newest(rank),
-            Placing::Scrambled(records) => hash::ycsb(rank) % records,
+            RankMapping::Plain => rank,
+            RankMapping::Scattered(permutation) => permutation.apply(rank),
+            RankMapping::Latest => inserts.newest(rank),
+            RankMapping::Scrambled(records) => hash::ycsb(rank) % records,
         }
     }
 }

@@ -13,11 +13,11 @@ pub const RECORDS_MAX: u64 = 1 << 22;
 /// The deletes and puts of each record.
 #[derive(Debug)]
 pub struct Presence {
-    records: Vec<Known>,
+    records: Vec<RecordPresence>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct RecordPresence {
     deletes_sent: AtomicU32,
     deletes_acknowledged: AtomicU32,
     /// One more than the number of deletes that certainly took effect before a put; 0 = the record may never have existed.
@@ -31,7 +31,7 @@ pub struct Certainty(u32);
 impl Presence {
     /// A state without deletes, for this many records, which are `loaded` or not. `None` for more than [`RECORDS_MAX`].
     pub fn new(records: u64, loaded: bool) -> Option<Self> {
-        let known = |_| Known {
+        let known = |_| RecordPresence {
             deletes_sent: AtomicU32::new(0),
             deletes_acknowledged: AtomicU32::new(0),
             behind: AtomicU32::new(loaded.into()),
@@ -41,7 +41,7 @@ impl Presence {
         })
     }
 
-    fn known(&self, record: u64) -> Option<&Known> {
+    fn known(&self, record: u64) -> Option<&RecordPresence> {
         self.records.get(record as usize)
     }
 

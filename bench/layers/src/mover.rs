@@ -70,7 +70,7 @@ pub(crate) fn run(
 /// One end of the mover, for two ends in two processes.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Side {
-    /// Answers every asker at ADDRESS until this program is ended; prints `ready ADDRESS` when it listens
+    /// Answers every client at ADDRESS until this program is stopped; prints `ready ADDRESS` when it listens
     Serve { address: SocketAddr },
     /// Sends requests to the server at ADDRESS, and prints the throughput of its answers
     Ask {

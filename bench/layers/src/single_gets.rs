@@ -24,13 +24,13 @@ const WORKERS: usize = 2;
 /// The settings of the measurement.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Runs of each row, in turns; the median counts
+    /// Runs of each row, interleaved; the median counts
     #[arg(long, default_value_t = 5, value_parser = batchkv_cli::value_parsers::count(1_usize, 100))]
     rounds: usize,
     /// Seconds of each run
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     secs: u64,
-    /// A server that runs already, such as a member of a cluster, instead of an own one; its records may be overwritten
+    /// Uses a running server, such as a member of a cluster, instead of starting one; its records may be overwritten
     #[arg(long, value_name = "HOST:PORT")]
     host: Option<String>,
     /// Connections to the server

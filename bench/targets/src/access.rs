@@ -62,7 +62,7 @@ impl StoreAccess {
         opened.map_err(|_| {
             let secs = FAILOVER_TIME.as_secs();
             Fault::new(format!(
-                "it lost a server, and did not go on within {secs} s: {last}"
+                "it lost a server, and did not fail over within {secs} s: {last}"
             ))
         })
     }

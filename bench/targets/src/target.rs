@@ -89,8 +89,8 @@ impl Target {
         let expired = last.expired.saturating_sub(first.expired);
         if expired > 0 {
             faults.push(format!(
-                "Records must stay, but in {self} {expired} of them expired during the run, although this client sets no \
-                 expiry; stop the store's other clients, or its own limit of age."
+                "Records must not expire, but in {self} {expired} of them expired during the run, although this client sets \
+                 no expiry; stop the store's other clients, or turn off its default expiry."
             ));
         }
         faults

@@ -7,7 +7,7 @@ pub use crate::api::options::{DEADLINE, Options};
 use crate::cluster::group_sender::CONNECTIONS_PER_TURN;
 use crate::cluster::{ExactlyOnce, Retries};
 use crate::error::{ConnectError, ConnectionError};
-use crate::net::connect::{ConnectOptions, Greeting, greet_each, random_id};
+use crate::net::connect::{Greeting, greet_each, random_id};
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::{ConnectionPool, Reconnector};
 use crate::routing::at_most_once::AtMostOnce;

@@ -297,26 +297,26 @@ mod tests {
     use std::task::Wake;
 
     /// A task with one operation. It polls the operation only if it was woken.
-    struct Asking {
+    struct TestTask {
         pending: Pin<Box<PendingOperation>>,
         number: u64,
-        woken: Arc<Woken>,
+        woken: Arc<WakeFlag>,
     }
 
-    struct Woken(AtomicBool);
+    struct WakeFlag(AtomicBool);
 
-    impl Wake for Woken {
+    impl Wake for WakeFlag {
         fn wake(self: Arc<Self>) {
             self.0.store(true, Relaxed);
         }
     }
 
-    impl Asking {
+    impl TestTask {
         fn new(pending: PendingOperation, number: u64) -> Self {
             Self {
                 pending: Box::pin(pending),
                 number,
-                woken: Arc::new(Woken(AtomicBool::new(true))),
+                woken: Arc::new(WakeFlag(AtomicBool::new(true))),
             }
         }
 
@@ -375,9 +375,9 @@ mod tests {
         }
     }
 
-    fn queued(queue: &Arc<OperationQueue>, number: u64) -> (Asking, Option<BatchSender>) {
+    fn queued(queue: &Arc<OperationQueue>, number: u64) -> (TestTask, Option<BatchSender>) {
         match admit(queue, number) {
-            Admission::Queued(pending, sender) => (Asking::new(pending, number), sender),
+            Admission::Queued(pending, sender) => (TestTask::new(pending, number), sender),
             Admission::Alone(..) => panic!("the queue is not idle"),
         }
     }
@@ -456,7 +456,7 @@ mod tests {
             steps in prop::collection::vec((0..8_u8, any::<prop::sample::Index>()), 0..300),
         ) {
             let (queue, _lone) = busy_queue();
-            let (mut asking, mut sender, mut under_way) = (Vec::<Asking>::new(), None, None);
+            let (mut asking, mut sender, mut under_way) = (Vec::<TestTask>::new(), None, None);
             let mut rests = Vec::new();
             for (number, (step, index)) in (1..).zip(steps) {
                 match step {

@@ -10,7 +10,7 @@ use std::net::UdpSocket;
 pub enum SystemLimit {
     /// File descriptors of the process.
     #[error(
-        "this process may have only {0} files open at a time, sockets included, and it has: raise its limit \
+        "this process may have only {0} files open at a time, sockets included, and has reached that number: raise its limit \
          (ulimit -n)"
     )]
     ProcessFiles(u64),

@@ -20,7 +20,7 @@ pub(crate) struct AtMostOnce {
 }
 
 /// What became of a request: its place in the send order, and its answers.
-type Answered = (Range<usize>, RequestOutcomes);
+type RequestResult = (Range<usize>, RequestOutcomes);
 
 impl AtMostOnce {
     pub(crate) fn new(pool: ConnectionPool<BatchRequest>, deadline: Duration) -> Self {
@@ -74,8 +74,8 @@ impl AtMostOnce {
         server: u32,
         routed: &Arc<RoutedBatch>,
         deadline: Instant,
-    ) -> Vec<Answered> {
-        let mut answered: Vec<Answered> = Vec::new();
+    ) -> Vec<RequestResult> {
+        let mut answered: Vec<RequestResult> = Vec::new();
         for range in routed.requests(server) {
             let lost = answered.last().and_then(|(_, reply)| reply.lost());
             let connection = match lost {

@@ -11,7 +11,7 @@ pub(crate) fn extend(command: Command) -> Command {
     let shell = Arg::new("shell")
         .required(true)
         .value_parser(value_parser!(Shell))
-        .help("The shell that they are for");
+        .help("The shell to print completions for");
     let completions = Command::new("completions")
         .about("Prints completions, to be read by a shell's start-up file")
         .arg(shell);
@@ -19,7 +19,7 @@ pub(crate) fn extend(command: Command) -> Command {
         .required(true)
         .value_parser(value_parser!(PathBuf))
         .value_hint(ValueHint::DirPath)
-        .help("Made if it is absent");
+        .help("Created if it does not exist");
     let man = Command::new("man")
         .about("Writes the manual pages into a directory")
         .arg(dir);

@@ -12,10 +12,10 @@ static LOADED: OnceLock<Credentials> = OnceLock::new();
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "To servers with TLS and users")]
 pub struct CredentialArgs {
-    /// Connect by TLS, to servers whose certificates the authority in this file has signed
+    /// Connect with TLS, and verify the servers' certificates against the CA in this file
     #[arg(long, global = true, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// This program's own certificate; whoever has one of the cluster's authority may do everything
+    /// This program's own certificate. A certificate from the cluster's CA grants all rights
     #[arg(long, global = true, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// The key of --tls-cert

@@ -36,7 +36,9 @@ fn utf_16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> Result<String, String> {
     let (pairs, rest) = bytes.as_chunks();
     let words: Vec<u16> = pairs.iter().copied().map(word).collect();
     let text = String::from_utf16(&words).ok().filter(|_| rest.is_empty());
-    text.ok_or_else(|| "it begins like UTF-16 text and is none: save the file as UTF-8".to_owned())
+    text.ok_or_else(|| {
+        "it has a UTF-16 byte order mark but is not valid UTF-16: save the file as UTF-8".to_owned()
+    })
 }
 
 #[cfg(test)]

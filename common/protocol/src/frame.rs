@@ -82,7 +82,7 @@ pub enum Malformed {
         max: u64,
     },
     /// A key does not belong to the partition of its group.
-    #[error("a key of partition {actual} stands in a group of partition {claimed}")]
+    #[error("a key of partition {actual} is in a group of partition {claimed}")]
     WrongPartition {
         /// The group's partition.
         claimed: u32,

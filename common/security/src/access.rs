@@ -114,7 +114,7 @@ impl AccessControl {
             let error = self.reload().err();
             if let Some(error) = error.as_ref().filter(|error| Some(*error) != last.as_ref()) {
                 notice(format!(
-                    "{error}. The server goes on with the files that it had"
+                    "{error}. The server keeps using the previous files"
                 ));
             }
             last = error;

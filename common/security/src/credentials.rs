@@ -58,27 +58,26 @@ impl Credentials {
             (Some(certificate), Some(key)) => Some((certificate.as_path(), key.as_path())),
             (None, None) => None,
             (Some(one), None) => {
-                return Err(FileError::new(one, "name its key, too, by --tls-key"));
+                return Err(FileError::new(one, "name its key, too, with --tls-key"));
             }
             (None, Some(one)) => {
                 return Err(FileError::new(
                     one,
-                    "name its certificate, too, by --tls-cert",
+                    "name its certificate, too, with --tls-cert",
                 ));
             }
         };
         let source = match (&files.ca, identity) {
             (Some(ca), identity) => Source::Files(ClientSide::load(ca, identity)?),
             (None, Some((path, _))) => {
-                let reason =
-                    "a certificate needs TLS: name the authority of the servers by --tls-ca";
+                let reason = "a certificate needs TLS: name the servers' CA with --tls-ca";
                 return Err(FileError::new(path, reason));
             }
             (None, None) => Source::Plain,
         };
         let token = match (&source, &files.token) {
             (Source::Plain, Some(path)) => {
-                let reason = "this token would cross the network as plain text: name the authority of the servers by --tls-ca";
+                let reason = "this token would cross the network as plain text: name the servers' CA with --tls-ca";
                 return Err(FileError::new(path, reason));
             }
             // The variables may be for other servers.

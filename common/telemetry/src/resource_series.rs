@@ -130,7 +130,9 @@ impl Series {
         for (number, line) in (2..).zip(lines) {
             let row: Result<Vec<f64>, _> = line.iter().map(str::parse).collect();
             let row = row.ok().filter(|row| row.len() == series.columns.len());
-            series.push(row.ok_or_else(|| format!("line {number} has not a number a column"))?);
+            series.push(
+                row.ok_or_else(|| format!("line {number} does not have a number in each column"))?,
+            );
         }
         Ok(series)
     }
@@ -297,7 +299,7 @@ mod tests {
         assert!(cut.usage(10.0, 11.0).is_some() && cut.usage(10.0, 12.0).is_none());
         assert_eq!(
             Series::from_csv(&csv.replace("11,1,", "11,")).unwrap_err(),
-            "line 3 has not a number a column"
+            "line 3 does not have a number in each column"
         );
         assert!(Series::from_csv("").is_err());
     }

@@ -77,7 +77,7 @@ fn greet(address: &str) -> anyhow::Result<(AdminConnection, bool)> {
     }
     match link.exchange(&Hello::new(Role::Operator, FEATURE_CLUSTER).into())? {
         Control::ServerHello(hello) => Ok((link, hello.features & FEATURE_CLUSTER != 0)),
-        _ => bail!("no batchkv server at {address}: it answers something else than a hello"),
+        _ => bail!("no batchkv server at {address}: its answer is not a hello"),
     }
 }
 
@@ -106,7 +106,7 @@ impl AdminConnection {
         match self.exchange(&Control::OperatorRequest(request))? {
             Control::OperatorAnswer(answer) => Ok(answer),
             _ => bail!(
-                "{} answers something else than an operator's question",
+                "{} sent a frame that is not an answer to an operator's request",
                 self.address
             ),
         }

@@ -31,7 +31,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows servers and partitions, and what the cluster lacks. Exits with 1 if no server of --hosts serves clients.
+    /// Shows servers, partitions and the cluster's health. Exits with 1 if no server of --hosts serves clients.
     Status {
         /// Waits until the next server may be stopped: every server has sent heartbeats lately, and each partition has a leader
         /// and all its replicas, which have caught up. Exits with 1 if that is not so after SECS
@@ -49,7 +49,7 @@ pub(crate) enum Command {
         /// The server, by its id or its address as `status` shows them.
         server: String,
     },
-    /// Moves all partitions of SERVER to other servers without interrupting clients, then SERVER ends. Shows the progress.
+    /// Moves all partitions of SERVER to other servers without interrupting clients, then SERVER exits. Shows the progress.
     Drain {
         /// The server, by its id or its address as `status` shows them.
         server: String,
@@ -59,8 +59,8 @@ pub(crate) enum Command {
         /// The server, by its id or its address as `status` shows them.
         server: String,
     },
-    /// Removes a dead SERVER, so that its partitions are copied to other servers. The cluster does this by itself if enough other
-    /// servers are alive.
+    /// Removes a dead SERVER, so that its partitions are copied to other servers. The cluster does this automatically if
+    /// enough other servers are up.
     Remove {
         /// The server, by its id or its address as `status` shows them.
         server: String,
@@ -68,7 +68,7 @@ pub(crate) enum Command {
         #[arg(long)]
         accept_data_loss: bool,
     },
-    /// Restores service of partitions that have lost their majority for good: each starts again from the copy of one server.
+    /// Restores service of partitions that have permanently lost their majority: each restarts from the copy of one server.
     ResetPartition {
         /// The partitions' numbers.
         #[arg(required = true, value_name = "PARTITION", value_parser = value_parsers::count(0, PARTITIONS_MAX - 1))]
@@ -80,8 +80,8 @@ pub(crate) enum Command {
         #[arg(long)]
         accept_data_loss: bool,
     },
-    /// Restores the cluster's directory after it has lost its majority for good, from the knowledge of the servers that are
-    /// alive. Until then no server can join, and no partition can be reset.
+    /// Restores the cluster's directory after it has permanently lost its majority, from the state of the remaining
+    /// servers. Until then no server can join, and no partition can be reset.
     RecoverDirectory {
         /// Accepts that information which only other servers had is lost, even if they come back.
         #[arg(long)]
@@ -93,11 +93,11 @@ pub(crate) enum Command {
     /// Stops all moves of partitions between servers until `resume-moves`: also to new servers, and from servers that drain or
     /// are dead. Copies that have begun are completed.
     PauseMoves,
-    /// Lets partitions move between servers again where that is needed.
+    /// Resumes moves of partitions between servers.
     ResumeMoves,
     /// Balances leaderships again, including those that `transfer` has moved: these stay in place until then.
     Rebalance,
-    /// Starts and drains servers as the load changes, until this program is ended.
+    /// Starts and drains servers as the load changes, until this program is stopped.
     Autoscale(Autoscale),
     /// Compares all replicas of each partition at one entry of its log, record by record, while clients continue. Writes to a
     /// partition wait during its comparison, a fraction of a second for a million records.
@@ -156,7 +156,7 @@ pub(crate) enum UserCommand {
         /// The user's name.
         #[arg(value_parser = batchkv_security::users::name)]
         name: String,
-        /// What the user may do: read, write and admin, separated by commas.
+        /// The user's roles: read, write and admin, separated by commas.
         roles: Rights,
         /// The file of users; it is created if it does not exist.
         #[arg(long, value_name = "FILE")]

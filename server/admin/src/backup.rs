@@ -74,7 +74,7 @@ impl Backup {
         for (partition, listed) in backup.partitions.iter().enumerate() {
             let path = snapshot_path(directory, partition);
             if snapshot_file::summary(&path)? != *listed {
-                bail!("{}: it is not as it was written", path.display());
+                bail!("{}: it is damaged", path.display());
             }
         }
         Ok(backup)
@@ -84,8 +84,7 @@ impl Backup {
     pub(crate) fn told(&self, directory: &Path) -> String {
         let bytes = self.partitions.iter().map(|partition| partition.bytes);
         format!(
-            "{}: {} of cluster {}, {} MiB: all is as it was written; each partition is as of one moment, and those are at most \
-             as far apart as the backup took",
+            "{}: {} of cluster {}, {} MiB: all checksums match; each partition is a snapshot of one moment during the backup",
             directory.display(),
             counted(self.partitions.len() as u64, "partition"),
             self.cluster,
@@ -130,7 +129,7 @@ pub(crate) fn take(hosts: &[String], to: &Path) -> anyhow::Result<String> {
 /// Copies one partition from its leader, and reads the copy.
 fn copy(hosts: &[String], partition: u32, path: &Path) -> anyhow::Result<Summary> {
     let begin = OperatorRequest::Snapshot { partition };
-    let (mut link, begun) = crate::ask_whoever_can(admin_connection::to_any(hosts)?, begin)?;
+    let (mut link, begun) = crate::ask_with_redirects(admin_connection::to_any(hosts)?, begin)?;
     let OperatorAnswer::Snapshot { snapshot } = begun else {
         bail!("{}", crate::refusal(&link, begun));
     };
@@ -152,7 +151,7 @@ fn copy(hosts: &[String], partition: u32, path: &Path) -> anyhow::Result<Summary
     let written = snapshot_file::summary(path)?;
     match written.crc32c == sent {
         true => Ok(written),
-        false => bail!("{}: it is not as it was written", path.display()),
+        false => bail!("{}: it is damaged", path.display()),
     }
 }
 

@@ -33,8 +33,13 @@ pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
     // The engine needs to write beside its files: it gets links to them in a temporary directory.
     let links = env::temp_dir().join(format!("batchkv-check-{}", process::id()));
     let engine = check_lsm(&files, &links);
-    let engine = engine
-        .with_context(|| format!("{}, read by way of {}", files.display(), links.display()))?;
+    let engine = engine.with_context(|| {
+        format!(
+            "{}, read through links in {}",
+            files.display(),
+            links.display()
+        )
+    })?;
     let checkpoint = match (found.checkpoint, engine) {
         (None, _) => String::new(),
         (Some(sequence), _) if !blocks.are_in_files => {
@@ -50,10 +55,12 @@ pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
     };
     let cut = match found.cut_bytes {
         0 => String::new(),
-        bytes => format!("; the next start cuts off {bytes} bytes whose writing a crash had ended"),
+        bytes => {
+            format!("; the next start truncates {bytes} bytes of a write that a crash interrupted")
+        }
     };
     Ok(format!(
-        "{}: {checkpoint}{} records of the log, {} bytes: all is as it was written{cut}",
+        "{}: {checkpoint}{} records of the log, {} bytes: all checksums match{cut}",
         path.display(),
         found.records,
         found.bytes,
@@ -76,8 +83,8 @@ pub(crate) fn backup(path: &Path, to: &Path) -> anyhow::Result<String> {
         .is_some_and(|store| store.ends_with(&MEMBER))
     {
         bail!(
-            "{}: it is a cluster member's, which would have forgotten votes if it came back from a copy; copy the whole cluster with \
-             `batchkv-admin --hosts HOST:PORT backup TO`",
+            "{}: it is a cluster member's, and a member that starts from a copy could vote twice; copy the whole cluster \
+             with `batchkv-admin --hosts HOST:PORT backup TO`",
             path.display()
         );
     }

@@ -116,7 +116,7 @@ impl Drain {
             (_, 0) => "nothing is left on it".to_owned(),
             (0, _) => match self.obstacle(status) {
                 Some(obstacle) => obstacle,
-                None => "it goes on if you interrupt this".to_owned(),
+                None => "the drain continues if you interrupt this command".to_owned(),
             },
             _ => format!(
                 "{} MiB/s, {:.0} s left",
@@ -135,7 +135,7 @@ impl Drain {
     /// The reason that partitions do not move, if there is one.
     fn obstacle(&self, status: &ClusterStatus) -> Option<String> {
         if status.moves_paused {
-            return Some("moves are paused: `resume-moves` has them go on".to_owned());
+            return Some("moves are paused: run `resume-moves` to continue".to_owned());
         }
         let up = |it: &&ServerStatus| it.state == ServerState::Up;
         let others = status.servers.iter().filter(up).count() as u64;

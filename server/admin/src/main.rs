@@ -246,7 +246,7 @@ fn status(link: &mut AdminConnection) -> anyhow::Result<ClusterStatus> {
 
 /// Sends the request to a server that can execute it.
 fn done(link: AdminConnection, request: OperatorRequest) -> anyhow::Result<()> {
-    match ask_whoever_can(link, request)? {
+    match ask_with_redirects(link, request)? {
         (_, OperatorAnswer::Done) => Ok(()),
         (link, other) => bail!("{}", refusal(&link, other)),
     }
@@ -254,7 +254,7 @@ fn done(link: AdminConnection, request: OperatorRequest) -> anyhow::Result<()> {
 
 /// Sends the request to servers until one has an answer. Waits for an election that is under way. Returns the answer and the
 /// connection to its server.
-fn ask_whoever_can(
+fn ask_with_redirects(
     mut link: AdminConnection,
     request: OperatorRequest,
 ) -> anyhow::Result<(AdminConnection, OperatorAnswer)> {
@@ -266,7 +266,7 @@ fn ask_whoever_can(
                 let named_by = link.address().to_owned();
                 link = admin_connection::to(&address).with_context(|| {
                     format!(
-                        "{named_by} leaves it to the server at {address}, which does not answer"
+                        "{named_by} redirects to the server at {address}, which does not answer"
                     )
                 })?;
                 hops += 1;

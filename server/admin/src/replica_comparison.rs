@@ -86,7 +86,7 @@ fn compare(link: &mut AdminConnection, partition: u32, until: Instant) -> anyhow
 fn look(link: &mut AdminConnection, partition: u32) -> anyhow::Result<Replicas> {
     let status = crate::status(link)?;
     let group = &status.partitions.get(partition as usize);
-    let group = &group.context("the cluster has it no more")?.group;
+    let group = &group.context("the cluster no longer has it")?.group;
     let address = |id: u64| {
         let server = status.servers.iter().find(|server| server.id == id);
         let server = server.with_context(|| format!("the cluster does not list server {id}"))?;

@@ -35,8 +35,8 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
     let records = status.servers.iter().map(|server| server.records).max();
     if records.unwrap_or(0) > 0 && !resumes {
         bail!(
-            "the cluster has records: restore into a new one; --resume goes on with a restore that was cut short, and leaves \
-             records alone that have a later version than the backup's"
+            "the cluster has records: restore into a new one; --resume continues an interrupted restore, and keeps records \
+             that are newer than the backup's"
         );
     }
     let versions = backup.partitions.iter().map(|partition| partition.version);

@@ -10,8 +10,8 @@ use batchkv_protocol::operator::{
 pub(crate) fn status(status: &ClusterStatus, other_clusters: &[OtherCluster]) -> String {
     let other = |it: &OtherCluster| {
         format!(
-            "\ntwo clusters: {} belongs to cluster {}; stop the one that is not meant to be, and start its servers with --join \
-             and addresses of the other",
+            "\ntwo clusters: {} belongs to cluster {}; stop the unwanted one, and start its servers with --join and \
+             addresses of the other",
             it.address,
             cluster_id(it.cluster)
         )

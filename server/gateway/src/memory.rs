@@ -105,7 +105,7 @@ impl RequestBody {
         let frame = frame.map_err(|error| {
             Fault::new(
                 FaultKind::Invalid,
-                format!("the request broke off: {error}"),
+                format!("the request was interrupted: {error}"),
             )
         })?;
         let bytes = frame.data_ref().map_or(0, Bytes::len);

@@ -34,7 +34,7 @@ pub(crate) enum ProtocolError {
     #[error("no user has this token: `batchkv-admin user add` makes another")]
     WrongToken,
     #[error(
-        "this server has users: name the file with your token by --token-file or BATCHKV_TOKEN_FILE"
+        "this server has users: name the file with your token with --token-file or BATCHKV_TOKEN_FILE"
     )]
     NoToken,
     #[error("this user may not administer servers: that needs the role admin")]

@@ -11,17 +11,16 @@ use crate::features;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "TLS and users")]
 pub(crate) struct AccessArgs {
-    /// This server's certificate, in PEM. Every listener speaks TLS then
+    /// This server's certificate, in PEM. All listeners then use TLS
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// The key of --tls-cert
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// The certificate authority of this cluster alone, which has signed --tls-cert. Whoever shows a certificate of it may do
-    /// everything, as a server of the cluster
+    /// The CA that signed --tls-cert; use it for this cluster only. A certificate from this CA grants all rights
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// File of users, which `batchkv-admin user add` writes. Clients need the token of one
+    /// File of users, which `batchkv-admin user add` writes. Clients then need a user's token
     #[arg(long, value_name = "FILE")]
     auth_file: Option<PathBuf>,
     /// Whether clients and servers without TLS or a token are refused [default: required]
@@ -33,7 +32,7 @@ pub(crate) struct AccessArgs {
 enum TlsMode {
     /// They are refused
     Required,
-    /// They are let in, while a running cluster gets TLS one server after the other
+    /// They are accepted; use this to enable TLS in a running cluster, one server at a time
     Optional,
 }
 

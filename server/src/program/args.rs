@@ -28,24 +28,23 @@ use clap::{CommandFactory, Parser, ValueEnum};
 #[derive(Debug, Parser)]
 #[command(name = "batchkv-server", version = features::VERSION)]
 pub(crate) struct Args {
-    /// Address and port to listen on; port 0 takes a free one
+    /// Address and port to listen on; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     pub(crate) listen: String,
     /// Changes only the port of --listen
     #[arg(long)]
     port: Option<u16>,
-    /// Serve clients that speak the protocol of Redis on this address; port 0 takes a free one
+    /// Serve clients that speak the protocol of Redis on this address; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     resp_listen: Option<String>,
     #[command(flatten)]
     gateway: GatewayArgs,
     #[command(flatten)]
     access: AccessArgs,
-    /// Allow this server's addresses to be some that machines outside the private network may reach, although it lacks TLS or
-    /// users
+    /// Allow listening on public addresses without TLS or users
     #[arg(long)]
     pub(crate) allow_public: bool,
-    /// Serve metrics for Prometheus on this address, at /metrics; port 0 takes a free one
+    /// Serve metrics for Prometheus on this address, at /metrics; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     metrics_listen: Option<String>,
     /// This server's number among --servers, from 0
@@ -61,7 +60,7 @@ pub(crate) struct Args {
     pub(crate) partitions: Option<u32>,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
-    /// Which store keeps the records
+    /// The storage engine
     #[arg(long, value_enum, default_value_t = EngineName::Partitioned)]
     engine: EngineName,
     /// Memory for --engine lsm: cached blocks of its files, and records that are not in them yet [default: a quarter
@@ -80,9 +79,9 @@ pub(crate) struct Args {
     /// Threads that serve connections [default: one per core]
     #[arg(long, value_name = "T", value_parser = value_parsers::count(1_usize, 1024))]
     threads: Option<usize>,
-    /// Maximum bytes of slabs and tables; puts that need more are refused [default: in a container with a memory
-    /// limit, the part that the program itself does not need; otherwise what the engine can address: 64 GiB with
-    /// partitioned, no limit with dashmap]
+    /// Maximum bytes of slabs and tables; puts that need more are refused [default: in a container with a memory limit, the
+    /// part that the program itself does not need; otherwise the engine's maximum: 64 GiB with partitioned, no limit with
+    /// dashmap]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(MEMORY_BYTES_MIN, u64::MAX))]
     max_memory: Option<u64>,
     /// Maximum number of open connections; lower if the limit of open files requires it (ulimit -n)
@@ -149,7 +148,7 @@ impl DataSettings {
         match (&args.data_dir, args.sync) {
             (None, None) => Ok(None),
             (None, Some(_)) => {
-                Err("--sync says how --data-dir is written: add --data-dir".to_owned())
+                Err("--sync applies only to a data directory: add --data-dir".to_owned())
             }
             (Some(directory), sync) => Ok(Some(Self {
                 directory: directory.clone(),
@@ -260,7 +259,7 @@ impl Args {
         let missing = self.access.missing_for_strangers();
         let cure = missing.filter(|_| !self.allow_public).map(|missing| {
             format!(
-                "add {missing}, or name a loopback or private address; --allow-public lets everybody in"
+                "add {missing}, or name a loopback or private address; --allow-public permits access without authentication"
             )
         });
         let address = address_unless_public(text, cure.as_deref());
@@ -285,7 +284,7 @@ fn engine(args: &Args, is_member: bool) -> Result<EngineKind, String> {
 fn lsm_engine(args: &Args, is_member: bool) -> Result<EngineKind, String> {
     let refused = match (&args.data_dir, is_member, args.max_memory) {
         (None, ..) => "it keeps its records in files: add --data-dir",
-        (_, true, _) => "it does not serve in a cluster: leave --cluster out",
+        (_, true, _) => "it cannot run in a cluster: leave --cluster out",
         (.., Some(_)) => "its memory is --cache-bytes, and not --max-memory",
         _ => {
             let limit = Container::here().memory_limit_bytes();

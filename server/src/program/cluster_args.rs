@@ -21,9 +21,9 @@ pub(crate) struct ClusterArgs {
     /// at any address
     #[arg(long)]
     pub(crate) cluster: bool,
-    /// The servers of the cluster; this one waits for those that are silent, or whose names have no address yet. The
-    /// server joins the cluster that any of them knows. If none of them knows one, and its own --advertise address is
-    /// in the list, one of them founds it. Every server can therefore be started with the same line, each time
+    /// The servers of the cluster; this one waits for those that do not answer or are not in DNS yet. The server joins the
+    /// cluster that any of them knows. If none of them knows one, and its own --advertise address is in the list, one of
+    /// them founds it. Every server can therefore be started with the same command line, each time
     #[arg(long, value_name = "HOST:PORT[,..]", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// Address at which clients and other servers reach this one; a host name is passed on as a name. Required if
@@ -43,16 +43,16 @@ pub(crate) struct ClusterArgs {
     /// How long a server must be silent before its replicas are placed on other servers [default: 5]
     #[arg(long, value_name = "SECS", allow_negative_numbers = true, value_parser = value_parsers::seconds(DEAD_TIME_MIN, DEAD_TIME_MAX))]
     pub(crate) dead_secs: Option<Duration>,
-    /// On SIGTERM or SIGINT, move all replicas to other servers before the server ends; without this flag it only
+    /// On SIGTERM or SIGINT, move all replicas to other servers before the server exits; without this flag it only
     /// transfers its leaderships, and the cluster has one replica less of each of its partitions
     #[arg(long)]
     pub(crate) drain_on_exit: bool,
-    /// Time limit for --drain-on-exit, after which the server ends in any case [default: 60]
+    /// Time limit for --drain-on-exit, after which the server exits in any case [default: 60]
     #[arg(long, value_name = "SECS", allow_negative_numbers = true, value_parser = value_parsers::seconds(DRAIN_TIME_MIN, DRAIN_TIME_MAX), requires = "drain_on_exit")]
     pub(crate) drain_secs: Option<Duration>,
-    /// Maximum total bytes per second with which this server copies partitions to others (64KiB, 100MiB); exceeded
-    /// only if clients write faster than that [default: it pauses after each piece for as long as the piece took, so
-    /// copies take half of the free capacity]
+    /// Maximum total bytes per second with which this server copies partitions to others (64KiB, 100MiB); exceeded only if
+    /// clients write faster than that [default: it pauses after each chunk for as long as the chunk took, so copies take
+    /// half of the free capacity]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(MOVE_BYTES_MIN, u64::MAX))]
     pub(crate) move_bytes_per_sec: Option<u64>,
     /// Address on which this server listens for other servers of the cluster [default: the host of --listen, and its

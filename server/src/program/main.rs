@@ -91,7 +91,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         .transpose()?;
     runtime.block_on(async {
         let mut stop = StopSignals::new()?;
-        let probed = Arc::new(Probed::default());
+        let probed = Arc::new(ProbeState::default());
         let gateway_thread: Cell<Option<GatewayThread>> = Cell::new(None);
         let stopping = async {
             stop.next().await;
@@ -195,7 +195,7 @@ fn warn_if_open(bound: SocketAddr, missing: Option<&str>) {
         && !bound.ip().to_canonical().is_loopback()
     {
         complain(format_args!(
-            "everybody who reaches {bound} may read, write and administer: add {missing} if not all of them should"
+            "any client that reaches {bound} may read, write and administer: add {missing} to restrict access"
         ));
     }
 }
@@ -248,13 +248,13 @@ fn rates(settings: &ServerSettings) -> Rates {
 
 /// The state from which probes and metrics are answered.
 #[derive(Default)]
-struct Probed {
+struct ProbeState {
     /// Empty until the server serves.
     observer: OnceLock<Observer>,
     is_stopping: AtomicBool,
 }
 
-impl Probed {
+impl ProbeState {
     fn is_ready(&self) -> bool {
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
         !is_stopping && self.observer.get().is_some_and(Observer::is_ready)
@@ -273,7 +273,7 @@ impl Probed {
 /// metrics cannot be served, the server reports it and runs without them.
 fn serve_metrics(
     (listener, address): (TcpListener, SocketAddr),
-    probed: &Arc<Probed>,
+    probed: &Arc<ProbeState>,
     access: &AccessControl,
 ) -> Option<SocketAddr> {
     let listener = tokio::net::TcpListener::from_std(listener);

@@ -60,7 +60,7 @@ impl ClusterSettings {
         | JoinMode::BootstrapOrJoin { replicas: 2, .. } = self.entry
         {
             complain(
-                "--replicas 2: a majority needs both, so a partition stops if either server dies; 3 replicas survive one death",
+                "--replicas 2: a majority needs both, so a partition stops if either server dies; 3 replicas survive one failure",
             );
         }
         let (peers, peer_address) = self.bind_peers()?;
@@ -206,7 +206,7 @@ fn check_advertise(text: &str) -> Result<(), String> {
     let (host, _) = host_and_port(text)?;
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
     match ip.is_ok_and(|ip| ip.is_unspecified()) {
-        true => Err("nobody can reach that; name an address of this server".to_owned()),
+        true => Err("that address is unreachable; name an address of this server".to_owned()),
         false => Ok(()),
     }
 }
@@ -309,7 +309,7 @@ mod tests {
     fn what_others_cannot_reach_is_refused() {
         for (line, named) in [
             ("--bootstrap --listen 0.0.0.0:1", "--advertise"),
-            ("--bootstrap --advertise 0.0.0.0:1", "nobody can reach"),
+            ("--bootstrap --advertise 0.0.0.0:1", "is unreachable"),
             ("--bootstrap --advertise kv1", "HOST:PORT"),
             ("--join kv1", "HOST:PORT"),
             ("--join kv1:1 --advertise kv1:1", "name the others"),

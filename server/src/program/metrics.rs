@@ -30,7 +30,7 @@ fn of_access(access: &AccessControl) -> Vec<Metric> {
     vec![
         metric(
             "batchkv_server_certificate_end_seconds",
-            "When the server's certificate ends, in seconds since 1970",
+            "Expiry time of the server's certificate, in seconds since 1970",
             Value::Gauge(end),
         ),
         metric(

@@ -92,7 +92,7 @@ impl<T> OptionalOutput<T> {
         if let Err(error) = write(target) {
             let name = self.name;
             complain(format_args!(
-                "{name}: {error:#}; nothing more is written there, the service goes on"
+                "{name}: {error:#}; nothing more is written there, and the server keeps running"
             ));
             self.target = None;
             self.failed = true;
@@ -126,7 +126,7 @@ impl ReportThread {
         let _ = self.totals.send(*totals);
         let written = self.written.recv_timeout(TOTALS_TIME);
         if written == Err(RecvTimeoutError::Timeout) {
-            complain("the totals are not written: nobody reads the output");
+            complain("the totals are not written: the output is blocked");
         }
         written.unwrap_or(false)
     }

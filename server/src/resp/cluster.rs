@@ -131,11 +131,11 @@ pub(crate) struct ClusterSession {
     answers: BatchAnswers,
     is_asking: bool,
     /// The answers to the last batch, once they have come.
-    arrived: Rc<Arrived>,
+    arrived: Rc<AnswerSlot>,
 }
 
 #[derive(Default)]
-struct Arrived {
+struct AnswerSlot {
     answers: RefCell<Option<BatchAnswers>>,
     notify: Notify,
 }
@@ -218,13 +218,13 @@ fn add(batch: &mut Batch, operation: &Operation<'_>) {
 }
 
 /// Executes operations that a batch has answered.
-struct Answered<'a, X> {
+struct ReplayExecutor<'a, X> {
     answers: &'a BatchAnswers,
     /// This server, for what it tells about itself.
     executor: &'a X,
 }
 
-impl<X: Executor> Operations for Answered<'_, X> {
+impl<X: Executor> Operations for ReplayExecutor<'_, X> {
     fn apply(
         &self,
         window: &[WindowOperation<'_>],
@@ -364,7 +364,7 @@ impl<X: Executor> Protocol<X> for ClusterSession {
             };
             (self.answers, self.is_asking) = (answers, false);
         }
-        let answered = Answered {
+        let answered = ReplayExecutor {
             answers: &self.answers,
             executor,
         };

@@ -12,7 +12,7 @@ const STATUS_BYTES_MAX: usize = 256;
 /// The line with a value's length, and more: it is copied as a whole.
 const HEADER_BYTES: usize = 16;
 
-/// Writes the replies of one turn.
+/// Writes the replies of one call of `Session::advance`.
 pub(super) struct Replies<'o> {
     out: &'o mut Bytes,
     /// About how many bytes are written before they are sent.

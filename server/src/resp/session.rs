@@ -74,7 +74,7 @@ enum Step {
 }
 
 /// The arguments of one call of [`Session::advance`].
-struct Turn<'t, 'o, X> {
+struct AdvanceContext<'t, 'o, X> {
     executor: &'t X,
     scratch: &'t mut WindowBuffer,
     replies: Replies<'o>,
@@ -165,7 +165,7 @@ impl Session {
         bytes: usize,
     ) -> Progress {
         let replies = Replies::begin(out, bytes, self.client.is_resp3, self.header);
-        let turn = &mut Turn {
+        let context = &mut AdvanceContext {
             executor,
             scratch,
             replies,
@@ -174,14 +174,14 @@ impl Session {
             if self.end.is_some() {
                 break Progress::Failed;
             }
-            if turn.replies.is_full() {
+            if context.replies.is_full() {
                 break Progress::More;
             }
             let step = match self.inline.held() {
-                [] => self.step(turn, input),
+                [] => self.step(context, input),
                 _ => {
                     let mut inline = std::mem::take(&mut self.inline);
-                    let step = self.step(turn, &mut inline);
+                    let step = self.step(context, &mut inline);
                     self.inline = inline;
                     step
                 }
@@ -189,18 +189,18 @@ impl Session {
             match step {
                 Ok(Step::Done) => {}
                 Ok(Step::Starved) if self.is_long_for_a_stranger(input) => {
-                    turn.replies.error(Fault::NoLogin.text());
+                    context.replies.error(Fault::NoLogin.text());
                     self.end = Some(SessionEnd::Fault);
                 }
                 Ok(Step::Starved) => break Progress::Idle,
                 Ok(Step::Full) => break Progress::More,
                 Err(fault) => {
-                    turn.replies.error(fault.text());
+                    context.replies.error(fault.text());
                     self.end = Some(SessionEnd::Fault);
                 }
             }
         };
-        self.header = turn.replies.header;
+        self.header = context.replies.header;
         progress
     }
 
@@ -259,20 +259,21 @@ impl Session {
 
     fn step(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
         if self.skipped_bytes + self.skipped_arguments > 0 {
             return self.skip(input);
         }
         match self.current.take() {
-            Some(CurrentCommand::Long(command)) => self.arguments(turn, input, command),
+            Some(CurrentCommand::Long(command)) => self.arguments(context, input, command),
             Some(CurrentCommand::Flush(partition, cursor)) => {
-                Ok(self.flush(turn, partition, &cursor))
+                Ok(self.flush(context, partition, &cursor))
             }
             None => {
-                let step = self.may_run_all().then(|| self.pipeline(turn, input));
-                step.flatten().map_or_else(|| self.command(turn, input), Ok)
+                let step = self.may_run_all().then(|| self.pipeline(context, input));
+                step.flatten()
+                    .map_or_else(|| self.command(context, input), Ok)
             }
         }
     }
@@ -300,18 +301,18 @@ impl Session {
     #[inline]
     fn pipeline(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         input: &mut Bytes,
     ) -> Option<Step> {
-        let mut window = turn.scratch.take();
+        let mut window = context.scratch.take();
         let mut ends = [0; WINDOW_OPERATIONS];
         pipeline::fill(input.held(), self.partitioning, &mut window, &mut ends);
-        let (executor, replies) = (turn.executor, &mut turn.replies);
+        let (executor, replies) = (context.executor, &mut context.replies);
         let (read, mut applied) = (window.len(), 0);
         if read > 0 {
             applied = executor.apply(&window, replies, &mut self.counters);
         }
-        turn.scratch.give_back(window);
+        context.scratch.give_back(window);
         if applied > 0 {
             input.consume(ends[applied - 1] as usize);
             self.frames += applied as u64;
@@ -326,29 +327,29 @@ impl Session {
     /// Executes a window of a command's arguments.
     fn arguments(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         input: &mut Bytes,
         mut command: LongCommand,
     ) -> Result<Step, Fault> {
         if command.left == 0 {
-            command.finish(&mut turn.replies);
+            command.finish(&mut context.replies);
             return Ok(Step::Done);
         }
-        let mut window = turn.scratch.take();
-        let (executor, counters) = (turn.executor, &mut self.counters);
+        let mut window = context.scratch.take();
+        let (executor, counters) = (context.executor, &mut self.counters);
         let mut ends = [0; WINDOW_OPERATIONS];
         let next = command.fill(input.held(), self.partitioning, &mut window, &mut ends)?;
         let applied = match command.job {
             _ if window.is_empty() => 0,
-            Job::MultiGet => executor.apply(&window, &mut turn.replies, counters),
+            Job::MultiGet => executor.apply(&window, &mut context.replies, counters),
             _ => executor.apply(&window, &mut command.tally, counters),
         };
         let read = window.len();
-        turn.scratch.give_back(window);
+        context.scratch.give_back(window);
         let step = match next {
             Next::Incomplete => Step::Starved,
             Next::Impossible(arguments, failure) => {
-                command.skip(failure, &mut turn.replies);
+                command.skip(failure, &mut context.replies);
                 self.skipped_arguments = arguments;
                 Step::Done
             }
@@ -371,7 +372,7 @@ impl Session {
     /// Reads a command that is no pipelined get or set.
     fn command(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
         let held = input.held();
@@ -396,7 +397,7 @@ impl Session {
         if let Some(command) = { command.filter(is_long) }.filter(|it| self.may_run(it)) {
             let left = count - 1;
             if command.job == Job::MultiGet {
-                turn.replies.array(left);
+                context.replies.array(left);
             }
             self.current = Some(CurrentCommand::Long(LongCommand {
                 job: command.job,
@@ -409,7 +410,7 @@ impl Session {
         let Some(words) = Words::read(held, begin, count)? else {
             return Ok(Step::Starved);
         };
-        if !self.execute(turn, command, &words, count) {
+        if !self.execute(context, command, &words, count) {
             return Ok(Step::Full);
         }
         self.frames += 1;
@@ -448,12 +449,12 @@ impl Session {
     /// Executes a command as a whole. Returns `false` if the output has no room for its reply.
     fn execute(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         command: Option<&Command>,
         words: &Words<'_>,
         count: usize,
     ) -> bool {
-        let replies = &mut turn.replies;
+        let replies = &mut context.replies;
         let Some(command) = command else {
             // A browser that was made to send a request here must not have its body executed.
             if [&b"post"[..], b"host:"].contains(&words.name().to_ascii_lowercase().as_slice()) {
@@ -477,21 +478,23 @@ impl Session {
         }
         let arguments = words.arguments();
         match (command.job, arguments) {
-            (Job::Get, [key]) => self.get(turn, key, None),
+            (Job::Get, [key]) => self.get(context, key, None),
             (Job::GetRange, [key, first, last]) => {
                 match (parse::integer(first), parse::integer(last)) {
-                    (Some(first), Some(last)) => return self.get(turn, key, Some([first, last])),
+                    (Some(first), Some(last)) => {
+                        return self.get(context, key, Some([first, last]));
+                    }
                     _ => replies.refuse("value is not an integer or out of range"),
                 }
                 true
             }
-            (Job::Strlen, [key]) => self.strlen(turn, key),
-            (Job::Set, [key, value, options @ ..]) => self.set(turn, key, value, options),
+            (Job::Strlen, [key]) => self.strlen(context, key),
+            (Job::Set, [key, value, options @ ..]) => self.set(context, key, value, options),
             (Job::Flush, options) => {
-                self.begin_flush(turn, options);
+                self.begin_flush(context, options);
                 true
             }
-            (Job::DbSize, _) if !turn.executor.is_whole() => turn.count_cluster(),
+            (Job::DbSize, _) if !context.executor.is_whole() => context.count_cluster(),
             (Job::Quit, _) => {
                 replies.ok();
                 self.end = Some(SessionEnd::Quit);
@@ -499,9 +502,9 @@ impl Session {
             }
             (job, _) => {
                 let facts = ServerFacts {
-                    usage: &|| turn.executor.usage(),
-                    is_durable: turn.executor.is_durable(),
-                    is_whole: turn.executor.is_whole(),
+                    usage: &|| context.executor.usage(),
+                    is_durable: context.executor.is_durable(),
+                    is_whole: context.executor.is_whole(),
                     stats: &self.stats,
                 };
                 if self

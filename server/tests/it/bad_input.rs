@@ -167,7 +167,7 @@ fn a_key_in_the_wrong_group_spoils_its_whole_frame() {
         assert!(writer.get(map.partition_of(b"k") ^ 1, 1, b"k"));
         writer.finish(true);
         let error = error_after_hello(server, out.pending());
-        assert!(error.contains("stands in a group of partition"), "{error}");
+        assert!(error.contains("is in a group of partition"), "{error}");
         // The good client checks below that the previous put of "bad" was not applied.
     });
 }

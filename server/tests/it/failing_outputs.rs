@@ -51,7 +51,10 @@ fn a_file_that_cannot_be_written_any_more_does_not_end_the_service() {
         // The next row is due a second later.
         let complaint = server.complaint();
         assert!(complaint.contains(flag), "{complaint}");
-        assert!(complaint.contains("the service goes on"), "{complaint}");
+        assert!(
+            complaint.contains("the server keeps running"),
+            "{complaint}"
+        );
         let mut peer = Peer::greeted(server.address);
         assert_eq!(peer.put(b"k", b"v"), STORED);
         drop(peer);
@@ -134,7 +137,7 @@ fn an_output_that_nobody_reads_does_not_stop_the_service() {
     let mut complaints = String::new();
     let mut stderr = server.stderr.take().unwrap();
     stderr.read_to_string(&mut complaints).unwrap();
-    assert!(complaints.contains("nobody reads"), "{complaints}");
+    assert!(complaints.contains("the output is blocked"), "{complaints}");
     assert_eq!(server.wait().unwrap().code(), Some(1));
     drop(reader);
     filling.join().unwrap();

@@ -225,7 +225,7 @@ fn a_server_names_the_file_with_which_it_cannot_start() {
             "foreign.pem",
             "not signed by the authority in",
         ),
-        ("--tls-cert", "ca.pem", "that of an authority"),
+        ("--tls-cert", "ca.pem", "a CA's or self-signed"),
         ("--tls-cert", "kv2.pem", "not the key of the certificate"),
         ("--tls-key", "open.key", "mode is 0644"),
         ("--tls-key", "empty", "no private key"),

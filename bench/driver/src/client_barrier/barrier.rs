@@ -48,7 +48,7 @@ const START_DELAY: Duration = Duration::from_millis(250);
 const BY_HAND: &str = "ended by hand";
 /// The line for a client without TLS.
 const NO_TLS: &[u8] =
-    b"failed client 0 has a certificate: give each client one by --tls-cert and --tls-key\n";
+    b"failed client 0 has a certificate: give each client one with --tls-cert and --tls-key\n";
 /// The time between two attempts to reach client 0, which may not listen yet.
 const RETRY_TIME: Duration = Duration::from_millis(100);
 
@@ -75,7 +75,7 @@ impl BarrierPoint {
 /// The reason why the clients could not synchronise.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BarrierError {
-    #[error("{0} was ended by hand")]
+    #[error("{0} was interrupted")]
     ByHand(String),
     #[error("{0}")]
     Failed(String),
@@ -201,7 +201,7 @@ impl Barrier {
         let secured = access.credentials().secure(address, socket).await;
         let stream = BufReader::new(secured.map_err(|error| {
             BarrierError::Failed(format!(
-                "--barrier {address}: client 0 does not let this client in: {error}. Give all clients --tls-cert and --tls-key, or none"
+                "--barrier {address}: client 0 refuses this client: {error}. Give all clients --tls-cert and --tls-key, or none"
             ))
         })?);
         let mut barrier = Self {

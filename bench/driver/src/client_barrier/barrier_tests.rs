@@ -211,6 +211,6 @@ async fn an_interrupt_is_noticed_at_a_barrier() {
         joined(2, &address).await.end_by_hand().await;
     };
     let (leader, waiter, ()) = tokio::join!(lead, wait, end);
-    assert_eq!(leader.to_string(), "client 2 was ended by hand");
-    assert_eq!(waiter.to_string(), "client 0 was ended by hand");
+    assert_eq!(leader.to_string(), "client 2 was interrupted");
+    assert_eq!(waiter.to_string(), "client 0 was interrupted");
 }

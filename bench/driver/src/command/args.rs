@@ -61,7 +61,7 @@ pub(crate) enum Command {
         #[arg(long)]
         details: bool,
     },
-    /// Prints the table of the verdict's rules: when each is reported, what to do, and what it does not cover.
+    /// Prints the table of the verdict's rules: the name and the condition of each.
     Rules,
     /// Generates the workload that the flags describe, without servers, and tests it.
     VerifyWorkload {
@@ -189,7 +189,7 @@ pub(crate) struct RunArgs {
     /// Requests that a task may have in flight to each server
     #[arg(long, value_name = "COUNT", default_value_t = 1, allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX))]
     pub(crate) window: usize,
-    /// Offers this many operations a second, over all tasks, as an open loop [default: a closed loop]
+    /// Offers this many operations per second, over all tasks, as an open loop [default: a closed loop]
     #[arg(long, value_name = "OPS_PER_SEC", allow_negative_numbers = true, value_parser = number(RATE_MIN, RATE_MAX))]
     pub(crate) rate: Option<f64>,
     /// How the operations of --rate arrive: constant or poisson
@@ -239,10 +239,10 @@ pub(crate) struct RunArgs {
     /// Lets servers answer a repeated get with a reference to the value, if the same frame already holds it; qualifies the run
     #[arg(long)]
     pub(crate) dedup_answers: bool,
-    /// Serves Prometheus metrics on this address, at /metrics; port 0 takes a free port
+    /// Serves Prometheus metrics on this address, at /metrics; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) metrics_listen: Option<String>,
-    /// Allows --metrics-listen to be an address that machines outside the private network may reach
+    /// Allows a public address for --metrics-listen
     #[arg(long)]
     pub(crate) allow_public: bool,
     /// Samples records that get at most this share of all operations (1: every record, up to 1,024), records their history

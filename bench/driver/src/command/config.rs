@@ -92,7 +92,8 @@ pub(crate) struct Config {
 }
 
 /// The requirement of a workload with scans.
-pub(crate) const SCANS_NEED: &str = "its scans need records in order, which a single server with --engine lsm --data-dir DIR has, and no cluster";
+pub(crate) const SCANS_NEED: &str = "its scans need ordered records: use a single server with --engine lsm --data-dir DIR, \
+                                     not a cluster";
 
 impl Config {
     /// Checks the command line.
@@ -265,7 +266,7 @@ pub(crate) fn target(servers: &HostsArgs) -> Result<Option<Target>, ConfigError>
 
 /// Other stores lack some features of batchkv's protocol.
 fn check_features(args: &RunArgs, has_target: bool) -> Result<(), ConfigError> {
-    let allowed = "only servers of batchkv have that; leave it out with --target";
+    let allowed = "only batchkv servers support that; leave it out with --target";
     match has_target {
         true if args.dedup_answers => Err(wrong("dedup-answers", true, allowed)),
         true if args.server_time => Err(wrong("server-time", true, allowed)),

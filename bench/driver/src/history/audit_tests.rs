@@ -9,7 +9,7 @@ const MILLI: u64 = 1_000_000;
 
 /// A write or delete in a schedule; times are in milliseconds.
 #[derive(Debug, Clone)]
-struct Deed {
+struct ScheduledWrite {
     writer: usize,
     record: u64,
     deletes: bool,
@@ -47,7 +47,10 @@ impl Author {
 }
 
 /// Executes all operations in the order of their times. Returns the writers and the final value of each record.
-fn perform(deeds: &[Deed], zero: Instant) -> (Vec<Author>, BTreeMap<u64, Option<ValueId>>) {
+fn perform(
+    deeds: &[ScheduledWrite],
+    zero: Instant,
+) -> (Vec<Author>, BTreeMap<u64, Option<ValueId>>) {
     let mut authors: Vec<Author> = (0..3).map(|writer| Author::new(writer, zero)).collect();
     let mut moments = Vec::new();
     for (number, deed) in deeds.iter().enumerate() {
@@ -97,7 +100,7 @@ fn perform(deeds: &[Deed], zero: Instant) -> (Vec<Author>, BTreeMap<u64, Option<
 
 /// Audits writers 0 and 1 of one client, and writer 2 of another client whose clock is off by at most `skew_nanos`.
 fn audit(
-    deeds: &[Deed],
+    deeds: &[ScheduledWrite],
     state: impl Fn(BTreeMap<u64, Option<ValueId>>) -> BTreeMap<u64, Option<ValueId>>,
     skew_nanos: i64,
 ) -> Audit {
@@ -161,7 +164,7 @@ proptest! {
         drawn in vec(deed(), 1..60),
         skew_millis in -20..20_i64,
     ) {
-        let deeds: Vec<Deed> = drawn
+        let deeds: Vec<ScheduledWrite> = drawn
             .into_iter()
             .map(|(writer, record, deletes, sent, until_effect, until_over, fate)| {
                 let effect = sent + until_effect;
@@ -171,7 +174,7 @@ proptest! {
                     _ => (Some(effect), true),
                 };
                 let over = (sent + until_effect + until_over, answered);
-                Deed { writer, record, deletes, sent, effect, over }
+                ScheduledWrite { writer, record, deletes, sent, effect, over }
             })
             .collect();
         let audit = audit(&deeds, |there| there, skew_millis * MILLI as i64);
@@ -181,8 +184,8 @@ proptest! {
 }
 
 /// An acknowledged write or delete, from `sent` to `over` in milliseconds.
-fn acknowledged(writer: usize, deletes: bool, sent: u64, over: u64) -> Deed {
-    Deed {
+fn acknowledged(writer: usize, deletes: bool, sent: u64, over: u64) -> ScheduledWrite {
+    ScheduledWrite {
         writer,
         record: 1,
         deletes,
@@ -193,7 +196,7 @@ fn acknowledged(writer: usize, deletes: bool, sent: u64, over: u64) -> Deed {
 }
 
 /// The losses that the audit reports if the record holds `found` at the end.
-fn found(deeds: &[Deed], found: Option<(u16, u64)>) -> Vec<String> {
+fn found(deeds: &[ScheduledWrite], found: Option<(u16, u64)>) -> Vec<String> {
     let found = found.map(|(writer, sequence)| ValueId::new(writer, sequence));
     let audit = audit(deeds, |_| BTreeMap::from([(1, found)]), 2 * MILLI as i64);
     assert_eq!(audit.lost, audit.examples.len() as u64);
@@ -241,13 +244,13 @@ fn a_delete_explains_nothing_that_was_written_behind_it() {
     ];
     assert_eq!(found(&deeds, None), Vec::<String>::new());
     // The write may still be executed, or its answer was lost.
-    let unknown = Deed {
+    let unknown = ScheduledWrite {
         over: (20, false),
         ..acknowledged(0, true, 10, 0)
     };
     let deeds = [unknown, acknowledged(2, false, 50, 60)];
     assert_eq!(found(&deeds, None), Vec::<String>::new());
-    let unknown = Deed {
+    let unknown = ScheduledWrite {
         over: (20, false),
         ..acknowledged(0, false, 10, 0)
     };

@@ -28,7 +28,7 @@ pub(crate) struct SentBatch {
 
 /// An operation: its record, what it did, the value that it read or wrote, and its index in the batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Deed(
+pub(crate) struct HistoryOperation(
     pub(crate) u64,
     pub(crate) RowOperation,
     pub(crate) Option<ValueId>,
@@ -120,12 +120,12 @@ impl Recorder {
     }
 
     /// Records an answered operation. The end of its frame gives the time.
-    pub(crate) fn answered(&mut self, deed: Deed, sending: SentBatch) {
-        let Deed(record, kind, value, _) = deed;
+    pub(crate) fn answered(&mut self, recorded: HistoryOperation, sending: SentBatch) {
+        let HistoryOperation(record, kind, value, _) = recorded;
         if let (true, RowOperation::Get, Some(ledger)) = (self.paused, kind, &mut self.ledger) {
             ledger.read_back(record, value);
         }
-        self.push(deed, sending);
+        self.push(recorded, sending);
     }
 
     /// Registers acknowledged writes and deletes of a batch that was queued at `queued`.
@@ -140,13 +140,13 @@ impl Recorder {
     }
 
     /// Records a write of unknown outcome. Its frame never ends.
-    pub(crate) fn unknown(&mut self, deed: Deed, sending: SentBatch) {
-        self.push(deed, sending);
+    pub(crate) fn unknown(&mut self, recorded: HistoryOperation, sending: SentBatch) {
+        self.push(recorded, sending);
         self.open = self.events.len();
     }
 
-    fn push(&mut self, deed: Deed, sending: SentBatch) {
-        let Deed(record, kind, value, position) = deed;
+    fn push(&mut self, recorded: HistoryOperation, sending: SentBatch) {
+        let HistoryOperation(record, kind, value, position) = recorded;
         if !self.is_recorded(record) {
             return;
         }
@@ -182,12 +182,17 @@ impl Recorder {
     }
 
     /// Registers a delete before it is sent with this sequence. The history of its record cannot be judged.
-    pub(crate) fn deleted(&mut self, deed: Deed, sending: SentBatch, sequence: u64) {
+    pub(crate) fn deleted(
+        &mut self,
+        recorded: HistoryOperation,
+        sending: SentBatch,
+        sequence: u64,
+    ) {
         if let Some(ledger) = &mut self.ledger {
-            ledger.delete_sent(deed.0, sequence);
+            ledger.delete_sent(recorded.0, sequence);
         }
-        if self.is_recorded(deed.0) && self.deleted.insert(deed.0) {
-            self.unknown(deed, sending);
+        if self.is_recorded(recorded.0) && self.deleted.insert(recorded.0) {
+            self.unknown(recorded, sending);
         }
     }
 

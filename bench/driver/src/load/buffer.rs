@@ -26,7 +26,7 @@ pub(crate) struct Buffer {
 }
 
 /// Why a task asks for no more operations for now.
-pub(crate) enum Filled {
+pub(crate) enum FillOutcome {
     /// This server's buffer is full.
     Full(usize),
     /// The next operation has not arrived.
@@ -67,14 +67,14 @@ pub(crate) fn ask_all(
     buffers: &mut [Buffer],
     full_steps: usize,
     steps: impl Iterator<Item = (StepKind, u64)>,
-) -> Filled {
+) -> FillOutcome {
     for (kind, record) in steps {
         let (server, is_full) = push(worker, buffers, full_steps, kind, record);
         if is_full {
-            return Filled::Full(server);
+            return FillOutcome::Full(server);
         }
     }
-    Filled::Ended
+    FillOutcome::Ended
 }
 
 /// Puts an operation's steps into the buffer of its destination; gives that, and whether the buffer is full.

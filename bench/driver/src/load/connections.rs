@@ -43,13 +43,13 @@ pub(crate) struct WorkerConnections {
     pub(crate) can_scan: bool,
     /// Workers of the client.
     threads: usize,
-    way: Way,
+    way: Routing,
 }
 
 /// Connections with the places of their servers.
 type Links<X> = Vec<(usize, Arc<Connection<X>>)>;
 
-enum Way {
+enum Routing {
     /// A request goes to a server, once. The connections are ordered by server; each server has at least one.
     Fixed(Links<Request>),
     /// The client library's sender chooses a connection for each group, and sends it until it is settled.
@@ -146,7 +146,7 @@ impl WorkerConnections {
             count: links.len(),
             can_scan,
             threads: config.threads,
-            way: Way::Fixed(links),
+            way: Routing::Fixed(links),
         })
     }
 
@@ -193,15 +193,15 @@ impl WorkerConnections {
             count,
             can_scan: false,
             threads: config.threads,
-            way: Way::Cluster(GroupSender::new(pool, registry.newest(partitions), spawn)),
+            way: Routing::Cluster(GroupSender::new(pool, registry.newest(partitions), spawn)),
         })
     }
 
     /// What requests can be for: servers, or partitions that are read or written.
     pub(crate) fn destinations(&self) -> usize {
         match &self.way {
-            Way::Fixed(links) => links.last().map_or(0, |(server, _)| server + 1),
-            Way::Cluster(_) => WAYS * self.routes.live().partitioning().partitions() as usize,
+            Routing::Fixed(links) => links.last().map_or(0, |(server, _)| server + 1),
+            Routing::Cluster(_) => WAYS * self.routes.live().partitioning().partitions() as usize,
         }
     }
 
@@ -214,7 +214,7 @@ impl WorkerConnections {
     /// workers first, then round a worker's connections.
     pub(crate) fn link_of(&self, destination: usize, task: u32) -> usize {
         let turn = task as usize / self.threads;
-        let Way::Fixed(links) = &self.way else {
+        let Routing::Fixed(links) = &self.way else {
             return turn;
         };
         let first = links.partition_point(|(server, _)| *server < destination);
@@ -224,14 +224,14 @@ impl WorkerConnections {
 
     pub(crate) fn submit(&self, link: usize, request: Request) {
         match &self.way {
-            Way::Fixed(links) => links[link].1.submit(request),
-            Way::Cluster(sender) => sender.send(request),
+            Routing::Fixed(links) => links[link].1.submit(request),
+            Routing::Cluster(sender) => sender.send(request),
         }
     }
 
     /// Gives up what is under way; connections whose pumps are among others' are lost with those.
     pub(crate) fn give_up(&self) {
-        if let Way::Cluster(sender) = &self.way {
+        if let Routing::Cluster(sender) = &self.way {
             sender.pool().abandon();
         }
     }
@@ -239,16 +239,16 @@ impl WorkerConnections {
     /// What all connections have moved.
     pub(crate) fn traffic(&self) -> Traffic {
         match &self.way {
-            Way::Fixed(links) => traffic(links.iter().map(|(_, connection)| connection)),
-            Way::Cluster(sender) => traffic(&sender.connections()),
+            Routing::Fixed(links) => traffic(links.iter().map(|(_, connection)| connection)),
+            Routing::Cluster(sender) => traffic(&sender.connections()),
         }
     }
 
     /// Closes the connections, within `limit` in all, and gives both sides' counts with the server's place.
     pub(crate) async fn settle(&self, worker: &Worker, limit: Duration) -> Vec<(usize, Account)> {
         match &self.way {
-            Way::Fixed(links) => settle(links.clone(), false, worker, limit).await,
-            Way::Cluster(sender) => {
+            Routing::Fixed(links) => settle(links.clone(), false, worker, limit).await,
+            Routing::Cluster(sender) => {
                 let places = self.cluster.iter().flat_map(|cluster| cluster.places());
                 let links = places.zip(sender.connections());
                 settle(links.collect(), true, worker, limit).await

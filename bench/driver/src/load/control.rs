@@ -74,7 +74,7 @@ pub(crate) fn start(
     let runtime = runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let told = PanicTold(report.clone(), index);
+    let told = PanicNotifier(report.clone(), index);
     let body = move || {
         let _told = told;
         let shared = (presence, &registry);
@@ -87,15 +87,13 @@ pub(crate) fn start(
 }
 
 /// Tells the main thread when the worker's thread ends by a panic: it waits for the worker else.
-struct PanicTold(UnboundedSender<Message>, usize);
+struct PanicNotifier(UnboundedSender<Message>, usize);
 
-impl Drop for PanicTold {
+impl Drop for PanicNotifier {
     fn drop(&mut self) {
         if thread::panicking() {
             let index = self.1;
-            let text = format!(
-                "Worker {index} ended by a fault of this program, which stands above; please report it."
-            );
+            let text = format!("Worker {index} panicked, see the message above; please report it.");
             let _ = self.0.send(Message::Failed(text));
         }
     }
@@ -134,7 +132,7 @@ async fn work(
         let timer = match PreciseTimer::new() {
             Ok(timer) => Rc::new(timer),
             Err(error) => {
-                let text = format!("A worker needs a timer of the system, but gets none: {error}.");
+                let text = format!("A worker cannot create a system timer: {error}.");
                 return worker.send(Message::Failed(text));
             }
         };
@@ -178,9 +176,9 @@ fn misfit(config: &Config, links: &WorkerConnections) -> Option<&'static str> {
             "a cluster takes get and put of a read-modify-write in one group of at most 16 KiB; allowed are shorter \
              --value-bytes",
         ),
-        None if config.levels != ConsistencyLevels::default() => Some(
-            "these servers are in no cluster, which alone has --ack and --reads; leave them out",
-        ),
+        None if config.levels != ConsistencyLevels::default() => {
+            Some("these servers are in no cluster, and --ack and --reads need one; leave them out")
+        }
         _ => None,
     }
 }

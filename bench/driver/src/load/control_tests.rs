@@ -166,12 +166,12 @@ fn batches_allocate_nothing() {
 #[test]
 fn a_worker_that_panics_is_not_waited_for() {
     let (report, mut reports) = unbounded_channel();
-    let told = PanicTold(report, 3);
+    let told = PanicNotifier(report, 3);
     let worker = thread::spawn(move || {
         let _told = told;
         panic!("as a test wants it");
     });
     assert!(worker.join().is_err());
     let message = reports.try_recv().unwrap();
-    assert!(matches!(message, Message::Failed(text) if text.contains("Worker 3 ended")));
+    assert!(matches!(message, Message::Failed(text) if text.contains("Worker 3 panicked")));
 }

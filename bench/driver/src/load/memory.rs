@@ -9,7 +9,7 @@ use crate::load::step::Step;
 
 /// A write of a listed record, whose history is recorded.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Noted {
+pub(crate) struct RecordedWrite {
     pub(crate) index: u32,
     pub(crate) sequence: u64,
 }
@@ -36,7 +36,7 @@ pub(crate) struct RequestMemory {
     /// Where records are deleted, of each step that was sent whether its record is there.
     pub(crate) certainties: Vec<Certainty>,
     /// Ordered by index.
-    pub(crate) notes: Vec<Noted>,
+    pub(crate) notes: Vec<RecordedWrite>,
     pub(crate) frames: Vec<Frame>,
     /// A closed loop's: when the steps' operations began.
     pub(crate) starts: StartTimes,

@@ -24,12 +24,12 @@ pub(crate) struct Open {
     linger: Duration,
     /// The measured window, once it is known; behind its end nothing arrives.
     window: Option<(Instant, Instant)>,
-    fresh: Fresh,
+    fresh: NewArrivals,
 }
 
 /// Arrivals that were taken and not yet accounted for.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Fresh {
+pub(crate) struct NewArrivals {
     pub(crate) operations: usize,
     /// Those of the measured window.
     pub(crate) of_window: u64,
@@ -44,7 +44,7 @@ impl Open {
             begin,
             linger,
             window: None,
-            fresh: Fresh::default(),
+            fresh: NewArrivals::default(),
         }
     }
 
@@ -106,7 +106,7 @@ impl Open {
 
     /// What was taken since the last time, and how long before `now` that arrived, all together in
     /// nanoseconds of the window.
-    pub(crate) fn take_fresh(&mut self, now: Instant) -> (Fresh, u128) {
+    pub(crate) fn take_fresh(&mut self, now: Instant) -> (NewArrivals, u128) {
         let fresh = mem::take(&mut self.fresh);
         let since = self.clipped(now).saturating_duration_since(self.begin);
         let until_now = since.as_nanos() * fresh.operations as u128;
@@ -224,7 +224,7 @@ mod tests {
             (fresh.operations, fresh.of_window, ago_nanos),
             (3, 0, 4_500_000)
         );
-        assert_eq!(open.take_fresh(now), (Fresh::default(), 0));
+        assert_eq!(open.take_fresh(now), (NewArrivals::default(), 0));
         // Who comes a second late finds each arrival at its own time.
         let late = begin + MILLI * 1000;
         assert_eq!(open.take(late), Some(3 * MILLI_NANOS));

@@ -8,7 +8,7 @@ use batchkv_report::measurement::counts::{Account, Checks};
 
 use crate::history::recorder::WorkerRecording;
 use crate::load::interval::Interval;
-use crate::load::worker_stats::Closed;
+use crate::load::worker_stats::FinishedSecond;
 
 /// What a worker says.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) enum Message {
     /// All connections are made; so many.
     Connected(usize),
     /// A second is over.
-    Second(Box<Closed>),
+    Second(Box<FinishedSecond>),
     /// Every task of the stage has ended.
     Done,
     /// The servers do not fit the list of hosts; what differs.

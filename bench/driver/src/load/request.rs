@@ -22,13 +22,13 @@ use batchkv_report::measurement::latency::{FrameTimes, Latencies, LatencyPart};
 use batchkv_workload::values;
 use batchkv_workload::{Certainty, Floor, KeyBuf, Stamp, Ticket};
 
-use crate::history::recorder::{Deed, SentBatch};
+use crate::history::recorder::{HistoryOperation, SentBatch};
 use crate::load::inflight_window::InflightWindow;
-use crate::load::memory::{Frame, Noted, RequestMemory, TAKEN};
+use crate::load::memory::{Frame, RecordedWrite, RequestMemory, TAKEN};
 use crate::load::source::Run;
 use crate::load::step::{Step, StepKind};
 use crate::load::worker::Worker;
-use crate::load::worker_stats::{Gain, WorkerStats};
+use crate::load::worker_stats::{StatsDelta, WorkerStats};
 
 /// A frame's operations are told in groups that span this part of their latency.
 const GROUPS_IN_TOTAL: u64 = 100;
@@ -78,7 +78,7 @@ pub(crate) struct Request {
     /// How long the server took for the last frame of answers, where it tells.
     server_time: Option<Duration>,
     /// What was answered since the last frame's end.
-    gain: Gain,
+    gain: StatsDelta,
     /// What was answered at all, of gets up to the last frame's end.
     answered: Kinds,
     /// Present once a write was sent.
@@ -118,7 +118,7 @@ impl Request {
             memory,
             answered_steps: 0,
             server_time: None,
-            gain: Gain::default(),
+            gain: StatsDelta::default(),
             answered: Kinds::default(),
             ticket: None,
             write_floor: None,
@@ -154,7 +154,7 @@ impl Request {
             && recorder.borrow().is_recorded(record)
         {
             let index = index as u32;
-            self.memory.notes.push(Noted { index, sequence });
+            self.memory.notes.push(RecordedWrite { index, sequence });
         }
     }
 
@@ -244,8 +244,8 @@ impl Request {
     #[inline(always)]
     fn record(&self, index: usize, record: u64, kind: RowOperation, value: Option<ValueId>) {
         if let Some(recorder) = self.worker.recorder() {
-            let deed = Deed(record, kind, value, index);
-            recorder.borrow_mut().answered(deed, self.sending);
+            let recorded = HistoryOperation(record, kind, value, index);
+            recorder.borrow_mut().answered(recorded, self.sending);
         }
     }
 
@@ -260,8 +260,8 @@ impl Request {
             if index < sent && self.memory.steps[index].kind() != StepKind::Delete {
                 let value = Some(self.worker.value_id(noted.sequence));
                 let record = self.memory.steps[index].record();
-                let deed = Deed(record, RowOperation::Put, value, index);
-                recorder.unknown(deed, self.sending);
+                let recorded = HistoryOperation(record, RowOperation::Put, value, index);
+                recorder.unknown(recorded, self.sending);
             }
         }
     }
@@ -331,11 +331,11 @@ impl Request {
             && let (Some(sequence), Some(recorder)) = (self.noted(index), self.worker.recorder())
         {
             let value = Some(self.worker.value_id(sequence));
-            let deed = Deed(step.record(), RowOperation::Put, value, index);
-            recorder.borrow_mut().unknown(deed, self.sending);
+            let recorded = HistoryOperation(step.record(), RowOperation::Put, value, index);
+            recorder.borrow_mut().unknown(recorded, self.sending);
         }
         if step.kind() == StepKind::Load {
-            let why = "the store lost a server, and whether it has one is unknown; load them again";
+            let why = "the store lost a server, and the outcome of a write is unknown; load the records again";
             self.worker.load_failed(why);
         }
     }

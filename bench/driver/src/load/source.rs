@@ -8,7 +8,7 @@ use std::vec::IntoIter;
 use batchkv_workload::random::Random;
 use batchkv_workload::{Identity, Kind, LoadOrder, Operation, Phase, Stream};
 
-use crate::load::buffer::{Buffer, Filled, ask};
+use crate::load::buffer::{Buffer, FillOutcome, ask};
 use crate::load::pacing::Open;
 use crate::load::step::{Step, StepKind};
 use crate::load::worker::Worker;
@@ -100,14 +100,14 @@ impl Run {
         worker: &Worker,
         buffers: &mut [Buffer],
         full_steps: usize,
-    ) -> Filled {
+    ) -> FillOutcome {
         let mut inserts = worker.inserts.borrow_mut();
         loop {
             for &operation in &self.drawn[self.asked..] {
                 self.asked += 1;
                 let (server, is_full) = ask(worker, buffers, full_steps, operation);
                 if is_full {
-                    return Filled::Full(server);
+                    return FillOutcome::Full(server);
                 }
             }
             self.stream.draw(&mut self.drawn, &mut inserts);
@@ -159,7 +159,7 @@ impl Run {
         buffers: &mut [Buffer],
         full_steps: usize,
         (open, now): (&mut Open, Instant),
-    ) -> Filled {
+    ) -> FillOutcome {
         open.measure(worker.span());
         let mut inserts = worker.inserts.borrow_mut();
         while let Some(intended) = open.take(now) {
@@ -169,12 +169,12 @@ impl Run {
             let buffer = &mut buffers[server];
             buffer.intended.resize(buffer.steps.len(), intended);
             if is_full {
-                return Filled::Full(server);
+                return FillOutcome::Full(server);
             }
         }
         match open.is_over() && buffers.iter().all(|buffer| buffer.steps.is_empty()) {
-            true => Filled::Ended,
-            false => Filled::AllDue,
+            true => FillOutcome::Ended,
+            false => FillOutcome::AllDue,
         }
     }
 }

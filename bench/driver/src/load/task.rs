@@ -11,7 +11,7 @@ use batchkv_report::measurement::latency::LatencyPart;
 use batchkv_workload::Kind;
 use tokio::time::{sleep_until, timeout_at};
 
-use crate::load::buffer::{Buffer, Filled, ask_all};
+use crate::load::buffer::{Buffer, FillOutcome, ask_all};
 use crate::load::connections::WorkerConnections;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::pacing::{Open, Pacing};
@@ -91,9 +91,9 @@ impl Task {
             let to = Instant::now();
             self.started(from, to);
             match filled {
-                Filled::Full(server) => self.send_full(server, to).await,
-                Filled::AllDue => self.idle(to).await,
-                Filled::Ended => break,
+                FillOutcome::Full(server) => self.send_full(server, to).await,
+                FillOutcome::AllDue => self.idle(to).await,
+                FillOutcome::Ended => break,
             }
             if self.worker.is_stopping() || self.limit().is_some_and(|limit| to >= limit) {
                 break;
@@ -112,7 +112,7 @@ impl Task {
     }
 
     /// Asks for operations that are due at `now` until a server's buffer is full.
-    fn fill(&mut self, now: Instant) -> Filled {
+    fn fill(&mut self, now: Instant) -> FillOutcome {
         let worker = Rc::clone(&self.worker);
         match &mut self.source {
             Source::Load(order) => {
@@ -137,7 +137,7 @@ impl Task {
                 });
                 ask_all(&worker, &mut self.buffers, self.full_steps, steps)
             }
-            Source::Run(_) if self.draws_late => Filled::Full(0),
+            Source::Run(_) if self.draws_late => FillOutcome::Full(0),
             Source::Run(run) => {
                 let mut run = run.borrow_mut();
                 run.enter_window(&worker);

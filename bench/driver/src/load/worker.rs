@@ -382,7 +382,7 @@ impl Worker {
         if !mem::replace(&mut self.loss_told.borrow_mut()[server], true) {
             self.stopping.set(true);
             let what = match cause.loss {
-                Loss::Dropped => "requests were given up that it did not answer".into(),
+                Loss::Dropped => "the client abandoned its unanswered requests".into(),
                 _ => format!("it was lost: {cause}"),
             };
             self.send(Message::Failed(format!(

@@ -29,7 +29,7 @@ pub(crate) enum Stage {
 
 /// What a frame's answers came to.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Gain {
+pub(crate) struct StatsDelta {
     pub(crate) counts: Counts,
     pub(crate) checks: Checks,
 }
@@ -60,7 +60,7 @@ pub(crate) struct WorkerStats {
 
 /// A second that is over.
 #[derive(Debug)]
-pub(crate) struct Closed {
+pub(crate) struct FinishedSecond {
     pub(crate) stage: Stage,
     /// From 1.
     pub(crate) second: u64,
@@ -133,7 +133,7 @@ impl WorkerStats {
     }
 
     /// Closes one second that is over by `now`, if there is one.
-    pub(crate) fn close(&mut self, now: Instant, volume: Volume) -> Option<Closed> {
+    pub(crate) fn close(&mut self, now: Instant, volume: Volume) -> Option<FinishedSecond> {
         let boundary = self.boundary().filter(|boundary| now >= *boundary)?;
         self.progress(boundary);
         if self.stage == Stage::Measured {
@@ -144,7 +144,7 @@ impl WorkerStats {
         self.volume_before = volume;
         let whole = boundary == self.second_end();
         self.seconds += 1;
-        let closed = Closed {
+        let closed = FinishedSecond {
             stage: self.stage,
             second: self.seconds,
             whole,
@@ -183,7 +183,7 @@ impl WorkerStats {
 
     /// Counts what `server`, by its place, answered by `now`; gives the latencies, to note them. The seconds before
     /// must have been closed.
-    pub(crate) fn add(&mut self, now: Instant, server: usize, gain: &Gain) -> &mut Latencies {
+    pub(crate) fn add(&mut self, now: Instant, server: usize, gain: &StatsDelta) -> &mut Latencies {
         self.checks.add(&gain.checks);
         let ops = gain.counts.ops();
         self.progress(now);
@@ -215,8 +215,8 @@ mod tests {
     use crate::load::start_times::StartTimes;
     use batchkv_report::measurement::latency::LatencyPart;
 
-    fn gain(reads: u64) -> Gain {
-        Gain {
+    fn gain(reads: u64) -> StatsDelta {
+        StatsDelta {
             counts: Counts {
                 reads,
                 ..Counts::default()

@@ -20,7 +20,7 @@ pub(crate) struct Snapshots {
     client_id: [u8; 16],
     credentials: Credentials,
     servers: Vec<ObservedServer>,
-    looks: Vec<Look>,
+    looks: Vec<StatusSample>,
 }
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ struct ObservedServer {
 }
 
 #[derive(Debug)]
-struct Look {
+struct StatusSample {
     /// Whether it was at an end of the window. At the other times there are no requests, and clocks are compared.
     in_window: bool,
     /// By the client's clock.
@@ -81,7 +81,7 @@ impl Snapshots {
             }
             servers.push(said);
         }
-        self.looks.push(Look {
+        self.looks.push(StatusSample {
             in_window,
             secs,
             workers_cpu_secs,
@@ -91,7 +91,7 @@ impl Snapshots {
     }
 
     /// The first and the last look of one kind, if there are two.
-    fn ends(&self, in_window: bool) -> Option<(&Look, &Look)> {
+    fn ends(&self, in_window: bool) -> Option<(&StatusSample, &StatusSample)> {
         let mut looks = { self.looks.iter() }.filter(|look| look.in_window == in_window);
         Some((looks.next()?, looks.next_back()?))
     }
@@ -106,7 +106,7 @@ impl Snapshots {
     /// The report of server `server`. `offset` is from this client's clock to client 0's. The report remains available when the
     /// server no longer answers.
     pub(crate) fn told(&self, server: usize, offset: Offset) -> Option<ServerReport> {
-        let said = |look: &Look| look.servers.get(server).cloned().flatten();
+        let said = |look: &StatusSample| look.servers.get(server).cloned().flatten();
         let any = self.looks.iter().find_map(said)?;
         let both = |in_window| {
             let (before, after) = self.ends(in_window)?;
@@ -135,7 +135,8 @@ impl Snapshots {
 
     /// The settings of server `server`, each by its name; empty if it does not tell them.
     pub(crate) fn settings(&self, server: usize) -> BTreeMap<String, String> {
-        let said = |look: &Look| Some(look.servers.get(server)?.as_ref()?.told.settings.clone());
+        let said =
+            |look: &StatusSample| Some(look.servers.get(server)?.as_ref()?.told.settings.clone());
         let settings = self.looks.iter().find_map(said);
         settings.into_iter().flatten().collect()
     }
@@ -155,8 +156,8 @@ impl Snapshots {
         let (before, after) = self.ends(true)?;
         let allowed = Container::here().cores()?;
         // Some systems count the time of a container elsewhere. The workers use nearly all of this program's.
-        let workers_secs = |look: &Look| look.workers_cpu_secs.iter().sum::<f64>();
-        let used_secs = |look: &Look| {
+        let workers_secs = |look: &StatusSample| look.workers_cpu_secs.iter().sum::<f64>();
+        let used_secs = |look: &StatusSample| {
             look.container_cpu_secs
                 .unwrap_or_else(|| workers_secs(look))
         };

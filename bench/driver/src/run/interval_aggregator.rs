@@ -7,7 +7,7 @@ use batchkv_report::files::series::{Row, Series};
 use batchkv_report::measurement::latency::{Latencies, PackedLatencies};
 
 use crate::load::interval::Interval;
-use crate::load::worker_stats::{Closed, Stage};
+use crate::load::worker_stats::{FinishedSecond, Stage};
 use crate::terminal::grouped;
 
 /// The seconds of the current stage. Those of the measured window are kept for the results.
@@ -37,7 +37,7 @@ impl IntervalAggregator {
 
     /// Adds a worker's second. If the second is complete, returns a line about it. Parts of a second get no line, because their
     /// rate would be misleading.
-    pub(crate) fn add(&mut self, closed: &Closed) -> Option<String> {
+    pub(crate) fn add(&mut self, closed: &FinishedSecond) -> Option<String> {
         if closed.stage != self.stage {
             if self.stage == Stage::Measured {
                 return None;
@@ -143,11 +143,11 @@ mod tests {
     use super::*;
     use batchkv_report::measurement::latency::LatencyPart;
 
-    fn second(stage: Stage, second: u64, reads: u64) -> Closed {
+    fn second(stage: Stage, second: u64, reads: u64) -> FinishedSecond {
         let mut interval = Interval::default();
         interval.counts.reads = reads;
         interval.server_ops = vec![reads];
-        Closed {
+        FinishedSecond {
             stage,
             second,
             whole: true,

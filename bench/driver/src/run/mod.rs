@@ -58,7 +58,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
     let join = Barrier::join(member, &agreement, JOIN_TIME, &config.access);
     let (barrier, id) = tokio::select! {
         joined = join => joined?,
-        () = signals.next() => bail!("ended by hand before the run began"),
+        () = signals.next() => bail!("interrupted before the run began"),
     };
     // The sample of recorded records depends on the run's id, which is unknown before the clients meet.
     config.draw_watch_list(id);
@@ -166,7 +166,7 @@ impl Run {
             bail!("{failure}");
         }
         if self.outcome.interrupted {
-            bail!("ended by hand before the run began");
+            bail!("interrupted before the run began");
         }
         let connections = self.exposition().connections as usize;
         let addresses = self.outcome.roster.addresses();

@@ -157,7 +157,7 @@ fn a_run_with_scans_is_true_and_tells_what_they_returned() {
 fn answers_to_scans_that_cannot_be_are_found() {
     for (lie, named) in [
         (Lie::SkipsTheFirst, "gets found nothing"),
-        (Lie::Repeats, "a key that is not behind the one before"),
+        (Lie::Repeats, "a key that is out of order"),
         (Lie::TooMany, "more records than were asked for"),
         (
             Lie::MixesValues,

@@ -111,7 +111,7 @@ fn servers(summary: &Summary, lines: &mut Lines) {
     }
     if let Some(hottest) = summary.hottest_server {
         let text = format!(
-            "server {}: when it is saturated, all servers together reach {:.3} of their throughput with an even load",
+            "server {}: when it is saturated, this skew limits the total throughput to {:.3} of that of an even load",
             hottest.server, hottest.ceiling,
         );
         lines.add("hottest", text);

@@ -28,7 +28,7 @@ pub(super) struct Client {
 
 /// A server's statistics, of which the last row counts.
 #[derive(Debug, PartialEq)]
-pub(super) struct Served {
+pub(super) struct ServerTotals {
     /// The file's name, `server-node0.csv`.
     pub(super) name: String,
     pub(super) kinds: Kinds,
@@ -115,7 +115,7 @@ pub(super) fn read_clients(
 pub(super) fn read_servers(
     dir: &Path,
     faults: &mut Vec<String>,
-) -> Result<Vec<Option<Served>>, MergeError> {
+) -> Result<Vec<Option<ServerTotals>>, MergeError> {
     let mut servers = Vec::new();
     for name in entries(dir, SERVER_PREFIX, ".csv")? {
         let told = parse(dir, &name, |csv| served(&name, csv));
@@ -153,7 +153,7 @@ pub(super) fn number_in(name: &str) -> u64 {
 }
 
 /// What a server executed, and its last client, from its statistics: the text of `file`.
-fn served(file: &str, csv: &str) -> Result<Served, String> {
+fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
     let lines = csv_table::lines(csv)?;
     let (header, rows) = lines.split_first().ok_or("it has no line")?;
     let last = rows.last().ok_or("it has no row")?;
@@ -165,7 +165,7 @@ fn served(file: &str, csv: &str) -> Result<Served, String> {
         let count = text(name).and_then(|text| text.parse().ok());
         count.ok_or_else(|| format!("its last row has no number in column {name}"))
     };
-    Ok(Served {
+    Ok(ServerTotals {
         name: file.into(),
         kinds: Kinds {
             gets: count("gets")?,

@@ -13,7 +13,9 @@ use batchkv_workload::{KeyBuf, KeyStyle};
 use crate::files::Results;
 use crate::files::cluster::ClusterFigures;
 use crate::files::directory::{SUMMARY_FILE, parse};
-use crate::files::gather::{Client, MergeError, Served, read_clients, read_nodes, read_servers};
+use crate::files::gather::{
+    Client, MergeError, ServerTotals, read_clients, read_nodes, read_servers,
+};
 use crate::files::nodes::{NodeUsage, Role};
 use crate::files::series::{Row, Series};
 use crate::files::summary::{ServerFigures, Summary};
@@ -140,7 +142,7 @@ fn united<T: Clone + PartialEq>(
 
 /// The files that are not of the first client's run. Clients of one run have the same settings, or the barrier would not have
 /// let them begin.
-fn misfits(clients: &[Client], servers: &[Option<Served>]) -> Vec<String> {
+fn misfits(clients: &[Client], servers: &[Option<ServerTotals>]) -> Vec<String> {
     let run = &clients[0].results.summary.run;
     let foreign_client = |client: &Client| {
         let other = &client.results.summary.run;
@@ -151,8 +153,8 @@ fn misfits(clients: &[Client], servers: &[Option<Served>]) -> Vec<String> {
             "All files must be of run {run}, but of those of {name} {foreign}; take the run's own files."
         ))
     };
-    let foreign_server = |served: &Served| {
-        let Served { name, client, .. } = served;
+    let foreign_server = |served: &ServerTotals| {
+        let ServerTotals { name, client, .. } = served;
         let is_foreign = !client.is_empty() && !client.starts_with(run);
         is_foreign.then(|| {
             format!(
@@ -166,7 +168,7 @@ fn misfits(clients: &[Client], servers: &[Option<Served>]) -> Vec<String> {
 }
 
 /// Servers that left no statistics. Some may have joined a cluster later.
-fn missing_servers(summary: &Summary, servers: &[Option<Served>]) -> Option<String> {
+fn missing_servers(summary: &Summary, servers: &[Option<ServerTotals>]) -> Option<String> {
     let (expected, found) = (summary.per_server.len(), servers.len());
     let is_missing = found < expected || found > expected && summary.cluster.is_none();
     is_missing.then(|| {
@@ -178,7 +180,7 @@ fn missing_servers(summary: &Summary, servers: &[Option<Served>]) -> Option<Stri
 }
 
 /// The totals of servers that do not fit what all clients together counted.
-fn wrong_totals(summary: &Summary, servers: &[Option<Served>]) -> Vec<String> {
+fn wrong_totals(summary: &Summary, servers: &[Option<ServerTotals>]) -> Vec<String> {
     // Servers may have executed resent requests twice.
     let cluster = summary.cluster.as_ref();
     let is_certain = !cluster.is_some_and(ClusterFigures::has_retries);

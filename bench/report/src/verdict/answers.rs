@@ -34,7 +34,7 @@ pub(super) fn operations(facts: &Facts) -> String {
 
 pub(super) fn nothing_measured(facts: &Facts) -> Checked {
     let cause = match facts.failures.is_empty() {
-        true => "find out what delayed the client or the servers, or measure longer (--secs)",
+        true => "check the client and the servers for stalls, or measure longer (--secs)",
         false => "the run had failed before",
     };
     let problem = (facts.counts.ops() == 0).then(|| {
@@ -62,8 +62,7 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
     }
     if !is_wrong && facts.written > 0 && read_back == 0 {
         return not_made(
-            "The client should read back some of the written records at the end, but nothing was read back, \
-             so lost writes may be unnoticed; let the run end by itself, or write more.",
+            "No written record was read back at the end, so lost writes may be unnoticed; let the run finish, or write more.",
         );
     }
     let problem = is_wrong.then(|| {
@@ -221,7 +220,7 @@ pub(super) fn not_linearizable(facts: &RunFacts) -> Checked {
     match facts.histories {
         None => not_asked("--check-linearizability was not given"),
         Some(0) => not_made(
-            "Histories were to be recorded, but there are none; look at the clients' logs.",
+            "--check-linearizability was given, but no history was recorded; look at the clients' logs.",
         ),
         Some(operations) => checked(
             format!("{} recorded operations", grouped(operations)),

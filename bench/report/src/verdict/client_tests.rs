@@ -230,9 +230,13 @@ fn few_hits_are_noted() {
 
 #[test]
 fn a_run_that_read_nothing_is_not_verified() {
-    provoke("not-verified", &["none was read", "add gets"], |facts| {
-        facts.checks.verified = 0;
-    });
+    provoke(
+        "not-verified",
+        &["No value was read", "add gets"],
+        |facts| {
+            facts.checks.verified = 0;
+        },
+    );
     let mut empty = good();
     (empty.loaded, empty.checks.verified) = (false, 0);
     (empty.counts.hits, empty.counts.misses) = (0, empty.counts.hits);
@@ -292,7 +296,7 @@ fn findings_about_flags() {
     provoke("not-loaded", &["--no-load"], |facts| {
         facts.loaded = false;
     });
-    provoke("ended-by-hand", &["by hand"], |facts| {
+    provoke("ended-by-hand", &["interrupted"], |facts| {
         facts.interrupted = true;
     });
     provoke("repeated-answers", &["--dedup-answers"], |facts| {
@@ -325,13 +329,21 @@ fn missing_evidence_is_no_proof() {
             facts.servers[0].busiest_thread = None;
         },
     );
-    provoke("not-checked", &["clients-limit", "own threads"], |facts| {
-        facts.busiest_worker = None;
-    });
+    provoke(
+        "not-checked",
+        &["clients-limit", "client's threads"],
+        |facts| {
+            facts.busiest_worker = None;
+        },
+    );
     // Writes that were never read are only checked at the end.
-    provoke("not-checked", &["wrong-values", "nothing was"], |facts| {
-        facts.checks.read_back = 0;
-    });
+    provoke(
+        "not-checked",
+        &["wrong-values", "No written record"],
+        |facts| {
+            facts.checks.read_back = 0;
+        },
+    );
     let mut unseen = steady();
     unseen.machines[0].usage = None;
     let words = ["crowded, link-full", "node7"];
@@ -448,7 +460,11 @@ fn a_container_that_slows_the_client_down_is_told_first() {
 
 #[test]
 fn a_server_on_the_clients_machine_qualifies() {
-    provoke("shared-machine", &["a:1 runs on the client's"], |facts| {
-        facts.servers[0].on_client_machine = Some(true);
-    });
+    provoke(
+        "shared-machine",
+        &["(a:1) share this machine's cores"],
+        |facts| {
+            facts.servers[0].on_client_machine = Some(true);
+        },
+    );
 }

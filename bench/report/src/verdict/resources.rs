@@ -18,14 +18,14 @@ const QUOTA_USED_MAX: f64 = 0.9;
 pub(super) fn clients_limit(facts: &Facts) -> Checked {
     let Some(worker) = facts.busiest_worker else {
         return not_made(
-            "How busy the client's own threads were is not known at both ends of the window: its machine \
-             does not report it (/proc), or the run ended early.",
+            "The CPU time of the client's threads is not known at both ends of the window: its machine does not report it \
+             (/proc), or the run ended early.",
         );
     };
     let silent = |server: &&ServerFacts| server.busiest_thread.is_none();
     if let Some(server) = facts.servers.iter().find(silent) {
         return not_made(format!(
-            "Server {} did not report at both ends of the window how busy its threads were; look at its log.",
+            "Server {} did not report the CPU time of its threads at both ends of the window; look at its log.",
             server.address
         ));
     }
@@ -33,9 +33,8 @@ pub(super) fn clients_limit(facts: &Facts) -> Checked {
     let busiest = busiest.fold(0.0, f64::max);
     let problem = (worker > WORKER_BUSY && busiest <= SERVER_BUSY).then(|| {
         format!(
-            "The servers should be the limit, but the client's busiest worker thread was busy {:.0} % of \
-             the window and no server's thread more than {:.0} %, so the servers can do more than this \
-             figure says; use more worker threads (--threads) or more clients.",
+            "The client is the bottleneck: its busiest worker thread was busy {:.0} % of the window, and no server's thread \
+             more than {:.0} %. Use more worker threads (--threads) or more clients.",
             100.0 * worker,
             100.0 * busiest
         )
@@ -54,9 +53,8 @@ pub(super) fn cpu_quota(facts: &Facts) -> Checked {
     };
     let problem = (used > QUOTA_USED_MAX * allowed).then(|| {
         format!(
-            "The client should have all the CPU time that it needs, but its container allows {allowed:.1} cores and \
-             {used:.1} were used in the window, so the figure may be the container's; allow more (cpu.max), or run the \
-             client outside it."
+            "The client's container may be the bottleneck: it allows {allowed:.1} cores and {used:.1} were used in the \
+             window. Raise its limit (cpu.max), or run the client outside it."
         )
     });
     checked(
@@ -78,8 +76,8 @@ pub(super) fn shared_machine(facts: &Facts) -> Checked {
     }
     let problem = (!here.is_empty()).then(|| {
         format!(
-            "Clients and servers should have machines of their own, but {} runs on the client's, so both \
-             share its cores; compare the figures only with others of this machine, or use two machines.",
+            "Client and server ({}) share this machine's cores. Compare the figures only with others of this machine, or use \
+             two machines.",
             here.join(", ")
         )
     });
@@ -120,9 +118,8 @@ pub(super) fn crowded(facts: &RunFacts) -> Checked {
         let idle = 1.0 - (usage.busy_cores() + usage.steal_cores) / cores;
         (others > OTHERS_MAX * cores && idle < IDLE_MIN).then(|| {
             format!(
-                "A machine's cores should be free for the run, but on {} other programs or virtual machines used \
-                 {others:.1} of {cores} and hardly any was idle, so the run had only the rest; stop them, or use \
-                 another machine.",
+                "On {} other programs or virtual machines used {others:.1} of {cores} cores, and hardly any was idle. Stop \
+                 them, or use another machine.",
                 machine.name,
             )
         })
@@ -134,8 +131,8 @@ pub(super) fn link_full(facts: &RunFacts) -> Checked {
         let link_use = machine.usage?.link_use;
         (link_use > LINK_USE_MAX).then(|| {
             format!(
-                "The store should be the limit, but the busiest link of {} moved {:.0} % of its speed in one \
-                 direction, so the figure is the link's; use shorter values or a faster link.",
+                "The network is the bottleneck: the busiest link of {} moved {:.0} % of its speed in one direction. Use \
+                 shorter values or a faster link.",
                 machine.name,
                 100.0 * link_use
             )

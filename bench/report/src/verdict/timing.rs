@@ -80,7 +80,7 @@ pub(super) fn stalled(facts: &Facts) -> Checked {
     }
     let problem = (!seen.is_empty() && facts.latency_us.is_some()).then(|| {
         let (seen, cause) = (seen.join("; "), cause(stalls));
-        format!("Answers should come in every second, but {seen}; {cause}.")
+        format!("The run stalled: {seen}; {cause}.")
     });
     checked("every second of the window, and the longest wait", problem)
 }
@@ -97,11 +97,10 @@ fn in_words(gap: &Gap) -> String {
 fn cause(stalls: &Stalls) -> String {
     match stalls.client_late_secs > CLIENT_LATE_SECS {
         true => format!(
-            "the client itself did not run for {:.1} s until second {:.1}: find out what stopped it",
+            "the client itself did not run for {:.1} s until second {:.1}: check its machine",
             stalls.client_late_secs, stalls.client_late_at_secs
         ),
-        false => "the client itself was never late by more than half a second: find out what stopped the \
-                  servers or the network"
+        false => "the client itself was never late by more than half a second: check the servers and the network"
             .into(),
     }
 }
@@ -122,8 +121,8 @@ pub(super) fn clock_rates(facts: &Facts) -> Checked {
     }
     let problem = wrong.map(|clock| {
         format!(
-            "All clocks must run at the same rate, but in each second of this client's clock that of {} goes \
-             {:.4} s, so the figures per second of either may be wrong; look at both machines' clocks.",
+            "All clocks must run at the same rate, but the clock of {} advances {:.4} s per second of this client's clock. \
+             The rates of either may be wrong; look at both machines' clocks.",
             clock.name,
             1.0 + clock.rate.map_or(0.0, |rate| rate.gains)
         )
@@ -139,9 +138,8 @@ pub(super) fn clock_set(facts: &Facts) -> Checked {
     let way = if strayed > 0.0 { "forward" } else { "back" };
     let problem = (strayed.abs() > STRAYED_SECS_MAX).then(|| {
         format!(
-            "A machine's clock should not be set during a run, but this client's went {:.2} s {way}; the \
-             figures are from a steady clock, whose times follow the earlier setting: take that into \
-             account when you compare them with other logs.",
+            "This client's system clock jumped {:.2} s {way} during the run. The figures come from a monotonic clock, and \
+             their timestamps follow the earlier setting. Allow for that when you compare them with other logs.",
             strayed.abs()
         )
     });
@@ -177,10 +175,9 @@ pub(super) fn latency_does_not_fit(facts: &RunFacts) -> Checked {
     };
     let problem = ((ratio - 1.0).abs() > LITTLE_OFF_MAX).then(|| {
         format!(
-            "Operations in progress should be throughput (in an open loop the rate of arrivals) times mean \
-             latency (Little's law) within 5 %, but were {ratio:.3} times that: too many operations were \
-             unanswered at the start or the end of the window, so the latencies are incomplete; measure \
-             longer (--secs), or find out what stalled."
+            "The operations in progress were {ratio:.3} times throughput (in an open loop the arrival rate) x mean latency; \
+             Little's law requires 1, within 5 %. Too many operations were unanswered at the start or the end of the window, \
+             so the latencies are incomplete. Measure longer (--secs), or look for a stall."
         )
     });
     checked(format!("the latencies of {} s", facts.ops.len()), problem)
@@ -193,7 +190,7 @@ pub(super) fn unsteady(facts: &RunFacts) -> Checked {
     }
     let problem = match secs / BLOCKS_MIN {
         0 => Some(format!(
-            "Ten seconds are needed to tell whether throughput was steady, but {secs} s were measured (--secs)."
+            "The check for steady throughput needs ten seconds, but {secs} s were measured (--secs)."
         )),
         block_secs => halves_that_differ(&facts.ops, block_secs),
     };
@@ -209,9 +206,8 @@ fn halves_that_differ(ops: &[u64], block_secs: usize) -> Option<String> {
     let allowed = (CHANGE_MAX * mean(&means)).max(STANDARD_ERRORS_MAX * standard_error(&means));
     ((second - first).abs() > allowed).then(|| {
         format!(
-            "Throughput should be steady, but the median second of the window's first half had {} \
-             operations and that of the second {} ({}); warm up longer (--warmup-secs), measure longer (--secs), or \
-             find out what else the machines do.",
+            "Throughput was not steady: the median second of the window's first half had {} operations and that of the \
+             second {} ({}); warm up longer (--warmup-secs), measure longer (--secs), or check the machines for other load.",
             grouped(first as u64),
             grouped(second as u64),
             change(first, second),

@@ -149,18 +149,22 @@ fn a_client_that_is_itself_late_qualifies() {
 #[test]
 fn clocks_that_do_not_go_alike_invalidate() {
     // A client whose clock runs at half speed reports twice the throughput.
-    provoke("clock-rates", &["a:1", "goes 2.0000 s"], |facts| {
+    provoke("clock-rates", &["a:1", "advances 2.0000 s"], |facts| {
         facts.clocks[0] = clock(1.0, 0.01);
     });
-    provoke("clock-rates", &["goes 0.9980 s"], |facts| {
+    provoke("clock-rates", &["advances 0.9980 s"], |facts| {
         facts.clocks[0] = clock(-0.002, 0.0005);
     });
     // The reason names the clock that is wrong.
-    provoke("clock-rates", &["that of b:1 goes 0.5000 s"], |facts| {
-        let name = "b:1".into();
-        let other = clock(-0.5, 0.0005);
-        facts.clocks.push(ClockFacts { name, ..other });
-    });
+    provoke(
+        "clock-rates",
+        &["the clock of b:1 advances 0.5000 s"],
+        |facts| {
+            let name = "b:1".into();
+            let other = clock(-0.5, 0.0005);
+            facts.clocks.push(ClockFacts { name, ..other });
+        },
+    );
     // A deviation within the error of the comparison is no fault.
     let mut unsure = good();
     unsure.clocks[0] = clock(0.002, 0.0011);

@@ -135,8 +135,8 @@ pub(super) fn not_loaded(facts: &Facts) -> Checked {
         };
         let found = mostly_misses(facts).map_or_else(String::new, |said| said + ". ");
         format!(
-            "{found}The records should be loaded by the run, but were not (--no-load){other}, so misses and \
-             old values cannot be distinguished from faults; look at the hit rate, or load the records."
+            "{found}This run did not load the records (--no-load){other}, so misses and old values cannot be distinguished \
+             from faults; look at the hit rate, or load the records."
         )
     });
     checked(SETTINGS, problem)
@@ -149,13 +149,11 @@ pub(super) fn not_verified(facts: &Facts) -> Checked {
     };
     let problem = match (facts.verify, facts.checks.verified) {
         (false, _) => Some(
-            "Every value should be checked, but they were not (--no-verify), so wrong answers counted too; \
-             leave the flag out."
+            "Values were not checked (--no-verify), so wrong answers counted too; leave the flag out."
                 .into(),
         ),
         (true, 0) => Some(format!(
-            "Every value that is read should be checked, but none was read, so the servers' work was not \
-             verified; {cure}."
+            "No value was read, so the servers' work was not verified; {cure}."
         )),
         (true, _) => None,
     };
@@ -170,8 +168,7 @@ pub(super) fn repeated_answers(facts: &Facts) -> Checked {
 }
 
 pub(super) fn ended_by_hand(facts: &Facts) -> Checked {
-    let reason =
-        "The run was ended by hand before its time, so the figures cover fewer seconds.".into();
+    let reason = "The run was interrupted, so the figures cover fewer seconds.".into();
     checked("the whole run", facts.interrupted.then_some(reason))
 }
 
@@ -210,9 +207,9 @@ fn longest_wait(offered: &Offered, mean_us: f64) -> String {
     let cure = if longest_us == tardy_us {
         "lower the rate, or use more worker threads (--threads) or clients"
     } else if longest_us == blocked_us {
-        "lower the rate, allow more unanswered batches (--window, --tasks), or find out what cannot keep up"
+        "lower the rate, allow more unanswered batches (--window, --tasks), or look for the bottleneck"
     } else {
-        "lower the rate, measure longer (--secs), or find out what answers so late"
+        "lower the rate, measure longer (--secs), or look for a slow server"
     };
     format!(
         "of the {} us that an operation took on average, its batch was ready but waited {} us because too \
@@ -228,9 +225,8 @@ pub(super) fn dropped_arrivals(facts: &Facts) -> Checked {
         let (dropped, unanswered) = (offered.dropped, offered.unanswered);
         (unanswered + dropped > 0).then(|| {
             format!(
-                "Each operation that arrives should be answered, but of {} operations {} were never sent and {} \
-                 not answered, even some seconds after the window, so their latencies are at least as high as \
-                 shown; lower the rate, or find out what cannot keep up.",
+                "Of {} operations {} were never sent and {} not answered, even some seconds after the window, so their \
+                 latencies are at least as high as shown; lower the rate, or look for the bottleneck.",
                 grouped(offered.arrived),
                 grouped(dropped),
                 grouped(unanswered)
@@ -245,9 +241,8 @@ pub(super) fn client_late(facts: &Facts) -> Checked {
         let mean_us = facts.latency_us?.mean;
         (tardy_us > TARDY_MAX * mean_us).then(|| {
             format!(
-                "The latency should be that of network and servers, but batches that could have been sent \
-                 waited {tardy_us:.0} us for the client itself, of a mean latency of {mean_us:.0} us; use more \
-                 worker threads (--threads) or clients, or machines with idle cores."
+                "The client adds latency: batches that were ready waited {tardy_us:.0} us for the client itself, of a mean \
+                 latency of {mean_us:.0} us; use more worker threads (--threads) or clients, or machines with idle cores."
             )
         })
     })

@@ -27,16 +27,16 @@ pub(crate) struct Etcd {
     /// The transaction that is being built: its operations in JSON, and the keys that it writes.
     body: String,
     written: HashSet<Vec<u8>>,
-    asked: Vec<Asked>,
+    asked: Vec<OperationKind>,
     /// The transactions without a reply.
-    due: VecDeque<Vec<Asked>>,
+    due: VecDeque<Vec<OperationKind>>,
     /// The answers of the last reply. The first `given` of them were given.
     answers: Vec<Found>,
     given: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum OperationKind {
     Get,
     Put,
     Delete,
@@ -166,11 +166,11 @@ impl StoreProtocol for Etcd {
         let (asked, written) = match operation {
             Operation::Get { .. } => {
                 let text = write!(self.body, r#"{{"requestRange":{{"key":"{key}"}}}}"#);
-                (Asked::Get, text)
+                (OperationKind::Get, text)
             }
             Operation::Delete { .. } => {
                 let text = write!(self.body, r#"{{"requestDeleteRange":{{"key":"{key}"}}}}"#);
-                (Asked::Delete, text)
+                (OperationKind::Delete, text)
             }
             Operation::Put { value, .. } => {
                 let value = BASE64_STANDARD.encode(value);
@@ -178,7 +178,7 @@ impl StoreProtocol for Etcd {
                     self.body,
                     r#"{{"requestPut":{{"key":"{key}","value":"{value}"}}}}"#
                 );
-                (Asked::Put, text)
+                (OperationKind::Put, text)
             }
         };
         written.expect("a string takes all text");
@@ -215,7 +215,7 @@ impl StoreProtocol for Etcd {
 }
 
 /// The answers to a transaction, one for each operation.
-fn answers(asked: &[Asked], body: &[u8]) -> Result<Vec<Found>, Fault> {
+fn answers(asked: &[OperationKind], body: &[u8]) -> Result<Vec<Found>, Fault> {
     let foreign = || Fault::foreign("etcd", body);
     let Ok(Transaction {
         succeeded: true,
@@ -227,10 +227,10 @@ fn answers(asked: &[Asked], body: &[u8]) -> Result<Vec<Found>, Fault> {
     if responses.len() != asked.len() {
         return Err(foreign());
     }
-    let answer = |(asked, response): (&Asked, Response)| {
+    let answer = |(asked, response): (&OperationKind, Response)| {
         Some(match (asked, response) {
             (
-                Asked::Get,
+                OperationKind::Get,
                 Response {
                     response_range: Some(mut range),
                     ..
@@ -240,14 +240,14 @@ fn answers(asked: &[Asked], body: &[u8]) -> Result<Vec<Found>, Fault> {
                 None => Found::Other(Answer::Missing),
             },
             (
-                Asked::Put,
+                OperationKind::Put,
                 Response {
                     response_put: Some(_),
                     ..
                 },
             ) => Found::Other(Answer::Stored),
             (
-                Asked::Delete,
+                OperationKind::Delete,
                 Response {
                     response_delete_range: Some(range),
                     ..

@@ -21,11 +21,11 @@ const SETTINGS: [&str; 3] = ["num_threads", "maxbytes", "reqs_per_event"];
 pub(crate) struct Memcached {
     threads: u32,
     /// The operations without an answer, in order.
-    due: VecDeque<Due>,
+    due: VecDeque<ExpectedReply>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Due {
+enum ExpectedReply {
     Get,
     Set,
     Delete,
@@ -101,7 +101,8 @@ impl StoreProtocol for Memcached {
     fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
         let key = operation.key();
         if key.len() > KEY_BYTES_MAX {
-            self.due.push_back(Due::Refused(Refusal::KeyTooLong));
+            self.due
+                .push_back(ExpectedReply::Refused(Refusal::KeyTooLong));
             return Ok(());
         }
         if key.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
@@ -110,9 +111,9 @@ impl StoreProtocol for Memcached {
             ));
         }
         let (command, due) = match operation {
-            Operation::Get { .. } => (b"mg ", Due::Get),
-            Operation::Put { .. } => (b"ms ", Due::Set),
-            Operation::Delete { .. } => (b"md ", Due::Delete),
+            Operation::Get { .. } => (b"mg ", ExpectedReply::Get),
+            Operation::Put { .. } => (b"ms ", ExpectedReply::Set),
+            Operation::Delete { .. } => (b"md ", ExpectedReply::Delete),
         };
         commands.extend_from_slice(command);
         commands.extend_from_slice(&key);
@@ -145,7 +146,7 @@ impl StoreProtocol for Memcached {
     }
 }
 
-impl Due {
+impl ExpectedReply {
     fn reply(self, received: &[u8]) -> Parsed<Answer<'_>> {
         if let Self::Refused(reason) = self {
             return Ok(Some((0, Answer::Refused(reason))));

@@ -29,7 +29,7 @@ pub enum Refusal {
     /// The leader changed before the group was committed, so it may still take effect. A group with a sequence can be resent.
     /// Without a sequence the outcome stays unknown.
     #[error(
-        "the partition's leader has changed before the group was agreed on: it may take effect, or not"
+        "the partition's leader has changed before the group was committed: it may take effect, or not"
     )]
     Unsettled,
     /// The session was not opened in this partition, or it was unused for too long. If the group was sent before, it is unknown
@@ -50,7 +50,7 @@ pub enum Refusal {
     },
     /// The get was already answered once. Its value was too long to be remembered for a resent group. The writes of the group
     /// have taken effect.
-    #[error("the get was answered before, and its value was too long to be remembered")]
+    #[error("the get was answered before, and its value was too long to be cached")]
     Forgotten,
     /// The put's value is longer than allowed.
     #[error("the value is too long: allowed are up to {VALUE_BYTES_MAX} bytes")]
@@ -59,7 +59,9 @@ pub enum Refusal {
     #[error("the server's disk is full")]
     DiskFull,
     /// A write to the server's disk has failed, so the server can store nothing more.
-    #[error("the server's disk has failed a write, and it takes none until it is started anew")]
+    #[error(
+        "the server's disk has failed a write; the server refuses writes until it is restarted"
+    )]
     DiskFailed,
     /// The key is too long for the files of the server's engine.
     #[error("the key is too long for the engine that keeps the server's records")]

@@ -116,5 +116,5 @@ fn check(
     check_signed(roots, own, intermediates, UnixTime::now()).map_err(|error| {
         wrong(explained(&error).replace("--tls-ca", &files.ca.display().to_string()))
     })?;
-    certificate::end(own).ok_or_else(|| wrong("the certificate has no end".to_owned()))
+    certificate::end(own).ok_or_else(|| wrong("the certificate has no expiry date".to_owned()))
 }

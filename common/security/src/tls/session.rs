@@ -137,12 +137,12 @@ const AUTHORITY: &str = "CaUsedAsEndEntity";
 pub(super) fn explained(error: &Error) -> String {
     match error {
         Error::NoCertificatesPresented => {
-            "it shows no certificate; name one by --tls-cert and --tls-key".to_owned()
+            "it shows no certificate; name one with --tls-cert and --tls-key".to_owned()
         }
         Error::InvalidCertificate(reason) => explained_certificate(reason),
         Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => {
-                "it wants a certificate; name one by --tls-cert and --tls-key".to_owned()
+                "it wants a certificate; name one with --tls-cert and --tls-key".to_owned()
             }
             AlertDescription::CertificateExpired => {
                 "it refuses this program's certificate, which has expired".to_owned()
@@ -196,7 +196,7 @@ fn explained_certificate(reason: &CertificateError) -> String {
                 .to_owned()
         }
         reason if reason.to_string().contains(AUTHORITY) => {
-            "its certificate is that of an authority, or made by itself: `batchkv-admin certificates` makes one that its authority signs"
+            "its certificate is a CA's or self-signed: `batchkv-admin certificates` creates one that its CA signs"
                 .to_owned()
         }
         reason => format!("its certificate is wrong: {reason}"),

@@ -93,7 +93,7 @@ impl Starter for StatefulSet {
     fn emptied(&mut self) -> anyhow::Result<()> {
         let size = self.draining.take().context("no pod was chosen")?;
         let scaled = self.scale(size, size.replicas.saturating_sub(1));
-        scaled.context("the highest pod may not be the one that was emptied, so none was ended")
+        scaled.context("the highest pod may not be the drained one, so no pod was removed")
     }
 }
 

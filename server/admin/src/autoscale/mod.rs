@@ -36,14 +36,14 @@ const SPAN_MAX: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Autoscale {
-    /// Fewest servers
+    /// Minimum number of servers
     #[arg(long, value_name = "SERVERS", value_parser = value_parsers::count(1, SERVERS_MAX))]
     min: u32,
-    /// Most servers
+    /// Maximum number of servers
     #[arg(long, value_name = "SERVERS", value_parser = value_parsers::count(1, SERVERS_MAX))]
     max: u32,
-    /// Operations a second that one server should handle; cores, memory and network of the servers' machines count as well if
-    /// each new server has its own machine
+    /// Operations per second that one server should handle; cores, memory and network of the servers' machines count as
+    /// well if each new server has its own machine
     #[arg(long, value_name = "N", value_parser = value_parsers::number(1.0, f64::MAX))]
     ops_per_server: f64,
     /// Where to start servers: `local`, on this machine; `ssh:FILE`, on the hosts of a file with one line `[user@]name[:ssh_port]
@@ -53,22 +53,22 @@ pub(crate) struct Autoscale {
     /// Prints each decision and its reason, but changes nothing
     #[arg(long)]
     dry_run: bool,
-    /// How long more servers must have been needed before one is added
+    /// How long the load must require more servers before one is added
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = value_parsers::seconds(LOOK_TIME, SPAN_MAX))]
     grow_secs: Duration,
-    /// How long fewer servers must have been enough before one is removed
+    /// How long the load must fit on fewer servers before one is removed
     #[arg(long, value_name = "SECS", default_value = "60", value_parser = value_parsers::seconds(LOOK_TIME, SPAN_MAX))]
     shrink_secs: Duration,
     /// Time between two changes
     #[arg(long, value_name = "SECS", default_value = "30", value_parser = value_parsers::seconds(Duration::ZERO, SPAN_MAX))]
     cooldown_secs: Duration,
-    /// Most servers that one change adds or removes
+    /// Maximum number of servers that one change adds or removes
     #[arg(long, value_name = "SERVERS", default_value = "1", value_parser = value_parsers::count(1, SERVERS_MAX))]
     step: u32,
     /// The program of new servers [default: the batchkv-server beside this program; over ssh the one in PATH]
     #[arg(long, value_name = "FILE")]
     server_program: Option<PathBuf>,
-    /// Further flags for new servers, as one word: '--threads 2 --data-dir /data'
+    /// Further flags for new servers, as one argument: '--threads 2 --data-dir /data'
     #[arg(
         long,
         value_name = "FLAGS",

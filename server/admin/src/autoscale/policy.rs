@@ -56,13 +56,13 @@ pub(crate) struct Decision {
 
 /// The number of servers that the present load needs, and the resource that decides it.
 #[derive(Debug, Clone, Copy)]
-struct Need {
+struct Demand {
     servers: f64,
     resource: &'static str,
 }
 
 impl Sample {
-    fn need(&self, policy: &Policy) -> Need {
+    fn need(&self, policy: &Policy) -> Demand {
         let share = |share: f64, aim: f64| f64::from(self.servers) * share / aim;
         let needs = [
             ("operations", self.ops_per_sec / policy.ops_per_server),
@@ -70,8 +70,8 @@ impl Sample {
             ("memory", share(self.memory, MEMORY_AIM)),
             ("network", share(self.link, LINK_AIM)),
         ];
-        let needs = needs.map(|(resource, servers)| Need { servers, resource });
-        let most = |one: Need, other: Need| match other.servers > one.servers {
+        let needs = needs.map(|(resource, servers)| Demand { servers, resource });
+        let most = |one: Demand, other: Demand| match other.servers > one.servers {
             true => other,
             false => one,
         };
@@ -111,7 +111,7 @@ pub(crate) fn decide(policy: &Policy, samples: &[Sample], changed: Option<Durati
             return towards(policy, there, wanted, reason);
         }
     }
-    let Need { servers, resource } = now.need(policy);
+    let Demand { servers, resource } = now.need(policy);
     stay(there, format!("{resource} keep {servers:.1} of them busy"))
 }
 
@@ -129,14 +129,18 @@ fn towards(policy: &Policy, there: u32, wanted: u32, reason: String) -> Decision
     Decision { wanted, reason }
 }
 
-fn because(need: Need, span: Duration, bound: &str) -> String {
-    let Need { servers, resource } = need;
+fn because(need: Demand, span: Duration, bound: &str) -> String {
+    let Demand { servers, resource } = need;
     let secs = span.as_secs_f64();
     format!("for {secs} s {resource} kept {bound} {servers:.1} servers busy")
 }
 
 /// The lowest and the highest need within the last `span`; `None` if the samples do not reach back that far.
-fn needs_throughout(policy: &Policy, samples: &[Sample], span: Duration) -> Option<(Need, Need)> {
+fn needs_throughout(
+    policy: &Policy,
+    samples: &[Sample],
+    span: Duration,
+) -> Option<(Demand, Demand)> {
     let since = samples.last()?.at.checked_sub(span)?;
     let first = samples.iter().rposition(|sample| sample.at <= since)?;
     let needs = samples[first..].iter().map(|sample| sample.need(policy));

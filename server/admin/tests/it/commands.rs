@@ -302,7 +302,7 @@ fn redirects_between_servers_are_bounded() {
     let said = complaint(&["--hosts", &deserted, "transfer", "0", "1"], 1);
     assert!(
         said.contains(&format!(
-            "leaves it to the server at {NOBODY}, which does not answer"
+            "redirects to the server at {NOBODY}, which does not answer"
         )),
         "{said}"
     );
@@ -547,7 +547,7 @@ fn check_data_names_damage_in_a_directory() {
     drop(journal);
     let said = printed(&words);
     assert!(
-        said.contains(": 3 records of the log, 4096 bytes: all is as it was written\n"),
+        said.contains(": 3 records of the log, 4096 bytes: all checksums match\n"),
         "{said}"
     );
     let log = directory.join("journal-00000000000000000001.log");

@@ -34,7 +34,7 @@ const ENGINE_FILES: &str = "lsm";
 
 const NOTICES: DiskNotices = DiskNotices {
     full: "the disk has no room for further writes; the server refuses them until there is room, and serves reads",
-    failed: "reads go on, writes are refused",
+    failed: "reads continue, writes are refused",
 };
 
 /// Why a server with a data directory does not serve, or ended with an error.

@@ -127,9 +127,9 @@ fn start(policy: SyncPolicy) -> (Forgetful, DurableShared<Dashmap, Arc<Forgetful
 
 /// The answers: values, absences and acknowledgements, refusals.
 #[derive(Default)]
-struct Told(Vec<Result<Option<Vec<u8>>, Refusal>>);
+struct CollectedAnswers(Vec<Result<Option<Vec<u8>>, Refusal>>);
 
-impl AnswerSink for Told {
+impl AnswerSink for CollectedAnswers {
     type Mark = usize;
 
     fn mark(&self) -> usize {
@@ -169,7 +169,7 @@ impl DurableShared<Dashmap, Arc<Forgetful>> {
             partition: 0,
             operation,
         };
-        let (mut told, mut counters) = (Told::default(), Counters::default());
+        let (mut told, mut counters) = (CollectedAnswers::default(), Counters::default());
         assert_eq!(self.apply(&[placed], &mut told, &mut counters), 1);
         told.0.remove(0)
     }

@@ -237,7 +237,7 @@ fn check_expected(membership: &Membership, status: &ClusterStatus) {
         && expected != partitions
     {
         (membership.notice)(format!(
-            "--partitions {expected} changes nothing: the cluster was founded with {partitions}, for its life"
+            "--partitions {expected} changes nothing: the cluster was founded with {partitions}, and that number is fixed"
         ));
     }
 }

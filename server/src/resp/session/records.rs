@@ -7,12 +7,12 @@ use super::super::all_records::AllRecords;
 use super::super::operations::Operations;
 use super::super::pipeline::placed;
 use super::super::replies::{Failure, Tally};
-use super::{CurrentCommand, Session, Step, Turn};
+use super::{AdvanceContext, CurrentCommand, Session, Step};
 
 /// Bytes of records that are read, and then deleted, in one step of `FLUSHALL`.
 const FLUSH_BYTES: usize = 64 << 10;
 
-impl<X: Operations> Turn<'_, '_, X> {
+impl<X: Operations> AdvanceContext<'_, '_, X> {
     /// Replies with the number of a cluster's records. Returns `false` if it is not known yet.
     pub(super) fn count_cluster(&mut self) -> bool {
         match self.executor.all_records(AllRecords::Count) {
@@ -28,49 +28,53 @@ impl Session {
     /// Reads a record, or the part of its value between two places.
     pub(super) fn get(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         key: &[u8],
         range: Option<[i64; 2]>,
     ) -> bool {
-        let mark = turn.replies.mark();
+        let mark = context.replies.mark();
         let before = self.counters;
         // No record has such a key.
         let is_possible = Failure::of_key(key.len()).is_none();
         if is_possible {
             let key = Key::from(key);
             let get = [placed(0, self.partitioning, Operation::Get { key })];
-            let (executor, replies) = (turn.executor, &mut turn.replies);
+            let (executor, replies) = (context.executor, &mut context.replies);
             if executor.apply(&get, replies, &mut self.counters) == 0 {
                 return false;
             }
         }
         let executed = self.counters - before;
         match range {
-            Some(range) if executed.hits > 0 => turn.replies.cut(mark, range),
+            Some(range) if executed.hits > 0 => context.replies.cut(mark, range),
             Some(_) if executed.gets > 0 || !is_possible => {
-                turn.replies.rewind(mark);
-                turn.replies.text(b"");
+                context.replies.rewind(mark);
+                context.replies.text(b"");
             }
-            None if !is_possible => turn.replies.null(),
+            None if !is_possible => context.replies.null(),
             _ => {}
         }
         true
     }
 
     /// Reads the length of a record's value.
-    pub(super) fn strlen(&mut self, turn: &mut Turn<'_, '_, impl Operations>, key: &[u8]) -> bool {
+    pub(super) fn strlen(
+        &mut self,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
+        key: &[u8],
+    ) -> bool {
         let mut tally = Tally::default();
         if Failure::of_key(key.len()).is_none() {
             let key = Key::from(key);
             let get = [placed(0, self.partitioning, Operation::Get { key })];
-            let executor = turn.executor;
+            let executor = context.executor;
             if executor.apply(&get, &mut tally, &mut self.counters) == 0 {
                 return false;
             }
         }
         match tally.failure {
-            Some(failure) => turn.replies.error(failure.to_string()),
-            None => turn.replies.integer(tally.value_bytes as u64),
+            Some(failure) => context.replies.error(failure.to_string()),
+            None => context.replies.integer(tally.value_bytes as u64),
         }
         true
     }
@@ -78,13 +82,13 @@ impl Session {
     /// Executes a `SET` that the pipeline did not take: it has options, or an impossible length.
     pub(super) fn set(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         key: &[u8],
         value: &[u8],
         options: &[&[u8]],
     ) -> bool {
         const UNSUPPORTED: [&str; 8] = ["EX", "PX", "EXAT", "PXAT", "KEEPTTL", "NX", "XX", "GET"];
-        let replies = &mut turn.replies;
+        let replies = &mut context.replies;
         if let Some(option) = options.first() {
             let is_named = |name: &&&str| name.as_bytes().eq_ignore_ascii_case(option);
             match UNSUPPORTED.iter().find(is_named) {
@@ -101,20 +105,20 @@ impl Session {
         }
         let key = Key::from(key);
         let put = [placed(0, self.partitioning, Operation::Put { key, value })];
-        turn.executor.apply(&put, replies, &mut self.counters) > 0
+        context.executor.apply(&put, replies, &mut self.counters) > 0
     }
 
     /// Begins to delete all records.
     pub(super) fn begin_flush(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         options: &[&[u8]],
     ) {
         let is_known = |option: &&[u8]| {
             option.eq_ignore_ascii_case(b"sync") || option.eq_ignore_ascii_case(b"async")
         };
         if options.len() > 1 || !options.iter().all(is_known) {
-            turn.replies.refuse("syntax error");
+            context.replies.refuse("syntax error");
         } else {
             self.current = Some(CurrentCommand::Flush(0, ExportCursor::default()));
         }
@@ -124,18 +128,18 @@ impl Session {
     #[cold]
     pub(super) fn flush(
         &mut self,
-        turn: &mut Turn<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, impl Operations>,
         partition: u32,
         cursor: &ExportCursor,
     ) -> Step {
-        let Some(records) = turn.executor.records() else {
-            match turn.executor.all_records(AllRecords::Delete) {
+        let Some(records) = context.executor.records() else {
+            match context.executor.all_records(AllRecords::Delete) {
                 None => {
                     self.current = Some(CurrentCommand::Flush(partition, cursor.clone()));
                     return Step::Full;
                 }
-                Some(Ok(_)) => turn.replies.ok(),
-                Some(Err(reason)) => turn.replies.refuse(reason),
+                Some(Ok(_)) => context.replies.ok(),
+                Some(Err(reason)) => context.replies.refuse(reason),
             }
             return Step::Done;
         };
@@ -150,7 +154,9 @@ impl Session {
                 placed(number, self.partitioning, Operation::Delete { key })
             });
             let window: Vec<_> = deletes.collect();
-            turn.executor.apply(&window, &mut tally, &mut self.counters);
+            context
+                .executor
+                .apply(&window, &mut tally, &mut self.counters);
         }
         self.frames += 1;
         let next = match next {
@@ -159,8 +165,8 @@ impl Session {
                 .filter(|(partition, _)| *partition < self.partitioning.partitions()),
         };
         match (tally.failure, next) {
-            (Some(failure), _) => turn.replies.error(failure.to_string()),
-            (None, None) => turn.replies.ok(),
+            (Some(failure), _) => context.replies.error(failure.to_string()),
+            (None, None) => context.replies.ok(),
             (None, Some((partition, cursor))) => {
                 self.current = Some(CurrentCommand::Flush(partition, cursor));
                 return Step::Full;

@@ -1,8 +1,8 @@
 //! Gets: lookups without locks, which are repeated if a writer changed the bucket meanwhile.
 
 use super::bucket::{self, Slot};
-use super::table::{Finding, Lookup};
 use super::table::Hint;
+use super::table::{Finding, Lookup};
 use super::words::copy_out;
 use super::{DISTURBED_MAX, Partitioned};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Position};

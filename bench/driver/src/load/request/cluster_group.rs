@@ -106,7 +106,8 @@ impl Request {
             let connection = self.group_state.connection;
             self.worker.add_unknown(connection, &unknown);
             if self.loads() {
-                let why = format!("whether one was is unknown: {why}; look at the servers' logs");
+                let why =
+                    format!("the outcome of a write is unknown: {why}; look at the servers' logs");
                 self.worker.load_failed(&why);
             }
         } else {
@@ -144,7 +145,7 @@ impl Request {
         let rest = &self.memory.steps[answered..];
         self.gain.checks.errors += rest.iter().filter(|step| step.is_operation()).count() as u64;
         if self.loads() {
-            let why = format!("one was not: {why}; look at the servers' logs");
+            let why = format!("a write failed: {why}; look at the servers' logs");
             self.worker.load_failed(&why);
         }
         self.worker.close_seconds(now);

@@ -11,7 +11,7 @@ use batchkv_report::history::history_row::RowOperation;
 use batchkv_workload::{Certainty, KeyBuf, Stamp, values};
 
 use super::Request;
-use crate::history::recorder::Deed;
+use crate::history::recorder::HistoryOperation;
 use crate::load::memory::Frame;
 use crate::load::step::{Step, StepKind, wire_key};
 use crate::load::worker_stats::Stage;
@@ -256,8 +256,10 @@ impl Request {
             });
         }
         if let (StepKind::Delete, Some(recorder)) = (kind, self.worker.recorder()) {
-            let deed = Deed(record, RowOperation::Delete, None, index);
-            recorder.borrow_mut().deleted(deed, self.sending, sequence);
+            let recorded = HistoryOperation(record, RowOperation::Delete, None, index);
+            recorder
+                .borrow_mut()
+                .deleted(recorded, self.sending, sequence);
         }
     }
 

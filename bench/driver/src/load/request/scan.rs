@@ -46,7 +46,7 @@ impl Request {
         for (key, value) in found {
             self.worker.read(key.len() + value.len());
             if key <= last {
-                self.scan_fault(step, "a key that is not behind the one before");
+                self.scan_fault(step, "a key that is out of order");
             } else if self.worker.verify && values::check(keys::hash(key), value).is_err() {
                 self.scan_fault(step, "a value that was not written under its key");
             }

@@ -41,7 +41,7 @@ pub(crate) struct Redis {
     /// The address of the primary, where sentinels have named it.
     primary: Option<String>,
     /// The commands without a complete reply, in order.
-    due: VecDeque<Due>,
+    due: VecDeque<ExpectedReplies>,
     /// The `MGET` or `MSET` that is being built: its kind, its operations, and its words after the first.
     joined: Option<(Command, u32)>,
     words: Vec<u8>,
@@ -61,7 +61,7 @@ enum Command {
 
 /// Operations with commands of one kind: a command for each, or one for all.
 #[derive(Debug, Clone, Copy)]
-struct Due {
+struct ExpectedReplies {
     command: Command,
     /// Operations without an answer.
     left: u32,
@@ -76,7 +76,7 @@ impl Redis {
         let is_single = matches!(command, Command::Get | Command::Set | Command::Del);
         match self.due.back_mut() {
             Some(last) if is_single && last.command == command => last.left += operations,
-            _ => self.due.push_back(Due {
+            _ => self.due.push_back(ExpectedReplies {
                 command,
                 left: operations,
                 is_begun: false,
@@ -292,7 +292,7 @@ impl StoreProtocol for Redis {
     }
 }
 
-impl Due {
+impl ExpectedReplies {
     fn reply<'a>(&mut self, received: &'a [u8]) -> Parsed<Reply<'a>> {
         if let Some(answer) = self.common {
             return Ok(Some((0, Reply::Answer(answer))));
