@@ -1,27 +1,27 @@
 #!/usr/bin/env bash
 # Adds servers to a cluster under load and removes others: see --help.
 set -euo pipefail
-# shellcheck source=bench/common.sh
-source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=bench/lib/runs.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib/runs.sh"
 
 usage='Usage: bench/elastic.sh [--rounds N] [--secs S] [--tasks T]
 
-Under a load that checks values and linearizability a server joins a cluster of three with three replicas, and its oldest
-is drained, again and again. In each cycle all replicas are compared at one entry, and at the end the client reads back
-what it wrote. The exit code is 0 when no operation failed, is unknown or was lost. Prints the longest pause, and the worst
-second of a cycle beside the median of the calm ones before and behind that cycle: a shared machine is not as fast a minute
-later. Needs a release build, or programs elsewhere: PROGRAMS=target/debug.
+In each cycle a server joins a cluster of three with three replicas, the oldest server is drained, and all replicas are
+compared at one log entry. The load checks values and linearizability, and finally reads back its writes. The exit code
+is 0 if no operation failed or has an unknown outcome, and no write was lost. Prints the longest pause, and the worst second
+of a cycle relative to the calm seconds before and after it, because the speed of a shared machine drifts. Needs a release
+build; PROGRAMS=target/debug selects other programs.
 
   --rounds N   cycles (20)
-  --secs S     seconds from the begin of a cycle to that of the next (20)
-  --tasks T    tasks of the client (8). The 128 of other runs wait for one another up to a second where all share two
-               cores, whether a server comes or not.'
+  --secs S     seconds from the start of one cycle to the next (20)
+  --tasks T    tasks of the client (8). With the usual 128, operations wait up to a second on two shared cores, even
+               without a membership change.'
 
 rounds=20
 secs=20
 tasks=8
 parse_flags "$@"
-need_programs
+need_programs server client admin
 readonly CALM_SECS=3 # before each cycle, and after the last
 
 # member FLAGS...: starts a server of the cluster; its address is in $line.
@@ -46,7 +46,7 @@ whole() {
 /learner/ && !/^directory/ { is_copied_to = 1 }
 $3 == "up" && $NF > 0 { up++ }
 END { exit !(is_whole && !is_copied_to && up == servers) }'; do
-        [ $SECONDS -lt $deadline ] || fail "the cluster is not whole after 120 s"
+        [ $SECONDS -lt $deadline ] || fail "the cluster is not complete after 120 s"
         sleep 0.5
     done
 }
@@ -96,7 +96,7 @@ summary = json.load(open(f"{directory}/summary.json"))
 retries, audit = summary["cluster"]["retries"], summary["audit"]
 print(f"{summary['verdict']}: {summary['errors']} operations failed, {summary['unknown_ops']} are unknown, {audit['lost']} of "
       f"{audit['acknowledged']} acknowledged writes are lost, {summary['verify_failures']} values are wrong")
-print(f"{retries['resent']} groups were sent again, {retries['redirected']} redirected; longest pause "
+print(f"{retries['resent']} groups were resent, {retries['redirected']} redirected; longest pause "
       f"{retries['longest_pause_secs']:.3f} s")
 
 # Start and end of each cycle, and the end of the comparison of its replicas, whose seconds count as neither kind.
@@ -105,8 +105,8 @@ seconds = [(float(row["unix_time"]) - 1, int(row["ops"])) for row in csv.DictRea
 within = lambda begin, end: [ops for second, ops in seconds if begin <= second <= end - 1]
 begins, ends = [begin for begin, _, _ in cycles] + [seconds[-1][0] + 1], [seconds[0][0]] + [seen for _, _, seen in cycles]
 calm = [within(end, begin) for end, begin in zip(ends, begins)]
-worst = [min(within(begin - 1, end)) / statistics.median(before + behind)
-         for (begin, end, _), before, behind in zip(cycles, calm, calm[1:])]
+worst = [min(within(begin - 1, end)) / statistics.median(before + after)
+         for (begin, end, _), before, after in zip(cycles, calm, calm[1:])]
 print(f"the worst second of a cycle has {min(worst):.2f} of the calm ones around it, that of the median cycle "
       f"{statistics.median(worst):.2f}; the worst calm one {min(min(some) / statistics.median(some) for some in calm):.2f}")
 sys.exit(any((summary["errors"], summary["unknown_ops"], audit["lost"], summary["verify_failures"])))

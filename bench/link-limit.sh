@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Compares batchkv with the mover on a link shaped to 1 Gbit/s, in turns: see --help.
 set -euo pipefail
-# shellcheck source=bench/common.sh
-source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=bench/lib/runs.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib/runs.sh"
 
 usage='Usage: sudo bench/link-limit.sh [--rounds N] [--secs S]
 
-Server and client stand in two network namespaces, joined by a veth pair that is shaped to 1 Gbit/s
-each way. The mover (batchkv-bench mover: the same bytes, moved and nothing else), the standard job, and
-the standard job with repeated answers sent once (--dedup-answers) take turns. Needs root, iproute2 and a release build.
+Server and client run in two network namespaces, joined by a veth pair that is shaped to 1 Gbit/s in each
+direction. Three loads run in turns: the mover (batchkv-bench mover, which only transfers the same bytes), the standard
+job, and the standard job with --dedup-answers. Needs root, iproute2 and a release build.
 
   --rounds N   runs of each (5)
   --secs S     measured seconds of a run, after 2 s of warm-up (10)'
@@ -26,7 +26,7 @@ parse_flags "$@"
 [ "$(id -u)" = 0 ] || fail "network namespaces need root: sudo bench/link-limit.sh"
 need ip iproute2
 need tc iproute2
-need_programs
+need_programs server client bench
 server_space=batchkv-server-$$
 client_space=batchkv-client-$$
 spaces=()

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Compares --resp-listen with Redis on loopback, by Redis' own benchmark: see --help.
 set -euo pipefail
-# shellcheck source=bench/common.sh
-source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=bench/lib/runs.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib/runs.sh"
 
 usage='Usage: bench/redis-clients.sh [--rounds N]
 
@@ -20,7 +20,7 @@ parse_flags "$@"
 
 need "$server" redis-server
 need redis-benchmark redis-tools
-need_programs
+need_programs server client
 commit=$(git -C "$(dirname "${BASH_SOURCE[0]}")" rev-parse --short=12 HEAD)
 
 declare -A ports pids

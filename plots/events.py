@@ -91,15 +91,15 @@ def sentence(event: RunEvent) -> str:
 def _throughput(event: RunEvent) -> str:
     before, least = event.before_ops_per_sec, event.least_ops_per_sec
     if before is None or least is None:
-        return "No whole second lies before it, or behind it."
+        return "No full second was measured before it, or none after it."
     worst = f"{ops_text(least)} ({percent(least / before if before else 0)})"
-    said = f"Before it {ops_text(before)} operations a second were answered"
+    said = f"The throughput was {ops_text(before)} ops/s before it"
     if event.recovery_secs == 0:
-        return f"{said}, and never fewer than {worst} behind it."
-    said += f", in the worst second behind it {worst}"
+        return f"{said}, and at least {worst} after it."
+    said += f", and {worst} in the worst second after it"
     if event.recovery_secs is None:
-        return f"{said}; 95 % of it did not come back."
-    return f"{said}; 95 % of it were back {event.recovery_secs:.1f} s after the event."
+        return f"{said}; it did not recover to 95 %."
+    return f"{said}; it recovered to 95 % {event.recovery_secs:.1f} s after the event."
 
 
 def _trouble(event: RunEvent) -> str:
@@ -108,7 +108,7 @@ def _trouble(event: RunEvent) -> str:
         return ""
     said = (
         f" The longest pause of an operation was {event.longest_pause_secs:.3g} s; {event.failed_ops:,.0f} operations "
-        f"failed, of {event.unknown_ops:,.0f} nobody knows whether they took effect, {event.resent:,.0f} groups were "
-        f"sent again and {event.redirected:,.0f} redirected"
+        f"failed, {event.unknown_ops:,.0f} have an unknown outcome, {event.resent:,.0f} groups were "
+        f"resent and {event.redirected:,.0f} redirected"
     )
     return f"{said}, and {event.stale_ops:,.0f} answers were stale." if event.stale_ops else f"{said}."

@@ -15,7 +15,7 @@ from plots.style import COLOURS, SIZE_INCHES, new_axes, save
 # The kinds of studies that are about the cost of events.
 KINDS = ("faults", "kubernetes")
 # The metrics that are drawn for each fault, and their labels.
-BARS = (("longest_pause_secs", "longest pause of an operation"), ("recovery_secs", "until 95 % of the throughput were back"))
+BARS = (("longest_pause_secs", "longest pause of an operation"), ("recovery_secs", "recovery to 95 % of the throughput"))
 
 
 def split(data: Study) -> tuple[Study, Study]:
@@ -32,15 +32,15 @@ def sentences(data: Study) -> list[str]:
     """Describes the effect of a server's failure."""
     timed = [point for point in data.points if point.median("longest_pause_secs") is not None]
     if not timed:
-        return ["No run has told yet what a fault did."]
-    said = [f"What clients noticed of `{_fault(timed[0])}`: {_cost(timed[0])}."]
+        return ["No run has measured a fault yet."]
+    said = [f"Effect on clients of `{_fault(timed[0])}`: {_cost(timed[0])}."]
     worst = max(timed, key=lambda point: point.known("longest_pause_secs"))
     if worst is not timed[0]:
         said.append(f"The longest pause of all came with `{_fault(worst)}`: {_cost(worst)}.")
     failed, unknown, lost = (_total(data, *path) for path in (("errors",), ("unknown_ops",), ("audit", "lost")))
     return [
         *said,
-        f"In all {len(data.runs)} runs {failed:,} operations failed, of {unknown:,} nobody knows whether they took effect, and "
+        f"In all {len(data.runs)} runs {failed:,} operations failed, {unknown:,} have an unknown outcome, and "
         f"{lost:,} acknowledged writes were lost.",
     ]
 
@@ -54,8 +54,8 @@ def _cost(point: Point) -> str:
     said = f"operations waited for at most {point.median('longest_pause_secs'):.2g} s"
     back = point.median("recovery_secs")
     if back is None:
-        return f"{said}, and 95 % of the throughput did not come back while it was measured"
-    return f"{said}, and 95 % of the throughput were back after {back:.2g} s"
+        return f"{said}, and the throughput did not recover to 95 % during the run"
+    return f"{said}, and the throughput recovered to 95 % after {back:.2g} s"
 
 
 def _total(data: Study, *path: str) -> int:
@@ -71,8 +71,8 @@ def _total(data: Study, *path: str) -> int:
 
 def figures(data: Study) -> list[Figure]:
     """The headline figures."""
-    told = ((point.median("longest_pause_secs"), point) for point in data.points)
-    pauses = [(pause, point) for pause, point in told if pause is not None]
+    medians = ((point.median("longest_pause_secs"), point) for point in data.points)
+    pauses = [(pause, point) for pause, point in medians if pause is not None]
     if not pauses:
         return []
     longest, point = max(pauses, key=lambda pause: pause[0])
@@ -99,7 +99,7 @@ def draw(data: Study, directory: Path) -> Picture:
     save(figure, directory / "faults")
     return Picture(
         "faults",
-        "What each fault cost",
-        "Medians of each point's runs. No second bar: the throughput never fell below 95 %, or did not come back while it was "
-        "measured; the table tells them apart.",
+        "Cost of each fault",
+        "Medians of each point's runs. No second bar: the throughput never fell below 95 %, or did not recover during the "
+        "run; the table shows which.",
     )

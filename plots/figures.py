@@ -253,7 +253,7 @@ def draw_nodes(
             axes.plot(node.seconds, values, **look)
     mark(rows, events)
     cpu, memory, network = rows
-    cpu.set_title(f"What the nodes used{note}", loc="left")
+    cpu.set_title(f"Resource usage of the nodes{note}", loc="left")
     cpu.set_ylabel("CPU (% of all cores)")
     cpu.set_ylim(0, 105)
     memory.set_ylabel("memory in use (B)")

@@ -162,7 +162,7 @@ def _knee_sentences(points: list[Point]) -> list[str]:
     which = "The knee" if len(bends) == 1 else "For each kind of work, the knee"
     return [
         f"{which} of throughput against latency is at {'; '.join(places)}. More load than that "
-        "buys mostly waiting."
+        "mostly adds latency."
     ]
 
 
@@ -198,12 +198,12 @@ def _scaling_sentences(study: Study, points: list[Point]) -> list[str]:
     )
     if top.ceiling and top.ceiling < top.ideal / 1.02:
         text += (
-            f"; skew allows {percent(top.ceiling / top.ideal)}, because the hottest server draws "
+            f"; skew limits it to {percent(top.ceiling / top.ideal)}, because the hottest server gets "
             f"{percent(top.point.known('hottest_server_share'), 1)} of the operations"
         )
     run = study.typical_run(top.point)
     if run and on_one_machine(run.summary):
-        text += ". All servers shared one machine: that shows what they cost, not how they scale"
+        text += ". All servers shared one machine: this shows their overhead, not their scaling"
     return [text + "."]
 
 
@@ -240,8 +240,8 @@ def _limit_sentence(study: Study, top: Point) -> str:
     seen = {rule: text for other in study.runs_of(top) for rule, text in other.findings.items()}
     found += [seen[rule] for rule in LIMITING_RULES if rule in seen]
     if not found:
-        return "Nothing that the runs recorded says what limited the best point."
-    return "What limited the best point: " + " ".join(found)
+        return "The runs recorded no bottleneck for the best point."
+    return "Bottleneck of the best point: " + " ".join(found)
 
 
 def limits(summary: dict) -> list[str]:
@@ -252,8 +252,8 @@ def limits(summary: dict) -> list[str]:
         share = max(server["share"] for server in servers)
         if share * len(servers) > HOT:
             said.append(
-                f"The hottest of {len(servers)} servers drew {percent(share, 1)} of the "
-                f"operations, {share * len(servers):.2f} times its even part, and sets the pace."
+                f"The hottest of {len(servers)} servers got {percent(share, 1)} of the "
+                f"operations, {share * len(servers):.2f} times an even share, and limits the throughput."
             )
     cores = summary.get("host", {}).get("cores")
     if cores and on_one_machine(summary):

@@ -24,10 +24,10 @@ PICTURES = {
         "Service: network and server, until its answer was decoded. Total: all of it.",
     ),
     "latency-over-time": ("Response time over time", "Each second's own percentiles."),
-    "nodes": ("What the nodes used", "CPU, memory and network of each node in each second."),
+    "nodes": ("Resource usage of the nodes", "CPU, memory and network of each node in each second."),
     "shares": (
         "Share of the servers",
-        "Beside what the chooser's probabilities and the placement of the keys make of it.",
+        "Measured shares, and those expected from the key distribution and placement.",
     ),
 }
 
@@ -79,10 +79,10 @@ def _byline(directory: Path, summary: dict) -> str:
 
 
 def _replicas(directory: Path, summary: dict) -> int:
-    """The replicas of each partition: what the cluster told when the window began, else what was asked for. 0: no cluster."""
-    told = (summary.get("cluster") or {}).get("at_begin")
-    if told:
-        return min(told["replicas"], told["members"])
+    """The replicas of each partition: as the cluster reported them at the start of the window, else as requested. 0: no cluster."""
+    status = (summary.get("cluster") or {}).get("at_begin")
+    if status:
+        return min(status["replicas"], status["members"])
     return (plot.read_record(directory).get("cluster") or {}).get("replicas", 0)
 
 
@@ -94,11 +94,11 @@ def _sentences(summary: dict) -> list[str]:
     ops, secs = summary["ops_per_sec"], summary["measured_secs"]
     good = {
         "VALID": "all checks passed",
-        "QUALIFIED": "true, but to be read with the reasons given",
+        "QUALIFIED": "correct, with the caveats listed",
         "INVALID": "the figures are wrong or not provably right",
     }[summary["verdict"]]
     said = [
-        f"{ops_text(ops)} operations were answered a second, over {secs:g} s. The run is "
+        f"{ops_text(ops)} operations were answered per second, over {secs:g} s. The run is "
         f"{summary['verdict']}: {good}."
     ]
     if latency := summary.get("latency_us"):
@@ -124,7 +124,7 @@ def _loop(summary: dict) -> str:
         return f"The offered rate was {flags['rate']}."
     return (
         f"The loop is closed: {flags.get('tasks', '?')} tasks with {flags.get('batch-size', '?')} "
-        "operations a request wait for their answers, so more load means longer waiting."
+        "operations per request wait for their answers, so more load means higher latency."
     )
 
 
@@ -156,7 +156,7 @@ class Network:
     @property
     def detail(self) -> str:
         sent, received = self.sent / self.ops_per_sec, self.received / self.ops_per_sec
-        return f"{sent:.1f} bytes sent and {received:.1f} received an operation"
+        return f"{sent:.1f} bytes sent and {received:.1f} received per operation"
 
 
 def network(summary: dict) -> Network | None:
@@ -222,7 +222,7 @@ def _latency_table(summary: dict) -> Table:
         "fill": "until its batch was closed",
         "queue": "until its frame was written",
         "service": "network and server, until its answer was decoded",
-        "server": "of the service: from a frame's reading to its answers' finishing",
+        "server": "of the service: from reading a frame to finishing its answers",
         "network": "of the service: the rest, waiting in sockets included",
         "total": "from its generation to its answer",
     }
@@ -268,7 +268,7 @@ def _nodes_table(summary: dict) -> Table:
         key="utilisation",
         title="Utilisation",
         note="Busy cores, busiest core and network are the whole machine's, on average over the "
-        "measured window; CPU time an operation and memory are the program's own.",
+        "measured window; CPU time per operation and memory are the program's own.",
         columns=[
             Column("node"),
             Column("role"),
@@ -349,7 +349,7 @@ def _flags_table(summary: dict) -> Table:
     return Table(
         key="flags",
         title="Flags",
-        note="As a client of the run took them, defaults included.",
+        note="The flags of one client of the run, with defaults.",
         columns=[Column("flag"), Column("value")],
         rows=[
             [Cell(f"--{name}", name), Cell(value, value)]
@@ -389,14 +389,14 @@ def _cluster(directory: Path, summary: dict) -> str:
 
 def retries(summary: dict) -> list[str]:
     """The clients' retries and redirects; empty if the client does not report them."""
-    told = (summary.get("cluster") or {}).get("retries")
-    if not told:
+    retries = (summary.get("cluster") or {}).get("retries")
+    if not retries:
         return []
     return [
-        f"Of {told['groups']:,} groups {told['resent']:,} were sent again and "
-        f"{told['redirected']:,} redirected; the longest pause was "
-        f"{told['longest_pause_secs']:.3g} s. {summary['errors']:,} operations failed, and of "
-        f"{summary['unknown_ops']:,} nobody knows whether they took effect."
+        f"Of {retries['groups']:,} groups {retries['resent']:,} were resent and "
+        f"{retries['redirected']:,} redirected; the longest pause was "
+        f"{retries['longest_pause_secs']:.3g} s. {summary['errors']:,} operations failed, and "
+        f"{summary['unknown_ops']:,} have an unknown outcome."
     ]
 
 

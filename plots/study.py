@@ -16,7 +16,7 @@ FORMAT_VERSION = 1
 VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
 # The names of the axes, and the units of their values.
 AXES = {
-    "batch-size": ("batch size", "operations a request"),
+    "batch-size": ("batch size", "operations per request"),
     "tasks": ("tasks", "closed loops"),
     "window": ("window", "unanswered requests of a task"),
     "clients": ("clients", ""),

@@ -166,8 +166,8 @@ def throughput_latency(data: Study) -> Drawn:
     handles = [*axes.get_legend_handles_labels()[0], *_mark_handles(points)]
     figure.legend(handles=handles, loc="outside lower center", ncols=2, frameon=False)
     caption = (
-        "Right and low is good. The frontier joins the points that no other beats in both; the "
-        "knee is where more throughput begins to cost mostly waiting."
+        "Lower right is better. The frontier joins the points that no other beats in both; the "
+        "knee is where more throughput begins to cost much more latency."
     )
     yield Picture("frontier", "Throughput against response time", caption), figure
 
@@ -209,8 +209,8 @@ def scaling(data: Study) -> Drawn:
         axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
         _legend(figure, points, "servers")
         caption = (
-            "Ideal: each server does what the best setting with the fewest servers did. Skew's "
-            "ceiling: the hottest server does that much, and every other only its share."
+            "Ideal: each server is as fast as in the best setting with the fewest servers. Skew's "
+            "ceiling: the throughput limit if the hottest server runs at that rate."
         )
         yield Picture(file_name("scaling", name), titled("Scaling", name), caption), figure
 
@@ -236,7 +236,7 @@ def hottest_share(data: Study) -> Drawn:
         axes.set_ylim(0, None)
         axes.set_ylabel("hottest server's share (%)")
         _legend(figure, points, axis)
-        caption = "In theory: what the chooser's probabilities and the keys' placement make of it."
+        caption = "In theory: the share expected from the key distribution and placement."
         title = titled(f"Hottest server's share over {study.axis_name(axis)}", name)
         yield Picture(file_name(f"shares-{axis}", name), title, caption), figure
 
@@ -261,8 +261,8 @@ def every_share(data: Study) -> Drawn:
         most = rows[-1, 0].get_legend_handles_labels()
         figure.legend(*most, loc="outside lower center", ncols=4, frameon=False)
         caption = (
-            "A mark is a run. Lines: what the chooser's probabilities and the keys' placement make "
-            "of each server's share. Short runs stray from it, by the operations in progress at "
+            "A mark is a run. Lines: each server's expected share, from the key distribution and "
+            "placement. Short runs deviate from it by the operations in progress at "
             "both ends of their window."
         )
         title = titled("Every server's share over theta", name)

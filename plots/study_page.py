@@ -27,7 +27,7 @@ METRICS: tuple[tuple[str, Column, Callable[[float], str]], ...] = (
     ("hottest_server_share", Column("hottest", "% of ops", "number"), lambda s: f"{s * 100:.1f}"),
     ("cpu_ns_per_op", Column("CPU", "ns/op", "number"), lambda ns: f"{ns:.3g}"),
     ("longest_pause_secs", Column("longest pause", "s", "number"), lambda secs: f"{secs:.3g}"),
-    ("recovery_secs", Column("95 % back after", "s", "number"), lambda secs: f"{secs:.3g}"),
+    ("recovery_secs", Column("recovery to 95 %", "s", "number"), lambda secs: f"{secs:.3g}"),
     ("failed_ops", Column("failed", "ops", "number"), lambda ops: f"{ops:,.0f}"),
     ("unknown_ops", Column("unknown", "ops", "number"), lambda ops: f"{ops:,.0f}"),
     ("lost_writes", Column("lost", "writes", "number"), lambda ops: f"{ops:,.0f}"),
@@ -108,7 +108,7 @@ def _notices(data: Study) -> list[str]:
     if not data.complete:
         said.append(
             f"The study is not complete: {data.runs_done} of {data.runs_total} runs are done. "
-            "The same command goes on where it stopped."
+            "Run the same command to resume it."
         )
     thin = [point for point in data.measured if point.metrics["throughput"].low is None]
     if thin:
@@ -124,7 +124,7 @@ def _notices(data: Study) -> list[str]:
         said.append(
             f"Runs during which other programs used up to {most:.1f} cores of a machine, so that "
             f"their figures may be too low: {len(crowded)} (marked crowded below). A run whose line is "
-            "deleted from results.jsonl is done again by the same command."
+            "deleted from results.jsonl is repeated by the same command."
         )
     for what, names in (
         ("commits", {r.commit for r in data.runs}),
@@ -248,8 +248,8 @@ def _faults_table(part: str, points: list[Point]) -> Table:
         key=_key("Faults", part),
         title="Faults",
         note="Medians of all runs, INVALID ones too. Longest pause: of an operation, from its sending until it was "
-        "answered. 95 % back: of the throughput before the event. Failed: refused for good. Unknown: given up, and "
-        "nobody knows whether they took effect. Lost: acknowledged writes that were gone when all was read back.",
+        "answered. Recovery: to 95 % of the throughput before the event. Failed: refused permanently. Unknown: abandoned with "
+        "an unknown outcome. Lost: acknowledged writes that the final read-back did not find.",
         columns=[*_axis_columns(axes, points), *(column for _, column, _ in known), Column("runs")],
         rows=[row(point) for point in points],
     )
@@ -299,8 +299,8 @@ def _scaling_table(part: str, rows: list[findings.Scaled]) -> Table:
     return Table(
         key=_key("Scaling", part),
         title="Scaling",
-        note="Ideal: each server does what the best setting with the fewest servers did. Ceiling: "
-        "what skew leaves of it, when the hottest server does that much.",
+        note="Ideal: each server is as fast as in the best setting with the fewest servers. Ceiling: "
+        "the throughput limit if the hottest server runs at that rate.",
         columns=[
             *_axis_columns(axes, points),
             Column("throughput", "ops/s", "number"),
@@ -357,7 +357,7 @@ def _use_table(data: Study) -> Table:
         key="utilisation",
         title="Utilisation",
         note="Of the run nearest to each point's median. Network as the clients' connections saw "
-        "it, framing included; busy cores are CPU time an operation times throughput.",
+        "it, framing included; busy cores are CPU time per operation times throughput.",
         columns=[
             Column("point"),
             Column("throughput", "ops/s", "number"),

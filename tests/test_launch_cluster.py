@@ -14,7 +14,7 @@ def test_a_replicated_cluster_is_loaded_and_measured(real: Launcher) -> None:
     flags = ("--replicas", "3", "--reads", "lease", "--partitions", "4")
     done = real.run(*flags, *LOCAL, *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "the cluster of 3 server(s) is whole" in done.stdout
+    assert "the cluster of 3 server(s) is complete" in done.stdout
     said = json.loads((real.latest / "run.json").read_text())
     assert [(node["role"], node["exit_code"]) for node in said["nodes"]] == [
         *[("server", 0)] * 3,
@@ -31,7 +31,7 @@ def test_a_replicated_cluster_is_loaded_and_measured(real: Launcher) -> None:
 def test_fewer_servers_than_replicas_serve_and_are_told(real: Launcher) -> None:
     done = real.run("--servers", "2", "--replicas", "3", *LOCAL, *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "--replicas 3 wants as many servers, but there are 2" in done.stderr
+    assert "--replicas 3 needs as many servers, but there are 2" in done.stderr
     seen = json.loads((real.latest / "cluster-begin.json").read_text())
     assert seen["missing_replicas"] == len(seen["partitions"])
 

@@ -54,7 +54,7 @@ def test_a_server_that_the_cluster_took_for_dead_is_started_again(fake: Launcher
     done = fake.run("2", "1", *words, "--client-args", "--outlive 0 --until-again 0", *LOCAL)
     assert (done.returncode, done.stderr) == (0, "")
     restart = next(event for event in events(fake) if event["action"] == "restart")
-    assert (restart["server"], restart["detail"]) == (0, "the cluster had taken it for dead")
+    assert (restart["server"], restart["detail"]) == (0, "the cluster had declared it dead")
     assert (fake.latest / "again-1-kvsserver-node0.log").exists()
 
 
@@ -65,7 +65,7 @@ def test_an_interrupted_run_leaves_no_paused_server(fake: Launcher) -> None:
         launcher.send_signal(signal.SIGINT)
         assert launcher.wait(timeout=RUN_SECS_MAX) == 130
     assert fake.processes() == []
-    assert events(fake)[1]["detail"] == "the run was over before"
+    assert events(fake)[1]["detail"] == "the run ended first"
 
 
 def namespaces() -> set[str]:

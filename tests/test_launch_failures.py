@@ -82,7 +82,7 @@ def test_results_that_come_broken_stay_on_their_nodes(
     kept = scratch(fake)
     try:
         assert done.returncode == 1 and "Traceback" not in done.stderr
-        assert "its results were not brought home; they are kept in /tmp/batchkv-" in done.stderr
+        assert "its results were not copied back; they remain in /tmp/batchkv-" in done.stderr
         assert any((path / "results/client-node1/summary.json").exists() for path in kept)
         assert [failure["node"] for failure in record(fake)["failures"]] == [None, None]
         assert not list(fake.latest.glob(".incoming*"))
@@ -155,7 +155,7 @@ def test_a_file_of_the_run_that_cannot_be_written_is_named(
     assert done.returncode == 1 and "Traceback" not in done.stderr
     path = fake.latest.resolve() / name
     assert f"run-cluster.sh: {path} cannot be written: File too large" in done.stderr
-    assert "how the run ended is not kept" in done.stderr
+    assert "the run's outcome could not be recorded" in done.stderr
     assert not list(fake.latest.glob(".*.new"))
 
 

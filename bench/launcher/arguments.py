@@ -15,7 +15,7 @@ from bench.launcher.events import Event
 USAGE = """\
 Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
 
-Builds batchkv, starts its servers and clients, and leaves results, pictures and report.html in logs/latest/.
+Builds batchkv, starts its servers and clients, and writes results, plots and report.html to logs/latest/.
 Without flags: the nodes of this CloudLab experiment, half of them servers; elsewhere one server
 and one client on this machine.
 
@@ -27,38 +27,38 @@ and one client on this machine.
                        --listen only the port counts, the address is always the node's own
   --client-args ARGS   flags for every batchkv-client, in one shell-quoted string
 
-Every flag that is not named here goes to every client (batchkv-client --help explains them), as
---tasks 256 --secs 60 --theta 0.9 do; one that no client takes, as --reads lease, goes to every server.
+All other flags go to every client (batchkv-client --help explains them), for example
+--tasks 256 --secs 60 --theta 0.9. A flag that only servers accept, such as --reads lease, goes to every server.
 
-Faults, in the measured window; events.csv, the pictures and the report tell what became of them:
-  --event 'TIME WHAT'  may be given several times, or with `and` between; TIME is 10s, 500ms or bare
-                       seconds from the window's begin, WHAT is kill T, stop T (SIGTERM), restart [T],
-                       pause T SECS, transfer, add (one more server joins), drain T (its partitions leave,
-                       then it ends), cut A|B [SECS], cut A>B [SECS], slow T BYTES_PER_SEC, heal; T a
-                       server's number, leader, follower, directory (its leader) or random, A and B
-                       several of them with commas, also clients, as client0, or `rest`: all other servers
-  --isolate            each program of this machine in a network namespace of its own, which links need
-                       to be cut and slowed here; needs root, as on other nodes iptables and tc do
+Faults, in the measured window; events.csv, the plots and the report show their effects:
+  --event 'TIME WHAT'  repeatable, or joined by `and`. TIME is 10s, 500ms or plain seconds from the
+                       start of the window. WHAT is kill T, stop T (SIGTERM), restart [T],
+                       pause T SECS, transfer, add (one more server joins), drain T (its partitions move,
+                       then it stops), cut A|B [SECS], cut A>B [SECS], slow T BYTES_PER_SEC or heal. T is a
+                       server's number, leader, follower, directory (its leader) or random. A and B are
+                       comma-separated targets or clients (client0), or `rest` for all other servers
+  --isolate            run each local program in its own network namespace, so that events can cut and
+                       slow links. Needs root, as iptables and tc do on remote nodes
 
 Where:
-  --hosts-file FILE    nodes to use, one a line: [user@]name[:ssh_port] [data_address]
-  --local              processes of this machine, even on CloudLab
-  --tls                all connections by TLS, with a certificate and a user that are made for the run
+  --hosts-file FILE    nodes to use, one per line: [user@]name[:ssh_port] [data_address]
+  --local              run on this machine, even on CloudLab
+  --tls                use TLS for all connections, with a certificate and a user generated for the run
   --ssh-option OPTION  one more `-o OPTION` for ssh; may be given several times
   --kubernetes KUBECTL the servers that deploy/kubernetes started; KUBECTL is the command that reaches them, like
                        kubectl or 'kubectl --context C --namespace N'. --servers is the number of pods during the run,
                        and events are stop T, restart (all, one after the other) and drain T (the last)
-  --tools-image IMAGE  with --kubernetes: an image with tar and sleep, for a second container beside the client
+  --tools-image IMAGE  with --kubernetes: an image with tar and sleep, for a second container in the client's pod
                        (default: busybox)
 
-  --config FILE        flags from a TOML file whose keys are their names, `events` a list; typed ones win
+  --config FILE        flags from a TOML file whose keys are their names, `events` a list; the command line wins
   --bin-dir DIR        run the programs in DIR and build nothing
-  --logs DIR           where results go (default: logs)
-  --no-plots           draw no pictures, make no report
+  --logs DIR           directory for the results (default: logs)
+  --no-plots           skip the plots and the report
   --details            print the whole summary: latency in parts, servers, nodes, every check
   --strict             exit with 3 when the run is only QUALIFIED
-  --list-nodes         print the machines that would be used, one a line, and do nothing else;
-                       none where all programs would run on this machine
+  --list-nodes         print the machines that would be used, one per line, and do nothing else;
+                       prints nothing if all programs would run on this machine
   --help               this text
 
 Exit codes: 0 the run's verdict is VALID or QUALIFIED, 1 INVALID or failed, 2 wrong usage,

@@ -47,7 +47,7 @@ def provided(programs: Path, shells: list[Shell], sites: list[Site]) -> Iterator
             try:
                 on_all(list(remote), lambda shell: shell.run(scripts.remove_scratch(remote[shell].access)))
             except LaunchError as error:
-                warn(f"keys of this run may be left on its nodes; they end in {DAYS} days: {error}")
+                warn(f"keys of this run may be left on its nodes; they expire in {DAYS} days: {error}")
 
 
 def directory_of(site: Site, here: str) -> str:

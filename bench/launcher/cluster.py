@@ -77,7 +77,7 @@ class Cluster:
         try:
             return [json.loads(text) for text in said]
         except ValueError as error:
-            raise LaunchError(f"{ADMIN_BINARY} told no status: {error}") from None
+            raise LaunchError(f"{ADMIN_BINARY} returned no status: {error}") from None
 
     def await_whole(self, supervisor: Supervisor) -> str | None:
         """Waits until every partition has a leader and its replicas, and both are balanced.
@@ -95,7 +95,7 @@ class Cluster:
                 return moving
             if faults and now - began > WHOLE_SECS:
                 raise LaunchError(
-                    f"the cluster was not whole within {WHOLE_SECS} s: {'; '.join(faults)}"
+                    f"the cluster was not complete within {WHOLE_SECS} s: {'; '.join(faults)}"
                 )
             self._wait(supervisor, now + ASK_AGAIN_SECS)
 
@@ -103,7 +103,7 @@ class Cluster:
     def _wait(supervisor: Supervisor, until: float) -> None:
         while event := supervisor.next_event(until):
             if isinstance(event, Exit):
-                what = f"ended with exit code {event.code} before the cluster was whole"
+                what = f"ended with exit code {event.code} before the cluster was complete"
                 raise supervisor.failure(event.node, what)
 
     def _faults(self) -> tuple[list[str], str | None]:
@@ -161,11 +161,11 @@ def differing(seen: list[dict]) -> str | None:
     """A fact on which the statuses of several servers differ; None if all agree."""
     for partitions in zip(*(status["partitions"] for status in seen)):
         if len({(each["leader"], each["term"]) for each in partitions}) > 1:
-            return f"not all servers know who leads partition {partitions[0]['number']}"
+            return f"the servers disagree on the leader of partition {partitions[0]['number']}"
     return None
 
 
 def _few(faults: list[str]) -> list[str]:
     if len(faults) <= NAMED_MAX:
         return faults
-    return [*faults[:NAMED_MAX], f"and {len(faults) - NAMED_MAX} more of the kind"]
+    return [*faults[:NAMED_MAX], f"and {len(faults) - NAMED_MAX} similar faults"]

@@ -38,7 +38,7 @@ def read_throughput(path: Path) -> list[Second]:
         return []
 
 
-def tell(seconds: list[Second], outcomes: list[Outcome]) -> None:
+def add_effects(seconds: list[Second], outcomes: list[Outcome]) -> None:
     """Adds to each outcome the throughput before the event, and the event's effect until the next event began.
 
     `recovery_secs` is the time from the event to the start of the first second that reaches BACK of the earlier
@@ -53,40 +53,40 @@ def tell(seconds: list[Second], outcomes: list[Outcome]) -> None:
     quiet_from = 0.0
     before: float | None = None
     for (begin, outcome), end in zip(took, ends):
-        met = [row.ops for row in seconds if quiet_from < row.second <= begin][-BEFORE_SECS:]
-        before = _median(met) if met else before
-        behind = [row for row in seconds if begin < row.second and row.second - 1 < end]
-        if not behind:
+        earlier = [row.ops for row in seconds if quiet_from < row.second <= begin][-BEFORE_SECS:]
+        before = _median(earlier) if earlier else before
+        after = [row for row in seconds if begin < row.second and row.second - 1 < end]
+        if not after:
             continue
-        outcome.effect = _trouble(behind)
+        outcome.effect = _trouble(after)
         if before is None:
             continue
-        least, recovery_secs = _recovery(begin, before, behind)
+        least, recovery_secs = _recovery(begin, before, after)
         outcome.effect = replace(
             outcome.effect, before_ops_per_sec=before, least_ops_per_sec=least, recovery_secs=recovery_secs
         )
         quiet_from = end if recovery_secs is None else begin + recovery_secs
 
 
-def _recovery(begin: float, before: float, behind: list[Second]) -> tuple[int, float | None]:
+def _recovery(begin: float, before: float, after: list[Second]) -> tuple[int, float | None]:
     """The lowest throughput after an event, and the time until it had recovered."""
-    worst = min(behind, key=lambda row: row.ops)
+    worst = min(after, key=lambda row: row.ops)
     if worst.ops >= BACK * before:
         return worst.ops, 0.0
-    back = (row.second - 1 for row in behind if row.second > worst.second and row.ops >= BACK * before)
+    back = (row.second - 1 for row in after if row.second > worst.second and row.ops >= BACK * before)
     found = next(back, None)
     return worst.ops, None if found is None else round(max(0.0, found - begin), 3)
 
 
-def _trouble(behind: list[Second]) -> Effect:
+def _trouble(after: list[Second]) -> Effect:
     """The errors, retries and pauses that clients had in these seconds."""
     return Effect(
-        longest_pause_secs=max(row.longest_pause_ms for row in behind) / 1000,
-        failed_ops=sum(row.errors for row in behind),
-        unknown_ops=sum(row.unknown for row in behind),
-        resent=sum(row.resent for row in behind),
-        redirected=sum(row.redirected for row in behind),
-        stale_ops=sum(row.stale for row in behind),
+        longest_pause_secs=max(row.longest_pause_ms for row in after) / 1000,
+        failed_ops=sum(row.errors for row in after),
+        unknown_ops=sum(row.unknown for row in after),
+        resent=sum(row.resent for row in after),
+        redirected=sum(row.redirected for row in after),
+        stale_ops=sum(row.stale for row in after),
     )
 
 

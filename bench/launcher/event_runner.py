@@ -99,7 +99,7 @@ class EventRunner:
         self.outcomes.sort(key=lambda outcome: outcome.event.at_secs)
         for outcome in self.outcomes:
             if outcome.begin_secs is None and not outcome.detail:
-                outcome.detail = "the run was over before"
+                outcome.detail = "the run ended first"
 
     @postponed()
     def start_again(self, server: int) -> None:
@@ -110,7 +110,7 @@ class EventRunner:
         def start() -> None:
             self._start_again(outcome, server)
             if outcome.took:
-                outcome.detail = "the cluster had taken it for dead"
+                outcome.detail = "the cluster had declared it dead"
 
         starting = threading.Thread(target=start, daemon=True)
         self._replaced.append((starting, outcome))
@@ -201,7 +201,7 @@ class EventRunner:
     def _start_again(self, outcome: Outcome, server: int) -> None:
         node = self._servers[server].node
         if self._supervisor.runs(node):
-            raise LaunchError(f"server {server} runs already")
+            raise LaunchError(f"server {server} is already running")
         self._start_server(server)
         self._ended = [number for number in self._ended if number != server]
         # The server may become ready only after others have returned. Their events wait for this one, so it counts as done.
@@ -271,7 +271,7 @@ class EventRunner:
 
     def _transfer(self, outcome: Outcome) -> None:
         if self._cluster is None:
-            raise LaunchError("only a cluster has leads to hand over")
+            raise LaunchError("only a cluster can transfer leadership")
         partition, to = find_transfer(self._cluster.status())
         outcome.begin_secs = self._now()
         outcome.detail = f"partition {partition} to member {to}"

@@ -138,7 +138,7 @@ def _cut(text: str, at_secs: float, sides: str, secs: str | None = None) -> Even
         raise _wrong(text, "a cut is between two sides, like 0|1,2, or one way, like 0>1")
     first, second = (side if side == (REST,) else tuple(_end(text, name) for name in side) for side in names)
     if set(first) & set(second):
-        raise _wrong(text, "a server is on one side of a cut")
+        raise _wrong(text, "a server cannot be on both sides of a cut")
     lasts = None if secs is None else _lasting(text, secs)
     return Event(text, at_secs, "cut", None, lasts, (first, second), ">" in sides)
 
@@ -156,7 +156,7 @@ def _rate(text: str, word: str) -> int:
 def _lasting(text: str, word: str) -> float:
     secs = _seconds(text, word)
     if secs == 0:
-        raise _wrong(text, "it lasts longer than 0 s")
+        raise _wrong(text, "the duration must be longer than 0 s")
     return secs
 
 
@@ -198,7 +198,7 @@ def check(
         if event.action in OF_CLUSTERS and not is_cluster:
             raise _wrong(event.text, "only a cluster's partitions move: add --replicas")
         if event.action in OF_LINKS and not links_change:
-            raise _wrong(event.text, "here links are changed between servers in namespaces: add --isolate")
+            raise _wrong(event.text, "changing links on one machine needs network namespaces: add --isolate")
         if any(target.isdigit() and int(target) >= servers for target in event.targets):
             raise _wrong(event.text, f"there are the servers 0 to {servers - 1}")
         if any((client_number(target) or 0) >= clients for target in event.targets):
@@ -207,7 +207,7 @@ def check(
             if not ended:
                 raise _wrong(event.text, "no event before it ends a server")
             if event.target in ROLES:
-                raise _wrong(event.text, "what is restarted is a server's number, or left out")
+                raise _wrong(event.text, "restart takes a server's number, or no target")
         ended = ended or event.action in ("kill", "stop", "drain")
         servers += event.action == "add"
 

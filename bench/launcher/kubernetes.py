@@ -1,6 +1,6 @@
 """--kubernetes: a run on the servers that deploy/kubernetes started. It needs kubectl alone.
 
-A pod of the servers' image generates the load. That image has no shell: a second container of the pod brings the results home.
+A pod of the servers' image generates the load. That image has no shell: a second container of the pod copies the results back.
 Before the run the StatefulSet gets the wanted number of pods, and after it the number that it had.
 
     stop T      kubectl delete pod: the server transfers its leaderships and ends, and Kubernetes starts it again
@@ -89,7 +89,7 @@ def check_events(config: Config, servers: int) -> None:
 
 
 def measure(config: Config, pods: StatefulSet, args: tuple[str, ...], record: Record) -> int:
-    """Executes the load and the events, and brings the results home. Returns the run's exit code."""
+    """Executes the load and the events, and copies the results back. Returns the run's exit code."""
     strict = ("--strict",) if config.strict else ()
     details = ("--details",) if config.details else ()
     with resized(pods, config.servers):
@@ -206,7 +206,7 @@ class Events:
             self._thread.join()
         for outcome in self._outcomes:
             if not outcome.took:
-                warn(f"the event {outcome.event.text!r} did not take: {outcome.detail or 'the run was over before'}")
+                warn(f"the event {outcome.event.text!r} did not take effect: {outcome.detail or 'the run ended first'}")
 
     def _perform_all(self) -> None:
         for outcome in self._outcomes:

@@ -119,7 +119,7 @@ def keep(record: Record, code: int) -> None:
     try:
         record.write(code)
     except LaunchError as error:
-        warn(f"how the run ended is not kept: {error}")
+        warn(f"the run's outcome could not be recorded: {error}")
 
 
 def measure_and_conclude(
@@ -185,11 +185,11 @@ def choose_nodes(config: Config) -> list[Node]:
     nodes = assign_roles(hosts, config.servers, config.clients, config.replicas, added)
     servers = sum(node.role == "server" for node in nodes) - added
     if servers < 1:
-        raise UsageError(f"{added} of the servers are added later, and none is there to begin with")
+        raise UsageError(f"{added} of the servers are added later, so none runs at the start")
     if config.replicas is not None and servers < config.replicas:
         warn(
-            f"--replicas {config.replicas} wants as many servers, but there are {servers}: the cluster "
-            "serves with what it has, and tells that replicas are missing"
+            f"--replicas {config.replicas} needs as many servers, but there are {servers}: the cluster "
+            "runs with fewer replicas, and reports them as missing"
         )
     if config.isolate:
         if hosts:
@@ -338,14 +338,14 @@ def clean_up(shells: list[Shell], scratch: str, progress: Progress) -> None:
     for shell in remote:
         if shell not in done:
             place = f"{preflight.node_scratch(scratch, shell.node)}/results"
-            warn(f"{shell.node.label}: its results were not brought home; they are kept in {place}")
+            warn(f"{shell.node.label}: its results were not copied back; they remain in {place}")
 
 
 def keep_events(record: Record) -> None:
     """Writes events.csv with the effect of each event on the throughput, and adds the events to the summary."""
     if not record.outcomes:
         return
-    event_impact.tell(event_impact.read_throughput(record.run_dir / "throughput.csv"), record.outcomes)
+    event_impact.add_effects(event_impact.read_throughput(record.run_dir / "throughput.csv"), record.outcomes)
     try:
         write_whole(record.run_dir / "events.csv", events.table(record.outcomes))
         results.add_to_summary(record.run_dir, "events", list(map(events.row, record.outcomes)))
@@ -372,6 +372,6 @@ def present(config: Config, record: Record) -> None:
         if results.draw(python, tools.CHECKOUT, run_dir):
             say(f"report      {run_dir / 'report.html'}")
         else:
-            warn("the report could not be made: see above; the figures stand")
+            warn("the report could not be made: see above; the results are not affected")
     for line in results.closing_lines(summary):
         say(line)

@@ -130,7 +130,7 @@ def node_scratch(scratch: str, node: Node) -> str:
 def check_server_port(shell: Shell, address: str, port: int) -> None:
     if _free_port(shell, address, [port]) is None:
         raise LaunchError(
-            f"{shell.node.label}: something listens on {address}, port {port} already; end it, or "
+            f"{shell.node.label}: something listens on {address}, port {port} already; stop it, or "
             "choose another port with --server-args '-port P'"
         )
 

@@ -38,7 +38,7 @@ def check_logs(logs: Path) -> None:
         raise UsageError(f"--logs {logs}: {place}: {error.strerror}; {allowed}") from None
     if free_mib < FREE_MIB_MIN:
         raise LaunchError(
-            f"--logs {logs}: only {free_mib} MiB are free at {place}, and a run wants "
+            f"--logs {logs}: only {free_mib} MiB are free at {place}, and a run needs "
             f"{FREE_MIB_MIN}: make room there"
         )
     _check_latest(logs)
@@ -85,12 +85,12 @@ def gather(shell: Shell, scratch: str, run_dir: Path) -> None:
         unpack(archive, incoming)
         for name, sha256 in wanted.items():
             if hashlib.sha256((incoming / name).read_bytes()).hexdigest() != sha256:
-                raise LaunchError(f"{name} is not as it was there")
+                raise LaunchError(f"{name} has a wrong checksum")
         for path in incoming.iterdir():
             os.replace(path, run_dir / path.name)
     except (LaunchError, OSError) as error:
         said = reason(error) if isinstance(error, OSError) else str(error)
-        raise LaunchError(f"{shell.node.label}: its result files came broken: {said}") from None
+        raise LaunchError(f"{shell.node.label}: its result files were damaged in transfer: {said}") from None
     finally:
         shutil.rmtree(incoming, ignore_errors=True)
 

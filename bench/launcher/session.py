@@ -102,9 +102,9 @@ class Session:
         for program in founders:
             self._start_together([program])
         moving = self._cluster.await_whole(self._supervisor)
-        say(f"the cluster of {len(founders)} server(s) is whole")
+        say(f"the cluster of {len(founders)} server(s) is complete")
         if moving:
-            warn(f"the cluster is not settled yet, which can slow the run down: {moving}")
+            warn(f"the cluster is not balanced yet, which can slow the run down: {moving}")
         self._keep_status(self._cluster, "status_begin", STATUS_BEGIN)
 
     def _start_together(self, programs: list[Program]) -> None:
@@ -128,7 +128,7 @@ class Session:
         self._record.outcomes = self._runner.outcomes
         for outcome in self._runner.outcomes:
             if not outcome.took:
-                warn(f"the event {outcome.event.text!r} did not take: {outcome.detail}")
+                warn(f"the event {outcome.event.text!r} did not take effect: {outcome.detail}")
 
     def _watch(self) -> list[NodeFailed]:
         """Shows the first client's progress until all clients have ended. Returns the nodes that failed.
@@ -157,7 +157,7 @@ class Session:
             if not event.as_told and (event.node.role == "server" or event.code != 0):
                 failures.append(self._ended_badly(event.node, event.code))
                 deadline = deadline or time.monotonic() + GRACE_SECS
-        silent = f"did not end within {GRACE_SECS} s of another's failure"
+        silent = f"did not end within {GRACE_SECS} s after another program failed"
         return failures + [self._supervisor.failure(node, silent) for node in waiting]
 
     def _stop_servers(self, failures: list[NodeFailed]) -> list[NodeFailed]:

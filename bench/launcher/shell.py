@@ -20,10 +20,10 @@ SSH_FAILED = 255
 
 BEGIN = f"\n{scripts.BEGIN}\n".encode()
 NOT_BEGUN = (
-    "the shell there does nothing that it is told: look in its login scripts (~/.bashrc) for what ends it, "
-    "or reads its input, without asking whether somebody types (`[[ $- == *i* ]]`)"
+    "the remote shell ran no command: check its login scripts (~/.bashrc) for a line that exits "
+    "or reads input, and limit that line to interactive shells (`[[ $- == *i* ]]`)"
 )
-HELD_OPEN = ", though it took the question: does a login script leave a program running that holds its output?"
+HELD_OPEN = ", although the command started: does a login script start a program that keeps the output open?"
 
 T = TypeVar("T")
 
@@ -61,7 +61,7 @@ class Shell:
         complaint = done.stderr.decode(errors="replace").strip()
         _, begun, output = done.stdout.partition(BEGIN)
         if not begun and done.returncode != SSH_FAILED:
-            raise LaunchError(f"{self.node.label}: {NOT_BEGUN}; it says: {complaint or 'nothing'}")
+            raise LaunchError(f"{self.node.label}: {NOT_BEGUN}; its output: {complaint or 'nothing'}")
         if done.returncode != 0:
             raise ScriptFailed(self._explain(done.returncode, complaint), done.returncode)
         return output

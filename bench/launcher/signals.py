@@ -1,7 +1,7 @@
 """Keeps signals out of code that an exception must not cut in two.
 
 A signal's handler raises wherever the main thread is. Inside `Thread.start` that leaves a thread which cannot be joined, or one
-that waits for a lock forever; after `Popen` it leaves a process that nobody knows.
+that waits for a lock forever; after `Popen` it leaves a process that is never stopped.
 """
 
 from __future__ import annotations

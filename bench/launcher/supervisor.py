@@ -238,7 +238,7 @@ class Supervisor:
     def log_faults(self) -> list[str]:
         """A sentence for each incomplete log."""
         logs = [running.log for running in self._running.values()]
-        return [f"{log.path} is not whole: {log.fault.strerror}" for log in logs if log.fault]
+        return [f"{log.path} is incomplete: {log.fault.strerror}" for log in logs if log.fault]
 
     def stop(self, nodes: list[Node]) -> dict[Node, int | None]:
         """Ends programs in order and returns their exit codes; None if one had to be killed."""

@@ -31,10 +31,10 @@ def test_successful_events_are_read_in_order(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("effect", "words"),
     [
-        ((4e6, 1e6, 0.5), "in the worst second behind it 1 M (25 %); 95 % of it were back 0.5 s after"),
-        ((4e6, 0, None), "in the worst second behind it 0 (0 %); 95 % of it did not come back."),
-        ((4e6, 3.9e6, 0.0), "and never fewer than 3.9 M (98 %) behind it."),
-        ((None, None, None), "No whole second lies before it, or behind it."),
+        ((4e6, 1e6, 0.5), "1 M (25 %) in the worst second after it; it recovered to 95 % 0.5 s after"),
+        ((4e6, 0, None), "0 (0 %) in the worst second after it; it did not recover to 95 %."),
+        ((4e6, 3.9e6, 0.0), "and at least 3.9 M (98 %) after it."),
+        ((None, None, None), "No full second was measured before it, or none after it."),
     ],
 )
 def test_words(effect: tuple, words: str) -> None:
@@ -45,8 +45,8 @@ def test_words(effect: tuple, words: str) -> None:
 def test_retries_are_reported() -> None:
     event = RunEvent("kill 0", 2, 2, 100, 0, 1.5, 1.25, 0, 1, 1200, 3, 0)
     assert events.sentence(event).endswith(
-        " The longest pause of an operation was 1.25 s; 0 operations failed, of 1 nobody knows whether they took "
-        "effect, 1,200 groups were sent again and 3 redirected."
+        " The longest pause of an operation was 1.25 s; 0 operations failed, 1 have an unknown "
+        "outcome, 1,200 groups were resent and 3 redirected."
     )
     assert events.sentence(replace(event, stale_ops=7)).endswith(" redirected, and 7 answers were stale.")
 
@@ -55,8 +55,8 @@ def test_cluster_retries_are_reported() -> None:
     retries = {"groups": 100000, "resent": 12, "redirected": 3, "longest_pause_secs": 1.2345}
     summary = {"cluster": {"retries": retries}, "errors": 0, "unknown_ops": 7}
     (said,) = run_page.retries(summary)
-    assert said.startswith("Of 100,000 groups 12 were sent again and 3 redirected; ")
-    assert "the longest pause was 1.23 s. 0 operations failed, and of 7 nobody knows" in said
+    assert said.startswith("Of 100,000 groups 12 were resent and 3 redirected; ")
+    assert "the longest pause was 1.23 s. 0 operations failed, and 7 have an unknown outcome" in said
     assert run_page.retries({"cluster": None}) == run_page.retries({}) == []
 
 

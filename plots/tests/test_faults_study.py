@@ -29,11 +29,11 @@ def study(points: list[Point]) -> Study:
 def test_it_says_what_happens_when_a_leader_dies() -> None:
     data = study([point("3s kill leader", 1.23, 2.9), point("3s pause leader 2s", 1.9, None), point("3s kill 0", None, None)])
     assert faults.sentences(data) == [
-        "What clients noticed of `kill leader`: operations waited for at most 1.2 s, and 95 % of the throughput were back after "
+        "Effect on clients of `kill leader`: operations waited for at most 1.2 s, and the throughput recovered to 95 % after "
         "2.9 s.",
-        "The longest pause of all came with `pause leader 2s`: operations waited for at most 1.9 s, and 95 % of the throughput "
-        "did not come back while it was measured.",
-        "In all 3 runs 3 operations failed, of 6 nobody knows whether they took effect, and 3 acknowledged writes were lost.",
+        "The longest pause of all came with `pause leader 2s`: operations waited for at most 1.9 s, and the throughput "
+        "did not recover to 95 % during the run.",
+        "In all 3 runs 3 operations failed, 6 have an unknown outcome, and 3 acknowledged writes were lost.",
     ]
     assert [figure.value for figure in faults.figures(data)] == ["1.90 s", "3"]
 
@@ -48,5 +48,5 @@ def test_a_study_may_have_points_without_faults() -> None:
 
 def test_a_study_without_results_is_drawn_too(tmp_path: Path) -> None:
     data = study([point("3s kill leader", None, None)])
-    assert faults.sentences(data) == ["No run has told yet what a fault did."] and faults.figures(data) == []
+    assert faults.sentences(data) == ["No run has measured a fault yet."] and faults.figures(data) == []
     assert (tmp_path / f"{faults.draw(data, tmp_path).name}.png").exists()

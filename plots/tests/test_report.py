@@ -166,7 +166,7 @@ def test_the_parts_of_the_latency_are_a_table(run_dir_with_report: Path, tmp_pat
     page = (tmp_path / "report.html").read_text()
     table = page[page.index('id="latency-table"') :].split("</table>")[0]
     assert table.count("2.75") == 5 * 6
-    assert "of the service: from a frame" in table and "sockets included" not in table
+    assert "of the service: from reading a frame" in table and "sockets included" not in table
 
 
 def test_what_the_nodes_used_is_a_table(run_dir_with_report: Path, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Studies: many runs over a grid of flags, with a report. `run-study.sh` starts `__main__`.
+"""Studies: many runs over a grid of flags, with a report. `run-study.sh` starts `main`.
 
     arguments   the command line and study files -> Arguments, or a UsageError
     axes        pure: the flags that can be varied, and the values along an axis
@@ -9,15 +9,18 @@
     metrics     pure: a run's summary -> its figures
     intervals   pure: the figures of several runs -> a median and its interval
     study_dir   studies/NAME/: results.jsonl, and the files that follow from it
+    tables      pure: the rows of some named studies -> the table that they print
     progress    output for people
     report      makes report.html
 
-Three commands measure a few programs in turns instead of a grid:
+Other commands measure a few programs, mostly in turns, instead of a grid:
 
-    measurement one run of batchkv's client or of run-cluster.sh -> its summary
+    measurement one run of batchkv's client or of run-cluster.sh -> its summary; runs in turns
     compare     two commits, settings or stores; comparison has the statistics
     stores      all stores that are installed; servers has their flags, members finds leaders, faults kills and pauses them
     knee        the highest rate that keeps a percentile of the latency below a limit
+    replication_cost  batchkv with and without replicas, and replicated Redis and etcd
+    idle        a cluster without load
 
 To vary another flag, add a line to `axes.AXES`. For another figure, add a line to `metrics.METRICS`.
 """

@@ -32,23 +32,30 @@ To continue an interrupted study, type the same command again.
   skew                 each server's share over theta, 0 to 1.2
   replication          load of 95/5, 50/50 and 5/95 reads/updates over rising concurrency, with 1 and with 3 replicas
   faults               the effect of killing or pausing a server of a cluster: pauses, recovery, failed operations
-  elastic              throughput and success of a cluster of 1 to 20 servers, and while a server comes or goes
+  elastic              throughput and success of a cluster of 1 to 20 servers, and while a server joins or leaves
   kubernetes           throughput of 3 to 5 pods that deploy/kubernetes started, and the effect of deleting, restarting and
                        draining them: pauses, recovery, failed and lost operations
+  knobs                throughput of the standard job with one setting changed at a time
+  data-sizes           throughput and memory by record count and value size
+  honest-runs          findings of 30 correct runs, every second one with a busy core; none may be INVALID
+  kills                pauses and losses when a leader is killed, 20 times
+  large-cluster        pauses and losses of 20 servers while one is killed and one is drained
   durability           seconds for 100 to 1,000,000 puts, gets and deletes on this machine's disk, by engine, sync and batch size
   sweep                Any grid: sweep batch-size=64..16384*2 tasks=1,8,128
-  report NAME          makes a study's report.html again
+  report NAME          regenerates a study's report.html
 
-  compare A B          whether B is faster than A, of two commits, settings or stores: compare --help
-  stores               batchkv beside the other stores that are installed: stores --help
+  compare A B          compares the speed of two commits, settings or stores: compare --help
+  stores               batchkv compared with the other installed stores: stores --help
   knee                 the highest rate that keeps a percentile of the latency below a limit: knee --help
+  replication-cost     batchkv with and without replicas, and replicated Redis and etcd: replication-cost --help
+  idle                 start time, CPU time and memory of a cluster without load: idle --help
 
 An axis is a flag with its values: theta=0.5,0.99 or tasks=1..256*2 or theta=0..1.2+0.2. In a named study it replaces the
-study's own.
+study's own. The axes client-args and server-args vary any flags: 'client-args=--verify;--no-verify'.
 
   --quick              few points and runs of a second: within three minutes on two cores
   --name NAME          the study's name, below --studies [default: the study's, followed by -quick with that flag]
-  --repetitions COUNT  runs of each point [default: 3]
+  --repetitions COUNT  runs of each point [default: 3 in most studies]
   --secs SECONDS       seconds that each run measures [default: 10, --quick 1]
   --warmup-secs SECONDS
                        seconds before the measured ones [default: 2, --quick 1]
@@ -58,13 +65,13 @@ study's own.
   --file FILE          of sweep: takes the grid, and flags that are not given here, from a TOML file
 
   --pause SECONDS      seconds between two runs [default: 1]
-  --run-limit SECONDS  seconds after which a run is ended as FAILED [default: 120 plus three times its measured seconds]
+  --run-limit SECONDS  seconds after which a run is stopped as FAILED [default: 120 plus three times its measured seconds]
   --on-failure WHAT    after a FAILED run: continue with the next one, or stop [default: continue]
   --retry-failed       repeats the runs that FAILED
   --dry-run            prints the runs' commands in their order and runs none
   --no-report          makes no report at the end
   --launcher PATH      another run-cluster.sh that executes the runs
-  --studies DIR        where studies are kept [default: studies, in the checkout]
+  --studies DIR        the directory for studies [default: studies, in the checkout]
   --help               this text
 
 Exit codes: 0 every run is VALID or QUALIFIED, 1 one is INVALID or FAILED, 2 wrong usage, 130 interrupted.
@@ -92,7 +99,8 @@ PATHS = ("--file", "--launcher", "--studies")
 TEXTS = ("--name", "--server-args", "--client-args", "--on-failure")
 SWITCHES = ("--quick", "--retry-failed", "--dry-run", "--no-report", "--help")
 COMMANDS = (
-    "scaling", "load", "skew", "replication", "faults", "elastic", "kubernetes", "sweep", "durability", "report",
+    "scaling", "load", "skew", "replication", "faults", "elastic", "kubernetes", "knobs", "data-sizes", "honest-runs", "kills",
+    "large-cluster", "sweep", "durability", "report",
 )  # fmt: skip
 # The flags that these commands take; all others take every flag.
 FEW_FLAGS = {"durability": {"--quick", "--launcher", "--studies"}, "report": {"--launcher", "--studies"}}

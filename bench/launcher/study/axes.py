@@ -45,6 +45,9 @@ AXES = {
     "connections": "--client-args",
     "engine": "--server-args",
     "partitions": "--server-args",
+    # Any flags, in one text for each value.
+    "client-args": "--client-args",
+    "server-args": "--server-args",
 }
 # A longer list is a typing error.
 VALUES_MAX = 100

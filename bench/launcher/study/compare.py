@@ -1,7 +1,7 @@
 """Measures two programs in turns, A B B A, and says whether B is faster.
 
 A and B are each one of these, in one quoted text:
-  redis://HOST:PORT     a store that runs already, with more flags of batchkv-client if it needs them
+  redis://HOST:PORT     a running store, with more flags of batchkv-client if it needs them
   '--engine dashmap'    flags of run-cluster.sh
   main~3, v1.0, 3f2a1c  a commit, which is built in a directory of its own, with flags of its run-cluster.sh after it
 

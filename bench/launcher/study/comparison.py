@@ -38,7 +38,7 @@ class Comparison:
 
     @property
     def smallest(self) -> float:
-        """The smallest difference that would have been shown, as a share."""
+        """The smallest detectable difference, as a share."""
         return self.high / self.ratio - 1
 
     def is_regression(self, allowed: float) -> bool:
@@ -48,7 +48,7 @@ class Comparison:
     def __str__(self) -> str:
         return (
             f"B is {self.ratio:.3f} times as fast as A ({CONFIDENCE:.0%} interval {self.low:.3f} to {self.high:.3f}): "
-            f"{self.verdict}; differences from {self.smallest:.1%} on would have been shown"
+            f"{self.verdict}; the smallest detectable difference is {self.smallest:.1%}"
         )
 
 

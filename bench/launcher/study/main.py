@@ -10,7 +10,7 @@ from bench.launcher import isolation, launch, tools
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import LaunchError, UsageError, reason
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
-from bench.launcher.study import arguments, compare, knee, presets, runner, stores
+from bench.launcher.study import arguments, compare, idle, knee, presets, replication_cost, runner, stores, tables
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.outcome import COUNTED, VERDICTS
 from bench.launcher.study.plan import Definition
@@ -21,13 +21,15 @@ from bench.launcher.terminal import say
 
 LAUNCHER = tools.CHECKOUT / "run-cluster.sh"
 # The commands with flags of their own.
-IN_TURNS = {"compare": compare.main, "stores": stores.main, "knee": knee.main}
+OWN_FLAGS = {
+    "compare": compare.main, "stores": stores.main, "knee": knee.main, "replication-cost": replication_cost.main, "idle": idle.main,
+}  # fmt: skip
 
 
 def main(argv: list[str]) -> int:
     try:
-        if argv and argv[0] in IN_TURNS:
-            return IN_TURNS[argv[0]](argv[1:])
+        if argv and argv[0] in OWN_FLAGS:
+            return OWN_FLAGS[argv[0]](argv[1:])
         typed = arguments.parse(argv)
         # The launcher's own arguments name files as if they were typed in the checkout.
         os.chdir(tools.CHECKOUT)
@@ -51,7 +53,7 @@ def show_help(_typed: Arguments) -> int:
 
 def study(typed: Arguments) -> int:
     """Executes the runs that have no result yet, and makes the report. Returns the exit code."""
-    definition = presets.definition(typed, find_room(typed))
+    preset, definition = presets.PRESETS[typed.command], presets.definition(typed, find_room(typed))
     if typed.dry_run:
         for run in definition.runs():
             say(definition.command(run))
@@ -62,12 +64,18 @@ def study(typed: Arguments) -> int:
     total = definition.runs_total
     say(f"study {name}: {len(runs)} of {total} runs to do; files: {folder.path}")
     progress = Progress(total, total - len(runs))
+    ended = None
     try:
-        ended = runner.run_all(folder, runs, executor(typed, definition), manner(typed, definition), progress) if runs else None
+        if runs:
+            execute = executor(typed, definition)
+            execute = runner.with_busy_loops(execute) if preset.has_busy_loops else execute
+            ended = runner.run_all(folder, runs, execute, manner(typed, definition), progress)
     except LaunchError as error:
         raise LaunchError(f"{kept(folder)}: {error}") from None
     finally:
         progress.clear()
+    if preset.table:
+        say("\n".join(("", tables.heading(folder.rows), *preset.table(definition, folder.rows))))
     counts = Counter(row["verdict"] for row in folder.rows)
     say(", ".join(f"{counts[verdict]} {verdict}" for verdict in VERDICTS))
     if ended:
@@ -76,11 +84,12 @@ def study(typed: Arguments) -> int:
         report(folder.path)
     if ended == runner.INTERRUPTED:
         return launch.INTERRUPTED
-    return 1 if ended or any(row["verdict"] not in COUNTED for row in folder.rows) else 0
+    has_losses = preset.forbids_losses and not all(map(tables.is_lossless, folder.rows))
+    return 1 if ended or has_losses or any(row["verdict"] not in COUNTED for row in folder.rows) else 0
 
 
 def kept(folder: StudyDir) -> str:
-    return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; the same command goes on"
+    return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; run the same command to resume"
 
 
 def find_room(typed: Arguments) -> presets.Room:
@@ -93,7 +102,7 @@ def find_room(typed: Arguments) -> presets.Room:
             isolation.check()
         except UsageError:
             cuts = False
-            complain("links are cut only as root and with iproute2: no server is cut off in this study")
+            complain("cutting links needs root and iproute2, so this study cuts off no server")
     return presets.Room(len(os.sched_getaffinity(0)), nodes, cuts)
 
 

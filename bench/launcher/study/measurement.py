@@ -7,6 +7,7 @@ import json
 import signal
 import subprocess
 import sys
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -15,18 +16,19 @@ from bench.launcher.errors import LaunchError
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.study.faults import Faults
 from bench.launcher.study.outcome import complaint
+from bench.launcher.terminal import say
 
 Summary = dict[str, Any]
 SHORT = ("--secs", "10", "--warmup-secs", "2")
 
 
-def parser(name: str, text: str) -> argparse.ArgumentParser:
-    """The flags that all these commands have."""
+def parser(name: str, text: str, *aliases: str) -> argparse.ArgumentParser:
+    """The flags that all these commands have; `aliases` are other names of --bin-dir."""
     made = argparse.ArgumentParser(
         prog=f"./run-study.sh {name}", description=text, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    made.add_argument("--bin-dir", type=Path, help="batchkv's programs; else they are built")
-    made.add_argument("--studies", type=Path, default=tools.CHECKOUT / "studies", help="where the runs' files are kept")
+    made.add_argument("--bin-dir", *aliases, type=Path, help="runs the programs in this directory and builds nothing")
+    made.add_argument("--studies", type=Path, default=tools.CHECKOUT / "studies", help="the directory for the runs' files")
     return made
 
 
@@ -44,6 +46,23 @@ def programs(typed: argparse.Namespace) -> Path:
         return Path(typed.bin_dir).absolute()
     tools.check_tools()
     return tools.build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
+
+
+def in_turns(
+    rounds: int, turns: Mapping[str, Callable[[Path], Summary]], files: Path, remark: Callable[[Summary], str]
+) -> dict[str, list[Summary]]:
+    """Runs each of `turns` once per round, with a directory below `files`. Returns the summaries of the runs that did not fail."""
+    runs: dict[str, list[Summary]] = {name: [] for name in turns}
+    for number in range(1, max(1, rounds) + 1):
+        for name, run in turns.items():
+            try:
+                summary = run(files / f"{number}-{name}")
+            except LaunchError as error:
+                say(f"{number:3} {name:<24} {error}")
+                continue
+            runs[name].append(summary)
+            say(f"{number:3} {name:<24} {summary['ops_per_sec']:>14,.0f} ops/s  {remark(summary)}")
+    return runs
 
 
 def run_client(directory: Path, words: list[str], files: Path, faults: Faults | None = None) -> Summary:

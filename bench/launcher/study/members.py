@@ -35,7 +35,7 @@ class RedisMembers(Members):
     def leader(self) -> int | None:
         for port in self._ports:
             with suppress(OSError, ValueError):
-                if "role:master" in told(port, "INFO replication"):
+                if "role:master" in redis_reply(port, "INFO replication"):
                     return port
         return None
 
@@ -44,8 +44,8 @@ class RedisMembers(Members):
         watched = f"slaves={followers},sentinels={len(self._sentinels)}"
         return (
             leader is not None
-            and told(leader, f"WAIT {followers} 100") == f":{followers}"
-            and all(watched in told(sentinel, "INFO sentinel") for sentinel in self._sentinels)
+            and redis_reply(leader, f"WAIT {followers} 100") == f":{followers}"
+            and all(watched in redis_reply(sentinel, "INFO sentinel") for sentinel in self._sentinels)
         )
 
 
@@ -73,9 +73,9 @@ class BatchkvMembers(Members):
         self._ask = [str(programs / ADMIN_BINARY), "--hosts", ",".join(self._hosts), "status", "--json"]
 
     def _status(self) -> dict:
-        """Raises a ValueError if no member tells it."""
-        told = subprocess.run(self._ask, capture_output=True, text=True, check=False).stdout
-        status: dict = json.loads(told)
+        """Raises a ValueError if no member answers."""
+        output = subprocess.run(self._ask, capture_output=True, text=True, check=False).stdout
+        status: dict = json.loads(output)
         return status
 
     def leader(self) -> int | None:
@@ -83,12 +83,13 @@ class BatchkvMembers(Members):
         found = find_target("leader", self._status(), self._hosts, range(len(self._hosts)), random.Random())
         return self._ports[found]
 
-    def are_complete(self) -> bool:
+    def are_complete(self, replicas: int | None = None) -> bool:
+        """Whether each partition has a leader and its replicas, by default one on each member, and both are balanced."""
         status = self._status()
-        return not missing(status, len(self._ports), len(self._ports)) and not uneven(status)
+        return not missing(status, len(self._ports), replicas or len(self._ports)) and not uneven(status)
 
 
-def told(port: int, command: str) -> str:
+def redis_reply(port: int, command: str) -> str:
     """A Redis server's reply to a command: its text, or its only line."""
     with socket.create_connection(("127.0.0.1", port), 1) as connection, connection.makefile("rb") as replies:
         connection.sendall(f"{command}\r\n".encode())

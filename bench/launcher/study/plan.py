@@ -116,7 +116,7 @@ class Definition:
             if taker is None:
                 words += flag
             else:
-                args[taker] = f"{args[taker]} {shlex.join(flag)}".lstrip()
+                args[taker] = f"{args[taker]} {value if taker == flag[0] else shlex.join(flag)}".lstrip()
         return [*words, *(word for pair in args.items() if pair[1] for word in pair), *self.launcher_args]
 
     def command(self, run: Run) -> str:

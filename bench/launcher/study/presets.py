@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
+from bench.launcher.study import tables
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.axes import Axes, Value, parse_axes
 from bench.launcher.study.plan import Definition
@@ -14,7 +15,7 @@ T = TypeVar("T")
 QUICK_RECORDS = 100_000
 # The flag of run-cluster.sh for servers that run already.
 KUBERNETES = "--kubernetes"
-# The axes of each grid of a study, as they are typed.
+# The axes of each grid of a study, as they are typed. {quarter} and {half} are times within the measured window.
 Grids = dict[str, tuple[str, ...]]
 
 
@@ -37,23 +38,27 @@ class Preset:
     secs: tuple[int, int] = (10, 1)
     warmup_secs: tuple[int, int] = (2, 1)
     server_args: str = ""
+    client_args: str = ""  # precede those of the user
+    table: tables.Table | None = None  # printed at the end
+    forbids_losses: bool = False  # whether a failed operation or a lost write fails the study, whatever the verdict is
+    has_busy_loops: bool = False
 
 
 def definition(arguments: Arguments, room: Room) -> Definition:
     """The study that a command line asks for; raises UsageError."""
     preset, quick = PRESETS[arguments.command], arguments.quick
     flags: dict[str, Value] = {"records": QUICK_RECORDS} if quick else {}
-    flags["secs"] = given(arguments.secs, preset.secs[quick])
+    flags["secs"] = secs = given(arguments.secs, preset.secs[quick])
     flags["warmup-secs"] = given(arguments.warmup_secs, preset.warmup_secs[quick])
     found = Definition(
         kind=arguments.command,
         title=arguments.title or preset.title,
-        parts=parts(arguments.command, quick, room, arguments.axes),
+        parts=parts(arguments.command, quick, room, arguments.axes, secs),
         repetitions=given(arguments.repetitions, preset.repetitions[quick]),
         order_seed=arguments.order_seed,
         flags=flags,
         server_args=given(arguments.server_args, preset.server_args),
-        client_args=arguments.client_args,
+        client_args=" ".join(filter(None, (preset.client_args, arguments.client_args))),
         launcher_args=launcher_args(arguments, room),
     )
     found.check()
@@ -74,11 +79,12 @@ def given(value: T | None, default: T) -> T:
     return default if value is None else value
 
 
-def parts(kind: str, quick: bool, room: Room, given: Axes) -> dict[str, Axes]:
+def parts(kind: str, quick: bool, room: Room, given: Axes, secs: int) -> dict[str, Axes]:
     """The grids of a study. An axis in `given` replaces the axis of the same name. If no grid has that axis, it is added to
     every grid.
     """
-    grids = {name: parse_axes(texts) for name, texts in PRESETS[kind].grids(quick, room).items()}
+    times = {"quarter": f"{secs / 4:g}s", "half": f"{secs / 2:g}s"}
+    grids = {name: parse_axes(text.format(**times) for text in texts) for name, texts in PRESETS[kind].grids(quick, room).items()}
     for name, values in given.items():
         having = [axes for axes in grids.values() if name in axes]
         for axes in having or grids.values():
@@ -162,6 +168,52 @@ def kubernetes(quick: bool, _room: Room) -> Grids:
     }
 
 
+def knobs(_quick: bool, _room: Room) -> Grids:
+    """One setting of the standard job at a time. The table compares each point with the first one of its grid."""
+    return {
+        "batch size": ("batch-size=8192,64,256,1024",),
+        "tasks": ("tasks=128,16..512*2",),
+        "server threads": ("server-args=--threads 2;--threads 8", "connections=4,16"),
+        "verification": ("client-args=--no-verify;--verify",),
+        "repeated answers": ("client-args=--no-dedup-answers;--dedup-answers",),
+        "repeated answers, uniform keys": ("client-args=--chooser uniform;--chooser uniform --dedup-answers",),
+    }
+
+
+def data_sizes(quick: bool, _room: Room) -> Grids:
+    records = QUICK_RECORDS if quick else 1_000_000
+    return {
+        "records": (f"records={records},{10 * records}", "value-bytes=128"),
+        "value size": (f"records={records}", "value-bytes=64,1024"),
+    }
+
+
+def honest_runs(_quick: bool, _room: Room) -> Grids:
+    """Correct runs of many kinds, none of which may be INVALID."""
+    pacings = (
+        "client-args=--batch-size 8192;--batch-size 64;--batch-size 1 --tasks 16;--batch-size 256 --rate 20000;"
+        "--batch-size 1024 --rate 200000 --arrivals poisson"
+    )
+    return {
+        "workloads": ("workload=A,B,C,D", pacings),
+        # A read-modify-write is two operations of a batch.
+        "read-modify-write": ("workload=F", pacings.replace("--batch-size 1 ", "--batch-size 2 ")),
+        "deletes": ("workload=B", "mix=read=0.6,update=0.25,delete=0.15;", pacings),
+    }
+
+
+def kills(_quick: bool, _room: Room) -> Grids:
+    return {"kills": ("replicas=3", "workload=A", "records=20000", "event={half} kill leader")}
+
+
+def large_cluster(quick: bool, _room: Room) -> Grids:
+    size = ("servers=5" if quick else "servers=20", "partitions=64", "records=100000")
+    return {
+        "drained": (*size, "replicas=1", "event={half} drain 1"),
+        "killed and drained": (*size, "replicas=3", "event={quarter} kill follower and {half} drain 1"),
+    }
+
+
 # Runs of clusters take seconds until their cluster is complete, and time for events and for the recovery from them.
 PRESETS = {
     "scaling": Preset("Scaling over batch size, tasks, servers and clients", scaling),
@@ -173,11 +225,24 @@ PRESETS = {
     ),
     # Enough partitions for each of 20 servers to have a share.
     "elastic": Preset(
-        "Throughput and success of 1 to 20 servers, which come and go",
+        "Throughput and success of 1 to 20 servers, which join and leave",
         elastic, (3, 1), (15, 8), (2, 1), "--partitions 64",
     ),
     "kubernetes": Preset(
         "Throughput and availability of pods, which are deleted, restarted and drained", kubernetes, (3, 1), (60, 30), (2, 1)
+    ),
+    "knobs": Preset("One setting of the standard job at a time", knobs, (5, 1), (5, 1), table=tables.knobs),
+    "data-sizes": Preset("Throughput and memory by record count and value size", data_sizes, (5, 1), table=tables.data_sizes),
+    "honest-runs": Preset(
+        "Findings of correct runs", honest_runs, (1, 1), warmup_secs=(1, 1), table=tables.findings, has_busy_loops=True
+    ),
+    "kills": Preset(
+        "Pauses and losses when a leader is killed",
+        kills, (20, 3), (8, 4), (1, 1), client_args="--threads 1", table=tables.kills, forbids_losses=True,
+    ),
+    "large-cluster": Preset(
+        "Pauses and losses of a large cluster that loses servers",
+        large_cluster, (1, 1), (20, 8), (1, 1), client_args="--threads 1", table=tables.losses, forbids_losses=True,
     ),
     "sweep": Preset("Sweep", lambda *_: {"grid": ()}),
 }  # fmt: skip

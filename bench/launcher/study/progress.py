@@ -59,10 +59,14 @@ def duration(secs: float) -> str:
     return f"{count} {unit}{'s' * (count != 1)}"
 
 
+def describe(point: Point) -> str:
+    """Describes a point: `batch-size 64, tasks 8`."""
+    return ", ".join(f"{name} {text_of(value)}" for name, value in point.items())
+
+
 def label(point: Point, repetition: int) -> str:
     """Describes a run: `batch-size 64, tasks 8, repetition 1`."""
-    values = (f"{name} {text_of(value)}" for name, value in point.items())
-    return ", ".join((*values, f"repetition {repetition + 1}"))
+    return f"{describe(point)}, repetition {repetition + 1}"
 
 
 def result(row: dict[str, Any]) -> str:

@@ -6,6 +6,7 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -154,6 +155,27 @@ def _output_to(logs: Path) -> Iterator[None]:
         for number, copy in kept.items():
             os.dup2(copy, number)
             os.close(copy)
+
+
+def has_busy_loop(order: int) -> bool:
+    """Whether `with_busy_loops` disturbs the run at this position."""
+    return order % 2 == 1
+
+
+def with_busy_loops(execute: Execute) -> Execute:
+    """Occupies one core during every second run."""
+
+    def disturbed(run: Run, logs: Path) -> int:
+        if not has_busy_loop(run.order):
+            return execute(run, logs)
+        # The loop also ends if this process is killed.
+        with subprocess.Popen([sys.executable, "-c", f"import os\nwhile os.getppid() == {os.getpid()}: sum(range(10**6))"]) as loop:
+            try:
+                return execute(run, logs)
+            finally:
+                loop.kill()
+
+    return disturbed
 
 
 def run_here(words: list[str], logs: Path) -> int:

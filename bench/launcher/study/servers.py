@@ -70,19 +70,19 @@ ETCD = (
     "--initial-cluster {urls}"
 )
 ETCD_CLIENT = "--target etcd://{hosts} --target-options txn-ops=8192 --tasks 8"
-ETCD_WHY = "a transaction for each frame of the client, and limits that allow it; eight batches under way, since more only wait"
+ETCD_WHY = "a transaction for each frame of the client, and limits that allow it; eight batches in flight, since more only add latency"
 STORES = {
     "batchkv": Store("batchkv-server", "--listen 127.0.0.1:{port}", "--hosts 127.0.0.1:{port}", "the defaults"),
     "batchkv-resp": Store(
         "batchkv-server", "--listen 127.0.0.1:{peer} --resp-listen 127.0.0.1:{port}", REDIS_CLIENT,
-        "the same server, by the protocol of Redis",
+        "the same server, over the Redis protocol",
     ),
     "redis": Store("redis-server", REDIS, REDIS_CLIENT, NO_FILES),
     "valkey": Store("valkey-server", REDIS, REDIS_CLIENT, NO_FILES),
     "kvrocks": Store("kvrocks", KVROCKS, REDIS_CLIENT, KVROCKS_WHY),
     "memcached": Store(
         "memcached", "-l 127.0.0.1 -p {port} -m 4096 -t {cores} -R 1000 -u nobody", "--target memcached://127.0.0.1:{port}",
-        "-R: else it leaves a pipeline after 20 commands; -m: room for all records",
+        "-R: by default it yields a pipeline after 20 commands; -m: room for all records",
     ),
     "etcd": Store("etcd", ETCD, ETCD_CLIENT, ETCD_WHY),
     "batchkv-replicated": Store(
@@ -91,7 +91,7 @@ STORES = {
     ),
     "batchkv-resp-replicated": Store(
         "batchkv-server", "--listen 127.0.0.1:{port} --resp-listen 127.0.0.1:{peer} " + CLUSTER, "--target redis://{peers}",
-        "the same cluster, by the protocol of Redis at one member", 3,
+        "the same cluster, over the Redis protocol at one member", 3,
     ),
     **{
         f"{name}-replicated{kind}": Store(

@@ -4,7 +4,7 @@ Writes a table and a picture with the medians, versions, and the flags with the 
 batchkv-client for each run, for example --secs 5 --rate 4000.
 
 With --event a member of each store dies or hangs while it is measured: 'TIME kill T', 'TIME stop T' or 'TIME pause T SECS', where T is
-leader, follower or a member's number. The client then reads all its writes back, and the table has what was lost.
+leader, follower or a member's number. The client then reads all its writes back, and the table shows the losses.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ import json
 import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from statistics import median
 
-from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.errors import UsageError
 from bench.launcher.run_record import write_whole
 from bench.launcher.study import measurement, servers
 from bench.launcher.study.faults import Faults, parse_event
@@ -42,7 +43,7 @@ class Row:
     @property
     def version(self) -> str:
         settings = self.runs[0]["per_server"][0]["settings"]
-        return str(settings.get("store") or f"commit {settings.get('commit', 'not told')}")
+        return str(settings.get("store") or f"commit {settings.get('commit', 'unknown')}")
 
 
 def throughput(run: Summary) -> float:
@@ -64,11 +65,11 @@ def store(text: str) -> str:
 def main(argv: list[str]) -> int:
     own, flags = measurement.split(argv)
     parser = measurement.parser("stores", __doc__ or "")
-    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}; else all installed")
+    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}; default: all installed")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
     parser.add_argument("--event", type=parse_event, action="extend", default=[], help="see above")
     parser.add_argument(
-        "--down-after-ms", type=int, default=servers.DOWN_AFTER_MILLIS, help="silence after which Redis' sentinels act (5000)"
+        "--down-after-ms", type=int, default=servers.DOWN_AFTER_MILLIS, help="timeout after which Redis' sentinels fail over (5000)"
     )
     typed = parser.parse_args(own)
     members = 3 if typed.event else 1
@@ -76,21 +77,19 @@ def main(argv: list[str]) -> int:
     if alone := [name for name in names if STORES[name].members < members]:
         raise UsageError(f"--event: {alone[0]} has a single member; take a replicated store")
     programs, files = measurement.programs(typed), typed.studies.absolute() / "stores"
-    rows = [Row(name) for name in names]
     job = [*JOB, *(["--audit"] if typed.event else [])]
-    for number in range(1, max(1, typed.rounds) + 1):
-        for row in rows:
-            try:
-                with servers.running(row.name, programs, typed.down_after_ms) as server:
-                    # What suits the store replaces the common job, and what the user wants replaces both.
-                    words, faults = [*job, *server.words, *flags], Faults(server, typed.event)
-                    summary = measurement.run_client(programs, words, files / f"{number}-{row.name}", faults if typed.event else None)
-            except LaunchError as error:
-                say(f"{number:3} {row.name:<24} {error}")
-                continue
-            row.runs.append(summary)
-            said = f"longest wait {pause(summary):.2f} s" if typed.event else summary["verdict"]
-            say(f"{number:3} {row.name:<24} {throughput(summary):>14,.0f} ops/s  {said}")
+
+    def run(name: str, directory: Path) -> Summary:
+        with servers.running(name, programs, typed.down_after_ms) as server:
+            # The store's flags override the common job, and the user's flags override both.
+            words, faults = [*job, *server.words, *flags], Faults(server, typed.event)
+            return measurement.run_client(programs, words, directory, faults if typed.event else None)
+
+    def remark(summary: Summary) -> str:
+        return f"longest wait {pause(summary):.2f} s" if typed.event else summary["verdict"]
+
+    runs = measurement.in_turns(typed.rounds, {name: partial(run, name) for name in names}, files, remark)
+    rows = [Row(name, runs[name]) for name in names]
     measured = [row for row in rows if row.runs]
     if measured:
         write(files, measured, bool(typed.event), job, shlex.join(["./run-study.sh", "stores", *argv]))

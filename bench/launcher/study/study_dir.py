@@ -92,7 +92,7 @@ class StudyDir:
         """Raises a LaunchError if the disk is full, or nearly so."""
         free_mib = shutil.disk_usage(self.path).free >> 20
         if free_mib < FREE_MIB_MIN:
-            raise LaunchError(f"only {free_mib} MiB are free at {self.path}, and a run wants {FREE_MIB_MIN}: make room there")
+            raise LaunchError(f"only {free_mib} MiB are free at {self.path}, and a run needs {FREE_MIB_MIN}: make room there")
 
     def _check_same(self) -> None:
         """Refuses to mix the runs of two studies."""
@@ -105,7 +105,7 @@ class StudyDir:
             if begun.get(name) != given:
                 old, new = (json.dumps(value, ensure_ascii=False) for value in (begun.get(name), given))
                 raise LaunchError(
-                    f"{self.path} holds a study with {name} {old} and not {new}: go on with the flags it was begun with, or "
+                    f"{self.path} holds a study with {name} {old} and not {new}: resume it with its original flags, or "
                     "choose another --name"
                 )
 
@@ -124,7 +124,7 @@ def _locked(path: Path) -> io.BufferedRandom:
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        say("waiting: another session of this study, or the last run of one that was killed, goes on")
+        say("waiting: another process runs this study, or the last run of a killed one has not ended")
         fcntl.flock(file, fcntl.LOCK_EX)
     return file
 

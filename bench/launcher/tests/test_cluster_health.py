@@ -47,7 +47,7 @@ def test_what_is_missing_is_named() -> None:
 
 def test_many_faults_of_a_kind_are_counted() -> None:
     faults = missing(status(*[(None, "123")] * 16), 3, 3)
-    assert faults[2:] == ["partition 2 has no leader", "and 13 more of the kind"]
+    assert faults[2:] == ["partition 2 has no leader", "and 13 similar faults"]
 
 
 def test_fewer_servers_than_replicas_hold_what_they_can() -> None:
@@ -64,4 +64,4 @@ def test_what_still_moves_is_named() -> None:
 
 def test_servers_that_know_different_leaders_are_told() -> None:
     seen = [status((1, "123"), (leader, "123")) for leader in (2, 2, 3)]
-    assert differing(seen) == "not all servers know who leads partition 1"
+    assert differing(seen) == "the servers disagree on the leader of partition 1"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.launcher.event_impact import Second, read_throughput, tell
+from bench.launcher.event_impact import Second, add_effects, read_throughput
 from bench.launcher.events import Effect, Outcome, parse
 
 
@@ -12,7 +12,7 @@ def effects(ops: list[int], *begins: float, took: bool = True) -> list[tuple]:
     outcomes = [
         Outcome(parse(f"{begin} kill 0"), 0, begin, begin, took=took) for begin in begins
     ]
-    tell([Second(*row) for row in enumerate(ops, start=1)], outcomes)
+    add_effects([Second(*row) for row in enumerate(ops, start=1)], outcomes)
     effects = [outcome.effect for outcome in outcomes]
     return [(e.before_ops_per_sec, e.least_ops_per_sec, e.recovery_secs) for e in effects]
 
@@ -42,7 +42,7 @@ def test_retries_are_reported_until_the_next_event() -> None:
     trouble = [(0, 9, 9, 9, 9, 900), (1, 2, 3, 4, 5, 700), (1, 0, 1, 0, 1, 1200), (0, 0, 7, 0, 0, 30)]
     seconds = [Second(number, 100, *row) for number, row in enumerate(trouble, start=1)]
     outcomes = [Outcome(parse(f"{begin} kill 0"), 0, begin, begin, took=True) for begin in (1.0, 3.0)]
-    tell(seconds, outcomes)
+    add_effects(seconds, outcomes)
     assert outcomes[0].effect == Effect(100, 100, 0.0, 1.2, 2, 2, 4, 4, 6)
     assert outcomes[1].effect == Effect(100, 100, 0.0, 0.03, 0, 0, 7, 0, 0)
 

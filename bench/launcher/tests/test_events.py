@@ -41,12 +41,12 @@ def test_events_are_read(text: str, event: tuple) -> None:
         ("1 murder 0", "'murder' is not known; allowed are kill T"),
         ("1 kill", "allowed are kill T, stop T"),
         ("1 pause 0", "allowed are kill T, stop T"),
-        ("1 pause 0 0s", "it lasts longer than 0 s"),
+        ("1 pause 0 0s", "the duration must be longer than 0 s"),
         ("1 cut 0", "a cut is between two sides, like 0|1,2, or one way, like 0>1"),
         ("1 cut 0|1|2", "a cut is between two sides"),
         ("1 cut 0|", "'' is no target"),
-        ("1 cut 0,1|1", "a server is on one side of a cut"),
-        ("1 cut rest|rest", "a server is on one side of a cut"),
+        ("1 cut 0,1|1", "a server cannot be on both sides of a cut"),
+        ("1 cut rest|rest", "a server cannot be on both sides of a cut"),
         ("1 kill rest", "'rest' is no target"),
         ("1 kill client0", "'client0' is no target"),
         ("1 cut client|0", "'client' is no target"),
@@ -74,7 +74,7 @@ def test_invalid_events_are_named(text: str, complaint: str) -> None:
         (["1s add"], False, "only a cluster's partitions move: add --replicas"),
         (["1s drain 3", "2s add"], True, "there are the servers 0 to 2"),
         (["1s restart", "2s kill 0"], True, "no event before it ends a server"),
-        (["1s stop 0", "2s restart leader"], True, "what is restarted is a server's number"),
+        (["1s stop 0", "2s restart leader"], True, "restart takes a server's number"),
     ],
 )
 def test_impossible_events_are_reported(texts: list[str], is_cluster: bool, complaint: str) -> None:
@@ -173,9 +173,9 @@ def test_the_window_and_the_seed_are_the_clients() -> None:
 
 def test_the_table_has_a_row_an_event() -> None:
     done = Outcome(parse("1s kill leader"), 2, 1.01, 1.02, True, "exit code 137")
-    rest = Outcome(parse("2s restart"), detail="the run was over before")
+    rest = Outcome(parse("2s restart"), detail="the run ended first")
     assert table([done, rest]).splitlines() == [
         ",".join(COLUMNS),
         "1s kill leader,kill,leader,2,1.0,1.01,1.02,True,exit code 137,,,,,,,,,",
-        "2s restart,restart,,,2.0,,,False,the run was over before,,,,,,,,,",
+        "2s restart,restart,,,2.0,,,False,the run ended first,,,,,,,,,",
     ]

@@ -48,12 +48,12 @@ def test_login_script_output_is_ignored() -> None:
 
 @pytest.mark.parametrize("login", ["exit 0", "exit 3", "cat >/dev/null"])
 def test_login_scripts_that_take_what_is_not_theirs_are_suspected(login: str) -> None:
-    with pytest.raises(LaunchError, match=r"look in its login scripts \(~/.bashrc\)"):
+    with pytest.raises(LaunchError, match=r"check its login scripts \(~/.bashrc\)"):
         behind(login).run(scripts.free_port("127.0.0.1", [1]))
 
 
 def test_a_program_that_a_login_script_leaves_running_is_suspected() -> None:
-    with pytest.raises(LaunchError, match="no answer within 1 s, though it took the question"):
+    with pytest.raises(LaunchError, match="no answer within 1 s, although the command started"):
         behind("sleep 3 &").run(scripts.free_port("127.0.0.1", [1]), timeout_secs=1)
 
 

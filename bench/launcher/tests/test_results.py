@@ -29,7 +29,7 @@ def test_a_disk_with_little_room_is_told_before_the_run(
 ) -> None:
     usage = shutil.disk_usage(tmp_path)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=5 << 20))
-    with pytest.raises(LaunchError, match=r"only 5 MiB are free at .*, and a run wants"):
+    with pytest.raises(LaunchError, match=r"only 5 MiB are free at .*, and a run needs"):
         results.check_logs(tmp_path / "logs")
     assert list(tmp_path.iterdir()) == []
 

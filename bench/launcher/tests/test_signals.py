@@ -40,7 +40,7 @@ def test_the_events_of_a_run_can_be_finished() -> None:
     with pytest.raises(KeyboardInterrupt):
         runner.begin()
     runner.finish()
-    assert [outcome.detail for outcome in runner.outcomes] == ["the run was over before"]
+    assert [outcome.detail for outcome in runner.outcomes] == ["the run ended first"]
 
 
 def test_the_events_on_kubernetes_can_be_finished(capfd: pytest.CaptureFixture[str]) -> None:
@@ -48,7 +48,7 @@ def test_the_events_on_kubernetes_can_be_finished(capfd: pytest.CaptureFixture[s
     with pytest.raises(KeyboardInterrupt):
         events.begin()
     events.finish()
-    assert "the run was over before" in capfd.readouterr().err
+    assert "the run ended first" in capfd.readouterr().err
 
 
 def test_a_program_that_was_started_is_known(tmp_path: Path) -> None:

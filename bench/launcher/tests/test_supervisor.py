@@ -23,7 +23,7 @@ def test_a_log_that_cannot_be_written_ends_nothing(tmp_path: Path) -> None:
     supervisor.stop_all()
     assert supervisor.exit_codes() == {NODE: 0}
     (fault,) = supervisor.log_faults()
-    assert "kvsclient-node0.log is not whole: No such file" in fault
+    assert "kvsclient-node0.log is incomplete: No such file" in fault
 
 
 def test_a_log_on_a_full_disk_ends_nothing(tmp_path: Path) -> None:
@@ -35,7 +35,7 @@ def test_a_log_on_a_full_disk_ends_nothing(tmp_path: Path) -> None:
     assert supervisor.next_event(deadline) == Exit(NODE, 0)
     supervisor.stop_all()
     (fault,) = supervisor.log_faults()
-    assert "kvsclient-node0.log is not whole: No space left" in fault
+    assert "kvsclient-node0.log is incomplete: No space left" in fault
 
 
 def test_output_of_a_failed_start_is_kept(tmp_path: Path) -> None:

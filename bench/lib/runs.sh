@@ -1,52 +1,21 @@
-# Functions for the scripts in this directory, which source this file: processes, rows of results, medians.
+# Functions for the scripts that start programs themselves, because a study cannot: processes, rows of results, medians.
 # Every program runs in the background, so that the script reacts to signals at once. It ends a program by its
-# process id. The script sets usage, rounds and secs, and counts its rounds in round.
+# process id. The script counts its rounds in round.
 # shellcheck shell=bash disable=SC2154
 
-programs=${PROGRAMS:-$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)/target/release}
-out=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)/out
+# shellcheck source=bench/lib/script.sh
+source "$(dirname "${BASH_SOURCE[0]}")/script.sh"
 scratch=$(mktemp -d)
 declare -A running=() # process ids as keys
 # Words that precede a program's command line and run it elsewhere, for example in a namespace.
 at_server=()
 at_client=()
-server_flags=()
 
 # Further clean-up at the end of a script, which may redefine this function.
 undo() { :; }
 trap 'stop_all; undo; rm -rf "$scratch"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
-
-fail() {
-    printf '%s: %s\n' "${0##*/}" "$1" >&2
-    exit "${2:-1}"
-}
-
-# need COMMAND PACKAGE
-need() {
-    command -v "$1" >/dev/null || fail "$1 is missing: sudo apt-get install $2"
-}
-
-need_programs() {
-    need python3 python3
-    local name
-    for name in batchkv-server batchkv-client batchkv-admin batchkv-bench; do
-        [ -x "$programs/$name" ] ||
-            fail "$programs/$name is missing: cargo build --release --workspace"
-    done
-}
-
-# parse_flags FLAGS...: changes rounds, secs and tasks, where they are set, or prints $usage.
-parse_flags() {
-    while [ $# -gt 0 ]; do
-        if [[ $1 = -h || $1 = --help ]]; then echo "$usage" && exit 0; fi
-        [[ $1 =~ ^--(rounds|secs|tasks)$ && -v ${BASH_REMATCH[1]} ]] || fail "unknown argument $1"$'\n'"$usage" 2
-        [[ ${2:-} =~ ^[1-9][0-9]{0,3}$ ]] || fail "$1 takes a number from 1 to 9999, not '${2:-}'" 2
-        declare -g "${1#--}=$2"
-        shift 2
-    done
-}
 
 # start LOG COMMAND...: runs it in the background; its process id is in $pid.
 start() {
@@ -92,11 +61,11 @@ wait_for() {
     fi
 }
 
-# ours ROW LISTEN CLIENT_FLAGS...: one run of batchkv against a new server with server_flags, and its row. The run
+# ours ROW LISTEN CLIENT_FLAGS...: one run of batchkv against a new server, and its row. The run
 # must not be INVALID. (It is QUALIFIED at best if both ends share a machine.)
 ours() {
     local program=$1 server
-    local command=("${at_server[@]}" "$programs/batchkv-server" --listen "$2" "${server_flags[@]}")
+    local command=("${at_server[@]}" "$programs/batchkv-server" --listen "$2")
     start "$scratch/server.log" "${command[@]}"
     server=$pid
     wait_for "$scratch/server.log" '^ready '
@@ -108,7 +77,7 @@ ours() {
     local verdict ops_per_sec bytes_per_sec hit_rate latency_us
     read -r verdict ops_per_sec bytes_per_sec hit_rate latency_us commit < <(figures)
     row "$program" "$ops_per_sec" "$bytes_per_sec" "$hit_rate" "$resident_bytes" "$latency_us" \
-        "$verdict" "$commit" "${server_flags[*]:+server ${server_flags[*]}: }${command[*]}"
+        "$verdict" "$commit" "${command[*]}"
 }
 
 # Verdict, ops/s, payload bytes/s received, hit rate, mean latency and the build's commit of the run just made.

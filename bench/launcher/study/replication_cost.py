@@ -1,0 +1,71 @@
+"""Measures batchkv with and without replication, and replicated Redis and etcd, in turns on this machine.
+
+All stores keep their data in memory. Redis has two replicas, and each batch with a write waits for one of them (WAIT 1).
+Three members of etcd execute each batch as one transaction over HTTP. Two more measurements follow: the latency of a single
+put at low load, and the cost of an idle cluster of three.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+from bench.launcher import tools
+from bench.launcher.errors import LaunchError
+from bench.launcher.study import idle, measurement, servers
+from bench.launcher.study.measurement import Summary
+from bench.launcher.terminal import say
+
+# The best of 128, 512, 2048 and 8192 operations per batch, each with eight batches in flight.
+OTHERS_JOB = "--batch-size 512 --tasks 8 --connections 8 --warmup-secs 1"
+# Each row's store, and the flags of its client; without a store, the flags of run-cluster.sh.
+ROWS: dict[str, tuple[str | None, str]] = {"one server, 1 replica, B": (None, "--servers 1 --replicas 1 --warmup-secs 2")} | {
+    f"{name}, {workload}": (store, f"{flags} --workload {workload}")
+    for workload in "BA"
+    for name, store, flags in (
+        ("static", None, "--warmup-secs 2"),
+        ("3 servers, 3 replicas", None, "--servers 3 --replicas 3 --warmup-secs 2"),
+        ("redis, WAIT 1", "redis-replicated", OTHERS_JOB),
+        ("etcd", "etcd-replicated", f"{OTHERS_JOB} --records 100000"),
+    )
+}
+# A row, and the row that it is divided by.
+RATIOS = [("one server, 1 replica, B", "static, B")] + [
+    (f"3 servers, 3 replicas, {workload}", f"{base}, {workload}") for base in ("static", "redis, WAIT 1", "etcd") for workload in "BA"
+]
+LOW_LOAD = "--replicas 3 --mix update=1 --records 100000 --batch-size 1 --tasks 4 --rate 500"
+
+
+def main(argv: list[str]) -> int:
+    parser = measurement.parser("replication-cost", __doc__ or "", "--programs")
+    parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
+    parser.add_argument("--secs", type=int, default=5, help="measured seconds of a run (5)")
+    typed = parser.parse_args(argv)
+    for store, package in (("redis-replicated", "redis-server"), ("etcd-replicated", "etcd-server")):
+        if not servers.installed(store):
+            raise LaunchError(f"{servers.STORES[store].program} is missing: sudo apt-get install {package}")
+    programs, files = measurement.programs(typed), typed.studies.absolute() / "replication-cost"
+    turns = {name: partial(run, programs, store, f"{flags} --secs {typed.secs}") for name, (store, flags) in ROWS.items()}
+    runs = measurement.in_turns(typed.rounds, turns, files, lambda summary: summary["verdict"])
+    say(f"\nmedians of {typed.rounds} rounds")
+    for line in ratios(runs):
+        say(line)
+    latency = run(programs, None, f"{LOW_LOAD} --secs {typed.secs}", files / "low-load")["latency_us"]
+    say(f"one put at 500 per second: p50 {latency['p50'] / 1e3:.2f} ms, p99 {latency['p99'] / 1e3:.2f} ms")
+    say(idle.measure(programs, servers=3, replicas=3))
+    # Other stores may lose operations under overload; batchkv may not.
+    return int(any(len(runs[name]) < typed.rounds for name, (store, _) in ROWS.items() if store is None))
+
+
+def run(programs: Path, store: str | None, flags: str, files: Path) -> Summary:
+    if store is None:
+        return measurement.run_cluster(tools.CHECKOUT / "run-cluster.sh", ["--local", "--bin-dir", str(programs), *flags.split()], files)
+    with servers.running(store, programs) as server:
+        return measurement.run_client(programs, [*server.words, *flags.split()], files)
+
+
+def ratios(runs: dict[str, list[Summary]]) -> list[str]:
+    """The ratios of the median throughputs, except those of a row without a run."""
+    rates = {name: median(summary["ops_per_sec"] for summary in summaries) for name, summaries in runs.items() if summaries}
+    return [f"{name:<26} {rates[name] / rates[base]:>9.3f} times {base}" for name, base in RATIOS if {name, base} <= rates.keys()]
