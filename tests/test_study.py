@@ -39,7 +39,7 @@ def rows(study: Path) -> list[dict]:
 def test_a_grid_survives_an_interrupt_and_a_kill(tmp_path: Path) -> None:
     study = tmp_path / "sweep"
     code, said = stop_after_a_run(tmp_path, signal.SIGINT)
-    assert code == 130 and "1 of 4 runs are kept; run the same command to resume" in said
+    assert code == 130 and "1 of 4 runs are kept; the same run-study.sh command resumes the study" in said
     assert len(rows(study)) == 1
     code, _ = stop_after_a_run(tmp_path, signal.SIGKILL)
     assert code == -signal.SIGKILL

@@ -51,8 +51,10 @@ run_study() {
 }
 
 # run_preset STUDY WORDS...: runs a study on this machine, in a new directory, so that it never resumes an earlier one.
-# An empty $programs builds the programs.
+# Prints the command, which does resume it. An empty $programs builds the programs.
 run_preset() {
-    run_study "$@" --studies "$out" --name "$1-$(date +%Y%m%d-%H%M%S)-$$" --pause 0 --no-report \
+    set -- "$@" --studies "$out" --name "$1-$(date +%Y%m%d-%H%M%S)-$$" --pause 0 --no-report \
         -- --local ${programs:+--bin-dir "$programs"}
+    echo "./run-study.sh$(printf ' %q' "$@")"
+    run_study "$@"
 }

@@ -89,7 +89,7 @@ def study(typed: Arguments) -> int:
 
 
 def kept(folder: StudyDir) -> str:
-    return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; run the same command to resume"
+    return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; the same run-study.sh command resumes the study"
 
 
 def find_room(typed: Arguments) -> presets.Room:
