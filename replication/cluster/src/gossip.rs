@@ -11,13 +11,15 @@
 use crate::codec::{self, Malformed, within};
 use crate::controller::{GroupMembers, Learner};
 use crate::limits::{CAUGHT_UP_ENTRIES, PARTITIONS_MAX};
-use crate::node::LocalReplica;
-use crate::node::peer_liveness::SUSPECT_AFTER;
 use batchkv_consensus::{Role, Status};
 use batchkv_protocol::operator::MachineUse;
+use std::time::Duration;
 use wincode::{SchemaRead, SchemaWrite};
 
 const FORMAT: u8 = 3;
+
+/// A server that has been silent for longer is suspected: it gets no new partitions or leaderships.
+pub const SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
 
 /// One server's heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
@@ -92,6 +94,17 @@ pub struct MemberProgress {
     pub votes: bool,
     /// Entries of the leader's log that the member lacks; `None` while the leader has had no contact with it.
     pub behind: Option<u64>,
+}
+
+/// The state of a partition's group on this server, for reconciliation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LocalReplica {
+    /// The partition's incarnation.
+    pub incarnation: u64,
+    /// Approximate size of its records on this server, in bytes.
+    pub bytes: u64,
+    /// The group's status; the role tells whether it has stopped by a fault.
+    pub status: Status,
 }
 
 impl GossipMessage {

@@ -1,8 +1,10 @@
 //! Handles operator requests to a member.
 
+use super::Node;
+use super::cluster_view::ClusterView;
 use super::directory_recovery::{self, RecoveryServer};
-use super::reconcile::ClusterView;
-use super::{Node, PartitionGroup, TRANSFER_TIMEOUT};
+use super::leader_transfer::TRANSFER_TIMEOUT;
+use super::local_groups::PartitionGroup;
 use crate::directory::Command;
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;

@@ -4,8 +4,9 @@
 //! So each replica stores its digest at the marker, until the next marker. A new marker is needed if the digest was
 //! already replaced, or if the replica was copied from a state after the marker.
 
+use super::Node;
 use super::admin::refused;
-use super::{LocalGroup, Node};
+use super::local_groups::LocalGroup;
 use crate::proposal::Proposal;
 use crate::state_machines::ProposalContext;
 use batchkv_protocol::operator::{Digest, OperatorAnswer};

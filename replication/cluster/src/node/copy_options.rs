@@ -1,14 +1,12 @@
 //! Limits for copies of partitions to other servers, and the messages about failed copies.
 
+use super::settings::Notice;
 use crate::incarnation;
 use batchkv_consensus::{SnapshotFailure, SnapshotRules};
 use std::sync::Arc;
 
 /// The rules for a server that copies at most `bytes_per_second`; `notice` receives messages for the operator.
-pub(super) fn rules(
-    bytes_per_second: Option<u64>,
-    notice: &Arc<dyn Fn(String) + Send + Sync>,
-) -> SnapshotRules {
+pub(super) fn rules(bytes_per_second: Option<u64>, notice: &Notice) -> SnapshotRules {
     let notice = Arc::clone(notice);
     SnapshotRules {
         bytes_per_second,

@@ -6,8 +6,9 @@
 //! 2. Servers report the directory's incarnation that they follow. A server that receives a later incarnation joins its
 //!    group with an empty log. It keeps its own copy of the directory until the new leader has sent it the current one.
 
-use super::reconcile::ClusterView;
-use super::{NodeShared, system};
+use super::cluster_view::ClusterView;
+use super::shared::NodeShared;
+use super::system;
 use crate::incarnation;
 use crate::state_machines::{DirectoryMachine, ProposalContext};
 use batchkv_consensus::{ForcedGroup, GroupHandle, StartError};

@@ -5,7 +5,7 @@
 //!    is alive.
 //! 3. A leader that drains or is gone transfers leadership first.
 
-use super::reconcile::{ClusterView, is_caught_up};
+use super::cluster_view::{ClusterView, is_caught_up};
 use crate::placement::ServerState;
 use std::collections::BTreeSet;
 

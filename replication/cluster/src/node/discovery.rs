@@ -11,11 +11,11 @@
 //!    gone but is still in groups. The condition is that no server can replace it, and that each group has a majority
 //!    without it.
 
-use super::event_loop::REPLACED;
-use super::identity::Identity;
-use super::reconcile::{ClusterView, KnownLeader};
-use super::{EndReason, NodeSettings, NodeShared, StartError, join};
-use crate::directory::{Command, Directory, ServerRecord};
+use super::cluster_view::{ClusterView, KnownLeader};
+use super::join::requests;
+use super::join::survey::Survey;
+use super::shared::{EndReason, NodeShared, REPLACED};
+use crate::directory::{Command, ServerRecord};
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::{Role, Status};
@@ -24,107 +24,16 @@ use batchkv_protocol::{JoinAnswer, JoinRequest};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::Exportable;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long a returning server waits for a server that knows whether it was replaced.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time between two rounds of the search; it doubles from the minimum to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Timeout for recording an address in the directory.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The answers of other servers: about themselves, and about the member that asked.
-#[derive(Debug, Default)]
-struct Heard {
-    /// Peer addresses of members of the same cluster.
-    peers: BTreeMap<u64, String>,
-    /// Servers of other clusters, by the names that resolved to them.
-    strangers: BTreeMap<String, u128>,
-    is_present: bool,
-    is_replaced: bool,
-}
-
-impl Heard {
-    fn receive(&mut self, (cluster, me): (u128, u64), name: &str, answer: &JoinAnswer) {
-        let JoinAnswer::Member {
-            cluster: its,
-            server,
-            peer_address,
-            membership,
-        } = answer
-        else {
-            return;
-        };
-        if *its != cluster {
-            self.strangers.insert(name.to_owned(), *its);
-        } else if *server != me {
-            self.peers.insert(*server, peer_address.clone());
-            self.is_present |= *membership == Membership::Present;
-            self.is_replaced |= *membership == Membership::Replaced;
-        }
-    }
-}
-
-/// The status of a server that returns with its data.
-pub(super) enum Rejoin {
-    /// It is still the same member. The map has the addresses of other members, by id.
-    SameMember(BTreeMap<u64, String>),
-    /// Other servers have replaced it.
-    Replaced,
-}
-
-/// Asks whether a server is still a member. If no answer says otherwise before the timeout, it is.
-pub(super) async fn rejoin(
-    identity: &Identity,
-    directory: &Directory,
-    request: &JoinRequest,
-    settings: &NodeSettings,
-) -> Result<Rejoin, StartError> {
-    let me = (identity.cluster, identity.server);
-    let seeds = settings.entry.seeds();
-    let others = directory.servers().iter();
-    let others = others.filter(|it| it.id != identity.server && it.state != ServerState::Gone);
-    let names = { others.map(|it| &it.arrival.address) }.chain(seeds);
-    let names: BTreeSet<String> = names.cloned().collect();
-    let mut contact = Heard::default();
-    let asking = join::track_servers(&names, request, &settings.access, |name, answer| {
-        contact.receive(me, name, answer);
-        match contact.is_present || contact.is_replaced {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        }
-    });
-    let _some_are_silent = timeout(RETURN_TIMEOUT, asking).await;
-    if contact.is_replaced {
-        return Ok(Rejoin::Replaced);
-    }
-    let stranger = contact
-        .strangers
-        .iter()
-        .find(|(name, _)| seeds.contains(name));
-    if let Some((name, other)) = stranger
-        && contact.peers.is_empty()
-    {
-        let (cluster, server) = me;
-        let directories = settings.durability.iter();
-        return Err(StartError::Another {
-            path: directories
-                .map(|it| it.directory.clone())
-                .collect::<PathBuf>(),
-            reason: format!(
-                "it is server {server} of cluster {cluster:032x}, and {name} belongs to cluster {other:032x}: name servers of \
-                 its own cluster in --join, or start it with an empty --data-dir to have it join the other one"
-            ),
-        });
-    }
-    Ok(Rejoin::SameMember(contact.peers))
-}
 
 /// Starts the task that finds other members and reports this one's addresses, as long as the node runs. `seeds` are
 /// further names of other servers, besides the directory's addresses.
@@ -141,7 +50,7 @@ async fn look<E: Exportable, P: ProposalContext>(
     seeds: Vec<String>,
     me: JoinRequest,
 ) {
-    let mut strangers = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let mut pause = PAUSE_MIN;
     loop {
         sleep(pause).await;
@@ -160,22 +69,21 @@ async fn look<E: Exportable, P: ProposalContext>(
             pause = PAUSE_MIN;
             continue;
         }
-        let mut contact = Heard::default();
-        join::track_servers(&names, &me, &access, |name, answer| {
-            contact.receive(id, name, answer);
-            ControlFlow::Continue(())
-        })
-        .await;
+        let mut survey = Survey::new(id);
+        requests::survey(&names, &me, &access, &mut survey, |_| false).await;
         let Some(local) = shared.upgrade() else {
             return;
         };
-        for (server, address) in &contact.peers {
+        for (server, address) in &survey.peers {
             // If consensus has ended, the server ends too.
             let _ended = local.consensus.learn(*server, address);
         }
-        local.other_clusters.lock().clone_from(&contact.strangers);
-        for (name, cluster) in contact.strangers {
-            if strangers.insert((name.clone(), cluster)) {
+        local
+            .other_clusters
+            .lock()
+            .clone_from(&survey.other_clusters);
+        for (name, cluster) in survey.other_clusters {
+            if reported.insert((name.clone(), cluster)) {
                 (local.notice)(format!(
                     "two clusters: {name} belongs to cluster {cluster:032x}, and this server to {:032x}. Stop the one that is \
                      not meant to be, and start its servers with --join and addresses of the other",
@@ -183,13 +91,9 @@ async fn look<E: Exportable, P: ProposalContext>(
                 ));
             }
         }
-        if contact.is_replaced {
-            // If the disk has failed, this is not stored: the server is told the same at its next start.
-            let _kept = local.keep(|me| me.is_replaced = true).await;
-            local
-                .ended
-                .send_replace(Some(EndReason::Lost(REPLACED.to_owned())));
-            return;
+        if survey.is_replaced {
+            let reason = EndReason::Lost(REPLACED.to_owned());
+            return local.end_membership(reason).await;
         }
         pause = (pause * 2).min(PAUSE_MAX);
     }

@@ -1,8 +1,11 @@
 //! Shutdown of a server. It waits while its end would cost a group its majority, drains if requested, and transfers its
 //! leaderships.
 
-use super::reconcile::ClusterView;
-use super::{EndReason, Node, TRANSFER_TIMEOUT, join, leader_transfer};
+use super::Node;
+use super::cluster_view::ClusterView;
+use super::join::requests;
+use super::leader_transfer::{self, TRANSFER_TIMEOUT};
+use super::shared::EndReason;
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
@@ -156,10 +159,10 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Sends an order to this server, and to the servers that the answers name.
     async fn order(&self, order: OperatorRequest) -> Result<(), String> {
         let mut answer = self.operate(order).await;
-        for _ in 0..join::HOPS_MAX {
+        for _ in 0..requests::HOPS_MAX {
             answer = match answer {
                 OperatorAnswer::NotHere { address } => {
-                    let answered = join::order(&address, order, &self.shared.access).await;
+                    let answered = requests::order(&address, order, &self.shared.access).await;
                     answered.map_err(|error| format!("{address}: {error}"))?
                 }
                 OperatorAnswer::Refused { reason } => return Err(reason),

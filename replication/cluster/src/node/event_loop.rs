@@ -1,11 +1,13 @@
 //! The event loop of a member: receives gossip, sends heartbeats, and executes the actions that `reconcile` computes.
 
+use super::cluster_view::ClusterView;
 use super::events::Events;
-use super::reconcile::{Action, ClusterView, DirectoryChange};
-use super::{EndReason, LocalReplica, NodeShared, directory_recovery, group_start};
+use super::reconcile::{Action, DirectoryChange};
+use super::shared::{EndReason, NodeShared, REPLACED};
+use super::{directory_recovery, group_start};
 use crate::controller::MembershipStep;
 use crate::directory::{Command, Directory, ServerRecord};
-use crate::gossip::{GossipMessage, LeaderReport};
+use crate::gossip::{GossipMessage, LeaderReport, LocalReplica};
 use crate::incarnation;
 use crate::mutex::Mutex;
 use crate::ownership;
@@ -25,9 +27,6 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-/// The reason given to a server that was presumed dead and replaced.
-pub(super) const REPLACED: &str = "the cluster took this server for dead while it was silent, and others have what it held: start it \
-                        again, and it joins as a new one";
 /// Interval between heartbeats, and between reconciliations.
 const HEARTBEAT_TIME: Duration = Duration::from_millis(100);
 /// A server that was inactive for this long was suspended. It cannot tell which servers were silent meanwhile.
@@ -120,11 +119,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             true => EndReason::Drained,
             false => EndReason::Lost(REPLACED.to_owned()),
         };
-        tokio::spawn(async move {
-            // If the disk has failed, this is not stored: the server is told the same at its next start.
-            let _kept = shared.keep(|me| me.is_replaced = true).await;
-            shared.ended.send_replace(Some(ended));
-        });
+        tokio::spawn(async move { shared.end_membership(ended).await });
     }
 
     fn receive(&self, from: u64, message: &[u8]) {

@@ -1,7 +1,7 @@
 //! Messages for the operator about the cluster: servers that join, fall silent, are replaced or leave, and elections
 //! that this server won. Each event is reported once.
 
-use super::reconcile::ClusterView;
+use super::cluster_view::ClusterView;
 use crate::placement::ServerState;
 use batchkv_consensus::Role;
 use std::collections::{BTreeMap, BTreeSet};

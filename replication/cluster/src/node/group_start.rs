@@ -1,6 +1,8 @@
 //! Starts partitions' groups on a server: new ones, and those that it had before a restart.
 
-use super::{LocalGroup, NodeShared, system};
+use super::local_groups::LocalGroup;
+use super::shared::NodeShared;
+use super::system;
 use crate::incarnation;
 use crate::replica::Replica;
 use crate::state_machines::{PartitionMachine, ProposalContext};

@@ -29,12 +29,13 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub(super) fn new(cluster: u128, server: u64, address: &str, peer_address: &str) -> Self {
+    /// A new member, still without addresses.
+    pub(super) fn new(cluster: u128, server: u64) -> Self {
         Self {
             cluster,
             server,
-            address: address.to_owned(),
-            peer_address: peer_address.to_owned(),
+            address: String::new(),
+            peer_address: String::new(),
             partitions: 0,
             left: BTreeMap::new(),
             is_replaced: false,

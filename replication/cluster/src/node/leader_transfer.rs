@@ -1,7 +1,7 @@
 //! Transfers the leaderships of a stopping server.
 
-use super::NodeShared;
-use super::reconcile::is_caught_up;
+use super::cluster_view::is_caught_up;
+use super::shared::NodeShared;
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::{GroupHandle, Role, StateMachine, Status};
@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
+/// Total time limit of a leadership transfer.
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two checks whether the next leader stays.
 const LOOK_TIME: Duration = Duration::from_millis(50);
 

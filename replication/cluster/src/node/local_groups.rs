@@ -1,7 +1,8 @@
 //! The partitions' groups that run on this server, shared by all threads.
 
+use crate::gossip::LocalReplica;
 use crate::state_machines::{PartitionMachine, PartitionView, ProposalContext};
-use batchkv_consensus::{GroupHandle, Status};
+use batchkv_consensus::GroupHandle;
 use batchkv_store::Exportable;
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
@@ -17,17 +18,6 @@ pub struct LocalGroup<E: Exportable, P: ProposalContext> {
     pub replica: PartitionView<E>,
     /// The partition's incarnation.
     pub incarnation: u64,
-}
-
-/// The state of a partition's group on this server, for reconciliation.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LocalReplica {
-    /// The partition's incarnation.
-    pub incarnation: u64,
-    /// Approximate size of its records on this server, in bytes.
-    pub bytes: u64,
-    /// The group's status; the role tells whether it has stopped by a fault.
-    pub status: Status,
 }
 
 /// The groups that run on this server, by partition. Each has its own lock, which is never held across an await.

@@ -4,14 +4,15 @@
 //! hear the restarted one at once, because it connects to them. Clients cannot reach it. So until its name is right the server
 //! declines leaderships, and is not [ready](super::Node::is_ready).
 
-use super::{NodeShared, join};
+use super::join::requests;
+use super::join::survey::Survey;
+use super::shared::NodeShared;
 use crate::state_machines::ProposalContext;
-use batchkv_protocol::{JoinAnswer, JoinRequest};
+use batchkv_protocol::JoinRequest;
 use batchkv_security::AccessControl;
 use batchkv_store::Exportable;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -57,16 +58,8 @@ pub(super) fn start<E: Exportable, P: ProposalContext>(
 
 /// Whether the server with these ids answers at its advertised address.
 async fn is_found(me: &JoinRequest, ids: (u128, u64), access: &AccessControl) -> bool {
-    let (name, mut is_found) = (BTreeSet::from([me.address.clone()]), false);
-    let asking = join::track_servers(&name, me, access, |_, answer| {
-        if let JoinAnswer::Member {
-            cluster, server, ..
-        } = *answer
-        {
-            is_found |= (cluster, server) == ids;
-        }
-        ControlFlow::Continue(())
-    });
-    let _nobody_answers = timeout(ATTEMPT_TIMEOUT, asking).await;
-    is_found
+    let (name, mut survey) = (BTreeSet::from([me.address.clone()]), Survey::new(ids));
+    let asking = requests::survey(&name, me, access, &mut survey, |_| false);
+    let _no_answer = timeout(ATTEMPT_TIMEOUT, asking).await;
+    survey.has_reached_itself
 }

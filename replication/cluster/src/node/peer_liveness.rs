@@ -1,12 +1,11 @@
 //! Stores the last gossip message of each other server, and derives which servers are alive.
 
+pub use crate::gossip::SUSPECT_AFTER;
+
 use crate::directory::Directory;
 use crate::gossip::{GossipMessage, LeaderReport};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// A server that has been silent for longer is suspected: it gets no new partitions or leaderships.
-pub const SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
 
 /// The last gossip message of each server in the directory. Times are those of this server's monotonic clock.
 #[derive(Debug, Clone, Default)]

@@ -7,7 +7,7 @@
 //! 3. No server waits forever: the wait for a partition without a majority of its voters has a time limit, too. So
 //!    servers can be started one after the other, each when the previous one is ready.
 
-use super::reconcile::{ClusterView, KnownLeader};
+use super::cluster_view::{ClusterView, KnownLeader};
 use crate::controller::placements;
 use crate::directory::{Command, PartitionTarget};
 use crate::limits::CAUGHT_UP_ENTRIES;

@@ -1,7 +1,7 @@
 //! Restores the store and the directory from a server's disk at startup.
 
-use super::StartError;
 use super::identity::Identity;
+use super::start_error::StartError;
 use crate::directory::Directory;
 use crate::incarnation;
 use crate::replica::{Replica, ReplicaImport};

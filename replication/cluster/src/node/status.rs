@@ -1,6 +1,6 @@
 //! The cluster's status for operators, as far as one server knows it.
 
-use super::reconcile::{ClusterView, KnownLeader};
+use super::cluster_view::{ClusterView, KnownLeader};
 use crate::directory::ServerRecord;
 use crate::gossip::{GossipMessage, Load, MemberProgress, is_alone};
 use crate::placement;

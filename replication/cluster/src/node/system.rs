@@ -1,9 +1,10 @@
 //! The node's access to the operating system: sockets, the consensus thread, and random numbers. With the feature
 //! `simulation`, the module `system_simulation` replaces this one.
 
-use super::bootstrap::Introduction;
+use super::identity::Identity;
 use super::restore::{EngineFactory, RestoredServer};
-use super::{NodeSettings, StartError};
+use super::settings::{NodeSettings, Notice};
+use super::start_error::StartError;
 use crate::mutex::Mutex;
 use batchkv_consensus::transport::tcp::{ClosedConnection, TcpConfig, TcpTransport};
 use batchkv_consensus::{Config, Node as Consensus};
@@ -88,16 +89,16 @@ const STRANGERS_MAX: usize = 16;
 
 /// Starts the server's consensus node, which its peers reach over TCP.
 pub(super) fn start_consensus(
-    introduced: &Introduction,
+    identity: &Identity,
     peers: TcpListener,
     access: &AccessControl,
-    notice: &Arc<dyn Fn(String) + Send + Sync>,
+    notice: &Notice,
 ) -> Result<Consensus, StartError> {
     let notice = Arc::clone(notice);
     let strangers = Mutex::new(BTreeSet::new());
     let tcp = TcpConfig {
-        cluster: introduced.cluster,
-        node: introduced.id,
+        cluster: identity.cluster,
+        node: identity.server,
         // A closed connection is reopened by a member, and by a stranger, too. So a stranger is reported only once.
         on_closed: Arc::new(move |closed: ClosedConnection| {
             let ClosedConnection {
@@ -123,9 +124,5 @@ pub(super) fn start_consensus(
     };
     let access = access.clone();
     let transport = move || TcpTransport::listen_guarded(tcp, peers, access);
-    let consensus = Consensus::start(introduced.id, random(), transport)?;
-    for (server, address) in &introduced.peers {
-        consensus.learn(*server, address)?;
-    }
-    Ok(consensus)
+    Ok(Consensus::start(identity.server, random(), transport)?)
 }

@@ -1,8 +1,9 @@
 //! Replaces `system` under the feature `simulation`: in-memory streams and peers, and random numbers from the seed.
 
-use super::bootstrap::Introduction;
+use super::identity::Identity;
 use super::restore::{EngineFactory, RestoredServer};
-use super::{NodeSettings, StartError};
+use super::settings::{NodeSettings, Notice};
+use super::start_error::StartError;
 use batchkv_consensus::transport::memory::Network;
 use batchkv_consensus::{Config, Node as Consensus};
 use batchkv_journal::Durability;
@@ -11,7 +12,6 @@ use batchkv_simulation::net;
 use batchkv_store::Exportable;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
 
 pub(super) use batchkv_simulation::net::{Stream, Stream as Socket};
 pub(super) use batchkv_simulation::random;
@@ -63,13 +63,13 @@ pub(super) async fn read<E: Exportable, F: EngineFactory<E>>(
 }
 
 pub(super) fn start_consensus(
-    introduced: &Introduction,
+    identity: &Identity,
     _: TcpListener,
     _: &AccessControl,
-    _: &Arc<dyn Fn(String) + Send + Sync>,
+    _: &Notice,
 ) -> Result<Consensus, StartError> {
-    let id = introduced.id;
-    let places = net::places(&introduced.arrival.peer_address)?;
+    let id = identity.server;
+    let places = net::places(&identity.peer_address)?;
     let leads_there = move |name: &str| {
         net::lookup(name).is_ok_and(|found| found.iter().any(|it| places.contains(it)))
     };
@@ -78,9 +78,5 @@ pub(super) fn start_consensus(
         let network = Network::present().ok_or(io::ErrorKind::NetworkUnreachable)?;
         Ok(network.node_at(id, leads_there))
     };
-    let consensus = Consensus::start(id, random(), transport)?;
-    for (server, address) in &introduced.peers {
-        consensus.learn(*server, address)?;
-    }
-    Ok(consensus)
+    Ok(Consensus::start(id, random(), transport)?)
 }

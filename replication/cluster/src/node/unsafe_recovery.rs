@@ -7,7 +7,7 @@
 //! 3. The partition is recreated from one of the servers that have remaining data. A server without data is accepted
 //!    only if no live server has any.
 
-use super::reconcile::ClusterView;
+use super::cluster_view::ClusterView;
 use crate::directory::Command;
 
 impl ClusterView<'_> {

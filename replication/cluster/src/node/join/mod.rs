@@ -1,0 +1,16 @@
+//! How a server becomes a member: it returns under its old id, joins a cluster, or founds one.
+//!
+//! ```text
+//!  other servers --> prejoin_listener -- request -->  candidate  <-- round, time -- driver --> requests --> seeds
+//!                                     <-- answer ---  (no I/O)   --- decision ---->
+//! ```
+//!
+//! [`candidate`] is the state machine, and has the rules of founding. [`round`] and [`survey`] evaluate the answers to a new
+//! and to a returning server. These three have no sockets and read no clock.
+
+mod candidate;
+pub(super) mod driver;
+mod prejoin_listener;
+pub(super) mod requests;
+mod round;
+pub(super) mod survey;

@@ -1,0 +1,78 @@
+//! The settings that a member starts with.
+
+use batchkv_journal::Durability;
+use batchkv_security::AccessControl;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Receives messages for the operator.
+pub(super) type Notice = Arc<dyn Fn(String) + Send + Sync>;
+
+/// Settings of a server that is about to become a member.
+pub struct NodeSettings {
+    /// Address for clients, `host:port`. A name is not replaced by its IP address.
+    pub address: String,
+    /// Address for other servers, in the same form.
+    pub peer_address: String,
+    /// Listens for clients. Before the server is a member, it tells them so.
+    pub clients: TcpListener,
+    /// Listens for other servers.
+    pub peers: TcpListener,
+    /// Decides who may connect, and how this server connects to others.
+    pub access: AccessControl,
+    /// Equal for servers that fail together.
+    pub machine: u64,
+    /// How it becomes a member.
+    pub entry: JoinMode,
+    /// How long a server must be silent before its replicas are replaced.
+    pub dead_after: Duration,
+    /// Maximum rate at which this server copies partitions to others, in bytes a second; `None`: half of the free
+    /// capacity.
+    pub move_bytes_per_second: Option<u64>,
+    /// Threads that apply entries.
+    pub workers: usize,
+    /// Durable storage of the server; `None`: the data is in memory only.
+    pub durability: Option<Durability>,
+    /// Called with messages for the operator.
+    pub notice: Arc<dyn Fn(String) + Send + Sync>,
+}
+
+/// How a server becomes a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum JoinMode {
+    /// It creates a cluster.
+    Bootstrap {
+        /// Number of partitions, fixed for the cluster's life: a power of two.
+        partitions: u32,
+        /// Wanted replicas of each partition.
+        replicas: u32,
+    },
+    /// It joins a cluster.
+    Join {
+        /// Client addresses of members, `host:port`; one reachable member is enough.
+        seeds: Vec<String>,
+    },
+    /// It joins a cluster if a seed knows one. It creates one if every seed has answered that it knows none. Servers
+    /// that are started in this way must name each other.
+    BootstrapOrJoin {
+        /// As for `Join`.
+        seeds: Vec<String>,
+        /// As for `Bootstrap`.
+        partitions: u32,
+        /// As for `Bootstrap`.
+        replicas: u32,
+    },
+    /// It already is a member, according to its data directory.
+    Rejoin,
+}
+
+impl JoinMode {
+    /// The seeds that the mode names.
+    pub(super) fn seeds(&self) -> &[String] {
+        match self {
+            Self::Join { seeds } | Self::BootstrapOrJoin { seeds, .. } => seeds,
+            Self::Bootstrap { .. } | Self::Rejoin => &[],
+        }
+    }
+}

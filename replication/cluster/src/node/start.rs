@@ -1,0 +1,127 @@
+//! The start of a member: restores its data, joins the cluster, starts its groups, and spawns its tasks.
+
+use super::backup_snapshots::Snapshots;
+use super::event_loop::EventLoop;
+use super::identity::Identity;
+use super::join::driver::Joiner;
+use super::local_groups::LocalGroups;
+use super::restore::{EngineFactory, RestoredServer, RestoredStore};
+use super::settings::NodeSettings;
+use super::shared::NodeShared;
+use super::start_error::StartError;
+use super::{copy_options, directory_recovery, discovery, group_start, own_name, system};
+use crate::mutex::Mutex;
+use crate::state_machines::{DirectoryMachine, ProposalContext, Workers};
+use batchkv_consensus::{GroupHandle, Node as Consensus, RecoveredJournal};
+use batchkv_store::Exportable;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+/// Received messages of other servers that may wait to be processed.
+const MESSAGES_MAX: usize = 256;
+
+/// Becomes a member. Returns its state, and the task of its event loop.
+pub(super) async fn start<E: Exportable, P: ProposalContext>(
+    settings: NodeSettings,
+    engine: impl EngineFactory<E>,
+) -> Result<(Arc<NodeShared<E, P>>, JoinHandle<()>), StartError> {
+    let mut restored = match &settings.durability {
+        Some(durability) => system::read(engine, durability.clone()).await?,
+        None => RestoredServer::nothing(engine),
+    };
+    let joiner = Joiner::run(&settings, &mut restored).await?;
+    let has_returned = restored.identity.is_some();
+    let mut identity = joiner.identity(restored.identity);
+    let (access, notice) = (&settings.access, &settings.notice);
+    let consensus = system::start_consensus(&identity, settings.peers, access, notice)?;
+    for (server, address) in &joiner.peers {
+        consensus.learn(*server, address)?;
+    }
+    consensus.set_snapshot_rules(copy_options::rules(settings.move_bytes_per_second, notice))?;
+    let (groups, disk_is_full) = recover(&consensus, restored.kept, &identity).await?;
+    let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
+    consensus.receive_messages(messages_sender)?;
+    let (machine, mut directory) = DirectoryMachine::new(restored.directory);
+    let directory_place = machine.place();
+    let directory_group = start_directory(&consensus, machine, &groups, &joiner).await?;
+    let partitions = joiner.wait_for_directory(&mut directory).await?;
+    let empty_store = || RestoredStore::new(&restored.make, partitions as u32);
+    let mut store = restored.store.unwrap_or_else(empty_store);
+    if identity.partitions == 0 {
+        identity.partitions = partitions as u32;
+        consensus.save_metadata(identity.encode().into()).await?;
+    }
+    let replicas = store.take_replicas();
+    let shared = Arc::new(NodeShared {
+        id: identity.server,
+        peer_address: settings.peer_address,
+        access: settings.access,
+        consensus,
+        directory_group: Mutex::new(directory_group),
+        directory,
+        directory_place,
+        identity: Mutex::new(identity),
+        engine: store.engine,
+        slots: store.slots,
+        workers: Arc::new(Workers::start(settings.workers)?),
+        groups: Arc::new(LocalGroups::new(partitions)),
+        peers: Mutex::default(),
+        began: Instant::now(),
+        load: Mutex::default(),
+        elections: Mutex::default(),
+        owners: OnceLock::new(),
+        dead_after: settings.dead_after,
+        notice: settings.notice,
+        is_ending: AtomicBool::new(false),
+        is_leaving: AtomicBool::new(false),
+        awaits_name: AtomicBool::new(false),
+        disk_is_full,
+        snapshots: Snapshots::new(settings.move_bytes_per_second),
+        transferred: Mutex::default(),
+        other_clusters: Mutex::default(),
+        wake: Notify::new(),
+        is_serving: watch::Sender::new(false),
+        is_ready: AtomicBool::new(false),
+        ended: watch::Sender::new(None),
+    });
+    if has_returned {
+        own_name::start(&shared, joiner.joined.cluster, joiner.return_request());
+    }
+    discovery::start(&shared, joiner.seeds.clone(), joiner.return_request());
+    let bootstrapped = group_start::start_had(&shared, groups, replicas).await;
+    let running = tokio::spawn(EventLoop::new(Arc::clone(&shared), bootstrapped).run(messages));
+    Ok((shared, running))
+}
+
+/// Continues with the server's journal, if it has one, and saves its identity. Returns its groups, each with whether it was
+/// bootstrapped, and the flag that tells whether the disk is full.
+async fn recover(
+    consensus: &Consensus,
+    journal: Option<RecoveredJournal>,
+    identity: &Identity,
+) -> Result<(Vec<(u32, bool)>, Arc<AtomicBool>), StartError> {
+    let mut recovered = Default::default();
+    if let Some(journal) = journal {
+        recovered = (journal.groups().collect(), journal.is_full());
+        consensus.recover(journal).await?;
+    }
+    consensus.save_metadata(identity.encode().into()).await?;
+    Ok(recovered)
+}
+
+/// Starts the directory's group here, and creates the cluster if this server founds one.
+async fn start_directory(
+    consensus: &Consensus,
+    machine: DirectoryMachine,
+    groups: &[(u32, bool)],
+    joiner: &Joiner,
+) -> Result<GroupHandle<DirectoryMachine>, StartError> {
+    let group = directory_recovery::directory_group(groups, joiner.joined.directory);
+    let started = consensus.start_group(group, system::config(), move || machine);
+    let group = started.await?;
+    joiner.bootstrap(&group).await?;
+    Ok(group)
+}
