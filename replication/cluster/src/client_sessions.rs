@@ -278,7 +278,9 @@ impl ClientSessions {
                 .last_key_value()
                 .is_none_or(|(last, _)| *last < name);
             if !is_rising || session.used_millis > table.now_millis {
-                return Err(not_a_table("sessions are out of order, or of the future"));
+                return Err(not_a_table(
+                    "sessions are out of order, or newer than the table",
+                ));
             }
             table.insert(name, session.restore()?);
         }
@@ -294,7 +296,7 @@ impl StoredSession {
             let last = session.remembered.last_key_value();
             let is_rising = last.is_none_or(|(last, _)| *last < number);
             if !is_rising || number < self.floor || number - self.floor >= NUMBERS_AHEAD_MAX {
-                return Err(not_a_table("numbers are out of order, or out of reach"));
+                return Err(not_a_table("numbers are out of order, or out of range"));
             }
             session.bytes += bytes_of(&outcomes);
             session.remembered.insert(number, outcomes.into());

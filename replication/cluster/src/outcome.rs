@@ -66,6 +66,6 @@ pub enum GroupRefusal {
     TooFarAhead,
     /// The remembered outcomes have reached the limit of the session or of the partition. The group was certainly not
     /// applied.
-    #[error("the partition remembers as much as it may: try again when groups have been answered")]
+    #[error("the partition's session table is full: try again when groups have been answered")]
     Full,
 }

@@ -197,15 +197,14 @@ pub enum CommandRefusal {
     },
     /// No other server holds some of its partitions.
     #[error(
-        "nobody else holds {partitions} of the server's partitions: their data would be lost, which \
-         --accept-data-loss allows"
+        "no other server holds {partitions} of the server's partitions: their data would be lost, which --accept-data-loss allows"
     )]
     LastCopy {
         /// Number of such partitions.
         partitions: u32,
     },
     /// The state was changed by another command: read it again.
-    #[error("it was changed meanwhile: look again")]
+    #[error("it was changed concurrently: check the status and try again")]
     Changed,
     /// Invalid number of partitions.
     #[error("{0} partitions: must be a power of two, from 1 to {PARTITIONS_MAX}")]

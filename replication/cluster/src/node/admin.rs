@@ -44,19 +44,23 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
                 server,
                 accept_data_loss,
             } => {
-                let look =
+                let command =
                     |cluster_view: &ClusterView<'_>| cluster_view.removal(server, accept_data_loss);
-                return self.change_directory_if(self.shared.look(look)).await;
+                return self
+                    .change_directory_if(self.shared.with_view(command))
+                    .await;
             }
             OperatorRequest::ResetPartition {
                 partition,
                 from,
                 accept_data_loss,
             } => {
-                let look = |cluster_view: &ClusterView<'_>| {
+                let command = |cluster_view: &ClusterView<'_>| {
                     cluster_view.reset(partition, from, accept_data_loss)
                 };
-                return self.change_directory_if(self.shared.look(look)).await;
+                return self
+                    .change_directory_if(self.shared.with_view(command))
+                    .await;
             }
             OperatorRequest::RecoverDirectory { accept_data_loss } => {
                 return self.recover_directory(accept_data_loss).await;
@@ -74,7 +78,8 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     #[must_use]
     pub fn status(&self) -> ClusterStatus {
         let load = self.shared.load();
-        self.shared.look(|cluster_view| cluster_view.status(load))
+        self.shared
+            .with_view(|cluster_view| cluster_view.status(load))
     }
 
     /// Proposes a change of the directory; if another server leads it, the answer names the leader.
@@ -86,7 +91,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
             Err(ProposeError::NotLeader { leader }) => leader,
             Err(error) => return refused(error.to_string()),
         };
-        self.ask(leader, || {
+        self.redirect(leader, || {
             "the directory has no leader at the moment".to_owned()
         })
     }
@@ -101,9 +106,9 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
 
     async fn recover_directory(&self, accept_data_loss: bool) -> OperatorAnswer {
         let shared = &self.shared;
-        match shared.look(|cluster_view| cluster_view.recovery_server(accept_data_loss)) {
+        match shared.with_view(|cluster_view| cluster_view.recovery_server(accept_data_loss)) {
             Err(reason) => refused(reason),
-            Ok(RecoveryServer::Other(next_leader)) => self.ask(Some(next_leader), || {
+            Ok(RecoveryServer::Other(next_leader)) => self.redirect(Some(next_leader), || {
                 format!("server {next_leader} is gone")
             }),
             Ok(RecoveryServer::Me) => match directory_recovery::reincarnate(shared).await {
@@ -114,7 +119,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     }
 
     async fn transfer(&self, partition: u32, to: u64) -> OperatorAnswer {
-        let group = match self.led(partition) {
+        let group = match self.group_as_leader(partition) {
             Ok(group) => group,
             Err(answer) => return *answer,
         };
@@ -128,8 +133,11 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     }
 
     /// The group of `partition` if this server leads it; otherwise the answer that refers the operator to the leader.
-    pub(super) fn led(&self, partition: u32) -> Result<PartitionGroup<E, P>, Box<OperatorAnswer>> {
-        let leader = self.shared.look(|cluster_view| {
+    pub(super) fn group_as_leader(
+        &self,
+        partition: u32,
+    ) -> Result<PartitionGroup<E, P>, Box<OperatorAnswer>> {
+        let leader = self.shared.with_view(|cluster_view| {
             let mut known_leaders = cluster_view.known_leaders();
             let known = known_leaders.get_mut(partition as usize)?;
             Some(known.take().map(|known| known.leader))
@@ -138,20 +146,20 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         let group = self.shared.groups.of(partition);
         let led = group.filter(|_| leader == Some(self.shared.id));
         led.ok_or_else(|| {
-            let nobody = || format!("partition {partition} has no leader at the moment");
-            Box::new(self.ask(leader, nobody))
+            let no_leader = || format!("partition {partition} has no leader at the moment");
+            Box::new(self.redirect(leader, no_leader))
         })
     }
 
     /// Refers the operator to `leader`, or explains why no server can handle the request.
-    fn ask(&self, leader: Option<u64>, nobody: impl FnOnce() -> String) -> OperatorAnswer {
+    fn redirect(&self, leader: Option<u64>, no_leader: impl FnOnce() -> String) -> OperatorAnswer {
         let directory = self.shared.directory();
         let leader = leader.and_then(|leader| directory.server(leader));
         match leader {
             Some(leader) => OperatorAnswer::NotHere {
                 address: leader.arrival.address.clone(),
             },
-            None => refused(nobody()),
+            None => refused(no_leader()),
         }
     }
 }

@@ -18,7 +18,7 @@ use batchkv_store::Exportable;
 impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Begins a snapshot of a partition that this server leads.
     pub(super) async fn begin_snapshot(&self, partition: u32) -> OperatorAnswer {
-        let group = match self.led(partition) {
+        let group = match self.group_as_leader(partition) {
             Ok(group) => group,
             Err(answer) => return *answer,
         };
@@ -64,7 +64,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
 
     /// Makes a partition that this server leads assign only versions above `version`.
     pub(super) async fn raise_versions(&self, partition: u32, version: u64) -> OperatorAnswer {
-        let group = match self.led(partition) {
+        let group = match self.group_as_leader(partition) {
             Ok(group) => group,
             Err(answer) => return *answer,
         };

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Minimum pause between chunks. Shorter pauses are accumulated, because a short sleep takes longer than requested.
-const REST_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 /// Receives the next chunk; `None` after the last one.
 type ChunkReply = oneshot::Sender<Option<Bytes>>;
@@ -24,11 +24,11 @@ pub(super) struct Snapshots {
     /// Maximum rate in bytes a second; `None`: half of the free capacity.
     bytes_per_second: Option<u64>,
     last: AtomicU64,
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<OpenSnapshots>>,
 }
 
 /// The channel for chunk requests of each open snapshot, by its number.
-type Open = BTreeMap<u64, mpsc::Sender<ChunkReply>>;
+type OpenSnapshots = BTreeMap<u64, mpsc::Sender<ChunkReply>>;
 
 impl Snapshots {
     pub(super) fn new(bytes_per_second: Option<u64>) -> Self {
@@ -42,11 +42,11 @@ impl Snapshots {
     /// Starts a task that serves the snapshot until it ends; returns the snapshot's number.
     pub(super) fn open<E: Exportable>(&self, snapshot: PartitionSnapshot<E>) -> u64 {
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        let (ask, asked) = mpsc::channel(1);
-        self.open.lock().insert(number, ask);
+        let (sender, requests) = mpsc::channel(1);
+        self.open.lock().insert(number, sender);
         let (open, rate) = (Arc::clone(&self.open), self.bytes_per_second);
         tokio::spawn(async move {
-            serve(snapshot, asked, rate).await;
+            serve(snapshot, requests, rate).await;
             open.lock().remove(&number);
         });
         number
@@ -54,40 +54,40 @@ impl Snapshots {
 
     /// The next chunk of a snapshot, `Some(None)` after the last one; `None` if the snapshot has ended.
     pub(super) async fn next(&self, number: u64) -> Option<Option<Bytes>> {
-        let ask = self.open.lock().get(&number).cloned()?;
+        let sender = self.open.lock().get(&number).cloned()?;
         let (reply, chunk) = oneshot::channel();
-        ask.send(reply).await.ok()?;
+        sender.send(reply).await.ok()?;
         chunk.await.ok()
     }
 }
 
 async fn serve<E: Exportable>(
     mut snapshot: PartitionSnapshot<E>,
-    mut asked: mpsc::Receiver<ChunkReply>,
+    mut requests: mpsc::Receiver<ChunkReply>,
     rate: Option<u64>,
 ) {
     let mut owed = Duration::ZERO;
-    while let Ok(Some(reply)) = timeout(IMPORT_IDLE_MAX, asked.recv()).await {
+    while let Ok(Some(reply)) = timeout(IMPORT_IDLE_MAX, requests.recv()).await {
         let began = Instant::now();
         let chunk = snapshot.next().await;
         let bytes = chunk.as_ref().map_or(0, Bytes::len);
         // The requester may have disconnected.
-        let _told = reply.send(chunk);
+        let _sent = reply.send(chunk);
         if bytes == 0 {
             return;
         }
-        owed += rest(rate, bytes, began.elapsed());
+        owed += pause_after(rate, bytes, began.elapsed());
         if snapshot.is_falling_behind() {
             owed = Duration::ZERO;
         }
-        if owed >= REST_MIN {
+        if owed >= PAUSE_MIN {
             sleep(std::mem::take(&mut owed)).await;
         }
     }
 }
 
 /// How long to pause after a chunk that took `took` to produce.
-fn rest(rate: Option<u64>, bytes: usize, took: Duration) -> Duration {
+fn pause_after(rate: Option<u64>, bytes: usize, took: Duration) -> Duration {
     match rate {
         None => took.min(COPY_REST_MAX),
         Some(rate) => {

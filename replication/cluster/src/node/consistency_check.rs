@@ -20,7 +20,7 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(10);
 impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Writes a consistency marker to the log of a partition that this server leads.
     pub(super) async fn mark(&self, partition: u32) -> OperatorAnswer {
-        let group = match self.led(partition) {
+        let group = match self.group_as_leader(partition) {
             Ok(group) => group,
             Err(answer) => return *answer,
         };

@@ -32,14 +32,14 @@ impl ClusterView<'_> {
         let (contact, silent): (Vec<u64>, Vec<u64>) = voters.partition(|id| self.is_alive(*id));
         if contact.len() > silent.len() {
             return Err(
-                "nothing is lost: a majority of the directory's voters lives, and elects a leader"
+                "nothing is lost: a majority of the directory's voters is alive, and will elect a leader"
                     .to_owned(),
             );
         }
         if !accept_data_loss {
             return Err(format!(
-                "what only the servers {silent:?} know of the cluster would be lost, which --accept-data-loss allows; one \
-                 that hangs or is cut off comes back with it"
+                "directory changes that only the servers {silent:?} have would be lost, which --accept-data-loss allows; a \
+                 server that only hangs or is unreachable still has them"
             ));
         }
         let others = self.directory.servers().iter().map(|server| server.id);
@@ -52,12 +52,14 @@ impl ClusterView<'_> {
     }
 }
 
-/// The directory's group that a server continues with: the latest one among the groups that it `had`, or else that of
-/// the incarnation in `message`.
-pub(super) fn directory_group(had: &[(u32, bool)], message: u64) -> u32 {
-    let directories = had.iter().filter(|(_, is_bootstrapped)| *is_bootstrapped);
-    let had = directories.filter_map(|(group, _)| incarnation::of_directory(*group));
-    incarnation::directory(had.max().unwrap_or(message))
+/// The directory's group that a server continues with: the latest one among its restored `groups`, or else that of
+/// the `announced` incarnation.
+pub(super) fn directory_group(groups: &[(u32, bool)], announced: u64) -> u32 {
+    let directories = groups
+        .iter()
+        .filter(|(_, is_bootstrapped)| *is_bootstrapped);
+    let incarnations = directories.filter_map(|(group, _)| incarnation::of_directory(*group));
+    incarnation::directory(incarnations.max().unwrap_or(announced))
 }
 
 /// Recreates the directory from this server's copy.
@@ -66,7 +68,7 @@ pub(super) async fn reincarnate<E: Exportable, P: ProposalContext>(
 ) -> Result<(), StartError> {
     let old = shared.directory_group().group();
     let last = shared.consensus.unapplied(old).await?;
-    let machine = shared.directory_place.reincarnate(last);
+    let machine = shared.directory_receiver.reincarnate(last);
     let machine = machine.ok_or(StartError::Stopped)?;
     let incarnation = shared.directory().incarnation();
     let forced = ForcedGroup {
@@ -79,7 +81,7 @@ pub(super) async fn reincarnate<E: Exportable, P: ProposalContext>(
         .consensus
         .force_new_group(group, system::config(), forced, move || machine)
         .await?;
-    put(shared, handle);
+    set_directory_group(shared, handle);
     Ok(())
 }
 
@@ -89,18 +91,18 @@ pub(super) async fn follow<E: Exportable, P: ProposalContext>(
     incarnation: u64,
 ) -> Result<(), StartError> {
     let old = shared.directory_group().group();
-    let machine = shared.directory_place.machine();
+    let machine = shared.directory_receiver.machine();
     let machine = machine.ok_or(StartError::Stopped)?;
     let group = incarnation::directory(incarnation);
     let handle = shared
         .consensus
         .start_group(group, system::config(), move || machine)
         .await?;
-    put(shared, handle);
+    set_directory_group(shared, handle);
     shared.consensus.stop_group(old).await
 }
 
-fn put<E: Exportable, P: ProposalContext>(
+fn set_directory_group<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     group: GroupHandle<DirectoryMachine>,
 ) {

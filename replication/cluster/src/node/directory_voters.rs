@@ -48,12 +48,16 @@ impl ClusterView<'_> {
                 address: server.arrival.peer_address.clone(),
             });
         }
-        let voters = self.replaced().or_else(|| self.shrunk());
-        voters.map(DirectoryChange::Vote).or_else(|| self.stray())
+        let voters = self
+            .voters_with_replacement()
+            .or_else(|| self.voters_without_leaving());
+        voters
+            .map(DirectoryChange::Vote)
+            .or_else(|| self.obsolete_learner())
     }
 
     /// The voters with one new server, which replaces a leaving one if there is any.
-    fn replaced(&self) -> Option<BTreeSet<u64>> {
+    fn voters_with_replacement(&self) -> Option<BTreeSet<u64>> {
         let group = self.directory_group;
         let mut voters: BTreeSet<u64> = group.voters().collect();
         let leaving = self.leaving(&voters);
@@ -72,7 +76,7 @@ impl ClusterView<'_> {
     }
 
     /// The voters without the leaving ones, if no replacement is available.
-    fn shrunk(&self) -> Option<BTreeSet<u64>> {
+    fn voters_without_leaving(&self) -> Option<BTreeSet<u64>> {
         let mut voters: BTreeSet<u64> = self.directory_group.voters().collect();
         self.leaving(&voters)?;
         let comes = |id| self.stays(id) && self.is_fit(id) && !voters.contains(&id);
@@ -86,11 +90,11 @@ impl ClusterView<'_> {
     }
 
     /// A learner that is gone and silent.
-    fn stray(&self) -> Option<DirectoryChange> {
+    fn obsolete_learner(&self) -> Option<DirectoryChange> {
         let members = self.directory_group.members.iter();
         let mut learners = members.filter(|member| !member.voter);
-        let stray = learners.find(|member| !self.follows(member.id));
-        stray.map(|member| DirectoryChange::Remove(member.id))
+        let obsolete_learner = learners.find(|member| !self.follows(member.id));
+        obsolete_learner.map(|member| DirectoryChange::Remove(member.id))
     }
 
     /// A voter other than the leader that does not stay; gone servers first.
@@ -111,10 +115,10 @@ impl ClusterView<'_> {
     /// Another voter that can take over leadership of the directory.
     fn next_leader(&self) -> Option<u64> {
         let group = self.directory_group;
-        let is_heir = |id: &u64| {
+        let is_successor = |id: &u64| {
             self.stays(*id) && *id != self.me && self.is_fit(*id) && is_caught_up(*id, group)
         };
-        group.voters().find(is_heir)
+        group.voters().find(is_successor)
     }
 
     fn follows(&self, server: u64) -> bool {

@@ -42,10 +42,10 @@ pub(super) fn start<E: Exportable, P: ProposalContext>(
     seeds: Vec<String>,
     me: JoinRequest,
 ) {
-    tokio::spawn(look(Arc::downgrade(shared), seeds, me));
+    tokio::spawn(run(Arc::downgrade(shared), seeds, me));
 }
 
-async fn look<E: Exportable, P: ProposalContext>(
+async fn run<E: Exportable, P: ProposalContext>(
     shared: Weak<NodeShared<E, P>>,
     seeds: Vec<String>,
     me: JoinRequest,
@@ -58,7 +58,7 @@ async fn look<E: Exportable, P: ProposalContext>(
             return;
         };
         record(&local, local.id, &me).await;
-        let names = whom_to_ask(&local, &seeds, &me);
+        let names = names_to_ask(&local, &seeds, &me);
         let id = (local.directory().cluster().unwrap_or_default(), local.id);
         if names.is_empty() {
             local.other_clusters.lock().clear();
@@ -85,8 +85,8 @@ async fn look<E: Exportable, P: ProposalContext>(
         for (name, cluster) in survey.other_clusters {
             if reported.insert((name.clone(), cluster)) {
                 (local.notice)(format!(
-                    "two clusters: {name} belongs to cluster {cluster:032x}, and this server to {:032x}. Stop the one that is \
-                     not meant to be, and start its servers with --join and addresses of the other",
+                    "two clusters: {name} belongs to cluster {cluster:032x}, and this server to {:032x}. Stop the unwanted \
+                     cluster, and start its servers with --join and addresses of the other",
                     id.0
                 ));
             }
@@ -100,12 +100,12 @@ async fn look<E: Exportable, P: ProposalContext>(
 }
 
 /// Names of the servers that should learn this server's addresses, or that are silent.
-fn whom_to_ask<E: Exportable, P: ProposalContext>(
+fn names_to_ask<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     seeds: &[String],
     me: &JoinRequest,
 ) -> BTreeSet<String> {
-    let (directory, now) = (shared.directory(), shared.began.elapsed());
+    let (directory, now) = (shared.directory(), shared.started.elapsed());
     let known = directory.server(shared.id);
     // A drained server ends by itself.
     let is_gone = known.is_some_and(|it| it.state == ServerState::Gone && !it.has_drained);
@@ -131,7 +131,7 @@ pub(super) async fn answer<E: Exportable, P: ProposalContext>(
 ) -> JoinAnswer {
     let cluster = shared.directory().cluster().unwrap_or_default();
     let membership = match its_cluster == cluster {
-        true => shared.look(|cluster_view| cluster_view.membership(server)),
+        true => shared.with_view(|cluster_view| cluster_view.membership(server)),
         false => Membership::Unknown,
     };
     if membership == Membership::Present && server != shared.id {

@@ -25,7 +25,7 @@ const STAY_TIMEOUT: Duration = Duration::from_secs(1);
 /// leadership transfer, this is less than the ten seconds that `docker stop` allows.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two checks.
-const LOOK_TIME: Duration = Duration::from_millis(50);
+const POLL_TIME: Duration = Duration::from_millis(50);
 
 impl ClusterView<'_> {
     /// The partition, or the directory, that would lose its majority if this server ended now, but not once absent or
@@ -85,12 +85,12 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
             Err(_late) => format!("it was not empty after {} s", time_limit.as_secs_f64()),
         };
         (self.shared.notice)(format!(
-            "this server ends and is not drained, so the cluster has a replica less of what it holds: {reason}"
+            "this server ends and is not drained, so each of its partitions loses a replica: {reason}"
         ));
         let server = self.shared.id;
         let stay = self.order(OperatorRequest::Undrain { server });
         // Without this, the server would continue to drain after a restart.
-        let _as_it_may = timeout(STAY_TIMEOUT, stay).await;
+        let _best_effort = timeout(STAY_TIMEOUT, stay).await;
         self.end_by(until).await;
         None
     }
@@ -106,18 +106,18 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         // From now on no server transfers a leadership to this one.
         shared.is_ending.store(true, Ordering::Relaxed);
         shared.wake.notify_one();
-        let mut is_said = false;
+        let mut is_reported = false;
         while Instant::now() < until
-            && let Some(what) = shared.look(|cluster_view| cluster_view.is_needed_for())
+            && let Some(what) = shared.with_view(|cluster_view| cluster_view.is_needed_for())
         {
-            if !std::mem::replace(&mut is_said, true) {
+            if !std::mem::replace(&mut is_reported, true) {
                 let time = until.duration_since(Instant::now()).as_secs_f64();
                 (shared.notice)(format!(
                     "this server waits for up to {time:.0} s before it ends: {what} would lose its majority, and another \
-                     server is away or being copied to"
+                     server is down or still receives a snapshot"
                 ));
             }
-            sleep(LOOK_TIME).await;
+            sleep(POLL_TIME).await;
         }
         shared.is_leaving.store(true, Ordering::Relaxed);
         shared.wake.notify_one();
@@ -138,7 +138,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         ordered?;
         tokio::select! {
             ended = self.ended() => Ok(ended),
-            () = self.are_too_few() => Err("too few other servers are left to take it".to_owned()),
+            () = self.are_too_few() => Err("too few other servers are left to take its replicas".to_owned()),
         }
     }
 

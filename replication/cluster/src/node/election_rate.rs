@@ -15,7 +15,7 @@ pub struct ElectionRate {
 
 impl ElectionRate {
     /// Records the groups that this server leads at `now`, each with its term.
-    pub fn look(&mut self, now: Duration, led: impl IntoIterator<Item = (u32, u64)>) {
+    pub fn record(&mut self, now: Duration, led: impl IntoIterator<Item = (u32, u64)>) {
         for (group, term) in led {
             if self.terms.insert(group, term) != Some(term) {
                 self.begun.push_back(now);
@@ -45,12 +45,12 @@ mod tests {
     fn each_election_counts_once_for_a_minute() {
         let secs = Duration::from_secs;
         let mut elections = ElectionRate::default();
-        elections.look(secs(1), [(1, 5), (2, 5)]);
-        elections.look(secs(2), [(1, 5), (2, 7)]);
+        elections.record(secs(1), [(1, 5), (2, 5)]);
+        elections.record(secs(2), [(1, 5), (2, 7)]);
         assert_eq!(elections.last_minute(), 3);
-        elections.look(secs(61), [(1, 5)]);
+        elections.record(secs(61), [(1, 5)]);
         assert_eq!(elections.last_minute(), 1);
-        elections.look(secs(62), []);
+        elections.record(secs(62), []);
         assert_eq!(elections.last_minute(), 0);
     }
 }

@@ -74,7 +74,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         loop {
             tokio::select! {
                 biased;
-                fault = &mut fault => return self.fail(of_disk(fault)),
+                fault = &mut fault => return self.fail(disk_fault_reason(fault)),
                 message = messages.recv() => match message {
                     Some((from, message)) => self.receive(from, &message),
                     None => return self.fail("consensus has ended".to_owned()),
@@ -93,7 +93,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
                         // A disk failure ends the directory's group as well.
                         let fault = timeout(HEARTBEAT_TIME, &mut fault).await;
                         let ended = |_| "the directory's group has ended".to_owned();
-                        return self.fail(fault.map_or_else(ended, of_disk));
+                        return self.fail(fault.map_or_else(ended, disk_fault_reason));
                     }
                 },
             }
@@ -101,7 +101,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     }
 
     fn now(&self) -> Duration {
-        self.shared.began.elapsed()
+        self.shared.started.elapsed()
     }
 
     fn fail(&self, reason: String) {
@@ -188,7 +188,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let (directory, now) = (shared.directory(), self.now());
         let pause = now.saturating_sub(self.last_reconciled);
         self.last_reconciled = now;
-        let local = shared.local();
+        let local = shared.local_replicas();
         let directory_group = shared.directory_group().status();
         let groups = local
             .iter()
@@ -198,7 +198,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         shared
             .elections
             .lock()
-            .look(now, led.map(|(group, status)| (group, status.term)));
+            .record(now, led.map(|(group, status)| (group, status.term)));
         let mut peers = shared.peers.lock();
         if pause > PAUSE_MIN {
             peers.ignore_pause(pause);
@@ -264,7 +264,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     fn send_heartbeats(&self) {
         let shared = &self.shared;
         let directory = shared.directory();
-        let local = shared.local();
+        let local = shared.local_replicas();
         let led = |(partition, local): (&u32, &LocalReplica)| LeaderReport::of(*partition, local);
         let is_stopped = |(_, local): &(&u32, &LocalReplica)| local.status.role == Role::Stopped;
         let message = GossipMessage {
@@ -282,11 +282,11 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         };
         let message = Bytes::from(message.encode());
         let peers = shared.peers.lock();
-        let is_told = |other: &&ServerRecord| {
+        let is_receiver = |other: &&ServerRecord| {
             let is_there = other.state != ServerState::Gone || peers.is_alive(other.id, self.now());
             other.id != shared.id && is_there
         };
-        for other in directory.servers().iter().filter(is_told) {
+        for other in directory.servers().iter().filter(is_receiver) {
             // If consensus has ended, the loop ends too.
             let _ended = shared
                 .consensus
@@ -300,7 +300,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         if self.shared.transferred.lock().is_empty() {
             return Vec::new();
         }
-        let leaders = self.shared.look(|cluster_view| {
+        let leaders = self.shared.with_view(|cluster_view| {
             let known = cluster_view.known_leaders().into_iter();
             known
                 .map(|known| known.map(|known| known.leader))
@@ -348,7 +348,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     }
 }
 
-fn of_disk(fault: Result<String, StartError>) -> String {
+fn disk_fault_reason(fault: Result<String, StartError>) -> String {
     match fault {
         Ok(fault) => format!("its disk has failed: {fault}"),
         Err(_) => "consensus has ended".to_owned(),
@@ -411,7 +411,10 @@ async fn execute<E: Exportable, P: ProposalContext>(
         Action::Stop(partition) => stop(shared, partition).await,
         Action::ChangeMembers(step) => {
             if let Some(group) = shared.groups.of(step.partition()) {
-                report(shared, take(&group, step, directory, status).await);
+                report(
+                    shared,
+                    change_members(&group, step, directory, status).await,
+                );
             }
         }
         Action::Propose(command) => propose(shared, &command).await,
@@ -459,7 +462,10 @@ async fn stop<E: Exportable, P: ProposalContext>(shared: &Arc<NodeShared<E, P>>,
         return;
     };
     shared.groups.set(partition, None);
-    if let Err(error) = shared.keep(|me| me.leave(partition, incarnation)).await {
+    if let Err(error) = shared
+        .save_identity(|me| me.leave(partition, incarnation))
+        .await
+    {
         return (shared.notice)(format!("partition {partition} stays on the disk: {error}"));
     }
     let group = incarnation::group(partition, incarnation);
@@ -486,7 +492,7 @@ async fn propose<E: Exportable, P: ProposalContext>(
 }
 
 /// Executes the next membership change of a group that this server leads; `status` is the group's.
-async fn take<S: StateMachine>(
+async fn change_members<S: StateMachine>(
     group: &GroupHandle<S>,
     step: MembershipStep,
     directory: &Directory,

@@ -13,7 +13,7 @@ const GATHER_TIME: Duration = Duration::from_secs(1);
 
 /// The last reported state of another server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Known {
+struct ReportedServer {
     address: String,
     state: ServerState,
     is_silent: bool,
@@ -23,7 +23,7 @@ struct Known {
 #[derive(Debug, Default)]
 pub struct Events {
     /// `None` before the first call: the initial state is not an event.
-    servers: Option<BTreeMap<u64, Known>>,
+    servers: Option<BTreeMap<u64, ReportedServer>>,
     /// The last term in which this server led each partition.
     led: BTreeMap<u32, u64>,
     elected: BTreeSet<u32>,
@@ -33,14 +33,14 @@ pub struct Events {
 impl Events {
     /// The events since the last call, as sentences.
     pub fn look(&mut self, cluster_view: &ClusterView<'_>) -> Vec<String> {
-        let mut said = self.servers(cluster_view);
-        said.extend(self.elections(cluster_view));
-        said
+        let mut messages = self.servers(cluster_view);
+        messages.extend(self.elections(cluster_view));
+        messages
     }
 
     fn servers(&mut self, cluster_view: &ClusterView<'_>) -> Vec<String> {
         let present = cluster_view.directory.servers().iter().map(|server| {
-            let known = Known {
+            let known = ReportedServer {
                 address: server.arrival.address.clone(),
                 state: server.state,
                 is_silent: cluster_view.peers.message(server.id).is_some()
@@ -48,33 +48,33 @@ impl Events {
             };
             (server.id, known)
         });
-        let present: BTreeMap<u64, Known> = present.collect();
+        let present: BTreeMap<u64, ReportedServer> = present.collect();
         let Some(before) = self.servers.replace(present.clone()) else {
             return Vec::new();
         };
-        let name = |id: &u64, known: &Known| match *id == cluster_view.me {
+        let name = |id: &u64, known: &ReportedServer| match *id == cluster_view.me {
             true => format!("this server, {id} ({}),", known.address),
             false => format!("server {id} ({})", known.address),
         };
-        let mut said = Vec::new();
+        let mut messages = Vec::new();
         for (id, now) in &present {
             let before = before.get(id);
             let was = before.map(|before| before.state);
             let was_silent = before.is_some_and(|before| before.is_silent);
             let name = name(id, now);
-            said.extend(match (was, now.state) {
+            messages.extend(match (was, now.state) {
                 (None | Some(ServerState::Joining), ServerState::Up) => {
                     Some(format!("{name} has joined the cluster"))
                 }
                 (Some(ServerState::Gone), ServerState::Up) => {
-                    Some(format!("{name} was taken for dead, and is back"))
+                    Some(format!("{name} was declared dead, and is back"))
                 }
                 (Some(ServerState::Up), ServerState::Draining) => {
                     Some(format!("{name} is being drained"))
                 }
-                (Some(ServerState::Up), ServerState::Gone) => Some(format!(
-                    "{name} is taken for dead: other servers replace it"
-                )),
+                (Some(ServerState::Up), ServerState::Gone) => {
+                    Some(format!("{name} is declared dead: other servers replace it"))
+                }
                 _ => None,
             });
             if now.is_silent != was_silent {
@@ -83,12 +83,13 @@ impl Events {
                 } else {
                     "answers again"
                 };
-                said.push(format!("{name} {does}"));
+                messages.push(format!("{name} {does}"));
             }
         }
         let left = before.iter().filter(|(id, _)| !present.contains_key(id));
-        said.extend(left.map(|(id, known)| format!("{} has left the cluster", name(id, known))));
-        said
+        messages
+            .extend(left.map(|(id, known)| format!("{} has left the cluster", name(id, known))));
+        messages
     }
 
     /// Partitions that this server was newly elected for, reported once the collection time has passed.

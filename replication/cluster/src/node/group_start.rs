@@ -60,27 +60,27 @@ pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
     start_with(shared, replica, (partition, incarnation), Some(forced)).await;
 }
 
-/// Restarts the groups that the server `had`, with their restored replicas. The flag of each group tells whether it was
+/// Restarts the `groups` that the server had, with their restored replicas. The flag of each group tells whether it was
 /// bootstrapped. Returns the incarnations of partitions that were bootstrapped, as far as this server knows.
-pub(super) async fn start_had<E: Exportable, P: ProposalContext>(
+pub(super) async fn restart_groups<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
-    had: Vec<(u32, bool)>,
+    groups: Vec<(u32, bool)>,
     mut replicas: BTreeMap<u32, Replica<E>>,
 ) -> BTreeSet<(u32, u64)> {
     let mut bootstrapped = BTreeSet::from_iter(shared.identity.lock().left.clone());
     let directory = shared.directory_group().group();
     let (directories, partitions): (Vec<_>, Vec<_>) =
-        { had.into_iter() }.partition(|(group, _)| incarnation::of_directory(*group).is_some());
+        { groups.into_iter() }.partition(|(group, _)| incarnation::of_directory(*group).is_some());
     let directories = directories.into_iter().map(|(group, _)| group);
-    let (held, over) = of_one_incarnation(partitions);
-    for group in over
+    let (current, obsolete) = of_one_incarnation(partitions);
+    for group in obsolete
         .into_iter()
         .chain(directories.filter(|it| *it != directory))
     {
         // If consensus has ended, the server ends too.
         let _ended = shared.consensus.stop_group(group).await;
     }
-    for (partition, (incarnation, is_bootstrapped)) in held {
+    for (partition, (incarnation, is_bootstrapped)) in current {
         let (engine, slot) = (Arc::clone(&shared.engine), shared.slots.of(partition));
         let replica = replicas.remove(&partition);
         let replica = replica.unwrap_or_else(|| Replica::new(engine, slot));
@@ -90,25 +90,25 @@ pub(super) async fn start_had<E: Exportable, P: ProposalContext>(
     bootstrapped
 }
 
-/// Chooses the incarnation of each partition that a server continues with, from the groups that it `had`; returns the
+/// Chooses the incarnation of each partition that a server continues with, from its restored `groups`; returns the
 /// other groups as well. A server has two incarnations if it ended while it recreated a partition. The later one is
 /// used if it is complete.
-fn of_one_incarnation(had: Vec<(u32, bool)>) -> (BTreeMap<u32, (u64, bool)>, Vec<u32>) {
-    let (mut held, mut over) = (BTreeMap::new(), Vec::new());
-    for (group, is_bootstrapped) in had {
+fn of_one_incarnation(groups: Vec<(u32, bool)>) -> (BTreeMap<u32, (u64, bool)>, Vec<u32>) {
+    let (mut current, mut obsolete) = (BTreeMap::new(), Vec::new());
+    for (group, is_bootstrapped) in groups {
         let (partition, incarnation) = incarnation::of_group(group);
-        match held.entry(partition) {
-            Entry::Occupied(_) if !is_bootstrapped => over.push(group),
+        match current.entry(partition) {
+            Entry::Occupied(_) if !is_bootstrapped => obsolete.push(group),
             Entry::Occupied(mut other) => {
                 let (earlier, _) = other.insert((incarnation, is_bootstrapped));
-                over.push(incarnation::group(partition, earlier));
+                obsolete.push(incarnation::group(partition, earlier));
             }
             Entry::Vacant(place) => {
                 place.insert((incarnation, is_bootstrapped));
             }
         }
     }
-    (held, over)
+    (current, obsolete)
 }
 
 async fn start_with<E: Exportable, P: ProposalContext>(
@@ -137,7 +137,7 @@ async fn start_with<E: Exportable, P: ProposalContext>(
     };
     match started {
         Ok(handle) => {
-            tokio::spawn(wake_when_led_by_another(
+            tokio::spawn(wake_on_leader_change(
                 Arc::downgrade(shared),
                 handle.watch(),
             ));
@@ -154,7 +154,7 @@ async fn start_with<E: Exportable, P: ProposalContext>(
 }
 
 /// Triggers a reconciliation whenever a group's leader changes. The task keeps neither the server nor the group alive.
-async fn wake_when_led_by_another<E: Exportable, P: ProposalContext>(
+async fn wake_on_leader_change<E: Exportable, P: ProposalContext>(
     shared: Weak<NodeShared<E, P>>,
     mut status: watch::Receiver<Status>,
 ) {
@@ -184,18 +184,18 @@ mod tests {
     #[test]
     fn a_restart_during_partition_recovery_keeps_one_incarnation() {
         let group = incarnation::group;
-        for (is_whole, goes_on) in [(true, 2), (false, 1)] {
-            let had = vec![
+        for (is_whole, chosen) in [(true, 2), (false, 1)] {
+            let groups = vec![
                 (group(0, 0), false),
                 (group(3, 1), true),
                 (group(3, 2), is_whole),
             ];
-            let (held, over) = of_one_incarnation(had);
+            let (current, obsolete) = of_one_incarnation(groups);
             assert_eq!(
-                held,
-                BTreeMap::from([(0, (0, false)), (3, (goes_on, true))])
+                current,
+                BTreeMap::from([(0, (0, false)), (3, (chosen, true))])
             );
-            assert_eq!(over, [group(3, 3 - goes_on)]);
+            assert_eq!(obsolete, [group(3, 3 - chosen)]);
         }
     }
 }

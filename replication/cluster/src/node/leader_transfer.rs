@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 /// Total time limit of a leadership transfer.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two checks whether the next leader stays.
-const LOOK_TIME: Duration = Duration::from_millis(50);
+const POLL_TIME: Duration = Duration::from_millis(50);
 
 /// Transfers all leaderships of this server to live voters, for all groups in parallel.
 pub(super) async fn transfer_leaderships<E: Exportable, P: ProposalContext>(
@@ -21,16 +21,16 @@ pub(super) async fn transfer_leaderships<E: Exportable, P: ProposalContext>(
     time_limit: Duration,
 ) {
     let mut transferred = tokio::task::JoinSet::new();
-    for partition in shared.local().into_keys() {
+    for partition in shared.local_replicas().into_keys() {
         if let Some(group) = shared.groups.of(partition)
             && let Some(next_leader) = next_leader(shared, partition)
         {
-            transferred.spawn(hand_on(Arc::clone(shared), group, next_leader, time_limit));
+            transferred.spawn(transfer(Arc::clone(shared), group, next_leader, time_limit));
         }
     }
     let directory = shared.directory_group();
-    if let Some(next_leader) = others(shared, &directory.status()).into_iter().next() {
-        transferred.spawn(hand_on(
+    if let Some(next_leader) = successors(shared, &directory.status()).into_iter().next() {
+        transferred.spawn(transfer(
             Arc::clone(shared),
             directory,
             next_leader,
@@ -47,20 +47,20 @@ fn next_leader<E: Exportable, P: ProposalContext>(
     partition: u32,
 ) -> Option<u64> {
     let status = shared.groups.of(partition)?.status();
-    let heirs = others(shared, &status);
-    let place = partition as usize % heirs.len().max(1);
-    heirs.get(place).copied()
+    let candidates = successors(shared, &status);
+    let place = partition as usize % candidates.len().max(1);
+    candidates.get(place).copied()
 }
 
 /// Other voters of a group that this server leads, if they have caught up and stay.
-fn others<E: Exportable, P: ProposalContext>(
+fn successors<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     status: &Status,
 ) -> Vec<u64> {
     let (peers, directory, now) = (
         shared.peers.lock(),
         shared.directory(),
-        shared.began.elapsed(),
+        shared.started.elapsed(),
     );
     let stays = |id| {
         let server = directory.server(id);
@@ -75,7 +75,7 @@ fn others<E: Exportable, P: ProposalContext>(
         .collect()
 }
 
-async fn hand_on<E: Exportable, P: ProposalContext, S: StateMachine>(
+async fn transfer<E: Exportable, P: ProposalContext, S: StateMachine>(
     shared: Arc<NodeShared<E, P>>,
     group: GroupHandle<S>,
     next_leader: u64,
@@ -93,7 +93,7 @@ async fn hand_on<E: Exportable, P: ProposalContext, S: StateMachine>(
 
 /// Completes when `server` is about to end too, for example because all servers are stopped at once.
 async fn has_left<E: Exportable, P: ProposalContext>(shared: &NodeShared<E, P>, server: u64) {
-    while shared.look(|cluster_view| cluster_view.is_fit(server)) {
-        sleep(LOOK_TIME).await;
+    while shared.with_view(|cluster_view| cluster_view.is_fit(server)) {
+        sleep(POLL_TIME).await;
     }
 }

@@ -117,7 +117,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
 
     /// Registers `owners`, which from now on receives the owners of partitions. Call it once.
     pub fn set_ownership_listener(&self, owners: Arc<dyn OwnershipListener>) {
-        let _told_already = self.shared.owners.set(owners);
+        let _already_set = self.shared.owners.set(owners);
         self.shared.wake.notify_one();
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// How long after its start a server waits for a partition without a majority.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum wait for the replacement of dead servers, which are presumed dead only after `dead_after`.
-const REPLACEMENT_PATIENCE_MAX: Duration = Duration::from_secs(60);
+const REPLACEMENT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 impl ClusterView<'_> {
     /// Whether this server has all the data that it should hold. `has_joined`: the server joined since its start, so it
@@ -34,14 +34,16 @@ impl ClusterView<'_> {
         let mut partitions =
             partitions.map(|((number, wanted), known)| (number, wanted, known.as_ref()));
         partitions.all(|(number, wanted, known)| {
-            self.has_replica(number, wanted, known) || self.is_hopeless(number)
-        }) && (self.hears_directory() || self.now > MAJORITY_TIMEOUT)
-            && !self.gets_more(&known)
-            && (!has_joined || self.has_taken_its_place() || self.now > self.replacement_patience())
+            self.has_replica(number, wanted, known) || self.lacks_majority(number)
+        }) && (self.has_directory_leader() || self.now > MAJORITY_TIMEOUT)
+            && !self.has_pending_placements(&known)
+            && (!has_joined
+                || self.is_replacement_complete()
+                || self.now > self.replacement_timeout())
     }
 
     /// Whether the directory has a live leader: without one no server can join.
-    fn hears_directory(&self) -> bool {
+    fn has_directory_leader(&self) -> bool {
         let leader = self.directory_group.leader;
         leader.is_some_and(|leader| self.is_alive(leader))
     }
@@ -81,14 +83,14 @@ impl ClusterView<'_> {
     }
 
     /// Whether too few of a partition's voters are alive, which this server cannot change.
-    fn is_hopeless(&self, partition: u32) -> bool {
+    fn lacks_majority(&self, partition: u32) -> bool {
         let voters = self.voters_of(partition);
         let contact = voters.iter().filter(|id| self.is_alive(**id)).count();
         2 * contact <= voters.len() && self.now > MAJORITY_TIMEOUT
     }
 
     /// Whether placement has further partitions for this server.
-    fn gets_more(&self, known: &[Option<KnownLeader>]) -> bool {
+    fn has_pending_placements(&self, known: &[Option<KnownLeader>]) -> bool {
         let placed = placements(self.directory, &self.controlled(known));
         placed.iter().any(|command| match command {
             Command::Place { before, after, .. } => {
@@ -99,15 +101,15 @@ impl ClusterView<'_> {
     }
 
     /// Whether all servers that died before this one joined have been dropped, and the directory has enough voters.
-    fn has_taken_its_place(&self) -> bool {
+    fn is_replacement_complete(&self) -> bool {
         let mut servers = self.directory.servers().iter();
         servers.all(|server| server.id == self.me || self.peers.message(server.id).is_some())
             && self.has_voters()
     }
 
-    fn replacement_patience(&self) -> Duration {
+    fn replacement_timeout(&self) -> Duration {
         let time_limit = 2 * self.dead_after + MAJORITY_TIMEOUT;
-        time_limit.min(REPLACEMENT_PATIENCE_MAX)
+        time_limit.min(REPLACEMENT_TIMEOUT_MAX)
     }
 
     /// Whether the directory has as many voters as wanted.

@@ -143,7 +143,7 @@ impl ClusterView<'_> {
                     // Balancing needs the state of all groups; a leader that leaves transfers leadership in any case.
                     MembershipStep::Lead { to, .. } => {
                         let is_out = !self.is_wanted(partition);
-                        (is_out || is_whole && !self.is_held(partition))
+                        (is_out || is_whole && !self.is_pinned_here(partition))
                             && self.can_lead(*to, status)
                     }
                     _ => true,
@@ -157,7 +157,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether an operator transferred the partition's leadership to this server.
-    fn is_held(&self, partition: u32) -> bool {
+    fn is_pinned_here(&self, partition: u32) -> bool {
         let transferred = self.directory.servers().iter();
         let mut transferred = transferred.filter_map(|server| self.peers.message(server.id));
         transferred.any(|message| message.transferred.contains(&(partition, self.me)))
@@ -239,7 +239,9 @@ impl ClusterView<'_> {
     /// When the server lives: the reason why it stays.
     pub(super) fn removal(&self, server: u64, accept_data_loss: bool) -> Result<Command, String> {
         if self.is_alive(server) && !self.is_gone(server) {
-            return Err(format!("server {server} lives: drain it, or stop it first"));
+            return Err(format!(
+                "server {server} is alive: drain it, or stop it first"
+            ));
         }
         Ok(match accept_data_loss {
             true => Command::Remove {

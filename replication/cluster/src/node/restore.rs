@@ -30,10 +30,10 @@ pub(super) struct RestoredStore<E> {
 
 impl<E: Exportable> RestoredStore<E> {
     /// Creates an empty store.
-    pub(super) fn new(make: &impl EngineFactory<E>, partitions: u32) -> Self {
+    pub(super) fn new(new_engine: &impl EngineFactory<E>, partitions: u32) -> Self {
         let slots = PartitionSlots::new(partitions);
         Self {
-            engine: Arc::new(make(slots.engine_partitions())),
+            engine: Arc::new(new_engine(slots.engine_partitions())),
             slots: Arc::new(slots),
             replicas: BTreeMap::new(),
             imports: BTreeMap::new(),
@@ -57,22 +57,22 @@ impl<E: Exportable> RestoredStore<E> {
 
 /// The state that a server starts from.
 pub(super) struct RestoredServer<E, F> {
-    pub(super) make: F,
+    pub(super) new_engine: F,
     pub(super) identity: Option<Identity>,
     pub(super) directory: Directory,
     /// The group that the directory belongs to.
     directory_group: u32,
     /// The part of a directory snapshot read so far.
-    arriving: Vec<u8>,
+    directory_import: Vec<u8>,
     pub(super) store: Option<RestoredStore<E>>,
-    pub(super) kept: Option<RecoveredJournal>,
+    pub(super) journal: Option<RecoveredJournal>,
     /// The server's previous identity, if other servers have replaced it.
-    pub(super) replaced: Option<Replaced>,
+    pub(super) replaced: Option<FormerMember>,
 }
 
 /// A former member that was replaced.
 #[derive(Debug)]
-pub(super) struct Replaced {
+pub(super) struct FormerMember {
     pub(super) cluster: u128,
     pub(super) server: u64,
     /// Client addresses of the other servers.
@@ -81,15 +81,15 @@ pub(super) struct Replaced {
 
 impl<E: Exportable, F: EngineFactory<E>> RestoredServer<E, F> {
     /// The state of a new server, without data.
-    pub(super) fn nothing(make: F) -> Self {
+    pub(super) fn empty(new_engine: F) -> Self {
         Self {
-            make,
+            new_engine,
             identity: None,
             directory: Directory::default(),
             directory_group: incarnation::directory(0),
-            arriving: Vec::new(),
+            directory_import: Vec::new(),
             store: None,
-            kept: None,
+            journal: None,
             replaced: None,
         }
     }
@@ -97,38 +97,42 @@ impl<E: Exportable, F: EngineFactory<E>> RestoredServer<E, F> {
     /// Reads a data directory. A server that was replaced, or that did not know its cluster's partitions yet, starts as
     /// a new one. The replacement may be recorded only in its copy of the cluster's directory, because a disk failure
     /// can prevent the update of its identity.
-    pub(super) fn read(make: F, durability: Durability) -> Result<Self, StartError> {
-        let mut found = Self::nothing(make);
+    pub(super) fn read(new_engine: F, durability: Durability) -> Result<Self, StartError> {
+        let mut found = Self::empty(new_engine);
         let path = durability.directory.clone();
-        let kept = batchkv_consensus::restore(durability, &mut found);
-        found.kept = Some(kept.map_err(|cause| StartError::Kept { path, cause })?);
+        let journal = batchkv_consensus::restore(durability, &mut found);
+        found.journal = Some(journal.map_err(|cause| StartError::Kept { path, cause })?);
         let is_member = |it: &Identity| {
             it.partitions > 0 && !it.is_replaced && !found.directory.has_dropped(it.server)
         };
         if !found.identity.as_ref().is_some_and(is_member) {
-            found.renounce();
+            found.discard();
         }
         Ok(found)
     }
 
     /// Discards all data, so that the server is a new one. If it was a member, it remembers the other servers, which
     /// can let it join.
-    pub(super) fn renounce(&mut self) {
+    pub(super) fn discard(&mut self) {
         let directory = std::mem::take(&mut self.directory);
         let was_member = |it: &Identity| it.partitions > 0;
-        self.replaced = self.identity.take().filter(was_member).map(|it| Replaced {
-            cluster: it.cluster,
-            server: it.server,
-            others: { directory.servers().iter() }
-                .filter(|other| other.id != it.server)
-                .map(|other| other.arrival.address.clone())
-                .collect(),
-        });
+        self.replaced = self
+            .identity
+            .take()
+            .filter(was_member)
+            .map(|it| FormerMember {
+                cluster: it.cluster,
+                server: it.server,
+                others: { directory.servers().iter() }
+                    .filter(|other| other.id != it.server)
+                    .map(|other| other.arrival.address.clone())
+                    .collect(),
+            });
         self.directory_group = incarnation::directory(0);
-        self.arriving = Vec::new();
+        self.directory_import = Vec::new();
         self.store = None;
-        if let Some(kept) = &mut self.kept {
-            kept.forget();
+        if let Some(journal) = &mut self.journal {
+            journal.forget();
         }
     }
 
@@ -142,7 +146,7 @@ impl<E: Exportable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
     fn metadata(&mut self, metadata: &[u8]) -> Result<(), String> {
         let identity = Identity::decode(metadata).map_err(|error| error.to_string())?;
         if self.store.is_none() && identity.partitions > 0 {
-            self.store = Some(RestoredStore::new(&self.make, identity.partitions));
+            self.store = Some(RestoredStore::new(&self.new_engine, identity.partitions));
         }
         self.identity = Some(identity);
         Ok(())
@@ -150,7 +154,7 @@ impl<E: Exportable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
 
     fn begin(&mut self, group: u32) -> Result<(), String> {
         if is_directory(group) {
-            self.arriving.clear();
+            self.directory_import.clear();
             return Ok(());
         }
         let store = self.store()?;
@@ -162,7 +166,7 @@ impl<E: Exportable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
 
     fn chunk(&mut self, group: u32, chunk: Bytes) -> Result<(), String> {
         if is_directory(group) {
-            self.arriving.extend_from_slice(&chunk);
+            self.directory_import.extend_from_slice(&chunk);
             return Ok(());
         }
         let import = self.store()?.imports.get_mut(&group);
@@ -172,7 +176,7 @@ impl<E: Exportable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
 
     fn install(&mut self, group: u32) -> Result<(), String> {
         if is_directory(group) {
-            let directory = Directory::decode(&self.arriving);
+            let directory = Directory::decode(&self.directory_import);
             self.directory = directory.map_err(|error| error.to_string())?;
             self.directory_group = group;
             return Ok(());

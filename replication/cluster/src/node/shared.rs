@@ -26,8 +26,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// The reason given to a server that was presumed dead and replaced.
-pub(super) const REPLACED: &str = "the cluster took this server for dead while it was silent, and others have what it held: start it \
-                        again, and it joins as a new one";
+pub(super) const REPLACED: &str = "the cluster took this server for dead while it was silent, and has replaced its replicas: \
+                                   start it again, and it joins as a new server";
 
 /// Why a server is no longer a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     /// The group of the directory's present incarnation.
     pub(super) directory_group: Mutex<GroupHandle<DirectoryMachine>>,
     pub(super) directory: watch::Receiver<Arc<Directory>>,
-    pub(super) directory_place: DirectoryReceiver,
+    pub(super) directory_receiver: DirectoryReceiver,
     /// As stored on disk, if the server is durable.
     pub(super) identity: Mutex<Identity>,
     pub(super) engine: Arc<E>,
@@ -64,7 +64,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) groups: Arc<LocalGroups<E, P>>,
     pub(super) peers: Mutex<PeerLiveness>,
     /// Start of the clock that `ClusterView` uses.
-    pub(super) began: Instant,
+    pub(super) started: Instant,
     /// The server's own load, as reported by the server.
     pub(super) load: Mutex<Load>,
     pub(super) elections: Mutex<ElectionRate>,
@@ -118,7 +118,7 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
 
     /// Changes the identity that the server loads at its next start. Returns when it is durable, if the server has a
     /// disk.
-    pub(super) async fn keep(
+    pub(super) async fn save_identity(
         &self,
         change: impl FnOnce(&mut Identity),
     ) -> Result<(), batchkv_consensus::StartError> {
@@ -133,12 +133,12 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     /// Ends the membership for good: at its next start the server joins as a new one.
     pub(super) async fn end_membership(&self, reason: EndReason) {
         // If the disk has failed, this is not stored: the server is told the same at its next start.
-        let _saved = self.keep(|me| me.is_replaced = true).await;
+        let _saved = self.save_identity(|me| me.is_replaced = true).await;
         self.ended.send_replace(Some(reason));
     }
 
     /// The groups that run here.
-    pub(super) fn local(&self) -> BTreeMap<u32, LocalReplica> {
+    pub(super) fn local_replicas(&self) -> BTreeMap<u32, LocalReplica> {
         let usage = self.engine.usage();
         let share = usage.memory_bytes as f64 / usage.records.max(1) as f64;
         self.groups.local(|partition| {
@@ -147,15 +147,15 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
         })
     }
 
-    /// Evaluates `look` on the current view, from outside the event loop.
-    pub(super) fn look<T>(&self, look: impl FnOnce(&ClusterView<'_>) -> T) -> T {
-        let (directory, local) = (self.directory(), self.local());
+    /// Calls `evaluate` with the current view, from outside the event loop.
+    pub(super) fn with_view<T>(&self, evaluate: impl FnOnce(&ClusterView<'_>) -> T) -> T {
+        let (directory, local) = (self.directory(), self.local_replicas());
         let directory_group = self.directory_group().status();
-        look(&ClusterView {
+        evaluate(&ClusterView {
             me: self.id,
             directory: &directory,
             peers: &self.peers.lock(),
-            now: self.began.elapsed(),
+            now: self.started.elapsed(),
             dead_after: self.dead_after,
             groups: &local,
             directory_group: &directory_group,

@@ -28,10 +28,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     settings: NodeSettings,
     engine: impl EngineFactory<E>,
 ) -> Result<(Arc<NodeShared<E, P>>, JoinHandle<()>), StartError> {
-    let mut restored = match &settings.durability {
-        Some(durability) => system::read(engine, durability.clone()).await?,
-        None => RestoredServer::nothing(engine),
-    };
+    let mut restored = restore(engine, &settings).await?;
     let joiner = Joiner::run(&settings, &mut restored).await?;
     let has_returned = restored.identity.is_some();
     let mut identity = joiner.identity(restored.identity);
@@ -41,14 +38,14 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         consensus.learn(*server, address)?;
     }
     consensus.set_snapshot_rules(copy_options::rules(settings.move_bytes_per_second, notice))?;
-    let (groups, disk_is_full) = recover(&consensus, restored.kept, &identity).await?;
+    let (groups, disk_is_full) = recover(&consensus, restored.journal, &identity).await?;
     let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
     consensus.receive_messages(messages_sender)?;
     let (machine, mut directory) = DirectoryMachine::new(restored.directory);
-    let directory_place = machine.place();
+    let directory_receiver = machine.place();
     let directory_group = start_directory(&consensus, machine, &groups, &joiner).await?;
     let partitions = joiner.wait_for_directory(&mut directory).await?;
-    let empty_store = || RestoredStore::new(&restored.make, partitions as u32);
+    let empty_store = || RestoredStore::new(&restored.new_engine, partitions as u32);
     let mut store = restored.store.unwrap_or_else(empty_store);
     if identity.partitions == 0 {
         identity.partitions = partitions as u32;
@@ -62,14 +59,14 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         consensus,
         directory_group: Mutex::new(directory_group),
         directory,
-        directory_place,
+        directory_receiver,
         identity: Mutex::new(identity),
         engine: store.engine,
         slots: store.slots,
         workers: Arc::new(Workers::start(settings.workers)?),
         groups: Arc::new(LocalGroups::new(partitions)),
         peers: Mutex::default(),
-        began: Instant::now(),
+        started: Instant::now(),
         load: Mutex::default(),
         elections: Mutex::default(),
         owners: OnceLock::new(),
@@ -91,9 +88,20 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         own_name::start(&shared, joiner.joined.cluster, joiner.return_request());
     }
     discovery::start(&shared, joiner.seeds.clone(), joiner.return_request());
-    let bootstrapped = group_start::start_had(&shared, groups, replicas).await;
+    let bootstrapped = group_start::restart_groups(&shared, groups, replicas).await;
     let running = tokio::spawn(EventLoop::new(Arc::clone(&shared), bootstrapped).run(messages));
     Ok((shared, running))
+}
+
+/// Reads the server's data directory, if it has one.
+async fn restore<E: Exportable, F: EngineFactory<E>>(
+    engine: F,
+    settings: &NodeSettings,
+) -> Result<RestoredServer<E, F>, StartError> {
+    match &settings.durability {
+        Some(durability) => system::read(engine, durability.clone()).await,
+        None => Ok(RestoredServer::empty(engine)),
+    }
 }
 
 /// Continues with the server's journal, if it has one, and saves its identity. Returns its groups, each with whether it was

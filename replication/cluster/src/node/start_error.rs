@@ -9,7 +9,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The server that was asked will never let it join.
-    #[error("{seed} does not take this server in: {reason}")]
+    #[error("{seed} refuses to add this server: {reason}")]
     Refused {
         /// The seed that was asked.
         seed: String,
@@ -46,7 +46,7 @@ pub enum StartError {
     Consensus(#[from] batchkv_consensus::StartError),
     /// The cluster that it joined no longer exists: no server that was asked belongs to one. If started again, it is a
     /// new server.
-    #[error("cluster {cluster:032x}, which has taken this server in, is no more")]
+    #[error("cluster {cluster:032x}, which this server has joined, no longer exists")]
     Vanished {
         /// The cluster's id.
         cluster: u128,

@@ -72,12 +72,12 @@ impl Listener {
 
 /// Reads a server's data directory.
 pub(super) async fn read<E: Exportable, F: EngineFactory<E>>(
-    make: F,
+    new_engine: F,
     durability: Durability,
 ) -> Result<RestoredServer<E, F>, StartError> {
     let (done, read) = oneshot::channel();
     // The receiver is gone if the server is stopping.
-    let reading = move || drop(done.send(RestoredServer::read(make, durability)));
+    let reading = move || drop(done.send(RestoredServer::read(new_engine, durability)));
     Builder::new().name("restore".to_owned()).spawn(reading)?;
     let panicked =
         |_| io::Error::other("the thread that reads the data directory ended in a panic");
@@ -117,7 +117,7 @@ pub(super) fn start_consensus(
                 && strangers.insert((host, reason.clone()))
             {
                 notice(format!(
-                    "a connection of peers with {address} was closed: {reason}"
+                    "the peer connection with {address} was closed: {reason}"
                 ));
             }
         }),

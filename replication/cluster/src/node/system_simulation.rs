@@ -56,10 +56,10 @@ impl Listener {
 }
 
 pub(super) async fn read<E: Exportable, F: EngineFactory<E>>(
-    make: F,
+    new_engine: F,
     durability: Durability,
 ) -> Result<RestoredServer<E, F>, StartError> {
-    RestoredServer::read(make, durability)
+    RestoredServer::read(new_engine, durability)
 }
 
 pub(super) fn start_consensus(
@@ -70,13 +70,13 @@ pub(super) fn start_consensus(
 ) -> Result<Consensus, StartError> {
     let id = identity.server;
     let places = net::places(&identity.peer_address)?;
-    let leads_there = move |name: &str| {
+    let resolves_here = move |name: &str| {
         net::lookup(name).is_ok_and(|found| found.iter().any(|it| places.contains(it)))
     };
     // The transport is created on the thread that uses it, because it cannot be sent between threads.
     let transport = move || {
         let network = Network::present().ok_or(io::ErrorKind::NetworkUnreachable)?;
-        Ok(network.node_at(id, leads_there))
+        Ok(network.node_at(id, resolves_here))
     };
     Ok(Consensus::start(id, random(), transport)?)
 }

@@ -52,27 +52,27 @@ impl ClusterView<'_> {
             ));
         }
         if !self.is_alive(server) {
-            return Err(format!("server {server} is silent: name one that lives"));
+            return Err(format!("server {server} is silent: name one that is alive"));
         }
         let voters = self.voters_of(partition);
         let has_some = |id: &u64| self.is_alive(*id) && !self.has_stopped(*id, partition);
         let left: Vec<u64> = voters.iter().copied().filter(has_some).collect();
         if 2 * left.len() > voters.len() {
             return Err(format!(
-                "nothing is lost: a majority of the servers of partition {partition} lives, and elects a leader"
+                "nothing is lost: a majority of the servers of partition {partition} is alive, and will elect a leader"
             ));
         }
         if !left.is_empty() && !left.contains(&server) {
             return Err(format!(
-                "server {server} has nothing of partition {partition}: name {}, which has what is left",
+                "server {server} has no data of partition {partition}: name {}, which has what is left",
                 listed(&left)
             ));
         }
         if !accept_data_loss {
             let lost: Vec<u64> = voters.into_iter().filter(|id| !has_some(id)).collect();
             return Err(format!(
-                "what only {} had of partition {partition} would be lost, which --accept-data-loss allows; a server \
-                 that hangs or is cut off comes back with it",
+                "writes that only {} had of partition {partition} would be lost, which --accept-data-loss allows; a server \
+                 that only hangs or is unreachable still has them",
                 listed(&lost)
             ));
         }

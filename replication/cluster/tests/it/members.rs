@@ -172,7 +172,7 @@ fn each_event_is_said_once() {
         accept_data_loss: false,
     };
     sight.directory.apply(remove).unwrap();
-    let dead = "server 2 (a:2) is taken for dead: other servers replace it";
+    let dead = "server 2 (a:2) is declared dead: other servers replace it";
     assert_eq!(look(&sight, 4), [dead]);
     sight.here.status.role = Role::Leader;
     assert!(look(&sight, 4).is_empty(), "more elections may follow");

@@ -87,12 +87,12 @@ impl Joiner {
             {
                 return Ok(joiner);
             }
-            restored.renounce();
+            restored.discard();
         }
         let new_cluster = match restored.replaced.take() {
             Some(replaced) => {
                 (settings.notice)(format!(
-                    "others have taken the place of server {} of cluster {:032x} while it was away: it joins as a new one",
+                    "server {} of cluster {:032x} was replaced while it was down: it joins as a new server",
                     replaced.server, replaced.cluster
                 ));
                 joiner.seeds.extend(replaced.others);
@@ -129,13 +129,13 @@ impl Joiner {
             let path = settings.durability.iter().map(|it| &it.directory).collect();
             let reason = format!(
                 "it is server {server} of cluster {cluster:032x}, and {name} belongs to cluster {other:032x}: name servers of \
-                 its own cluster in --join, or start it with an empty --data-dir to have it join the other one"
+                 its own cluster in --join, or use an empty --data-dir to join the other cluster"
             );
             return Err(StartError::Another { path, reason });
         }
         if let JoinMode::Bootstrap { .. } = settings.entry {
             (self.notice)(format!(
-                "--bootstrap founds nothing: --data-dir is that of server {server} of cluster {cluster:032x}, which comes back"
+                "--bootstrap is ignored: --data-dir belongs to server {server} of cluster {cluster:032x}, which rejoins"
             ));
         }
         self.peers = survey.peers;
@@ -270,13 +270,13 @@ impl NewCluster {
             } => (*partitions, *replicas),
         };
         let advice = match (&settings.durability, &settings.entry) {
-            (Some(_), _) => "started again with the same --data-dir, this server comes back to it",
+            (Some(_), _) => "this server rejoins it after a restart with the same --data-dir",
             (None, JoinMode::BootstrapOrJoin { .. }) => {
-                "started again in the same way, this server joins the others"
+                "this server joins the others after a restart with the same flags"
             }
             (None, _) => {
-                "it is in memory alone. Started again in the same way, this server founds another, which is empty: to \
-                 come back, it needs --join with the addresses of other servers"
+                "it is in memory only. A restart with the same flags founds another, empty cluster. To rejoin, use --join with \
+                 the addresses of other servers"
             }
         };
         Ok(Some(Self {

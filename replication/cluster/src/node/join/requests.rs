@@ -157,7 +157,7 @@ async fn ask_with_redirects(
         };
         let next = at_any_address(address, |address| ask(address, request, access));
         answer = next.await.unwrap_or_else(|error| JoinAnswer::Wait {
-            reason: format!("it names {address}: {error}"),
+            reason: format!("it redirects to {address}: {error}"),
         });
     }
     Ok(answer)

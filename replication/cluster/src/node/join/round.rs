@@ -27,7 +27,7 @@ pub(in crate::node) enum RequestError {
     Timeout,
     #[error("it says: {0}")]
     ErrorFrame(String),
-    #[error("it is no batchkv server")]
+    #[error("it is not a batchkv server")]
     Protocol,
 }
 
@@ -119,7 +119,7 @@ impl SeedAnswers {
     fn reason(&self, answer: &Answer, may_bootstrap: bool) -> Result<String, StartError> {
         let reason = match answer {
             Ok(JoinAnswer::Ask { address }) => {
-                return Ok(format!("it names {address} again and again"));
+                return Ok(format!("it keeps redirecting to {address}"));
             }
             Ok(JoinAnswer::Wait { reason } | JoinAnswer::Undecided { reason }) => {
                 return Ok(reason.clone());
@@ -127,8 +127,8 @@ impl SeedAnswers {
             Ok(JoinAnswer::Refused { reason }) => reason.clone(),
             Ok(_) if may_bootstrap => return Ok("it belongs to no cluster yet".to_owned()),
             Ok(_) => {
-                let advice = "it belongs to no cluster yet, and this server founds none: where it may be the first of one, name \
-                              its own --advertise address in --join, too";
+                let advice = "it belongs to no cluster yet, and this server may not found one: to allow that, add its own \
+                              --advertise address to --join";
                 return Ok(advice.to_owned());
             }
             Err(error @ (RequestError::Io(_) | RequestError::Timeout)) => {
