@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::oneshot;
 
 use crate::error::ProposeError;
-use crate::group::ProposalBytes;
+use crate::proposal_bytes::ProposalBytes;
 use crate::state_machine::{
     CommittedEntry, Proposal, SnapshotImport, SnapshotStream, StateMachine,
 };

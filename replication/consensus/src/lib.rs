@@ -18,7 +18,7 @@
 //! | a member votes only for a candidate whose log is at least as complete | openraft |
 //! | entries match where term and index match | openraft; sent and answered in `wire`, `raft_network` |
 //! | committed: held by a majority, in the leader's own term | openraft; tests of a whole cluster in `sim` |
-//! | applied once, in log order, with the same result on all members | `state_machine` |
+//! | applied once, in log order, with the same result on all members | `state_machine`, `state_machine_adapter` |
 //! | a candidate asks for votes before it raises the term (pre-vote) | openraft, over `raft_network` and `group` |
 //! | reads: the leader is confirmed after the read began, or has a lease | `group`, `read_index` |
 //! | membership: a learner catches up, then joint majorities of old and new voters | `group`, `membership` |
@@ -47,13 +47,16 @@ mod group;
 mod journal;
 pub mod limits;
 mod log_clock;
+mod memory_log;
 mod monotonic_clock;
 mod node;
 mod node_groups;
 mod proposal_batcher;
+mod proposal_bytes;
 mod raft_log;
 mod raft_network;
 mod rpc;
+mod rpc_error;
 mod runtime;
 #[cfg(test)]
 mod sim;
@@ -61,6 +64,7 @@ mod single_voter;
 mod snapshot_throttle;
 mod snapshot_transfer;
 mod state_machine;
+mod state_machine_adapter;
 mod task;
 #[cfg_attr(feature = "simulation", path = "thread_simulation.rs")]
 mod thread;
@@ -72,7 +76,8 @@ pub use config::Config;
 pub use error::{ChangeError, ProposeError, ReadError, StartError};
 pub use group::{GroupHandle, LeaderCheck, MemberStatus, Role, Status};
 pub use journal::{RecoveredJournal, Restore, restore};
-pub use node::{ForcedGroup, Node};
+pub use node::Node;
+pub use node_groups::ForcedGroup;
 pub use snapshot_throttle::{SnapshotFailure, SnapshotRules};
 pub use state_machine::{CommittedEntry, Proposal, SnapshotImport, SnapshotStream, StateMachine};
 pub use wire::Malformed;

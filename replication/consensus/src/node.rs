@@ -12,23 +12,12 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::group::{GroupHandle, GroupStart};
 use crate::journal::RecoveredJournal;
-use crate::node_groups::NodeGroups;
+use crate::node_groups::{ForcedGroup, NodeGroups};
 use crate::snapshot_throttle::SnapshotRules;
 use crate::state_machine::{CommittedEntry, StateMachine};
 use crate::task;
 use crate::thread::Thread;
 use crate::transport::Transport;
-
-/// How a node continues a group alone, from its own copy: see [`Node::force_new_group`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ForcedGroup {
-    /// The group that the new one replaces; `None` if the node has none, and the new group begins empty.
-    pub instead_of: Option<u32>,
-    /// The address of this node.
-    pub address: String,
-    /// The new group's log begins after this index.
-    pub behind: u64,
-}
 
 /// A job for the consensus thread.
 type Job = Box<dyn FnOnce(Rc<NodeGroups>) -> LocalBoxFuture<'static, ()> + Send>;
@@ -54,7 +43,9 @@ impl Node {
             let host = NodeGroups::new(id, transport()?);
             Ok(async move {
                 serve(&host, orders).await;
-                Thread::end(&host).await;
+                if !Thread::ENDS_ITS_TASKS {
+                    host.stop().await;
+                }
             })
         };
         let thread = Thread::start(format!("consensus-{id}"), seed, life)?;

@@ -13,15 +13,25 @@ use crate::dyn_state_machine::DynStateMachine;
 use crate::error::StartError;
 use crate::group::{self, GroupHandle, GroupStart, RunningGroup};
 use crate::journal::{
-    CheckpointBlocks, GroupJournal, NodeJournal, PersistentState, RecoveredJournal,
-    SnapshotPosition,
+    CheckpointBlocks, CheckpointSource, GroupCopy, GroupJournal, NodeJournal, PersistentState,
+    RecoveredJournal, SnapshotPosition,
 };
-use crate::node::ForcedGroup;
-use crate::raft_log::FormerState;
 use crate::rpc::{NodeMessage, Rpc};
 use crate::snapshot_throttle::SnapshotRules;
 use crate::state_machine::{CommittedEntry, StateMachine};
 use crate::transport::Transport;
+use crate::types::FormerState;
+
+/// How a node continues a group alone, from its own copy: see [`Node::force_new_group`](crate::Node::force_new_group).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForcedGroup {
+    /// The group that the new one replaces; `None` if the node has none, and the new group begins empty.
+    pub instead_of: Option<u32>,
+    /// The address of this node.
+    pub address: String,
+    /// The new group's log begins after this index.
+    pub behind: u64,
+}
 
 /// All groups of one node. It must run in a `LocalSet`, within [`crate::task::seeded`].
 pub(crate) struct NodeGroups {
@@ -54,13 +64,6 @@ impl NodeGroups {
         set.map_err(|_| StartError::Config("the node has a journal already".to_owned()))
     }
 
-    /// Returns the metadata that the node's owner stored.
-    pub(crate) fn metadata(&self) -> Bytes {
-        self.journal
-            .get()
-            .map_or_else(Bytes::new, NodeJournal::metadata)
-    }
-
     pub(crate) async fn save_metadata(&self, metadata: Bytes) -> Result<(), StartError> {
         match self.journal.get() {
             Some(journal) => Ok(journal.save_metadata(metadata).await?),
@@ -76,32 +79,11 @@ impl NodeGroups {
         }
     }
 
-    /// Whether some group is not running yet.
-    pub(crate) fn is_starting(&self) -> bool {
-        let groups = self.groups.borrow();
-        groups.values().any(Option::is_none)
-            || self.journal.get().is_some_and(NodeJournal::is_starting)
-    }
-
-    pub(crate) fn groups(&self) -> Vec<u32> {
-        self.groups.borrow().keys().copied().collect()
-    }
-
     /// See [`Node::unapplied`](crate::Node::unapplied).
     pub(crate) fn unapplied(&self, group: u32) -> Vec<CommittedEntry<()>> {
         let groups = self.groups.borrow();
         let running = groups.get(&group).and_then(Option::as_ref);
         running.map(RunningGroup::unapplied).unwrap_or_default()
-    }
-
-    /// Writes a group into a checkpoint of the node, if the group runs.
-    pub(crate) fn copy(
-        &self,
-        group: u32,
-        blocks: CheckpointBlocks,
-    ) -> Option<impl Future<Output = Result<(), String>> + use<>> {
-        let groups = self.groups.borrow();
-        Some(groups.get(&group)?.as_ref()?.copy(blocks))
     }
 
     pub(crate) fn node(&self) -> u64 {
@@ -198,11 +180,6 @@ impl NodeGroups {
         (persistent, group_journal)
     }
 
-    /// Returns the former states of the groups that the node has left.
-    pub(crate) fn left(&self) -> BTreeMap<u32, FormerState> {
-        self.left.borrow().clone()
-    }
-
     async fn run<S: StateMachine>(
         &self,
         machine: S,
@@ -265,5 +242,31 @@ impl NodeGroups {
         for running in groups.into_values().flatten() {
             running.stop().await;
         }
+    }
+}
+
+impl CheckpointSource for NodeGroups {
+    fn is_starting(&self) -> bool {
+        let groups = self.groups.borrow();
+        groups.values().any(Option::is_none)
+            || self.journal.get().is_some_and(NodeJournal::is_starting)
+    }
+
+    fn metadata(&self) -> Bytes {
+        let journal = self.journal.get();
+        journal.map_or_else(Bytes::new, NodeJournal::metadata)
+    }
+
+    fn left(&self) -> BTreeMap<u32, FormerState> {
+        self.left.borrow().clone()
+    }
+
+    fn groups(&self) -> Vec<u32> {
+        self.groups.borrow().keys().copied().collect()
+    }
+
+    fn copy(&self, group: u32, blocks: CheckpointBlocks) -> Option<GroupCopy> {
+        let groups = self.groups.borrow();
+        Some(groups.get(&group)?.as_ref()?.copy(blocks))
     }
 }

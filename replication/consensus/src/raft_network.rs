@@ -16,9 +16,10 @@ use openraft::raft::{
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::raft_log::SharedLog;
-use crate::rpc::{Rpc, RpcError};
+use crate::rpc::{GroupPeer, Rpc};
+use crate::rpc_error::{RpcError, strange};
 use crate::snapshot_transfer;
-use crate::state_machine::{RaftSnapshot, SnapshotContent};
+use crate::state_machine_adapter::{RaftSnapshot, SnapshotContent};
 use crate::transport::Lane;
 use crate::types::{MemberAddress, Types, Vote};
 use crate::wire::{Begin, Reply, Request};
@@ -46,9 +47,9 @@ impl RaftNetworkFactory<Types> for PeerFactory {
             line: GroupPeer {
                 rpc: Rc::clone(&self.rpc),
                 group: self.group,
-                node: self.node,
                 to: target,
             },
+            node: self.node,
             time_limit: self.time_limit,
             log: self.log.clone(),
             log_bytes_max: self.log_bytes_max,
@@ -56,45 +57,10 @@ impl RaftNetworkFactory<Types> for PeerFactory {
     }
 }
 
-/// Sends requests from this node to one member of a group.
-pub(crate) struct GroupPeer {
-    pub(crate) rpc: Rc<Rpc>,
-    pub(crate) group: u32,
-    node: u64,
-    pub(crate) to: u64,
-}
-
-impl GroupPeer {
-    pub(crate) async fn call(
-        &self,
-        lane: Lane,
-        request: Request,
-        time_limit: Duration,
-    ) -> Result<Reply, RpcError> {
-        self.rpc
-            .call(self.to, lane, self.group, request, time_limit)
-            .await
-    }
-
-    fn error(&self, action: RPCTypes, error: RpcError) -> RPCError<Types> {
-        match error {
-            RpcError::Late(timeout) => RPCError::Timeout(Timeout {
-                action,
-                id: self.node,
-                target: self.to,
-                timeout,
-            }),
-            RpcError::Unsent(_) | RpcError::Refused(_) => {
-                RPCError::Unreachable(Unreachable::new(&error))
-            }
-            RpcError::Strange | RpcError::Damaged => RPCError::Network(NetworkError::new(&error)),
-        }
-    }
-}
-
 /// The network client for one member, used by one of openraft's tasks: replication, heartbeats or snapshots.
 pub(crate) struct Peer {
     line: GroupPeer,
+    node: u64,
     time_limit: Duration,
     log: SharedLog,
     log_bytes_max: usize,
@@ -118,7 +84,7 @@ impl RaftNetworkV2<Types> for Peer {
         let request = Request::Append(append, self.log.shared());
         match self.line.call(lane, request, time_limit).await {
             Ok(Reply::Appended(appended)) => Ok(appended),
-            other => Err(self.line.error(RPCTypes::AppendEntries, strange(other))),
+            other => Err(self.error(RPCTypes::AppendEntries, strange(other))),
         }
     }
 
@@ -162,7 +128,7 @@ impl RaftNetworkV2<Types> for Peer {
         let send = async {
             let sent =
                 snapshot_transfer::send(&self.line, begin, stream, self.time_limit, log).await;
-            let GroupPeer { rpc, group, to, .. } = &self.line;
+            let GroupPeer { rpc, group, to } = &self.line;
             rpc.copies.ended(*group, *to, &sent).await;
             sent
         };
@@ -170,7 +136,7 @@ impl RaftNetworkV2<Types> for Peer {
             Either::Left((closed, _)) => Err(closed.into()),
             Either::Right((Ok(vote), _)) => Ok(SnapshotResponse::new(vote)),
             Either::Right((Err(error), _)) => {
-                Err(self.line.error(RPCTypes::InstallSnapshot, error).into())
+                Err(self.error(RPCTypes::InstallSnapshot, error).into())
             }
         }
     }
@@ -184,12 +150,27 @@ impl RaftNetworkV2<Types> for Peer {
         let reply = self.line.call(Lane::Urgent, request, option.hard_ttl());
         match reply.await {
             Ok(Reply::Handed(handed)) => Ok(handed),
-            other => Err(self.line.error(RPCTypes::TransferLeader, strange(other))),
+            other => Err(self.error(RPCTypes::TransferLeader, strange(other))),
         }
     }
 }
 
 impl Peer {
+    fn error(&self, action: RPCTypes, error: RpcError) -> RPCError<Types> {
+        match error {
+            RpcError::Late(timeout) => RPCError::Timeout(Timeout {
+                action,
+                id: self.node,
+                target: self.line.to,
+                timeout,
+            }),
+            RpcError::Unsent(_) | RpcError::Refused(_) => {
+                RPCError::Unreachable(Unreachable::new(&error))
+            }
+            RpcError::Strange | RpcError::Damaged => RPCError::Network(NetworkError::new(&error)),
+        }
+    }
+
     async fn ask(
         &self,
         request: Request,
@@ -198,12 +179,7 @@ impl Peer {
         let reply = self.line.call(Lane::Urgent, request, option.hard_ttl());
         match reply.await {
             Ok(Reply::Voted(voted)) => Ok(voted),
-            other => Err(self.line.error(RPCTypes::Vote, strange(other))),
+            other => Err(self.error(RPCTypes::Vote, strange(other))),
         }
     }
-}
-
-/// Returns the error of a call, or [`RpcError::Strange`] if the reply has the wrong kind.
-pub(crate) fn strange(reply: Result<Reply, RpcError>) -> RpcError {
-    reply.err().unwrap_or(RpcError::Strange)
 }

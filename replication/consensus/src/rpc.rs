@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::limits::CHUNK_TRIES_MAX;
+use crate::rpc_error::RpcError;
 use crate::snapshot_throttle::SnapshotThrottle;
 use crate::task;
 use crate::transport::{Lane, SendError, Transport};
@@ -21,21 +21,6 @@ pub(crate) type NodeMessage = (u64, Bytes);
 /// Serves the requests that members of a group send to this one.
 pub(crate) trait RpcHandler {
     fn serve(self: Rc<Self>, from: u64, request: Request) -> LocalBoxFuture<'static, Reply>;
-}
-
-/// Why a request has no reply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RpcError {
-    #[error(transparent)]
-    Unsent(#[from] SendError),
-    #[error("no reply within {0:?}")]
-    Late(Duration),
-    #[error(transparent)]
-    Refused(RefusedRequest),
-    #[error("a reply of another kind")]
-    Strange,
-    #[error("a chunk arrived damaged {CHUNK_TRIES_MAX} times")]
-    Damaged,
 }
 
 /// The requests of this node that wait for a reply, and the groups that serve requests of other nodes.
@@ -193,5 +178,25 @@ struct PendingCall<'a> {
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         self.rpc.waiting.borrow_mut().remove(&self.call);
+    }
+}
+
+/// Sends requests from this node to one member of a group.
+pub(crate) struct GroupPeer {
+    pub(crate) rpc: Rc<Rpc>,
+    pub(crate) group: u32,
+    pub(crate) to: u64,
+}
+
+impl GroupPeer {
+    pub(crate) async fn call(
+        &self,
+        lane: Lane,
+        request: Request,
+        time_limit: Duration,
+    ) -> Result<Reply, RpcError> {
+        self.rpc
+            .call(self.to, lane, self.group, request, time_limit)
+            .await
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::limits::{COPY_AGAIN_MAX, COPY_AGAIN_MIN, COPY_REST_MAX, IMPORT_IDLE_MAX};
 use crate::monotonic_clock;
-use crate::rpc::RpcError;
+use crate::rpc_error::RpcError;
 use crate::types::Vote;
 use crate::wire::RefusedRequest;
 

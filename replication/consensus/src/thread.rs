@@ -1,20 +1,21 @@
 //! The thread of a node. With the feature `simulation` the module `thread_simulation` replaces this one.
 
 use std::io;
-use std::rc::Rc;
 use std::thread::JoinHandle;
 
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 
 use crate::error::StartError;
-use crate::node_groups::NodeGroups;
 use crate::task;
 
 /// A thread that runs one future, and ends with it.
 pub(crate) struct Thread(Option<JoinHandle<()>>);
 
 impl Thread {
+    /// Whether the tasks that the future has spawned end with it.
+    pub(crate) const ENDS_ITS_TASKS: bool = true;
+
     /// Starts the thread, which creates the future with `life` and runs it, with random numbers from `seed`.
     pub(crate) fn start<F: Future<Output = ()>>(
         name: String,
@@ -38,9 +39,6 @@ impl Thread {
         readied.recv().map_err(|_| StartError::Stopped)??;
         Ok(Self(Some(thread)))
     }
-
-    /// Called at the end of the future. Nothing is left to do, because all tasks of the thread end with it.
-    pub(crate) async fn end(_: &Rc<NodeGroups>) {}
 
     /// Waits until the thread has ended.
     pub(crate) fn join(&mut self) {

@@ -25,7 +25,7 @@ pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub(crate) type Membership = openraft::Membership<u64, MemberAddress>;
 
 /// The openraft types of every group of this crate. All state machines share them, since an entry is bytes and answers do not
-/// pass through openraft ([`crate::state_machine::WaitingProposal`]).
+/// pass through openraft ([`crate::state_machine_adapter::WaitingProposal`]).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Types;
 
@@ -90,4 +90,13 @@ pub(crate) fn entry_bytes(entry: &Entry) -> usize {
             EntryPayload::Normal(round) => round.bytes() + 16 * round.proposals.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         }
+}
+
+/// The vote and the last entry of a member when it left its group. If the member returns, it begins with an empty log. It
+/// votes as if it still had these entries, because the group had counted on them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FormerState {
+    pub(crate) vote: Vote,
+    /// Its last entry.
+    pub(crate) last: Option<LogId>,
 }

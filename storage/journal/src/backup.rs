@@ -6,12 +6,9 @@
 
 use crate::directory::{Directory, File};
 use crate::error::OpenError;
-use crate::format::length_without_zeros;
+use crate::format::{UNFINISHED_COPY, length_without_zeros};
 use crate::recovery::JournalFiles;
 use std::io;
-
-/// Marks a copy as incomplete: no store starts from a directory with this file.
-pub(crate) const UNFINISHED_COPY: &str = "copy.unfinished";
 
 /// The unit in which the system reads.
 const PAGE_BYTES: usize = 4096;

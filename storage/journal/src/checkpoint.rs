@@ -6,12 +6,10 @@ use crate::directory::{Directory, File};
 use crate::error::{Damage, OpenError};
 use crate::format::{
     BODY_BYTES_MAX, FRAMING_BYTES, FileKind, FramedRecord, HEADER_BYTES, Header, NoHeader,
+    UNFINISHED_CHECKPOINT,
 };
-use crate::recovery::Replay;
+use crate::replay::Replay;
 use std::io;
-
-/// The name of an unfinished checkpoint.
-pub(crate) const UNFINISHED_CHECKPOINT: &str = "image.new";
 
 /// A checkpoint that is being written. It becomes valid once it is [finished](Self::finish).
 #[derive(Debug)]

@@ -29,6 +29,15 @@ pub const FRAMING_BYTES: usize = 24;
 /// Longest body, in bytes.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
 
+/// Marks a copy as incomplete: no store starts from a directory with this file.
+pub(crate) const UNFINISHED_COPY: &str = "copy.unfinished";
+/// The name of an unfinished checkpoint.
+pub(crate) const UNFINISHED_CHECKPOINT: &str = "image.new";
+/// The name of a segment whose header is not on disk yet.
+pub(crate) const UNFINISHED_SEGMENT: &str = "segment.new";
+/// The name of the preallocated next segment.
+pub(crate) const SPARE_SEGMENT: &str = "segment.spare";
+
 /// The kind of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FileKind {

@@ -30,9 +30,11 @@ mod durability;
 mod error;
 pub mod format;
 mod group_commit;
+mod last_segment;
 mod old_names;
 mod recovery;
 mod recovery_progress;
+mod replay;
 mod write_buffer;
 mod writer;
 
@@ -48,8 +50,9 @@ pub use self::error::{Damage, JournalFault, OpenError, is_no_room};
 pub use self::group_commit::{
     CommitRules, CommitSignals, GroupCommit, LogMark, LogProgress, ReleaseDecision,
 };
-pub use self::recovery::{RecoveryReport, Replay, check, open};
+pub use self::recovery::{check, open};
 pub use self::recovery_progress::Progress;
+pub use self::replay::{RecoveryReport, Replay};
 pub use self::write_buffer::WriteBuffer;
 pub use self::writer::{Journal, Options, PendingSync, SegmentRotation, Spare};
 

@@ -1,62 +1,17 @@
 //! Recovery: reads the checkpoint and the log of a directory when a store starts.
 
-use crate::backup::UNFINISHED_COPY;
-use crate::checkpoint::{UNFINISHED_CHECKPOINT, check_header, read};
+use crate::checkpoint::{check_header, read};
 use crate::directory::{Directory, File};
 use crate::error::{Damage, OpenError};
-use crate::format::{FileKind, FramedRecord, HEADER_BYTES, Header, length_without_zeros};
-use crate::writer::{Journal, Options, SPARE_SEGMENT, UNFINISHED_SEGMENT};
+use crate::format::{
+    FileKind, FramedRecord, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_CHECKPOINT,
+    UNFINISHED_COPY, UNFINISHED_SEGMENT, length_without_zeros,
+};
+use crate::last_segment::LastSegment;
+use crate::replay::{RecoveryReport, Replay};
+use crate::writer::{Journal, Options};
 use std::collections::VecDeque;
 use std::io;
-
-/// Receives the content of a journal, in the order in which it was written.
-pub trait Replay {
-    /// A block of the checkpoint.
-    ///
-    /// # Errors
-    /// The reason why the block is invalid. The store then does not start.
-    fn block(&mut self, body: &[u8]) -> Result<(), String>;
-
-    /// The record with this sequence number, after all blocks. The checkpoint may already include its effect.
-    ///
-    /// # Errors
-    /// As for a block.
-    fn record(&mut self, sequence: u64, body: &[u8]) -> Result<(), String>;
-
-    /// Whether the checkpoint alone is a consistent state. This matters if a power loss has cut the log short before the
-    /// checkpoint's position.
-    fn is_whole_without_log(&self) -> bool {
-        false
-    }
-
-    /// Reports that more bytes of the [total](RecoveryReport::bytes) were read.
-    fn progress(&mut self, _bytes: u64) {}
-
-    /// Called first, with the store's id and the total size of its files.
-    ///
-    /// # Errors
-    /// The reason why the store belongs to another kind of server.
-    fn begin(&mut self, _store: [u8; 16], _bytes: u64) -> Result<(), String> {
-        Ok(())
-    }
-}
-
-/// The result of a recovery.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RecoveryReport {
-    /// The sequence number of the checkpoint, if there is one.
-    pub checkpoint: Option<u64>,
-    /// Its length, in bytes.
-    pub checkpoint_bytes: u64,
-    /// Number of records after the checkpoint.
-    pub records: u64,
-    /// Their size, in bytes.
-    pub record_bytes: u64,
-    /// Total size of the files that were read.
-    pub bytes: u64,
-    /// Bytes at the end of the log that were never synced, and were cut off.
-    pub cut_bytes: u64,
-}
 
 /// The end of a segment's records.
 struct LogEnd {
@@ -119,35 +74,6 @@ struct OpenedLog<F> {
     /// The sequence number of the last record.
     last: u64,
     end: Option<LastSegment<F>>,
-}
-
-/// The last segment of the log.
-pub(crate) struct LastSegment<F> {
-    pub(crate) name: String,
-    /// The sequence number of its first record.
-    pub(crate) first: u64,
-    /// The sequence number of its last record; less than `first` if it has no record.
-    pub(crate) last: u64,
-    pub(crate) file: F,
-    /// The offset of the first record that is not proven to be on disk.
-    from: u64,
-    /// These records.
-    unproven: Vec<u8>,
-}
-
-impl<F: File> LastSegment<F> {
-    /// Returns the offset at which its last record ends.
-    pub(crate) fn end(&self) -> u64 {
-        self.from + self.unproven.len() as u64
-    }
-
-    /// Cuts the file after its last record and makes it durable. A failed sync may have lost records that the system still
-    /// shows and treats as written. They are therefore written again.
-    fn make_safe(&self) -> io::Result<()> {
-        self.file.write_at(&self.unproven, self.from)?;
-        self.file.cut(self.end())?;
-        self.file.sync()
-    }
 }
 
 /// The journal's files.

@@ -2,17 +2,15 @@
 
 use crate::directory::{Directory, File};
 use crate::error::{JournalFault, OpenError, is_no_room};
-use crate::format::{FRAMING_BYTES, FileKind, FramedRecord, HEADER_BYTES, Header};
-use crate::recovery::{LastSegment, RecoveryReport};
+use crate::format::{
+    FRAMING_BYTES, FileKind, FramedRecord, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_SEGMENT,
+};
+use crate::last_segment::LastSegment;
+use crate::replay::RecoveryReport;
 use crate::write_buffer::WriteBuffer;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-
-/// The name of a segment whose header is not on disk yet.
-pub(crate) const UNFINISHED_SEGMENT: &str = "segment.new";
-/// The name of the preallocated next segment.
-pub(crate) const SPARE_SEGMENT: &str = "segment.spare";
 
 /// Bytes kept free after the last record: for the sync marks of the current sync and of the next one.
 const MARKS_BYTES: u64 = 2 * FRAMING_BYTES as u64;

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::status::matched;
 use crate::error::ReadError;
-use crate::state_machine::Raft;
+use crate::state_machine_adapter::Raft;
 use crate::types::Types;
 
 /// The index of an entry, and the channel that reports that every voter has the entry.

@@ -12,14 +12,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::full_replication::FullReplicationRequest;
 use super::last_contact::LastContact;
 use super::membership::{MembershipChange, MembershipRequest};
-use super::proposer::{ProposalBytes, ReadIndexReply, Submission};
+use super::proposer::{ReadIndexReply, Submission};
 use super::read_index::LeaderCheck;
 use super::status::{Role, Status};
 use crate::dyn_state_machine::ProposalReply;
 use crate::error::{ChangeError, ProposeError, ReadError};
 use crate::limits::PROPOSAL_BYTES_MAX;
+use crate::proposal_bytes::ProposalBytes;
 use crate::single_voter::SingleVoterTerm;
-use crate::state_machine::{StateMachine, WaitingProposal};
+use crate::state_machine::StateMachine;
+use crate::state_machine_adapter::WaitingProposal;
 
 /// The consensus thread's ends of a handle's channels.
 pub(crate) struct HandleReceivers {

@@ -1,7 +1,7 @@
 //! Keeps a member's log short.
 //!
 //! Openraft only drops entries that a snapshot covers. In memory a snapshot is a marker (see
-//! [`crate::state_machine::StateMachineAdapter`]), so neither costs anything. The marker is set at the last applied entry.
+//! [`crate::state_machine_adapter::StateMachineAdapter`]), so neither costs anything. The marker is set at the last applied entry.
 //!
 //! 1. Entries that all members have are dropped soon. Their memory is used again while it is still in the CPU's caches. The
 //!    leader tells its followers which entries these are.
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::limits::COPIED_LOG_TIMES;
 use crate::raft_log::SharedLog;
-use crate::state_machine::Raft;
+use crate::state_machine_adapter::Raft;
 use crate::types::Types;
 
 /// How long openraft has for a marker or a purge before it is asked again.

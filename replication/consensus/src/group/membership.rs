@@ -13,7 +13,7 @@ use super::log_purge::drop_shared;
 use super::status::{Role, Status};
 use crate::error::ChangeError;
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
-use crate::state_machine::Raft;
+use crate::state_machine_adapter::Raft;
 use crate::task;
 use crate::types::{MemberAddress, Types, Vote};
 

@@ -11,6 +11,7 @@
 //!                                           ticks, early_election   heartbeats and elections
 //! ```
 
+mod checkpoint;
 mod early_election;
 mod eligibility;
 mod full_replication;
@@ -40,20 +41,19 @@ use tokio::task::JoinHandle;
 use crate::config::Config;
 use crate::dyn_state_machine::DynStateMachine;
 use crate::error::StartError;
-use crate::journal::{CheckpointBlocks, GroupJournal, PersistentState, copy};
-use crate::raft_log::{FormerState, SharedLog};
+use crate::journal::{CheckpointBlocks, GroupCopy, GroupJournal, PersistentState};
+use crate::raft_log::SharedLog;
 use crate::raft_network::PeerFactory;
 use crate::rpc::Rpc;
 use crate::single_voter::SingleVoterTerm;
-use crate::state_machine::{
-    self, CommittedEntry, Proposal, Raft, StateMachine, StateMachineAdapter, WaitingRounds,
-};
+use crate::state_machine::{CommittedEntry, Proposal, StateMachine};
+use crate::state_machine_adapter::{self, Raft, StateMachineAdapter, WaitingRounds};
 use crate::task;
+use crate::types::FormerState;
 
 pub use handle::GroupHandle;
 #[cfg(test)]
 pub(crate) use log_purge::KEEPS_ALL;
-pub(crate) use proposer::ProposalBytes;
 pub use read_index::LeaderCheck;
 pub use status::{MemberStatus, Role, Status};
 
@@ -123,7 +123,7 @@ async fn begin(
     let time_limit = config.election_max;
     let tickets = WaitingRounds::default();
     let waiting = Rc::clone(&tickets);
-    let appended = move |ticket| state_machine::appended(&waiting, ticket);
+    let appended = move |ticket| state_machine_adapter::appended(&waiting, ticket);
     let (had, recovers) = (memory.had, memory.has_forgotten);
     #[cfg(feature = "mutants")]
     let recovers = recovers && !mutant::is(Mutant::ForgetfulVoter);
@@ -252,11 +252,8 @@ impl RunningGroup {
     }
 
     /// Writes the group into a checkpoint of the node.
-    pub(crate) fn copy(
-        &self,
-        blocks: CheckpointBlocks,
-    ) -> impl Future<Output = Result<(), String>> + use<> {
-        copy(self.raft.clone(), self.log.clone(), blocks)
+    pub(crate) fn copy(&self, blocks: CheckpointBlocks) -> GroupCopy {
+        checkpoint::copy(self.raft.clone(), self.log.clone(), blocks).boxed_local()
     }
 }
 

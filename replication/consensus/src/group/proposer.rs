@@ -3,8 +3,6 @@
 
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,11 +13,10 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ProposeError;
-use crate::limits::PROPOSALS_BYTES_MAX;
 use crate::monotonic_clock;
 use crate::proposal_batcher::{BatchDecision, ProposalBatcher};
 use crate::raft_log::SharedLog;
-use crate::state_machine::{Raft, WaitingProposal, WaitingRounds};
+use crate::state_machine_adapter::{Raft, WaitingProposal, WaitingRounds};
 use crate::types::{ProposalBatch, Types};
 
 /// How long proposals are retried at a new leader. A new leader refuses proposals for some milliseconds before it accepts
@@ -32,32 +29,6 @@ const NEW_LEADER_STEP: Duration = Duration::from_millis(2);
 pub(crate) struct Submission {
     pub(crate) bytes: Bytes,
     pub(crate) waiting: WaitingProposal,
-}
-
-/// A proposal's share of the byte limit. It is released when the caller is answered.
-#[derive(Debug)]
-pub(crate) struct ProposalBytes {
-    bytes: usize,
-    all: Arc<AtomicUsize>,
-}
-
-impl ProposalBytes {
-    /// Reserves bytes, unless that would exceed [`PROPOSALS_BYTES_MAX`]. An empty proposal reserves some too.
-    pub(crate) fn take(all: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
-        let bytes = bytes + 64;
-        let before = all.fetch_add(bytes, Ordering::Relaxed);
-        let held = Self {
-            bytes,
-            all: Arc::clone(all),
-        };
-        (before + bytes <= PROPOSALS_BYTES_MAX).then_some(held)
-    }
-}
-
-impl Drop for ProposalBytes {
-    fn drop(&mut self) {
-        self.all.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
 }
 
 /// Proposes for one group until its callers are gone or it stops.

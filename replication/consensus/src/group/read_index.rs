@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::proposer::{ReadIndexReply, drain};
 use crate::error::ReadError;
-use crate::state_machine::Raft;
+use crate::state_machine_adapter::Raft;
 use crate::types::Types;
 
 /// How a leader proves to a read that it still leads.

@@ -21,7 +21,7 @@ use crate::monotonic_clock;
 use crate::raft_log::SharedLog;
 use crate::rpc::RpcHandler;
 use crate::snapshot_transfer::{TransferEnd, TransferReceiver};
-use crate::state_machine::{Raft, SnapshotContent};
+use crate::state_machine_adapter::{Raft, SnapshotContent};
 use crate::types::{LogId, Types, Vote};
 use crate::wire::{Begin, RefusedRequest, Reply, Request, Standing};
 

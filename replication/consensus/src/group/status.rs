@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::raft_log::SharedLog;
 use crate::runtime::sleep_aligned;
-use crate::state_machine::Raft;
+use crate::state_machine_adapter::Raft;
 use crate::types::Types;
 
 /// The least time between two publications of counters that change with each entry. Changes of the leader and of the

@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::last_contact::LastContact;
 use crate::runtime::{sleep_aligned, sleep_until_heartbeat};
-use crate::state_machine::Raft;
+use crate::state_machine_adapter::Raft;
 
 /// Runs until the group stops.
 pub(super) async fn run(

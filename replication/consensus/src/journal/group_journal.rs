@@ -48,7 +48,7 @@ impl GroupJournal {
     }
 
     /// Whether the group is receiving a snapshot, of which the journal has the beginning but not the end.
-    pub(super) fn has_arriving(&self) -> bool {
+    pub(crate) fn has_arriving(&self) -> bool {
         self.arriving.get() > 0
     }
 
@@ -76,7 +76,7 @@ impl GroupJournal {
     }
 
     /// Returns the last [`Record::Intact`] in the journal, if there is one.
-    pub(super) fn intact(&self) -> Option<Option<Boot>> {
+    pub(crate) fn intact(&self) -> Option<Option<Boot>> {
         self.intact.get()
     }
 

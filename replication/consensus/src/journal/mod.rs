@@ -43,14 +43,13 @@ use tokio::task::JoinHandle;
 
 use crate::error::StartError;
 use crate::monotonic_clock;
-use crate::node_groups::NodeGroups;
-use crate::raft_log::FormerState;
 use crate::task;
 use crate::thread::Thread;
+use crate::types::FormerState;
 
 pub use restore::{RecoveredJournal, Restore, restore};
 
-pub(crate) use checkpoints::{CheckpointBlocks, copy};
+pub(crate) use checkpoints::{CHUNK_PAUSE, CheckpointBlocks, CheckpointSource, GroupCopy};
 pub(crate) use group_journal::{GroupJournal, SnapshotReceiver};
 pub(crate) use records::{Boot, Record, SnapshotPosition};
 pub(crate) use restore::PersistentState;
@@ -76,7 +75,10 @@ pub(crate) struct NodeJournal {
 
 impl NodeJournal {
     /// Continues a recovered journal.
-    pub(crate) fn start(kept: RecoveredJournal, host: &Rc<NodeGroups>) -> Result<Self, StartError> {
+    pub(crate) fn start(
+        kept: RecoveredJournal,
+        host: &Rc<impl CheckpointSource>,
+    ) -> Result<Self, StartError> {
         let (store, found) = (kept.journal.store(), kept.journal.found());
         let (writer, committer) = LogWriter::new(
             kept.journal,

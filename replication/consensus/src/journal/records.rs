@@ -31,8 +31,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes};
 use openraft::EntryPayload;
 
-use crate::raft_log::FormerState;
-use crate::types::{Entry, LogId, MemberAddress, Membership, SnapshotMeta, StoredMembership, Vote};
+use crate::types::{
+    Entry, FormerState, LogId, MemberAddress, Membership, SnapshotMeta, StoredMembership, Vote,
+};
 use crate::wire::{Malformed, Reader, Writer};
 
 /// The content of a record.

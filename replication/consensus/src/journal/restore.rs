@@ -13,9 +13,9 @@ use openraft::EntryPayload;
 use super::disk::{self, Disk};
 use super::records::{Boot, Record, SnapshotPosition};
 use crate::limits::APPEND_BYTES;
-use crate::raft_log::{FormerState, MemoryLog};
+use crate::memory_log::MemoryLog;
 use crate::state_machine::{CommittedEntry, Proposal};
-use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+use crate::types::{Entry, FormerState, LogId, SnapshotMeta, StoredMembership, Vote};
 
 /// Most bytes of applied entries that are kept for followers that lack them.
 const APPLIED_BYTES_MAX: usize = 1 << 20;

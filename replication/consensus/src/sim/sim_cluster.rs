@@ -17,7 +17,7 @@ use super::{clients, fault_schedule};
 use crate::dyn_state_machine::ProposalReply;
 use crate::group::{GroupHandle, GroupStart, Role};
 use crate::node_groups::NodeGroups;
-use crate::state_machine::WaitingProposal;
+use crate::state_machine_adapter::WaitingProposal;
 use crate::transport::memory::Network;
 use crate::{ChangeError, Config, task};
 

@@ -1,0 +1,146 @@
+//! Writes a group's part of a checkpoint while the group runs.
+//!
+//! A checkpoint has a part for each group: chunks of the state, then the state's position, the vote and the later entries.
+//! All of them show the group at the same moment. The last record before this moment identifies it.
+
+use std::future::ready;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::dyn_state_machine::DynSnapshot;
+use crate::journal::{CHUNK_PAUSE, CheckpointBlocks, GroupJournal, Record, SnapshotPosition};
+use crate::limits::APPEND_BYTES;
+use crate::raft_log::SharedLog;
+use crate::state_machine_adapter::{Raft, StateMachineAdapter};
+use crate::types::{Entry, Vote, entry_bytes};
+
+/// While a group receives a snapshot, its part of a checkpoint waits. It checks again after this time.
+const ARRIVAL_PAUSE: Duration = Duration::from_millis(50);
+/// Most attempts to copy a state that changes faster than it is copied. The last attempt has no pauses.
+const COPY_TRIES_MAX: u32 = 3;
+
+/// Writes a group's part of a checkpoint.
+pub(super) async fn copy(
+    raft: Raft,
+    log: SharedLog,
+    blocks: CheckpointBlocks,
+) -> Result<(), String> {
+    let Some(place) = log.journal().cloned() else {
+        return Err("it is not kept on disk".to_owned());
+    };
+    for tries in 1..=COPY_TRIES_MAX {
+        let (moment, mut snapshot) = begin(&raft, &log, &place).await?;
+        let pause = (tries < COPY_TRIES_MAX).then_some(CHUNK_PAUSE);
+        if !copy_state(place.group, &mut *snapshot, &blocks, pause).await? {
+            continue;
+        }
+        for record in moment.records() {
+            blocks.write(place.group, &record).await?;
+        }
+        if let Some(intact) = place.intact() {
+            blocks.write(place.group, &Record::Intact(intact)).await?;
+        }
+        return Ok(());
+    }
+    Err("it changes faster than it can be copied".to_owned())
+}
+
+/// Waits until the group receives no snapshot, and then returns its position and its state. Recovery reads the later journal
+/// records after the checkpoint. If a snapshot had already begun, they would have its end without its beginning.
+async fn begin(
+    raft: &Raft,
+    log: &SharedLog,
+    place: &GroupJournal,
+) -> Result<(GroupCheckpoint, Box<dyn DynSnapshot>), String> {
+    loop {
+        let (log, place) = (log.clone(), place.clone());
+        let begun = raft.with_state_machine(move |adapter| {
+            let is_calm = !place.has_arriving();
+            let begin = || {
+                (
+                    GroupCheckpoint::of(adapter, &log, &place),
+                    adapter.snapshot(),
+                )
+            };
+            Box::pin(ready(is_calm.then(begin)))
+        });
+        match begun.await.map_err(|error| error.to_string())? {
+            Some(begun) => return Ok(begun),
+            None => sleep(ARRIVAL_PAUSE).await,
+        }
+    }
+}
+
+/// A group at one moment, without the state itself.
+struct GroupCheckpoint {
+    state: SnapshotPosition,
+    vote: Option<Vote>,
+    /// Entries below this index are committed.
+    committed: u64,
+    /// The entries after the state.
+    entries: Vec<Entry>,
+}
+
+impl GroupCheckpoint {
+    fn of(adapter: &StateMachineAdapter, log: &SharedLog, journal: &GroupJournal) -> Self {
+        let (time_millis, meta) = adapter.standing();
+        let (vote, committed, entries) = log.behind(meta.last_log_id);
+        let state = SnapshotPosition {
+            through: journal.writer.last(),
+            time_millis,
+            meta,
+        };
+        Self {
+            state,
+            vote,
+            committed,
+            entries,
+        }
+    }
+
+    fn records(self) -> impl Iterator<Item = Record> {
+        let committed = self.committed;
+        let entries = in_pieces(self.entries).into_iter();
+        { [Record::State(Box::new(self.state))].into_iter() }
+            .chain(self.vote.map(Record::Vote))
+            .chain(entries.map(move |entries| Record::Entries { committed, entries }))
+    }
+}
+
+/// Copies the chunks of a state. Returns `false` if the copy was aborted because the state changed too fast.
+async fn copy_state(
+    group: u32,
+    snapshot: &mut dyn DynSnapshot,
+    blocks: &CheckpointBlocks,
+    pause: Option<Duration>,
+) -> Result<bool, String> {
+    blocks.write(group, &Record::Begin).await?;
+    while let Some(chunk) = snapshot.next().await {
+        if chunk.is_empty() {
+            return Ok(false);
+        }
+        blocks.write(group, &Record::Chunk(chunk)).await?;
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
+    }
+    Ok(true)
+}
+
+/// Splits entries into parts of about [`APPEND_BYTES`].
+fn in_pieces(entries: Vec<Entry>) -> Vec<Vec<Entry>> {
+    let mut pieces = vec![Vec::new()];
+    let mut bytes = 0;
+    for entry in entries {
+        bytes += entry_bytes(&entry);
+        if bytes > APPEND_BYTES {
+            pieces.push(Vec::new());
+            bytes = 0;
+        }
+        if let Some(piece) = pieces.last_mut() {
+            piece.push(entry);
+        }
+    }
+    pieces
+}

@@ -1,0 +1,27 @@
+//! The errors of a request to another node.
+
+use std::time::Duration;
+
+use crate::limits::CHUNK_TRIES_MAX;
+use crate::transport::SendError;
+use crate::wire::{RefusedRequest, Reply};
+
+/// Why a request has no reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RpcError {
+    #[error(transparent)]
+    Unsent(#[from] SendError),
+    #[error("no reply within {0:?}")]
+    Late(Duration),
+    #[error(transparent)]
+    Refused(RefusedRequest),
+    #[error("a reply of another kind")]
+    Strange,
+    #[error("a chunk arrived damaged {CHUNK_TRIES_MAX} times")]
+    Damaged,
+}
+
+/// Returns the error of a call, or [`RpcError::Strange`] if the reply has the wrong kind.
+pub(crate) fn strange(reply: Result<Reply, RpcError>) -> RpcError {
+    reply.err().unwrap_or(RpcError::Strange)
+}
