@@ -93,7 +93,7 @@ impl Proposer {
         let term = is_bound.then_some(term);
         let (proposals, waiting): (Vec<_>, Vec<_>) = round.into_iter().unzip();
         #[cfg(test)]
-        let waiting = crate::sim::answer_early(waiting);
+        let waiting = crate::sim::operation_log::answer_early(waiting);
         self.tickets.borrow_mut().insert(ticket, waiting);
         let round = ProposalBatch {
             ticket,

@@ -5,9 +5,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use batchkv_simulation::mutant::{self, Mutant};
 use bytes::{Buf, Bytes};
 
 use super::referee::Referee;
+use crate::dyn_state_machine::ProposalReply;
+use crate::state_machine_adapter::WaitingProposal;
 use crate::{CommittedEntry, SnapshotImport, SnapshotStream, StateMachine};
 
 /// Operations in one chunk of a snapshot. The number is small, so that a transfer has many chunks.
@@ -106,4 +109,16 @@ impl SnapshotImport for Vec<u64> {
         }
         Ok(())
     }
+}
+
+/// A mutant: callers are answered before anything is committed.
+pub(crate) fn answer_early(waiting: Vec<WaitingProposal>) -> Vec<WaitingProposal> {
+    if !mutant::is(Mutant::EarlyAcknowledgement) {
+        return waiting;
+    }
+    for waiting in waiting {
+        let reply = ProposalReply::<OperationLog>::of(waiting.caller).reply;
+        let _caller_left = reply.send(Ok(None));
+    }
+    Vec::new()
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::ProposeError;
+
 /// The history of a run so far. Operations are unique numbers. An operation's position is the number of operations before it.
 #[derive(Debug, Default)]
 pub(super) struct Referee {
@@ -16,8 +18,6 @@ pub(super) struct Referee {
     /// The number of operations that every read or write must see if it begins now.
     floor: usize,
     faults: Vec<String>,
-    pub(super) reads: u64,
-    pub(super) unknown: u64,
     pub(super) installs: u64,
 }
 
@@ -35,10 +35,6 @@ impl Referee {
     pub(super) fn last_time(&self) -> u64 {
         let last = self.entries.last_key_value();
         last.map_or(0, |(_, (_, _, time))| *time)
-    }
-
-    pub(super) fn acknowledged(&self) -> usize {
-        self.acknowledged.len()
     }
 
     /// Records that a member applies an entry whose operations begin at `position`.
@@ -90,8 +86,22 @@ impl Referee {
         }
     }
 
+    /// Records the outcome of an operation that began at `floor`.
+    pub(super) fn proposed(
+        &mut self,
+        operation: u64,
+        floor: usize,
+        answer: &Result<Option<usize>, ProposeError>,
+    ) {
+        match answer {
+            Ok(position) => self.answered(operation, floor, *position),
+            Err(ProposeError::Unknown | ProposeError::Stopped) => {}
+            Err(_) => self.refused(operation),
+        }
+    }
+
     /// Records that an operation that began at `floor` was acknowledged, with the answer `position`.
-    pub(super) fn answered(&mut self, operation: u64, floor: usize, position: Option<usize>) {
+    fn answered(&mut self, operation: u64, floor: usize, position: Option<usize>) {
         self.acknowledged.insert(operation);
         let Some(position) = position else { return };
         if self.order.get(position) != Some(&operation) {
@@ -105,7 +115,7 @@ impl Referee {
         self.floor = self.floor.max(position + 1);
     }
 
-    pub(super) fn refused(&mut self, operation: u64) {
+    fn refused(&mut self, operation: u64) {
         self.refused.insert(operation);
         if self.positions.contains_key(&operation) {
             self.fault(format!("{operation} was refused though it took effect"));
@@ -114,7 +124,6 @@ impl Referee {
 
     /// Records that a read that began at `floor` saw `seen` operations.
     pub(super) fn read(&mut self, node: u64, floor: usize, seen: usize) {
-        self.reads += 1;
         if seen < floor {
             self.fault(format!(
                 "node {node} read {seen} operations where {floor} had ended"

@@ -9,7 +9,7 @@ use batchkv_simulation::mutant::Mutant;
 use tokio::time::{Instant, sleep};
 
 use super::operation_log::proposal;
-use super::sim_cluster::{GROUP, SimCluster, TIMEOUT, in_cluster};
+use super::sim_cluster::{GROUP, SimCluster, TIMEOUT, in_cluster, short_log};
 use crate::group::{KEEPS_ALL, LeaderCheck, Role};
 use crate::transport::memory::Faults;
 use crate::{ChangeError, Config, ProposeError, ReadError, SnapshotFailure, SnapshotRules};
@@ -33,13 +33,6 @@ fn followers(world: &SimCluster) -> Vec<u64> {
     let leader = world.leader().map(|member| member.id);
     let ids = world.ids().into_iter();
     ids.filter(|id| Some(*id) != leader).collect()
-}
-
-fn cut_off(world: &SimCluster, node: u64) {
-    for other in world.ids() {
-        world.network.set_cut(node, other, true);
-        world.network.set_cut(other, node, true);
-    }
 }
 
 #[test]
@@ -107,7 +100,7 @@ fn a_dead_leader_is_replaced_as_soon_as_its_lease_has_expired() {
 fn a_member_without_a_majority_refuses_and_recovers_without_a_hand() {
     with_three(Config::default(), async |world| {
         let leader = world.leader().ok_or("no leader")?;
-        cut_off(world, leader.id);
+        world.cut_off(leader.id);
         let point = leader.handle.read_point(LeaderCheck::Confirm).await;
         assert_eq!(point, Err(ReadError::NoQuorum));
         sleep(2 * Config::default().election_max).await;
@@ -129,7 +122,7 @@ fn a_follower_cut_off_does_not_depose_the_leader_when_it_returns() {
     with_three(Config::default(), async |world| {
         let (leader, follower) = (world.leader().ok_or("no leader")?, followers(world)[0]);
         let term = leader.handle.status().term;
-        cut_off(world, follower);
+        world.cut_off(follower);
         sleep(Duration::from_secs(10)).await;
         world.network.mend();
         sleep(Duration::from_secs(2)).await;
@@ -185,9 +178,9 @@ fn one_change_of_the_members_at_a_time() {
         let added = leader.handle.add_learner(learner, "", time_limit).await;
         assert_eq!(added, Ok(()));
         // The voters of the new set cannot be reached, so the change stays in progress.
-        cut_off(world, follower);
+        world.cut_off(follower);
         let other = followers(world)[1];
-        cut_off(world, other);
+        world.cut_off(other);
         let first = leader
             .handle
             .set_voters(BTreeSet::from([leader.id, learner]), time_limit);
@@ -250,20 +243,11 @@ fn a_change_of_the_voters_that_its_leader_did_not_finish_is_finished_by_the_next
 /// Cuts off a follower until it lacks far more entries than the log has.
 async fn leave_behind(world: &SimCluster) -> Result<u64, String> {
     let follower = followers(world)[0];
-    cut_off(world, follower);
+    world.cut_off(follower);
     for _ in 0..600 {
         world.write_one().await?;
     }
     Ok(follower)
-}
-
-/// Settings with a log so short that a member needs a snapshot after a short absence.
-fn short_log() -> Config {
-    Config {
-        log_bytes_max: 8 << 10,
-        log_bytes_keep: 2 << 10,
-        ..Config::default()
-    }
 }
 
 #[test]
@@ -415,7 +399,7 @@ fn entries_written_during_a_snapshot_are_kept_for_its_receiver() {
             let mut long = proposal(operation).to_vec();
             long.resize(1 << 10, 0);
             let answer = leader.handle.propose(long.into(), None).await;
-            super::clients::note(&world.book, operation, floor, &answer);
+            world.book.borrow_mut().proposed(operation, floor, &answer);
             assert!(member.operations.borrow().is_empty(), "it was copied soon");
         }
         world
@@ -432,7 +416,7 @@ fn entries_written_during_a_snapshot_are_kept_for_its_receiver() {
 fn a_leader_knows_when_an_entry_is_in_its_log_before_anybody_else_has_it() {
     with_three(Config::default(), async |world| {
         let leader = world.leader().ok_or("no leader")?;
-        cut_off(world, leader.id);
+        world.cut_off(leader.id);
         let before = leader.handle.applied();
         let is_appended = Arc::new(AtomicBool::new(false));
         let context = Some(Arc::clone(&is_appended));
@@ -455,7 +439,7 @@ fn a_leader_knows_when_an_entry_is_in_its_log_before_anybody_else_has_it() {
 fn full_replication_waits_for_the_missing_voter() {
     with_three(Config::default(), async |world| {
         let (leader, follower) = (world.leader().ok_or("no leader")?, followers(world)[0]);
-        cut_off(world, follower);
+        world.cut_off(follower);
         world.write_one().await?;
         let index = leader.handle.applied();
         let held = leader.handle.wait_held(index);
@@ -590,7 +574,7 @@ fn a_node_that_votes_after_losing_its_state_is_caught() {
         let [behind, forgetful] = followers(&world)[..] else {
             return Err("no two followers".to_owned());
         };
-        cut_off(&world, behind);
+        world.cut_off(behind);
         world.write_one().await?;
         world.kill(leader).await;
         world.kill(forgetful).await;

@@ -1,4 +1,4 @@
-//! A simulated cluster with its clients and its faults.
+//! A simulated cluster, and the steps that scenarios share.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,18 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use batchkv_simulation::mutant::{self, Mutant};
-use rand_xoshiro::Xoshiro256PlusPlus;
-use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep};
 
 use super::operation_log::{OperationLog, Operations, proposal};
 use super::referee::Referee;
-use super::{clients, fault_schedule};
-use crate::dyn_state_machine::ProposalReply;
 use crate::group::{GroupHandle, GroupStart, Role};
 use crate::node_groups::NodeGroups;
-use crate::state_machine_adapter::WaitingProposal;
 use crate::transport::memory::Network;
 use crate::{ChangeError, Config, task};
 
@@ -25,17 +20,6 @@ use crate::{ChangeError, Config, task};
 pub(super) const GROUP: u32 = 9;
 /// The timeout for any operation in a cluster without faults.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The summary of a run, for comparison with a second run of the same seed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RunSummary {
-    pub(super) operations: Vec<u64>,
-    pub(super) acknowledged: usize,
-    pub(super) reads: u64,
-    pub(super) unknown: u64,
-    pub(super) installs: u64,
-    pub(super) took: Duration,
-}
 
 pub(super) struct SimMember {
     pub(super) id: u64,
@@ -48,9 +32,7 @@ pub(super) struct SimCluster {
     pub(super) network: Rc<Network>,
     pub(super) book: Rc<RefCell<Referee>>,
     pub(super) members: RefCell<BTreeMap<u64, Rc<SimMember>>>,
-    pub(super) ended: Cell<bool>,
     config: Config,
-    random: RefCell<Xoshiro256PlusPlus>,
     next_id: Cell<u64>,
     next_operation: Cell<u64>,
 }
@@ -71,55 +53,23 @@ where
         network: Network::new(seed),
         book: Rc::default(),
         members: RefCell::default(),
-        ended: Cell::new(false),
         config,
-        random: RefCell::new(Xoshiro256PlusPlus::seed_from_u64(!seed)),
         next_id: Cell::new(1),
         next_operation: Cell::new(1),
     });
     LocalSet::new().block_on(&runtime, task::seeded(seed, body(world)))
 }
 
-/// Runs one seed: clients work under a schedule of faults, then without faults, and then the referee checks the result.
-pub(super) fn run(seed: u64, mutant: Option<Mutant>) -> Result<RunSummary, String> {
-    let config = Config {
-        propose_timeout: Duration::from_secs(3),
-        log_bytes_max: 16 << 10,
-        log_bytes_keep: 4 << 10,
+/// Settings with a log so short that a member needs a snapshot after a short absence.
+pub(super) fn short_log() -> Config {
+    Config {
+        log_bytes_max: 8 << 10,
+        log_bytes_keep: 2 << 10,
         ..Config::default()
-    };
-    in_cluster(seed, mutant, config, async |world| {
-        let began = Instant::now();
-        world.found(3).await?;
-        let clients = clients::start(&world);
-        fault_schedule::play(&world).await?;
-        world.ended.set(true);
-        for client in clients {
-            client.await.map_err(|error| error.to_string())?;
-        }
-        world.settle().await?;
-        let mut book = world.book.borrow_mut();
-        book.close()?;
-        Ok(RunSummary {
-            operations: book.order.clone(),
-            acknowledged: book.acknowledged(),
-            reads: book.reads,
-            unknown: book.unknown,
-            installs: book.installs,
-            took: began.elapsed(),
-        })
-    })
+    }
 }
 
 impl SimCluster {
-    pub(super) fn draw(&self, below: u64) -> u64 {
-        self.random.borrow_mut().next_u64() % below
-    }
-
-    pub(super) fn pick<T: Clone>(&self, from: &[T]) -> T {
-        from[usize::try_from(self.draw(from.len() as u64)).expect("an index")].clone()
-    }
-
     pub(super) fn operation(&self) -> u64 {
         let operation = self.next_operation.get();
         self.next_operation.set(operation + 1);
@@ -190,6 +140,14 @@ impl SimCluster {
         let member = self.members.borrow_mut().remove(&id);
         if let Some(member) = member {
             member.host.stop().await;
+        }
+    }
+
+    /// Cuts a node off from all others, in both directions.
+    pub(super) fn cut_off(&self, node: u64) {
+        for other in self.ids() {
+            self.network.set_cut(node, other, true);
+            self.network.set_cut(other, node, true);
         }
     }
 
@@ -285,7 +243,7 @@ impl SimCluster {
             if let Some(leader) = self.leader() {
                 let (operation, floor) = (self.operation(), self.book.borrow().floor());
                 let answer = leader.handle.propose(proposal(operation), None).await;
-                clients::note(&self.book, operation, floor, &answer);
+                self.book.borrow_mut().proposed(operation, floor, &answer);
                 if answer.is_ok() {
                     return Ok(operation);
                 }
@@ -308,16 +266,4 @@ impl SimCluster {
         })
         .await
     }
-}
-
-/// A mutant: callers are answered before anything is committed.
-pub(crate) fn answer_early(waiting: Vec<WaitingProposal>) -> Vec<WaitingProposal> {
-    if !mutant::is(Mutant::EarlyAcknowledgement) {
-        return waiting;
-    }
-    for waiting in waiting {
-        let reply = ProposalReply::<OperationLog>::of(waiting.caller).reply;
-        let _caller_left = reply.send(Ok(None));
-    }
-    Vec::new()
 }
