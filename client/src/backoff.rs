@@ -18,8 +18,9 @@ const RESEND_TIMES: [Duration; 2] = [Duration::from_millis(2), Duration::from_mi
 /// ```
 #[derive(Debug, Clone, Copy)]
 pub struct Backoff {
-    longest: Duration,
+    first: Duration,
     limit: Duration,
+    retries: u32,
 }
 
 impl Default for Backoff {
@@ -34,28 +35,29 @@ impl Backoff {
     #[must_use]
     pub fn new(first: Duration, limit: Duration) -> Self {
         Self {
-            longest: first,
+            first,
             limit,
+            retries: 0,
         }
     }
 
     /// How long the next pause takes at most.
     #[must_use]
     pub fn longest(&self) -> Duration {
-        self.longest
+        batchkv_retry::backoff(self.first, self.limit, self.retries)
     }
 
     /// A pause of at least half of that.
     #[must_use]
     pub fn drawn(&self) -> Duration {
         let [byte, ..] = random_id();
-        self.longest
+        self.longest()
             .mul_f64(0.5 + f64::from(byte) / f64::from(u8::MAX) / 2.0)
     }
 
     /// Lets the next pause be longer.
     pub fn grow(&mut self) {
-        self.longest = (self.longest * 2).min(self.limit);
+        self.retries = self.retries.saturating_add(1);
     }
 
     /// The next pause; the one after it may be longer.

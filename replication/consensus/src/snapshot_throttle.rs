@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use batchkv_retry::backoff;
 use tokio::time::sleep;
 
 use crate::limits::{COPY_AGAIN_MAX, COPY_AGAIN_MIN, COPY_REST_MAX, IMPORT_IDLE_MAX};
@@ -152,8 +153,7 @@ fn rest(rate: Option<u64>, copies: u32, bytes: usize, took: Duration) -> Duratio
 
 /// Returns the delay before a transfer that has failed `times` times is repeated.
 fn again_after(times: u32) -> Duration {
-    let doubled = 2_u32.saturating_pow(times.saturating_sub(1));
-    COPY_AGAIN_MIN.saturating_mul(doubled).min(COPY_AGAIN_MAX)
+    backoff(COPY_AGAIN_MIN, COPY_AGAIN_MAX, times.saturating_sub(1))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use batchkv_retry::backoff;
 use bytes::Bytes;
 
 use crate::dyn_state_machine::DynSnapshot;
@@ -27,7 +28,6 @@ use crate::monotonic_clock;
 use crate::raft_log::SharedLog;
 use crate::rpc::GroupPeer;
 use crate::rpc_error::{RpcError, strange};
-use crate::task::Backoff;
 use crate::transport::Lane;
 use crate::types::Vote;
 use crate::wire::{Begin, RefusedRequest, Reply, Request};
@@ -114,13 +114,12 @@ async fn send_chunk(
 
 /// Repeats a request until there is a reply, because messages may be lost.
 async fn call(line: &GroupPeer, request: Request, time_limit: Duration) -> Result<Reply, RpcError> {
-    let backoff = Backoff::new(time_limit / 16, time_limit);
     let mut tries = 1;
     loop {
         match line.call(Lane::Snapshot, request.clone(), time_limit).await {
             Err(RpcError::Unsent(_) | RpcError::Late(_)) if tries < CHUNK_LOST_MAX => {
+                tokio::time::sleep(backoff(time_limit / 16, time_limit, tries - 1)).await;
                 tries += 1;
-                tokio::time::sleep(backoff.step()).await;
             }
             reply => return reply,
         }

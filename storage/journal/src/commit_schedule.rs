@@ -3,6 +3,7 @@
 use crate::directory::Directory;
 use crate::durability::SyncPolicy;
 use crate::group_commit::{CommitSignals, GroupCommit};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -111,6 +112,17 @@ pub struct CheckpointTrigger {
 }
 
 impl CheckpointTrigger {
+    /// The time until the next attempt after a checkpoint could not be written.
+    pub const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+    /// Returns the message for the operator about a checkpoint that could not be written.
+    #[must_use]
+    pub fn failure_notice(reason: &impl Display) -> String {
+        format!(
+            "no checkpoint was written, so the log grows and a restart takes longer: {reason}; the server will retry"
+        )
+    }
+
     /// `after_bytes` is the least number of log bytes between two checkpoints. The present one has `checkpoint_bytes`.
     #[must_use]
     pub fn new(after_bytes: u64, checkpoint_bytes: u64) -> Self {

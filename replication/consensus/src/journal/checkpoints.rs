@@ -20,8 +20,6 @@ use crate::types::FormerState;
 
 /// The pause after each chunk of a checkpoint, which limits the use of the processor and the disk.
 pub(crate) const CHUNK_PAUSE: Duration = Duration::from_millis(2);
-/// The delay after a checkpoint that could not be written.
-const CHECKPOINT_PAUSE: Duration = Duration::from_secs(60);
 
 /// The content of a checkpoint: the groups of a node, which the journal does not know.
 pub(crate) trait CheckpointSource: 'static {
@@ -89,11 +87,9 @@ impl Checkpoints {
             match self.save(&*host).await {
                 Ok(bytes) => trigger.saved(written_bytes, bytes),
                 Err(reason) => {
-                    (self.durability.notice)(format!(
-                        "no checkpoint was written, so the log grows and the next start takes longer: {reason}; the server will retry"
-                    ));
+                    (self.durability.notice)(CheckpointTrigger::failure_notice(&reason));
                     drop(host);
-                    sleep(CHECKPOINT_PAUSE).await;
+                    sleep(CheckpointTrigger::RETRY_PAUSE).await;
                 }
             }
         }

@@ -8,8 +8,12 @@ use crate::wire::Malformed;
 
 mod addresses;
 pub mod memory;
-pub mod race;
 pub mod tcp;
+
+/// Concurrent attempts with staggered starts, for the addresses of a node.
+pub mod race {
+    pub use batchkv_retry::first_to_succeed;
+}
 
 /// The lane of a message; lanes do not block each other. Messages of one lane keep their order as long as a connection lasts.
 /// An urgent message waits for at most one frame of the other lanes.

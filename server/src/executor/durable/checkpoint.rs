@@ -26,9 +26,7 @@ const BLOCK_BYTES: usize = 256 << 10;
 /// thus uses little of a core and of the disk.
 const PAUSE_FACTOR: u32 = 19;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Time until the next attempt after a checkpoint could not be written.
-const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// The same for an engine with files: until it can flush, further writes must fit into memory.
+/// Time until the next attempt after an engine with files could not flush. Meanwhile further writes must fit into memory.
 const FLUSH_PAUSE: Duration = Duration::from_secs(1);
 /// Time between two looks whether the log is synced.
 const SYNC_PAUSE: Duration = Duration::from_millis(5);
@@ -149,12 +147,14 @@ impl<E: Exportable> Checkpointer<E> {
     fn not_saved(&mut self, reason: &io::Error) {
         // Reported once, because the attempt may be repeated every second.
         if std::mem::replace(&mut self.is_saved, false) {
-            (self.notice)(format!(
-                "no checkpoint was written, so the log grows and a restart takes longer: {reason}; the server tries again"
-            ));
+            (self.notice)(CheckpointTrigger::failure_notice(reason));
         }
         let has_files = self.store.shared.engine.on_disk().is_some();
-        let pause = if has_files { FLUSH_PAUSE } else { RETRY_PAUSE };
+        let pause = if has_files {
+            FLUSH_PAUSE
+        } else {
+            CheckpointTrigger::RETRY_PAUSE
+        };
         self.from = Instant::now() + pause;
     }
 }

@@ -20,6 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use batchkv_retry::backoff;
 use batchkv_security::{AccessControl, ListenerKind, SecureStream};
 use bytes::Bytes;
 use openraft::AsyncRuntime;
@@ -31,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::Addresses;
 use super::{Deliver, Lane, SendError, Transport};
-use crate::task::{self, Backoff};
+use crate::task;
 use crate::types::Runtime;
 
 use frames::Outbox;
@@ -41,6 +42,9 @@ use peer_connection::{PeerConnectError, PeerConnection};
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time within which a peer must accept some of the waiting bytes, and complete a frame that it has begun.
 const STALL_MAX: Duration = Duration::from_secs(5);
+/// The first and the longest delay before a node that could not be reached is dialled again.
+const REDIAL_TIME_MIN: Duration = Duration::from_millis(20);
+const REDIAL_TIME_MAX: Duration = Duration::from_millis(300);
 /// Most connections without a completed handshake.
 const STRANGERS_MAX: usize = 64;
 /// Limits for the bytes in a socket's send buffer, and for those that were not sent yet. A heartbeat cannot overtake bytes in
@@ -103,7 +107,8 @@ struct Peer {
     dialing: Cell<bool>,
     /// The time before which no new attempt is made.
     down_until: Cell<Option<Instant>>,
-    backoff: Backoff,
+    /// Number of failed attempts since the last connection.
+    failures: Cell<u32>,
 }
 
 impl TcpTransport {
@@ -198,7 +203,7 @@ impl PeerConnections {
                 newest: RefCell::default(),
                 dialing: Cell::new(false),
                 down_until: Cell::new(None),
-                backoff: Backoff::new(Duration::from_millis(20), Duration::from_millis(300)),
+                failures: Cell::new(0),
             })
         });
         Rc::clone(peer)
@@ -236,8 +241,10 @@ impl PeerConnections {
     }
 
     fn unreachable(&self, peer: &Peer, address: &str, reason: String, is_strange: bool) {
-        peer.down_until
-            .set(Some(Instant::now() + peer.backoff.step()));
+        let failures = peer.failures.get();
+        peer.failures.set(failures.saturating_add(1));
+        let delay = backoff(REDIAL_TIME_MIN, REDIAL_TIME_MAX, failures);
+        peer.down_until.set(Some(Instant::now() + delay));
         if peer.newest.borrow().is_none() {
             peer.outbox.borrow_mut().clear();
         }
@@ -273,7 +280,7 @@ impl PeerConnections {
         if self.closed.get() {
             return;
         }
-        peer.backoff.reset();
+        peer.failures.set(0);
         let link = Rc::new(PeerConnection::new(stream));
         peer.newest.replace(Some(Rc::clone(&link)));
         peer.outbox.borrow_mut().restart();

@@ -1,11 +1,10 @@
 //! Concurrent attempts with staggered starts, as RFC 8305 describes for the addresses of a host.
 
-use std::future::Future;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
+
+use crate::future_set::FutureSet;
 
 /// The delay before the next attempt starts concurrently (RFC 8305, section 5).
 const STAGGER_TIME: Duration = Duration::from_millis(250);
@@ -23,10 +22,12 @@ where
     F: Future<Output = Result<T, E>>,
 {
     let mut untried = candidates.into_iter().peekable();
-    let mut attempts = FuturesUnordered::new();
+    let mut attempts = FutureSet::new();
     let mut failures = Vec::new();
     loop {
-        attempts.extend(untried.next().map(&attempt));
+        if let Some(candidate) = untried.next() {
+            attempts.add(attempt(candidate));
+        }
         tokio::select! {
             biased;
             ended = attempts.next() => match ended {
@@ -43,21 +44,27 @@ where
 mod tests {
     use super::*;
     use std::future::pending;
+    use tokio::time::Instant;
+
+    async fn attempt(number: u32) -> Result<u32, u32> {
+        match number {
+            0 => pending().await,
+            1..10 => Err(number),
+            _ => Ok(number),
+        }
+    }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_candidate_holds_up_nobody_and_all_failures_are_told() {
-        let attempt = |number: u32| async move {
-            match number {
-                0 => pending().await,
-                1..10 => Err(number),
-                _ => Ok(number),
-            }
-        };
+    async fn only_a_silent_candidate_delays_the_next_and_only_by_the_stagger_time() {
+        let began = Instant::now();
         assert_eq!(first_to_succeed([0, 1, 0, 12], attempt).await, Ok(12));
-        assert_eq!(
-            first_to_succeed([3, 1, 2], attempt).await,
-            Err(vec![3, 1, 2])
-        );
+        assert_eq!(began.elapsed(), 2 * STAGGER_TIME);
+    }
+
+    #[tokio::test]
+    async fn all_failures_are_reported_in_order() {
+        let failures = first_to_succeed([3, 1, 2], attempt).await;
+        assert_eq!(failures, Err(vec![3, 1, 2]));
         assert_eq!(first_to_succeed([], attempt).await, Err(vec![]));
     }
 }
