@@ -27,14 +27,14 @@ pub(crate) struct ProposalReply<S: StateMachine> {
     pub(crate) context: S::Context,
     pub(crate) reply: oneshot::Sender<Result<S::Answer, ProposeError>>,
     /// Released when the caller is answered.
-    pub(crate) held: ProposalBytes,
+    pub(crate) reserved: ProposalBytes,
 }
 
 impl<S: StateMachine> ProposalReply<S> {
     pub(crate) fn of(caller: Box<dyn ProposalCaller>) -> Self {
         let caller: Box<dyn Any> = caller;
-        let asked = caller.downcast();
-        *asked.expect("a group's handle and state machine are of one type")
+        let caller = caller.downcast();
+        *caller.expect("a group's handle and state machine are of one type")
     }
 }
 
@@ -75,9 +75,9 @@ impl<S: StateMachine> DynStateMachine for S {
     ) -> LocalBoxFuture<'_, Result<(), String>> {
         let mut callers = Vec::new();
         let mut context = |caller: Box<dyn ProposalCaller>| {
-            let asked = ProposalReply::<S>::of(caller);
-            callers.push((asked.reply, asked.held));
-            asked.context
+            let caller = ProposalReply::<S>::of(caller);
+            callers.push((caller.reply, caller.reserved));
+            caller.context
         };
         let entries = { entries.into_iter() }
             .map(|entry| with_contexts(entry, &mut context))
@@ -91,7 +91,7 @@ impl<S: StateMachine> DynStateMachine for S {
                     callers.len()
                 ));
             }
-            for ((reply, _held), answer) in callers.into_iter().zip(answers) {
+            for ((reply, _reserved), answer) in callers.into_iter().zip(answers) {
                 let _caller_left = reply.send(Ok(answer));
             }
             Ok(())

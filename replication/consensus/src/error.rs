@@ -12,7 +12,7 @@ pub enum ProposeError {
         leader: Option<u64>,
     },
     /// Too many bytes of proposals are waiting. The proposal was certainly not appended: retry later.
-    #[error("too many bytes of proposals wait in this group already")]
+    #[error("the group's queue of proposals is full")]
     Busy,
     /// The proposal is longer than [`crate::limits::PROPOSAL_BYTES_MAX`]. It was certainly not appended.
     #[error(
@@ -58,13 +58,13 @@ pub enum ChangeError {
         leader: Option<u64>,
     },
     /// Another change is in progress. Only one can be at a time: wait for it.
-    #[error("another change of the members is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// The change names no voter, a node that is not a member, or a member with a different address.
     #[error("the change is not allowed: {0}")]
     NotAllowed(String),
     /// The change was not finished within the timeout. It may still happen: check the membership before you retry.
-    #[error("the change was not done in time")]
+    #[error("the change timed out")]
     TimedOut,
     /// The leader was deposed, so it is unknown whether the change happened: check the membership.
     #[error("it is unknown whether the change happened")]

@@ -45,10 +45,10 @@ impl MemoryLog {
     /// Checks that `entries` continue the log without a gap.
     pub(crate) fn check(&self, entries: &[Entry]) -> io::Result<()> {
         let next = self.first() + self.entries.len() as u64;
-        let strange = (next..)
+        let misplaced = (next..)
             .zip(entries)
             .find(|(index, entry)| entry.log_id.index != *index);
-        strange.map_or(Ok(()), |(index, entry)| {
+        misplaced.map_or(Ok(()), |(index, entry)| {
             Err(io::Error::other(format!(
                 "found entry {} instead of entry {index}",
                 entry.log_id.index
@@ -67,16 +67,16 @@ impl MemoryLog {
         let from = self.position(start);
         let until = self.position(end).max(from);
         let mut left = bytes;
-        let mut taken = Vec::new();
+        let mut entries = Vec::new();
         for entry in self.entries.range(from..until) {
             let entry_bytes = entry_bytes(entry);
-            if entry_bytes > left && !taken.is_empty() {
+            if entry_bytes > left && !entries.is_empty() {
                 break;
             }
             left = left.saturating_sub(entry_bytes);
-            taken.push(entry.clone());
+            entries.push(entry.clone());
         }
-        taken
+        entries
     }
 
     /// Drops the entries from `end` on.

@@ -38,17 +38,17 @@ impl Node {
     where
         T: FnOnce() -> io::Result<Rc<dyn Transport>> + Send + 'static,
     {
-        let (jobs, orders) = mpsc::unbounded_channel();
-        let life = move || {
-            let host = NodeGroups::new(id, transport()?);
+        let (jobs, requests) = mpsc::unbounded_channel();
+        let make_future = move || {
+            let groups = NodeGroups::new(id, transport()?);
             Ok(async move {
-                serve(&host, orders).await;
+                serve(&groups, requests).await;
                 if !Thread::ENDS_ITS_TASKS {
-                    host.stop().await;
+                    groups.stop().await;
                 }
             })
         };
-        let thread = Thread::start(format!("consensus-{id}"), seed, life)?;
+        let thread = Thread::start(format!("consensus-{id}"), seed, make_future)?;
         Ok(Self {
             id,
             jobs: Some(jobs),
@@ -63,26 +63,28 @@ impl Node {
 
     /// Continues with the node's state on disk. Call it before any group starts; the groups then store their persistent state
     /// there. A group that the node [had](RecoveredJournal::groups) is started with its recovered state.
-    pub async fn recover(&self, kept: RecoveredJournal) -> Result<(), StartError> {
-        self.ask(async move |host| host.recover(kept)).await?
+    pub async fn recover(&self, journal: RecoveredJournal) -> Result<(), StartError> {
+        self.call(async move |groups| groups.recover(journal))
+            .await?
     }
 
     /// Earlier name of [`recover`](Self::recover).
     #[doc(hidden)]
-    pub async fn go_on(&self, kept: RecoveredJournal) -> Result<(), StartError> {
-        self.recover(kept).await
+    pub async fn go_on(&self, journal: RecoveredJournal) -> Result<(), StartError> {
+        self.recover(journal).await
     }
 
     /// Stores metadata for the next start, in place of the previous metadata. Returns when it is durable, if the node has a
     /// disk.
     pub async fn save_metadata(&self, metadata: Bytes) -> Result<(), StartError> {
-        self.ask(async move |host| host.save_metadata(metadata).await)
+        self.call(async move |groups| groups.save_metadata(metadata).await)
             .await?
     }
 
     /// Waits until the disk fails, and returns the reason. The node's groups then stop, and the node can no longer be used.
     pub async fn disk_fault(&self) -> Result<String, StartError> {
-        self.ask(async move |host| host.disk_fault().await).await
+        self.call(async move |groups| groups.disk_fault().await)
+            .await
     }
 
     /// Starts an empty group on this node. [`GroupHandle::bootstrap`] creates the group on one node; on every other node the
@@ -97,9 +99,9 @@ impl Node {
         S: StateMachine,
         M: FnOnce() -> S + Send + 'static,
     {
-        self.ask(async move |host| {
-            let start = GroupStart::new(host.node(), group, config);
-            host.start(machine(), start).await
+        self.call(async move |groups| {
+            let start = GroupStart::new(groups.node(), group, config);
+            groups.start(machine(), start).await
         })
         .await?
     }
@@ -107,7 +109,7 @@ impl Node {
     /// Returns the entries of a group's log after the last applied one. If the group has lost its majority, some of them may
     /// have been acknowledged.
     pub async fn unapplied(&self, group: u32) -> Result<Vec<CommittedEntry<()>>, StartError> {
-        self.ask(async move |host| host.unapplied(group)).await
+        self.call(async move |groups| groups.unapplied(group)).await
     }
 
     /// Continues a group that has lost its majority as a new group, from this node's copy alone. Its other members are not
@@ -124,9 +126,9 @@ impl Node {
         S: StateMachine,
         M: FnOnce() -> S + Send + 'static,
     {
-        self.ask(async move |host| {
-            let start = GroupStart::new(host.node(), group, config);
-            host.force_new_group(machine, start, forced).await
+        self.call(async move |groups| {
+            let start = GroupStart::new(groups.node(), group, config);
+            groups.force_new_group(machine, start, forced).await
         })
         .await?
     }
@@ -134,55 +136,55 @@ impl Node {
     /// Stops a group on this node and drops its state. Remove the node from the group's membership first, or the other
     /// members will wait for it.
     pub async fn stop_group(&self, group: u32) -> Result<(), StartError> {
-        self.ask(async move |host| host.stop_group(group).await)
+        self.call(async move |groups| groups.stop_group(group).await)
             .await
     }
 
     /// Gives the transport the address of a node. The addresses of group members are known from the groups' entries.
     pub fn learn(&self, node: u64, address: &str) -> Result<(), StartError> {
         let address = address.to_owned();
-        self.order(move |host| async move { host.learn(node, &address) }.boxed_local())
+        self.submit(move |groups| async move { groups.learn(node, &address) }.boxed_local())
     }
 
     /// Sets the rules for sending snapshots to members from now on.
     pub fn set_snapshot_rules(&self, rules: SnapshotRules) -> Result<(), StartError> {
-        self.order(move |host| async move { host.set_snapshot_rules(rules) }.boxed_local())
+        self.submit(move |groups| async move { groups.set_snapshot_rules(rules) }.boxed_local())
     }
 
     /// Sends a node a message that belongs to no group. The message may be lost, and is not answered.
     pub fn send_message(&self, to: u64, message: Bytes) -> Result<(), StartError> {
-        self.order(move |host| async move { host.send_message(to, message) }.boxed_local())
+        self.submit(move |groups| async move { groups.send_message(to, message) }.boxed_local())
     }
 
     /// From now on delivers the messages that other nodes [send](Self::send_message) to this one, with their node ids.
     /// Messages are dropped while `messages` is full.
     pub fn receive_messages(&self, messages: mpsc::Sender<(u64, Bytes)>) -> Result<(), StartError> {
-        self.order(move |host| async move { host.receive_messages(messages) }.boxed_local())
+        self.submit(move |groups| async move { groups.receive_messages(messages) }.boxed_local())
     }
 
     /// Stops all groups and ends the thread. Transfer leaderships first.
     pub async fn stop(mut self) {
-        let _already_stopped = self.ask(async move |host| host.stop().await).await;
+        let _already_stopped = self.call(async move |groups| groups.stop().await).await;
         self.end();
     }
 
     /// Runs a job on the consensus thread, and returns its result.
-    async fn ask<T, F>(&self, job: F) -> Result<T, StartError>
+    async fn call<T, F>(&self, job: F) -> Result<T, StartError>
     where
         T: Send + 'static,
         F: AsyncFnOnce(Rc<NodeGroups>) -> T + Send + 'static,
     {
         let (reply, result) = oneshot::channel();
-        self.order(move |host| {
+        self.submit(move |groups| {
             async move {
-                let _caller_left = reply.send(job(host).await);
+                let _caller_left = reply.send(job(groups).await);
             }
             .boxed_local()
         })?;
         result.await.map_err(|_| StartError::Stopped)
     }
 
-    fn order<F>(&self, job: F) -> Result<(), StartError>
+    fn submit<F>(&self, job: F) -> Result<(), StartError>
     where
         F: FnOnce(Rc<NodeGroups>) -> LocalBoxFuture<'static, ()> + Send + 'static,
     {
@@ -209,8 +211,8 @@ impl std::fmt::Debug for Node {
 }
 
 /// Runs jobs concurrently until the node is dropped.
-async fn serve(host: &Rc<NodeGroups>, mut orders: mpsc::UnboundedReceiver<Job>) {
-    while let Some(job) = orders.recv().await {
-        task::spawn(job(Rc::clone(host)));
+async fn serve(groups: &Rc<NodeGroups>, mut requests: mpsc::UnboundedReceiver<Job>) {
+    while let Some(job) = requests.recv().await {
+        task::spawn(job(Rc::clone(groups)));
     }
 }

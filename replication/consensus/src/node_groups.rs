@@ -57,9 +57,9 @@ impl NodeGroups {
     }
 
     /// Continues with the node's state on disk. Call it before any group starts.
-    pub(crate) fn recover(self: &Rc<Self>, kept: RecoveredJournal) -> Result<(), StartError> {
-        self.left.borrow_mut().extend(&kept.left);
-        let journal = NodeJournal::start(kept, self)?;
+    pub(crate) fn recover(self: &Rc<Self>, recovered: RecoveredJournal) -> Result<(), StartError> {
+        self.left.borrow_mut().extend(&recovered.left);
+        let journal = NodeJournal::start(recovered, self)?;
         let set = self.journal.set(journal);
         set.map_err(|_| StartError::Config("the node has a journal already".to_owned()))
     }
@@ -133,7 +133,7 @@ impl NodeGroups {
         let (mut persistent, group_journal) = self.persistent_state(start.group, S::IS_SYNCED);
         if let Some(group_journal) = &group_journal
             && let Err(error) = group_journal
-                .keep(DynStateMachine::snapshot(&mut machine), &state)
+                .save_snapshot(DynStateMachine::snapshot(&mut machine), &state)
                 .await
         {
             self.groups.borrow_mut().remove(&start.group);

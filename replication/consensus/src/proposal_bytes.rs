@@ -17,11 +17,11 @@ impl ProposalBytes {
     pub(crate) fn take(all: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
         let bytes = bytes + 64;
         let before = all.fetch_add(bytes, Ordering::Relaxed);
-        let held = Self {
+        let reserved = Self {
             bytes,
             all: Arc::clone(all),
         };
-        (before + bytes <= PROPOSALS_BYTES_MAX).then_some(held)
+        (before + bytes <= PROPOSALS_BYTES_MAX).then_some(reserved)
     }
 }
 

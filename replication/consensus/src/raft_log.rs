@@ -44,19 +44,19 @@ pub(crate) struct SharedLog {
 }
 
 impl SharedLog {
-    /// Creates the log of member `node` from the recovered `memory`, stored in `journal`. `appended` is called with the
+    /// Creates the log of member `node` from its `persistent` state, stored in `journal`. `appended` is called with the
     /// ticket of each batch that this member proposed, once the batch is in the log.
     pub(crate) fn new(
         (node, single_voter_term): (u64, SingleVoterTerm),
-        memory: PersistentState,
+        persistent: PersistentState,
         journal: Option<GroupJournal>,
         appended: impl Fn(u64) + 'static,
     ) -> Self {
-        let single_voter = SingleVoter::new(node, single_voter_term, memory.log.last());
+        let single_voter = SingleVoter::new(node, single_voter_term, persistent.log.last());
         let log = Self {
-            log: Rc::new(RefCell::new(memory.log)),
-            vote: Rc::new(Cell::new(memory.vote)),
-            committed: Rc::new(Cell::new(memory.meta.last_log_id)),
+            log: Rc::new(RefCell::new(persistent.log)),
+            vote: Rc::new(Cell::new(persistent.vote)),
+            committed: Rc::new(Cell::new(persistent.meta.last_log_id)),
             clock: Rc::default(),
             journal,
             appended: Rc::new(appended),
@@ -65,7 +65,7 @@ impl SharedLog {
             single_voter: Rc::new(single_voter),
             has_diverged: Rc::default(),
         };
-        log.observe(memory.time_millis);
+        log.observe(persistent.time_millis);
         log
     }
 
@@ -146,7 +146,7 @@ impl SharedLog {
     }
 
     /// Returns the vote, the index below which entries are committed, and the entries after `applied`.
-    pub(crate) fn behind(&self, applied: Option<LogId>) -> (Option<Vote>, u64, Vec<Entry>) {
+    pub(crate) fn state_after(&self, applied: Option<LogId>) -> (Option<Vote>, u64, Vec<Entry>) {
         let from = applied.map_or(0, |id| id.index + 1);
         let entries = self.log.borrow().read(from, u64::MAX, usize::MAX);
         (self.vote.get(), self.committed_below(), entries)
@@ -250,7 +250,7 @@ impl RaftLogStorage<Types> for SharedLog {
         };
         journal
             .writer
-            .safe(journal.append(&Record::Vote(*vote)))
+            .wait_durable(journal.append(&Record::Vote(*vote)))
             .await
     }
 
@@ -259,7 +259,7 @@ impl RaftLogStorage<Types> for SharedLog {
         Ok(())
     }
 
-    async fn append<I>(&mut self, entries: I, kept: IOFlushed<Types>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -280,8 +280,8 @@ impl RaftLogStorage<Types> for SharedLog {
         let mark = journal.map(|journal| journal.entries(committed, &entries));
         self.log.borrow_mut().append(entries);
         match journal.zip(mark) {
-            Some((journal, mark)) => journal.writer.when_durable(mark, kept),
-            None => kept.io_completed(Ok(())),
+            Some((journal, mark)) => journal.writer.when_durable(mark, callback),
+            None => callback.io_completed(Ok(())),
         }
         let own = rounds.into_iter().filter(|(ticket, _)| *ticket != 0);
         own.for_each(|(ticket, _)| (self.appended)(ticket));

@@ -17,7 +17,7 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::raft_log::SharedLog;
 use crate::rpc::{GroupPeer, Rpc};
-use crate::rpc_error::{RpcError, strange};
+use crate::rpc_error::{RpcError, error_of};
 use crate::snapshot_transfer;
 use crate::state_machine_adapter::{RaftSnapshot, SnapshotContent};
 use crate::transport::Lane;
@@ -44,7 +44,7 @@ impl RaftNetworkFactory<Types> for PeerFactory {
             self.rpc.recall(target, &member.address);
         }
         Peer {
-            line: GroupPeer {
+            peer: GroupPeer {
                 rpc: Rc::clone(&self.rpc),
                 group: self.group,
                 to: target,
@@ -59,7 +59,7 @@ impl RaftNetworkFactory<Types> for PeerFactory {
 
 /// The network client for one member, used by one of openraft's tasks: replication, heartbeats or snapshots.
 pub(crate) struct Peer {
-    line: GroupPeer,
+    peer: GroupPeer,
     node: u64,
     time_limit: Duration,
     log: SharedLog,
@@ -82,9 +82,9 @@ impl RaftNetworkV2<Types> for Peer {
             (Lane::Entries, self.time_limit)
         };
         let request = Request::Append(append, self.log.shared());
-        match self.line.call(lane, request, time_limit).await {
+        match self.peer.call(lane, request, time_limit).await {
             Ok(Reply::Appended(appended)) => Ok(appended),
-            other => Err(self.error(RPCTypes::AppendEntries, strange(other))),
+            other => Err(self.error(RPCTypes::AppendEntries, error_of(other))),
         }
     }
 
@@ -120,15 +120,15 @@ impl RaftNetworkV2<Types> for Peer {
         };
         let begin = Begin {
             vote,
-            transfer: self.line.rpc.number(),
+            transfer: self.peer.rpc.number(),
             time_millis,
             meta: snapshot.meta,
         };
         let log = (&self.log, self.log_bytes_max);
         let send = async {
             let sent =
-                snapshot_transfer::send(&self.line, begin, stream, self.time_limit, log).await;
-            let GroupPeer { rpc, group, to } = &self.line;
+                snapshot_transfer::send(&self.peer, begin, stream, self.time_limit, log).await;
+            let GroupPeer { rpc, group, to } = &self.peer;
             rpc.copies.ended(*group, *to, &sent).await;
             sent
         };
@@ -147,10 +147,10 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let request = Request::Transfer(transfer);
-        let reply = self.line.call(Lane::Urgent, request, option.hard_ttl());
+        let reply = self.peer.call(Lane::Urgent, request, option.hard_ttl());
         match reply.await {
-            Ok(Reply::Handed(handed)) => Ok(handed),
-            other => Err(self.error(RPCTypes::TransferLeader, strange(other))),
+            Ok(Reply::Transferred(transferred)) => Ok(transferred),
+            other => Err(self.error(RPCTypes::TransferLeader, error_of(other))),
         }
     }
 }
@@ -158,16 +158,18 @@ impl RaftNetworkV2<Types> for Peer {
 impl Peer {
     fn error(&self, action: RPCTypes, error: RpcError) -> RPCError<Types> {
         match error {
-            RpcError::Late(timeout) => RPCError::Timeout(Timeout {
+            RpcError::TimedOut(timeout) => RPCError::Timeout(Timeout {
                 action,
                 id: self.node,
-                target: self.line.to,
+                target: self.peer.to,
                 timeout,
             }),
             RpcError::Unsent(_) | RpcError::Refused(_) => {
                 RPCError::Unreachable(Unreachable::new(&error))
             }
-            RpcError::Strange | RpcError::Damaged => RPCError::Network(NetworkError::new(&error)),
+            RpcError::UnexpectedReply | RpcError::Damaged => {
+                RPCError::Network(NetworkError::new(&error))
+            }
         }
     }
 
@@ -176,10 +178,10 @@ impl Peer {
         request: Request,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let reply = self.line.call(Lane::Urgent, request, option.hard_ttl());
+        let reply = self.peer.call(Lane::Urgent, request, option.hard_ttl());
         match reply.await {
             Ok(Reply::Voted(voted)) => Ok(voted),
-            other => Err(self.error(RPCTypes::Vote, strange(other))),
+            other => Err(self.error(RPCTypes::Vote, error_of(other))),
         }
     }
 }

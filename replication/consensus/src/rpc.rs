@@ -70,7 +70,7 @@ impl Rpc {
         self.handlers.borrow_mut().insert(group, handler);
     }
 
-    pub(crate) fn shut(&self, group: u32) {
+    pub(crate) fn unregister(&self, group: u32) {
         self.handlers.borrow_mut().remove(&group);
     }
 
@@ -106,7 +106,7 @@ impl Rpc {
             Ok(Ok(Reply::Refused(refused))) => Err(RpcError::Refused(refused)),
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(_closed)) => Err(RpcError::Unsent(SendError)),
-            Err(_elapsed) => Err(RpcError::Late(time_limit)),
+            Err(_elapsed) => Err(RpcError::TimedOut(time_limit)),
         }
     }
 
@@ -141,8 +141,8 @@ impl Rpc {
     /// Delivers a reply, if its call still waits and was sent to the node that replies.
     fn replied(&self, from: u64, envelope: Envelope, reply: Reply) {
         let mut waiting = self.waiting.borrow_mut();
-        let asked = waiting.get(&envelope.call).map(|(asked, _)| *asked);
-        if asked == Some(from)
+        let callee = waiting.get(&envelope.call).map(|(callee, _)| *callee);
+        if callee == Some(from)
             && let Some((_, waiter)) = waiting.remove(&envelope.call)
         {
             let _gave_up = waiter.send(reply);

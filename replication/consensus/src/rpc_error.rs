@@ -12,16 +12,16 @@ pub(crate) enum RpcError {
     #[error(transparent)]
     Unsent(#[from] SendError),
     #[error("no reply within {0:?}")]
-    Late(Duration),
+    TimedOut(Duration),
     #[error(transparent)]
     Refused(RefusedRequest),
-    #[error("a reply of another kind")]
-    Strange,
+    #[error("the reply does not match the request")]
+    UnexpectedReply,
     #[error("a chunk arrived damaged {CHUNK_TRIES_MAX} times")]
     Damaged,
 }
 
-/// Returns the error of a call, or [`RpcError::Strange`] if the reply has the wrong kind.
-pub(crate) fn strange(reply: Result<Reply, RpcError>) -> RpcError {
-    reply.err().unwrap_or(RpcError::Strange)
+/// Returns the error of a call, or [`RpcError::UnexpectedReply`] if the reply has the wrong kind.
+pub(crate) fn error_of(reply: Result<Reply, RpcError>) -> RpcError {
+    reply.err().unwrap_or(RpcError::UnexpectedReply)
 }

@@ -87,7 +87,7 @@ impl SnapshotThrottle {
             // A member that is unreachable, or does not run the group yet, is tried again soon.
             Err(
                 RpcError::Unsent(_)
-                | RpcError::Late(_)
+                | RpcError::TimedOut(_)
                 | RpcError::Refused(RefusedRequest::NoGroup | RefusedRequest::NoTransfer),
             ) => return,
             Err(reason) => reason.to_string(),

@@ -27,7 +27,7 @@ use crate::limits::{CHUNK_BYTES, CHUNK_LOST_MAX, CHUNK_TRIES_MAX, IMPORT_IDLE_MA
 use crate::monotonic_clock;
 use crate::raft_log::SharedLog;
 use crate::rpc::GroupPeer;
-use crate::rpc_error::{RpcError, strange};
+use crate::rpc_error::{RpcError, error_of};
 use crate::transport::Lane;
 use crate::types::Vote;
 use crate::wire::{Begin, RefusedRequest, Reply, Request};
@@ -35,7 +35,7 @@ use crate::wire::{Begin, RefusedRequest, Reply, Request};
 /// Sends a snapshot, and returns the member's vote once the member has installed it. `log` is the group's log, with the size
 /// in bytes above which the transfer does not pause.
 pub(crate) async fn send(
-    line: &GroupPeer,
+    peer: &GroupPeer,
     begin: Begin,
     mut snapshot: Box<dyn DynSnapshot>,
     time_limit: Duration,
@@ -44,19 +44,19 @@ pub(crate) async fn send(
     let (vote, transfer) = (begin.vote, begin.transfer);
     let stands_at = begin.meta.last_log_id.map_or(0, |id| id.index);
     let first = Request::Begin(Box::new(begin));
-    match call(line, first, time_limit).await? {
+    match call(peer, first, time_limit).await? {
         Reply::Next { number: 0 } => {}
         Reply::Ended { vote } => return Ok(vote),
-        _ => return Err(RpcError::Strange),
+        _ => return Err(RpcError::UnexpectedReply),
     }
-    log.keep_for(line.to, stands_at);
-    let mut copy = line.rpc.copies.begin();
+    log.keep_for(peer.to, stands_at);
+    let mut copy = peer.rpc.copies.begin();
     let mut number = 0;
     let mut began = monotonic_clock::now();
     while let Some(chunk) = snapshot.next().await {
         let bytes = chunk.len();
         debug_assert!(bytes <= CHUNK_BYTES, "a chunk of {bytes}");
-        send_chunk(line, transfer, number, chunk, time_limit).await?;
+        send_chunk(peer, transfer, number, chunk, time_limit).await?;
         number += 1;
         let is_falling_behind = snapshot.is_falling_behind() || log.bytes() > log_bytes_max;
         copy.rest(began, bytes, is_falling_behind).await;
@@ -67,30 +67,30 @@ pub(crate) async fn send(
         transfer,
         chunks: number,
     };
-    end(line, last, number, time_limit).await
+    end(peer, last, number, time_limit).await
 }
 
 /// Waits until the member has installed the snapshot. While it is installing, it replies with the number after the last
 /// chunk.
 async fn end(
-    line: &GroupPeer,
+    peer: &GroupPeer,
     last: Request,
     chunks: u64,
     time_limit: Duration,
 ) -> Result<Vote, RpcError> {
     loop {
-        match call(line, last.clone(), time_limit).await {
+        match call(peer, last.clone(), time_limit).await {
             Ok(Reply::Ended { vote }) => return Ok(vote),
             Ok(Reply::Next { number }) if number == chunks => {
                 tokio::time::sleep(time_limit / 16).await;
             }
-            other => return Err(strange(other)),
+            other => return Err(error_of(other)),
         }
     }
 }
 
 async fn send_chunk(
-    line: &GroupPeer,
+    peer: &GroupPeer,
     transfer: u64,
     number: u64,
     bytes: Bytes,
@@ -103,21 +103,21 @@ async fn send_chunk(
             crc: crc32c::crc32c(&bytes),
             bytes: bytes.clone(),
         };
-        match call(line, chunk, time_limit).await {
+        match call(peer, chunk, time_limit).await {
             Ok(Reply::Next { number: next }) if next == number + 1 => return Ok(()),
             Ok(Reply::Next { number: next }) if next == number => {}
-            other => return Err(strange(other)),
+            other => return Err(error_of(other)),
         }
     }
     Err(RpcError::Damaged)
 }
 
 /// Repeats a request until there is a reply, because messages may be lost.
-async fn call(line: &GroupPeer, request: Request, time_limit: Duration) -> Result<Reply, RpcError> {
+async fn call(peer: &GroupPeer, request: Request, time_limit: Duration) -> Result<Reply, RpcError> {
     let mut tries = 1;
     loop {
-        match line.call(Lane::Snapshot, request.clone(), time_limit).await {
-            Err(RpcError::Unsent(_) | RpcError::Late(_)) if tries < CHUNK_LOST_MAX => {
+        match peer.call(Lane::Snapshot, request.clone(), time_limit).await {
+            Err(RpcError::Unsent(_) | RpcError::TimedOut(_)) if tries < CHUNK_LOST_MAX => {
                 tokio::time::sleep(backoff(time_limit / 16, time_limit, tries - 1)).await;
                 tries += 1;
             }
@@ -262,7 +262,7 @@ impl TransferReceiver {
     }
 
     /// Drops a transfer whose sender is silent.
-    pub(crate) fn tidy(&self) {
+    pub(crate) fn expire_idle(&self) {
         let mut slot = self.arriving.borrow_mut();
         let silent = |arriving: &IncomingTransfer| {
             monotonic_clock::now().saturating_sub(arriving.touched) > IMPORT_IDLE_MAX

@@ -48,7 +48,7 @@ pub(crate) enum SnapshotContent {
     },
     Import {
         time_millis: u64,
-        taken: SnapshotReceiver,
+        receiver: SnapshotReceiver,
     },
 }
 
@@ -91,7 +91,7 @@ impl StateMachineAdapter {
     }
 
     /// Returns the log time and the last applied entry of the state.
-    pub(crate) fn standing(&self) -> (u64, SnapshotMeta) {
+    pub(crate) fn position(&self) -> (u64, SnapshotMeta) {
         (self.time_millis, self.meta())
     }
 
@@ -139,8 +139,8 @@ impl StateMachineAdapter {
     }
 
     /// Makes the installed snapshot the state with which the node starts again.
-    async fn keep_installed(&self) -> io::Result<()> {
-        let Some(place) = self.log.journal() else {
+    async fn save_installed(&self) -> io::Result<()> {
+        let Some(journal) = self.log.journal() else {
             return Ok(());
         };
         let state = Record::State(Box::new(SnapshotPosition {
@@ -148,7 +148,7 @@ impl StateMachineAdapter {
             time_millis: self.time_millis,
             meta: self.meta(),
         }));
-        place.writer.safe(place.append(&state)).await
+        journal.writer.wait_durable(journal.append(&state)).await
     }
 
     async fn apply_run(&mut self, run: Vec<EntryResponder<Types>>) -> io::Result<()> {
@@ -225,17 +225,23 @@ impl RaftStateMachine<Types> for StateMachineAdapter {
         meta: &SnapshotMeta,
         data: SnapshotContent,
     ) -> io::Result<()> {
-        let SnapshotContent::Import { time_millis, taken } = data else {
-            return Err(io::Error::other("only what was received is installed"));
+        let SnapshotContent::Import {
+            time_millis,
+            receiver,
+        } = data
+        else {
+            return Err(io::Error::other(
+                "only a received snapshot can be installed",
+            ));
         };
-        // The remaining fields of `taken` are dropped when this function returns. Until then the snapshot counts as incoming.
-        let installed = self.machine.install(taken.import).await;
+        // The remaining fields of `receiver` are dropped when this function returns. Until then the snapshot counts as incoming.
+        let installed = self.machine.install(receiver.import).await;
         installed.map_err(io::Error::other)?;
         self.membership = meta.last_membership.clone();
         self.time_millis = self.time_millis.max(time_millis);
         self.marked = true;
         self.set_applied(meta.last_log_id);
-        self.keep_installed().await
+        self.save_installed().await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {

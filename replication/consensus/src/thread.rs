@@ -16,20 +16,20 @@ impl Thread {
     /// Whether the tasks that the future has spawned end with it.
     pub(crate) const ENDS_ITS_TASKS: bool = true;
 
-    /// Starts the thread, which creates the future with `life` and runs it, with random numbers from `seed`.
+    /// Starts the thread, which creates the future with `make_future` and runs it, with random numbers from `seed`.
     pub(crate) fn start<F: Future<Output = ()>>(
         name: String,
         seed: u64,
-        life: impl FnOnce() -> io::Result<F> + Send + 'static,
+        make_future: impl FnOnce() -> io::Result<F> + Send + 'static,
     ) -> Result<Self, StartError> {
         let (ready, readied) = std::sync::mpsc::channel();
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name(name).spawn(move || {
             let run = async move {
-                match life() {
-                    Ok(life) => {
+                match make_future() {
+                    Ok(future) => {
                         let _starter_waits = ready.send(Ok(()));
-                        life.await;
+                        future.await;
                     }
                     Err(error) => drop(ready.send(Err(error))),
                 }

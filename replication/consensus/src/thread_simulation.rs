@@ -15,9 +15,9 @@ impl Thread {
     pub(crate) fn start<F: Future<Output = ()> + 'static>(
         _: String,
         seed: u64,
-        life: impl FnOnce() -> io::Result<F>,
+        make_future: impl FnOnce() -> io::Result<F>,
     ) -> Result<Self, StartError> {
-        let _lives_on = tokio::task::spawn_local(task::seeded(seed, life()?));
+        let _detached = tokio::task::spawn_local(task::seeded(seed, make_future()?));
         Ok(Self)
     }
 

@@ -35,11 +35,11 @@ pub fn open_for_backup<D: Directory, T>(
 ) -> Result<(BackupFiles<D::File>, T), OpenError> {
     let mut files = JournalFiles::of(directory)?;
     loop {
-        let taken = beside().map_err(|cause| OpenError::system("the engine's files", cause));
-        let held = BackupFiles::open(directory, &files);
+        let engine_files = beside().map_err(|cause| OpenError::system("the engine's files", cause));
+        let opened = BackupFiles::open(directory, &files);
         let now = JournalFiles::of(directory)?;
         if now.has_same_names(&files) {
-            return Ok((held?, taken?));
+            return Ok((opened?, engine_files?));
         }
         files = now;
     }

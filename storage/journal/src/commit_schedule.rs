@@ -79,7 +79,9 @@ impl CommitSchedule {
         now: Instant,
     ) {
         if let Err(error) = log.purge() {
-            (self.notice)(format!("an old segment of the log stays: {error}"));
+            (self.notice)(format!(
+                "an old segment of the log could not be removed: {error}"
+            ));
         }
         if let Some(fault) = log.fault()
             && !std::mem::replace(&mut self.has_failed, true)

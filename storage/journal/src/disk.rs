@@ -45,7 +45,7 @@ impl Disk {
                 .open(path.join(LOCK))
         };
         let lock = make_directory(path).and_then(|()| open());
-        let lock = lock.map_err(with_cure)?;
+        let lock = lock.map_err(with_remedy)?;
         lock.try_lock()?;
         Ok(Self {
             path: path.to_owned(),
@@ -91,7 +91,7 @@ impl Disk {
 }
 
 /// Adds what to do about a directory that cannot be written: in a container it is often a volume of another user, or none.
-fn with_cure(error: io::Error) -> io::Error {
+fn with_remedy(error: io::Error) -> io::Error {
     let cure = match error.kind() {
         io::ErrorKind::PermissionDenied => {
             let user = nix::unistd::geteuid();

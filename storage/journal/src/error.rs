@@ -23,7 +23,7 @@ pub enum JournalFault {
     /// A write or a sync failed, now or earlier. Records that were not synced before that may or may not survive, and no
     /// later attempt can make them durable.
     #[error(
-        "{file}: {cause}; what the file holds is unknown from here on, so the log takes nothing more"
+        "{file}: {cause}; the file's content is now unknown, so the log accepts no more records"
     )]
     Failed {
         /// The file.

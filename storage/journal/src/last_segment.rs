@@ -25,7 +25,7 @@ impl<F: File> LastSegment<F> {
 
     /// Cuts the file after its last record and makes it durable. A failed sync may have lost records that the system still
     /// shows and treats as written. They are therefore written again.
-    pub(crate) fn make_safe(&self) -> io::Result<()> {
+    pub(crate) fn make_durable(&self) -> io::Result<()> {
         self.file.write_at(&self.unproven, self.from)?;
         self.file.cut(self.end())?;
         self.file.sync()

@@ -37,8 +37,8 @@ pub fn open<D: Directory>(
     files.remove_superfluous(&directory)?;
     let found = files.read(&directory, options.store, replay)?;
     if let Some(end) = &found.end {
-        let made_safe = end.make_safe();
-        made_safe.map_err(|cause| OpenError::system(&end.name, cause))?;
+        let durable = end.make_durable();
+        durable.map_err(|cause| OpenError::system(&end.name, cause))?;
     }
     let options = Options {
         store: found.store,
@@ -50,8 +50,8 @@ pub fn open<D: Directory>(
         .into_iter()
         .filter(|&first| first <= last)
         .collect();
-    let found_so = (last, found.recovered);
-    let journal = Journal::behind(directory, options, found_so, closed, found.end)?;
+    let recovered = (last, found.recovered);
+    let journal = Journal::behind(directory, options, recovered, closed, found.end)?;
     Ok((journal, found.recovered))
 }
 
@@ -169,8 +169,8 @@ impl JournalFiles {
             last: 0,
             end: None,
         };
-        for place in 0..self.needed.len() {
-            self.read_segment(directory, place, &mut found, replay)?;
+        for index in 0..self.needed.len() {
+            self.read_segment(directory, index, &mut found, replay)?;
         }
         let checkpoint = self.checkpoint.unwrap_or(0);
         if found.last < checkpoint && replay.is_whole_without_log() {
@@ -193,13 +193,13 @@ impl JournalFiles {
     fn read_segment<D: Directory>(
         &self,
         directory: &D,
-        place: usize,
+        index: usize,
         found: &mut OpenedLog<D::File>,
         replay: &mut impl Replay,
     ) -> Result<(), OpenError> {
-        let (first, checkpoint) = (self.needed[place], self.checkpoint.unwrap_or(0));
+        let (first, checkpoint) = (self.needed[index], self.checkpoint.unwrap_or(0));
         let name = FileKind::Segment.name(first);
-        let is_after = match place {
+        let is_after = match index {
             0 => first <= checkpoint + 1,
             _ => first == found.last + 1,
         };
@@ -214,7 +214,7 @@ impl JournalFiles {
         let file = directory.open(&name);
         let file = file.map_err(|cause| OpenError::system(&name, cause))?;
         let segment = LoadedSegment::new(&name, &file, (found.store, first))?;
-        let next = self.needed.get(place + 1).copied();
+        let next = self.needed.get(index + 1).copied();
         let end = segment.replay((checkpoint, next), &mut found.recovered, replay)?;
         if let Some(damage) = segment.damage(&end, next) {
             Err(damage)?;

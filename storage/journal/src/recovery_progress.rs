@@ -10,7 +10,7 @@ const PROGRESS_TIME: Duration = Duration::from_secs(1);
 pub struct Progress {
     notice: Arc<dyn Fn(String) + Send + Sync>,
     began: Instant,
-    told: Instant,
+    reported_at: Instant,
     bytes: u64,
     bytes_done: u64,
 }
@@ -23,7 +23,7 @@ impl Progress {
         Self {
             notice,
             began: now,
-            told: now,
+            reported_at: now,
             bytes: 0,
             bytes_done: 0,
         }
@@ -39,10 +39,10 @@ impl Progress {
         self.bytes_done += bytes;
         let now = Instant::now();
         let bytes_left = self.bytes.saturating_sub(self.bytes_done);
-        if now - self.told < PROGRESS_TIME || self.bytes_done == 0 || bytes_left == 0 {
+        if now - self.reported_at < PROGRESS_TIME || self.bytes_done == 0 || bytes_left == 0 {
             return;
         }
-        self.told = now;
+        self.reported_at = now;
         let left = bytes_left as f64 / self.bytes_done as f64;
         let secs_left = (now - self.began).as_secs_f64() * left;
         (self.notice)(format!(

@@ -26,20 +26,20 @@ pub(super) async fn copy(
     log: SharedLog,
     blocks: CheckpointBlocks,
 ) -> Result<(), String> {
-    let Some(place) = log.journal().cloned() else {
-        return Err("it is not kept on disk".to_owned());
+    let Some(journal) = log.journal().cloned() else {
+        return Err("it has no journal".to_owned());
     };
     for tries in 1..=COPY_TRIES_MAX {
-        let (moment, mut snapshot) = begin(&raft, &log, &place).await?;
+        let (checkpoint, mut snapshot) = begin(&raft, &log, &journal).await?;
         let pause = (tries < COPY_TRIES_MAX).then_some(CHUNK_PAUSE);
-        if !copy_state(place.group, &mut *snapshot, &blocks, pause).await? {
+        if !copy_state(journal.group, &mut *snapshot, &blocks, pause).await? {
             continue;
         }
-        for record in moment.records() {
-            blocks.write(place.group, &record).await?;
+        for record in checkpoint.records() {
+            blocks.write(journal.group, &record).await?;
         }
-        if let Some(intact) = place.intact() {
-            blocks.write(place.group, &Record::Intact(intact)).await?;
+        if let Some(intact) = journal.intact() {
+            blocks.write(journal.group, &Record::Intact(intact)).await?;
         }
         return Ok(());
     }
@@ -51,19 +51,19 @@ pub(super) async fn copy(
 async fn begin(
     raft: &Raft,
     log: &SharedLog,
-    place: &GroupJournal,
+    journal: &GroupJournal,
 ) -> Result<(GroupCheckpoint, Box<dyn DynSnapshot>), String> {
     loop {
-        let (log, place) = (log.clone(), place.clone());
+        let (log, journal) = (log.clone(), journal.clone());
         let begun = raft.with_state_machine(move |adapter| {
-            let is_calm = !place.has_arriving();
+            let is_idle = !journal.has_arriving();
             let begin = || {
                 (
-                    GroupCheckpoint::of(adapter, &log, &place),
+                    GroupCheckpoint::of(adapter, &log, &journal),
                     adapter.snapshot(),
                 )
             };
-            Box::pin(ready(is_calm.then(begin)))
+            Box::pin(ready(is_idle.then(begin)))
         });
         match begun.await.map_err(|error| error.to_string())? {
             Some(begun) => return Ok(begun),
@@ -84,8 +84,8 @@ struct GroupCheckpoint {
 
 impl GroupCheckpoint {
     fn of(adapter: &StateMachineAdapter, log: &SharedLog, journal: &GroupJournal) -> Self {
-        let (time_millis, meta) = adapter.standing();
-        let (vote, committed, entries) = log.behind(meta.last_log_id);
+        let (time_millis, meta) = adapter.position();
+        let (vote, committed, entries) = log.state_after(meta.last_log_id);
         let state = SnapshotPosition {
             through: journal.writer.last(),
             time_millis,

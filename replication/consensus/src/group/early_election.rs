@@ -26,7 +26,7 @@ pub(super) async fn run(member: &GroupRpcHandler, query: &PeerQuery) {
     loop {
         let is_in_time = member.last_contact.since() < query.lease + 2 * TURN_TIME;
         if is_in_time && election_order(member, query).is_some() {
-            stand(member, query).await;
+            campaign(member, query).await;
         }
         let lease_left = query.lease.checked_sub(member.last_contact.since());
         let pause = lease_left.unwrap_or(query.lease);
@@ -36,7 +36,7 @@ pub(super) async fn run(member: &GroupRpcHandler, query: &PeerQuery) {
 
 /// Stands for election in this member's turns, as long as the leader is gone. Turns count from the end of the lease, which is
 /// nearly the same moment for all followers.
-async fn stand(member: &GroupRpcHandler, query: &PeerQuery) {
+async fn campaign(member: &GroupRpcHandler, query: &PeerQuery) {
     for attempt in 0..ATTEMPTS {
         let Some((before, followers)) = election_order(member, query) else {
             return;
@@ -58,8 +58,8 @@ fn election_order(member: &GroupRpcHandler, query: &PeerQuery) -> Option<(u32, u
     let leader = metrics.current_leader.filter(is_gone)?;
     let voters = metrics.membership_config.membership().voter_ids();
     let followers: Vec<u64> = voters.filter(|id| *id != leader).collect();
-    let place = followers.iter().position(|id| *id == query.node)?;
+    let rank = followers.iter().position(|id| *id == query.node)?;
     // The order differs between groups, so that the groups of a dead server get different leaders.
-    let before = (place + query.group as usize) % followers.len();
+    let before = (rank + query.group as usize) % followers.len();
     Some((before as u32, followers.len() as u32))
 }

@@ -25,7 +25,7 @@ use crate::monotonic_clock;
 use crate::rpc::Rpc;
 use crate::transport::Lane;
 use crate::types::{LogId, Types};
-use crate::wire::{Reply, Request, Standing};
+use crate::wire::{Reply, Request, VoterState};
 
 /// After a power loss of a majority, the other members have this many leases to answer: one of them may have a longer log.
 const ANSWER_LEASES: u32 = 4;
@@ -105,18 +105,18 @@ impl PeerQuery {
         false
     }
 
-    async fn ask(&self, voters: &[BTreeSet<u64>]) -> BTreeMap<u64, Standing> {
+    async fn ask(&self, voters: &[BTreeSet<u64>]) -> BTreeMap<u64, VoterState> {
         let others: BTreeSet<u64> = voters.iter().flatten().copied().collect();
         let others = others.into_iter().filter(|id| *id != self.node);
         let ask = async |id| {
-            let asked = self
+            let reply = self
                 .rpc
                 .call(id, Lane::Urgent, self.group, Request::Ask, self.lease);
-            (id, asked.await)
+            (id, reply.await)
         };
         let answers = others.map(ask).collect::<FuturesUnordered<_>>();
         let answers = answers.filter_map(async |(id, answer)| match answer {
-            Ok(Reply::Standing(standing)) => Some((id, standing)),
+            Ok(Reply::VoterState(state)) => Some((id, state)),
             _ => None,
         });
         answers.collect().await
@@ -142,7 +142,7 @@ impl Recovering {
     fn floor(
         &self,
         voters: &[BTreeSet<u64>],
-        answers: &BTreeMap<u64, Standing>,
+        answers: &BTreeMap<u64, VoterState>,
     ) -> Option<Option<LogId>> {
         let has_answered = |id: &u64| *id == self.node || answers.contains_key(id);
         let recovers =
@@ -205,16 +205,16 @@ mod tests {
             ),
         ];
         for (voters, answers, expected) in cases {
-            let standing = |(id_, last, recovers): &(u64, u64, bool)| {
-                let standing = Standing {
+            let state = |(id_, last, recovers): &(u64, u64, bool)| {
+                let state = VoterState {
                     vote: Vote::new(1, 1),
                     last: id(*last),
                     leads: false,
                     recovers: *recovers,
                 };
-                (*id_, standing)
+                (*id_, state)
             };
-            let answered = answers.iter().map(standing).collect();
+            let answered = answers.iter().map(state).collect();
             let waits = [(false, false), (true, false), (true, true)];
             let floors = waits.map(|(has_waited, has_waited_long)| {
                 let recovering = Recovering {

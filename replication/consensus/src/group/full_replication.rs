@@ -18,36 +18,38 @@ pub(crate) struct FullReplicationRequest {
 }
 
 /// Serves callers until the group stops. It does not watch the metrics while no caller waits.
-pub(crate) async fn run(raft: Raft, mut orders: mpsc::UnboundedReceiver<FullReplicationRequest>) {
+pub(crate) async fn run(raft: Raft, mut requests: mpsc::UnboundedReceiver<FullReplicationRequest>) {
     let mut metrics = raft.metrics();
     let mut waiting: Vec<FullReplicationRequest> = Vec::new();
     loop {
         if waiting.is_empty() {
-            match orders.recv().await {
-                Some(order) => waiting.push(order),
+            match requests.recv().await {
+                Some(request) => waiting.push(request),
                 None => return,
             }
         }
-        while let Ok(order) = orders.try_recv() {
-            waiting.push(order);
+        while let Ok(request) = requests.try_recv() {
+            waiting.push(request);
         }
-        let held = replicated_to_all(&metrics.borrow_watched());
-        let is_settled = |order: &FullReplicationRequest| {
-            held.as_ref().map_or(true, |held| order.index <= *held)
+        let replicated = replicated_to_all(&metrics.borrow_watched());
+        let is_settled = |request: &FullReplicationRequest| {
+            replicated
+                .as_ref()
+                .map_or(true, |replicated| request.index <= *replicated)
         };
         let (settled, left): (Vec<_>, Vec<_>) = waiting.into_iter().partition(is_settled);
         waiting = left;
-        for order in settled {
-            let _caller_left = order.reply.send(held.clone().map(|_| ()));
+        for request in settled {
+            let _caller_left = request.reply.send(replicated.clone().map(|_| ()));
         }
-        waiting.retain(|order| !order.reply.is_closed());
+        waiting.retain(|request| !request.reply.is_closed());
         if waiting.is_empty() {
             continue;
         }
         tokio::select! {
             changed = metrics.changed() => if changed.is_err() { return },
-            order = orders.recv() => match order {
-                Some(order) => waiting.push(order),
+            request = requests.recv() => match request {
+                Some(request) => waiting.push(request),
                 None => return,
             },
         }
@@ -64,6 +66,6 @@ fn replicated_to_all(metrics: &RaftMetrics<Types>) -> Result<u64, ReadError> {
     let membership = metrics.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     // For the leader itself, too, only entries on its disk count.
-    let held = voters.into_iter().map(|voter| matched(metrics, voter));
-    Ok(held.min().flatten().unwrap_or(0))
+    let replicated = voters.into_iter().map(|voter| matched(metrics, voter));
+    Ok(replicated.min().flatten().unwrap_or(0))
 }

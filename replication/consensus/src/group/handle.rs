@@ -47,7 +47,7 @@ pub struct GroupHandle<S: StateMachine> {
     pub(super) lease: mpsc::UnboundedSender<ReadIndexReply>,
     pub(super) hold: mpsc::UnboundedSender<FullReplicationRequest>,
     pub(super) change: mpsc::UnboundedSender<MembershipRequest>,
-    pub(super) held: Arc<AtomicUsize>,
+    pub(super) waiting_bytes: Arc<AtomicUsize>,
     pub(super) applied: watch::Receiver<u64>,
     pub(super) status: watch::Receiver<Status>,
     pub(super) last_contact: LastContact,
@@ -65,7 +65,7 @@ impl<S: StateMachine> Clone for GroupHandle<S> {
             lease: self.lease.clone(),
             hold: self.hold.clone(),
             change: self.change.clone(),
-            held: Arc::clone(&self.held),
+            waiting_bytes: Arc::clone(&self.waiting_bytes),
             applied: self.applied.clone(),
             status: self.status.clone(),
             last_contact: self.last_contact.clone(),
@@ -135,24 +135,24 @@ impl<S: StateMachine> GroupHandle<S> {
             let bytes = bytes.len();
             return refuse(context, ProposeError::TooLong { bytes });
         }
-        let Some(held) = ProposalBytes::take(&self.held, bytes.len()) else {
+        let Some(reserved) = ProposalBytes::take(&self.waiting_bytes, bytes.len()) else {
             return refuse(context, ProposeError::Busy);
         };
         let (reply, answer) = oneshot::channel();
-        let asked = ProposalReply::<S> {
+        let caller = ProposalReply::<S> {
             context,
             reply,
-            held,
+            reserved,
         };
         let waiting = WaitingProposal {
-            caller: Box::new(asked),
+            caller: Box::new(caller),
             term,
         };
         match self.submit.send(Submission { bytes, waiting }) {
             Ok(()) => Ok(answer),
             Err(unsent) => {
-                let asked = ProposalReply::<S>::of(unsent.0.waiting.caller);
-                refuse(asked.context, ProposeError::Stopped)
+                let caller = ProposalReply::<S>::of(unsent.0.waiting.caller);
+                refuse(caller.context, ProposeError::Stopped)
             }
         }
     }
@@ -190,10 +190,10 @@ impl<S: StateMachine> GroupHandle<S> {
     /// Waits until every current voter of the group is known to have the committed entry at `index`. It waits as long as a
     /// voter is unreachable. Only a leader can answer.
     pub async fn wait_held(&self, index: u64) -> Result<(), ReadError> {
-        let (reply, held) = oneshot::channel();
+        let (reply, replicated) = oneshot::channel();
         let order = FullReplicationRequest { index, reply };
         self.hold.send(order).map_err(|_| ReadError::Stopped)?;
-        held.await.unwrap_or(Err(ReadError::Stopped))
+        replicated.await.unwrap_or(Err(ReadError::Stopped))
     }
 
     /// Returns the group's status as this member knows it. Counters may be 50 ms old; leader and membership are current.

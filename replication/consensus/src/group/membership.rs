@@ -40,14 +40,16 @@ pub(crate) struct MembershipRequest {
 pub(crate) async fn run(
     raft: Raft,
     (node, lease): (u64, Duration),
-    mut orders: mpsc::UnboundedReceiver<MembershipRequest>,
+    mut requests: mpsc::UnboundedReceiver<MembershipRequest>,
 ) {
-    while let Some(order) = orders.recv().await {
+    while let Some(request) = requests.recv().await {
         let raft = raft.clone();
         task::spawn(async move {
-            let change = carry_out(&raft, (node, lease), order.change);
-            let done = tokio::time::timeout(order.time_limit, change).await;
-            let _caller_left = order.reply.send(done.unwrap_or(Err(ChangeError::TimedOut)));
+            let change = execute(&raft, (node, lease), request.change);
+            let done = tokio::time::timeout(request.time_limit, change).await;
+            let _caller_left = request
+                .reply
+                .send(done.unwrap_or(Err(ChangeError::TimedOut)));
         });
     }
 }
@@ -80,7 +82,7 @@ fn unfinished(metrics: &RaftMetrics<Types>) -> Option<BTreeSet<u64>> {
     }
 }
 
-async fn carry_out(
+async fn execute(
     raft: &Raft,
     (node, lease): (u64, Duration),
     change: MembershipChange,
@@ -144,8 +146,8 @@ async fn transfer(raft: &Raft, (node, lease): (u64, Duration), to: u64) -> Resul
         return Ok(());
     }
     let term = raft.metrics().borrow_watched().current_term;
-    let asked = raft.trigger().transfer_leader(to).await;
-    asked.map_err(|_| ChangeError::Stopped)?;
+    let triggered = raft.trigger().transfer_leader(to).await;
+    triggered.map_err(|_| ChangeError::Stopped)?;
     // The caller has its own timeout, which may end the wait sooner.
     let undoing = task::spawn(take_back(raft.clone(), (term, to), TRANSFER_LEASES * lease));
     let wait = raft.wait(None);

@@ -100,16 +100,16 @@ impl GroupStart {
 pub(crate) fn start<'a>(
     rpc: &'a Rc<Rpc>,
     start: (GroupStart, Box<dyn DynStateMachine>),
-    remembered: (PersistentState, Option<GroupJournal>),
+    persistent: (PersistentState, Option<GroupJournal>),
     ends: HandleReceivers,
 ) -> LocalBoxFuture<'a, Result<RunningGroup, StartError>> {
-    begin(rpc, start, remembered, ends).boxed_local()
+    begin(rpc, start, persistent, ends).boxed_local()
 }
 
 async fn begin(
     rpc: &Rc<Rpc>,
     (start, machine): (GroupStart, Box<dyn DynStateMachine>),
-    (memory, place): (PersistentState, Option<GroupJournal>),
+    (persistent, journal): (PersistentState, Option<GroupJournal>),
     ends: HandleReceivers,
 ) -> Result<RunningGroup, StartError> {
     let GroupStart {
@@ -124,12 +124,17 @@ async fn begin(
     let tickets = WaitingRounds::default();
     let waiting = Rc::clone(&tickets);
     let appended = move |ticket| state_machine_adapter::appended(&waiting, ticket);
-    let (had, recovers) = (memory.had, memory.has_forgotten);
+    let (had, recovers) = (persistent.had, persistent.has_forgotten);
     #[cfg(feature = "mutants")]
     let recovers = recovers && !mutant::is(Mutant::ForgetfulVoter);
-    let votes = memory.vote.is_none() && !recovers;
-    let standing = (memory.time_millis, memory.meta.clone());
-    let log = SharedLog::new((node, ends.single_voter.clone()), memory, place, appended);
+    let votes = persistent.vote.is_none() && !recovers;
+    let position = (persistent.time_millis, persistent.meta.clone());
+    let log = SharedLog::new(
+        (node, ends.single_voter.clone()),
+        persistent,
+        journal,
+        appended,
+    );
     let peers = PeerFactory {
         rpc: Rc::clone(rpc),
         group,
@@ -139,7 +144,7 @@ async fn begin(
         log_bytes_max: config.log_bytes_max,
     };
     let adapter = StateMachineAdapter::new(
-        (machine, standing),
+        (machine, position),
         log.clone(),
         Rc::clone(&tickets),
         ends.applied.clone(),
@@ -201,7 +206,7 @@ fn spawn_tasks(
         early_election::run(&candidate, &query).await;
     };
     let publishing = status::publish(raft.clone(), log, ends.status, move || {
-        member.receiver.tidy();
+        member.receiver.expire_idle();
     });
     vec![
         task::spawn(ticking),
@@ -221,7 +226,7 @@ impl RunningGroup {
     /// Stops the group on this node. Waiting callers get an error that the outcome is unknown. If the member has left the
     /// group, returns the state that must be remembered.
     pub(crate) async fn stop(self) -> Option<FormerState> {
-        self.rpc.shut(self.group);
+        self.rpc.unregister(self.group);
         for task in &self.tasks {
             task.abort();
         }
@@ -233,7 +238,7 @@ impl RunningGroup {
     /// Returns the proposals in the log after the last applied entry. They may have been committed.
     pub(crate) fn unapplied(&self) -> Vec<CommittedEntry<()>> {
         let applied = self.raft.metrics().borrow_watched().last_applied;
-        let (_, _, entries) = self.log.behind(applied);
+        let (_, _, entries) = self.log.state_after(applied);
         let proposed = entries.into_iter().filter_map(|entry| match entry.payload {
             EntryPayload::Normal(round) => Some(CommittedEntry {
                 index: entry.log_id.index,
@@ -279,7 +284,7 @@ pub(crate) fn channels<S: StateMachine>(
         lease,
         hold,
         change,
-        held: Default::default(),
+        waiting_bytes: Default::default(),
         applied: applied_seen,
         status: status_seen,
         last_contact: last_contact.clone(),

@@ -63,8 +63,8 @@ impl ReadIndexer {
                 LinearizerOption::new(Some(self.lease), false).with_wait_timeout(Duration::ZERO)
             }
         };
-        let asked = self.raft.get_read_linearizer(policy);
-        match tokio::time::timeout(self.time_limit, asked).await {
+        let linearizer = self.raft.get_read_linearizer(policy);
+        match tokio::time::timeout(self.time_limit, linearizer).await {
             Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
             Ok(Err(RaftError::APIError(error))) => Err(self.refused(&error)),
             Ok(Err(RaftError::Fatal(_))) => Err(ReadError::Stopped),

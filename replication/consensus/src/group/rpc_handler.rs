@@ -23,7 +23,7 @@ use crate::rpc::RpcHandler;
 use crate::snapshot_transfer::{TransferEnd, TransferReceiver};
 use crate::state_machine_adapter::{Raft, SnapshotContent};
 use crate::types::{LogId, Types, Vote};
-use crate::wire::{Begin, RefusedRequest, Reply, Request, Standing};
+use crate::wire::{Begin, RefusedRequest, Reply, Request, VoterState};
 
 /// Serves the requests that other members of a group send to this one.
 pub(crate) struct GroupRpcHandler {
@@ -87,7 +87,7 @@ impl GroupRpcHandler {
             {
                 Err(RefusedRequest::Failed)
             }
-            Request::Ask => Ok(Reply::Standing(Standing {
+            Request::Ask => Ok(Reply::VoterState(VoterState {
                 vote: self.vote(),
                 last: self.log.last(),
                 leads: { self.raft.server_metrics().borrow_watched().state }.is_leader(),
@@ -99,10 +99,10 @@ impl GroupRpcHandler {
                 voted.await.map(Reply::Voted)
             }
             Request::Transfer(transfer) => {
-                let handed = self.raft.handle_transfer_leader(transfer);
-                handed
+                let transferred = self.raft.handle_transfer_leader(transfer);
+                transferred
                     .await
-                    .map(Reply::Handed)
+                    .map(Reply::Transferred)
                     .map_err(|_| RefusedRequest::Failed)
             }
             Request::Begin(begin) => self.begin(from, *begin).await,
@@ -214,7 +214,7 @@ impl GroupRpcHandler {
         transfer: u64,
         chunks: u64,
     ) -> Result<Reply, RefusedRequest> {
-        let (begin, taken) = match self.receiver.end(from, transfer, chunks) {
+        let (begin, receiver) = match self.receiver.end(from, transfer, chunks) {
             TransferEnd::Install { begin, import } => (begin, import),
             TransferEnd::Installing => return Ok(Reply::Next { number: chunks }),
             TransferEnd::Installed => return Ok(Reply::Ended { vote: self.vote() }),
@@ -225,7 +225,7 @@ impl GroupRpcHandler {
             meta: begin.meta,
             snapshot: SnapshotContent::Import {
                 time_millis: begin.time_millis,
-                taken,
+                receiver,
             },
         };
         let installed = self.raft.install_full_snapshot(vote, snapshot).await;

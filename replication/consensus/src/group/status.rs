@@ -84,7 +84,7 @@ impl Status {
     }
 
     /// Returns the status without the time of the last heartbeat.
-    fn beside_beats(&self) -> Self {
+    fn without_heartbeats(&self) -> Self {
         Self {
             quorum_acked: None,
             ..self.clone()
@@ -152,10 +152,10 @@ pub(crate) async fn publish(
         let now = Status::of(&all.borrow_watched(), log.bytes());
         let stopped = now.role == Role::Stopped;
         // A heartbeat alone does not wake the receivers.
-        status.send_if_modified(|told| {
-            let is_news = now.beside_beats() != told.beside_beats();
-            *told = now;
-            is_news
+        status.send_if_modified(|published| {
+            let has_changed = now.without_heartbeats() != published.without_heartbeats();
+            *published = now;
+            has_changed
         });
         each();
         if stopped || all.changed().await.is_err() {

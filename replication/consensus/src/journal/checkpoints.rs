@@ -71,7 +71,7 @@ impl CheckpointBlocks {
 
 impl Checkpoints {
     /// Writes a checkpoint whenever the journal has grown enough, until the node ends.
-    pub(super) async fn run(self, host: Weak<impl CheckpointSource>) {
+    pub(super) async fn run(self, source: Weak<impl CheckpointSource>) {
         let after_bytes = self.durability.checkpoint_after_bytes;
         let mut trigger = CheckpointTrigger::new(after_bytes, self.found_bytes);
         loop {
@@ -80,15 +80,17 @@ impl Checkpoints {
                 return;
             }
             let written_bytes = self.writer.written_bytes();
-            let Some(host) = host.upgrade() else { return };
-            while host.is_starting() {
+            let Some(source) = source.upgrade() else {
+                return;
+            };
+            while source.is_starting() {
                 sleep(CHUNK_PAUSE).await;
             }
-            match self.save(&*host).await {
+            match self.save(&*source).await {
                 Ok(bytes) => trigger.saved(written_bytes, bytes),
                 Err(reason) => {
                     (self.durability.notice)(CheckpointTrigger::failure_notice(&reason));
-                    drop(host);
+                    drop(source);
                     sleep(CheckpointTrigger::RETRY_PAUSE).await;
                 }
             }
@@ -96,7 +98,7 @@ impl Checkpoints {
     }
 
     /// Writes a checkpoint, and returns its length in bytes.
-    async fn save(&self, host: &impl CheckpointSource) -> Result<u64, String> {
+    async fn save(&self, source: &impl CheckpointSource) -> Result<u64, String> {
         let sequence = self.writer.last();
         let (blocks, queue) = mpsc::channel(1);
         let (done, written) = oneshot::channel();
@@ -108,7 +110,7 @@ impl Checkpoints {
         };
         let thread = Thread::start("image".to_owned(), 0, write);
         let _writing = CheckpointThread(thread.map_err(|error| error.to_string())?);
-        let copied = self.copy(host, &CheckpointBlocks(blocks)).await;
+        let copied = self.copy(source, &CheckpointBlocks(blocks)).await;
         let written = written.await;
         let written = written.map_err(|_| "its thread ended in a panic".to_owned())?;
         let bytes = written.map_err(|error| error.to_string());
@@ -120,26 +122,28 @@ impl Checkpoints {
     /// Copies the node's metadata and all its groups.
     async fn copy(
         &self,
-        host: &impl CheckpointSource,
+        source: &impl CheckpointSource,
         blocks: &CheckpointBlocks,
     ) -> Result<(), String> {
-        blocks.write(0, &Record::Metadata(host.metadata())).await?;
-        for (group, left) in host.left() {
+        blocks
+            .write(0, &Record::Metadata(source.metadata()))
+            .await?;
+        for (group, left) in source.left() {
             blocks.write(group, &Record::Left(left)).await?;
         }
-        for group in host.groups() {
+        for group in source.groups() {
             // If a group has ended meanwhile, a later record says so.
-            if let Some(copying) = host.copy(group, blocks.clone())
+            if let Some(copying) = source.copy(group, blocks.clone())
                 && let Err(reason) = copying.await
-                && host.groups().contains(&group)
+                && source.groups().contains(&group)
             {
                 return Err(format!("group {group}: {reason}"));
             }
         }
         // A checkpoint must not be newer than the log. This record is synced whatever the policy, and so are all before it.
-        let last = self.writer.append(0, &Record::Metadata(host.metadata()));
-        let safe = self.writer.safe(last).await;
-        safe.map_err(|error| error.to_string())?;
+        let last = self.writer.append(0, &Record::Metadata(source.metadata()));
+        let durable = self.writer.wait_durable(last).await;
+        durable.map_err(|error| error.to_string())?;
         blocks.send(None).await
     }
 }

@@ -93,7 +93,7 @@ impl GroupJournal {
     }
 
     /// Replaces the group's state in the journal by a complete snapshot. Returns when it is durable.
-    pub(crate) async fn keep(
+    pub(crate) async fn save_snapshot(
         &self,
         mut snapshot: Box<dyn DynSnapshot>,
         state: &SnapshotPosition,
@@ -106,10 +106,10 @@ impl GroupJournal {
                 ));
             }
             let mark = self.append(&Record::Chunk(chunk));
-            self.writer.room(mark).await?;
+            self.writer.wait_for_room(mark).await?;
         }
         let whole = Record::State(Box::new(state.clone()));
-        self.writer.safe(self.append(&whole)).await
+        self.writer.wait_durable(self.append(&whole)).await
     }
 }
 
@@ -123,10 +123,10 @@ pub(crate) struct SnapshotReceiver {
 struct IncomingSnapshot(GroupJournal);
 
 impl IncomingSnapshot {
-    fn begin(place: &GroupJournal) -> Self {
-        place.arriving.set(place.arriving.get() + 1);
-        place.append(&Record::Begin);
-        Self(place.clone())
+    fn begin(journal: &GroupJournal) -> Self {
+        journal.arriving.set(journal.arriving.get() + 1);
+        journal.append(&Record::Begin);
+        Self(journal.clone())
     }
 }
 
@@ -138,8 +138,11 @@ impl Drop for IncomingSnapshot {
 
 impl SnapshotReceiver {
     /// Begins an empty snapshot. Chunks of an earlier, incomplete one are dropped.
-    pub(crate) fn begin(import: Box<dyn DynSnapshotImport>, place: Option<&GroupJournal>) -> Self {
-        let arriving = place.map(IncomingSnapshot::begin);
+    pub(crate) fn begin(
+        import: Box<dyn DynSnapshotImport>,
+        journal: Option<&GroupJournal>,
+    ) -> Self {
+        let arriving = journal.map(IncomingSnapshot::begin);
         Self { import, arriving }
     }
 
@@ -147,11 +150,11 @@ impl SnapshotReceiver {
     pub(crate) async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
         // The record is appended before the first await, because another snapshot may begin meanwhile.
         let record = Record::Chunk(chunk.clone());
-        let place = self.arriving.as_ref().map(|arriving| &arriving.0);
-        let appended = place.map(|place| (place, place.append(&record)));
+        let journal = self.arriving.as_ref().map(|arriving| &arriving.0);
+        let appended = journal.map(|journal| (journal, journal.append(&record)));
         self.import.take(chunk).await?;
-        if let Some((place, mark)) = appended {
-            let room = place.writer.room(mark).await;
+        if let Some((journal, mark)) = appended {
+            let room = journal.writer.wait_for_room(mark).await;
             room.map_err(|error| error.to_string())?;
         }
         Ok(())

@@ -30,7 +30,7 @@ const CHUNKS_AHEAD: u64 = 64;
 
 const NOTICES: DiskNotices = DiskNotices {
     full: "there is no room on the disk for another segment of the log",
-    failed: "this server gives no votes and acknowledges nothing from now on",
+    failed: "this server no longer votes and acknowledges no writes",
 };
 
 type Log = GroupCommit<Arc<Disk>, Signals>;
@@ -69,8 +69,8 @@ impl LogWriter {
         durability: &Durability,
         is_full: Arc<AtomicBool>,
     ) -> (Rc<Self>, LogCommitter) {
-        let (told, progress) = watch::channel(());
-        let told = Arc::new(told);
+        let (sender, progress) = watch::channel(());
+        let sender = Arc::new(sender);
         let rules = CommitRules {
             policy: durability.sync,
             is_written_by_committer: true,
@@ -78,7 +78,7 @@ impl LogWriter {
         };
         let signals = Signals {
             work: Notify::new(),
-            progress: Arc::downgrade(&told),
+            progress: Arc::downgrade(&sender),
         };
         let log = Arc::new(GroupCommit::new(journal, rules, signals));
         let writer = Self {
@@ -91,7 +91,7 @@ impl LogWriter {
             disk,
             schedule: CommitSchedule::new(NOTICES, Arc::clone(&durability.notice)),
             is_full,
-            _progress: told,
+            _progress: sender,
         };
         (Rc::new(writer), committer)
     }
@@ -149,7 +149,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// When a fault prevents that.
-    pub(crate) async fn safe(&self, mark: LogMark) -> io::Result<()> {
+    pub(crate) async fn wait_durable(&self, mark: LogMark) -> io::Result<()> {
         let decide = || self.log.progress().decide(mark);
         self.wait_until(|| decide() != ReleaseDecision::Later)
             .await?;
@@ -166,10 +166,10 @@ impl LogWriter {
     /// Delays the sender of a snapshot while its chunks are far ahead of the disk.
     ///
     /// # Errors
-    /// As [`Self::safe`].
-    pub(crate) async fn room(&self, mark: LogMark) -> io::Result<()> {
+    /// As [`Self::wait_durable`].
+    pub(crate) async fn wait_for_room(&self, mark: LogMark) -> io::Result<()> {
         let written = mark.written.saturating_sub(CHUNKS_AHEAD);
-        self.safe(LogMark { written, synced: 0 }).await
+        self.wait_durable(LogMark { written, synced: 0 }).await
     }
 
     /// Waits for a permanent fault, and returns its cause.
@@ -184,8 +184,8 @@ impl LogWriter {
 
     /// Notifies openraft once the records of `mark` are durable. Within a group no later mark may become durable before an
     /// earlier one.
-    pub(crate) fn when_durable(&self, mark: LogMark, kept: IOFlushed<Types>) {
-        self.waiting.borrow_mut().push_back((mark, kept));
+    pub(crate) fn when_durable(&self, mark: LogMark, callback: IOFlushed<Types>) {
+        self.waiting.borrow_mut().push_back((mark, callback));
     }
 
     /// Notifies the waiting callbacks, as long as the writer lives.
@@ -198,8 +198,8 @@ impl LogWriter {
             let waiting = self.waiting.take().into_iter();
             let (over, waiting): (VecDeque<_>, VecDeque<_>) = waiting.partition(is_over);
             self.waiting.replace(waiting);
-            for (mark, kept) in over {
-                kept.io_completed(self.outcome(now.decide(mark)));
+            for (mark, callback) in over {
+                callback.io_completed(self.outcome(now.decide(mark)));
             }
         }
     }

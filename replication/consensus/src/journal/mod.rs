@@ -68,7 +68,7 @@ pub(crate) struct NodeJournal {
     /// Recovered groups that have not been started yet.
     persistent_states: RefCell<BTreeMap<u32, PersistentState>>,
     /// The journals of started groups.
-    places: RefCell<BTreeMap<u32, GroupJournal>>,
+    group_journals: RefCell<BTreeMap<u32, GroupJournal>>,
     tasks: [JoinHandle<()>; 2],
     committing: Thread,
 }
@@ -76,47 +76,47 @@ pub(crate) struct NodeJournal {
 impl NodeJournal {
     /// Continues a recovered journal.
     pub(crate) fn start(
-        kept: RecoveredJournal,
-        host: &Rc<impl CheckpointSource>,
+        recovered: RecoveredJournal,
+        source: &Rc<impl CheckpointSource>,
     ) -> Result<Self, StartError> {
-        let (store, found) = (kept.journal.store(), kept.journal.found());
+        let (store, found) = (recovered.journal.store(), recovered.journal.found());
         let (writer, committer) = LogWriter::new(
-            kept.journal,
-            std::sync::Arc::clone(&kept.disk),
-            &kept.durability,
-            kept.is_full,
+            recovered.journal,
+            std::sync::Arc::clone(&recovered.disk),
+            &recovered.durability,
+            recovered.is_full,
         );
         let written = writer.last();
-        if kept
+        if recovered
             .groups
             .values()
             .any(|persistent| persistent.through > written)
         {
             writer.append(0, &Record::Renewed);
         }
-        let sync = kept.durability.sync;
+        let sync = recovered.durability.sync;
         let checkpoints = Checkpoints {
             writer: Rc::clone(&writer),
-            disk: kept.disk,
+            disk: recovered.disk,
             store,
-            durability: kept.durability,
+            durability: recovered.durability,
             found_bytes: found.checkpoint_bytes,
         };
-        for group in kept.ended {
+        for group in recovered.ended {
             writer.append(group, &Record::Forget);
         }
         let committing = Thread::start("commit".to_owned(), 0, || Ok(committer.run()))?;
         let notifying = task::spawn(Rc::clone(&writer).notify());
-        let imaging = task::spawn(checkpoints.run(Rc::downgrade(host)));
+        let checkpointing = task::spawn(checkpoints.run(Rc::downgrade(source)));
         Ok(Self {
             writer,
-            metadata: RefCell::new(kept.metadata),
+            metadata: RefCell::new(recovered.metadata),
             sync,
             sync_time: Cell::default(),
-            boot: kept.boot,
-            persistent_states: RefCell::new(kept.groups),
-            places: RefCell::default(),
-            tasks: [notifying, imaging],
+            boot: recovered.boot,
+            persistent_states: RefCell::new(recovered.groups),
+            group_journals: RefCell::default(),
+            tasks: [notifying, checkpointing],
             committing,
         })
     }
@@ -130,10 +130,10 @@ impl NodeJournal {
     pub(crate) async fn save_metadata(&self, metadata: Bytes) -> io::Result<()> {
         self.metadata.replace(metadata.clone());
         let began = monotonic_clock::now();
-        let kept = self
+        let durable = self
             .writer
-            .safe(self.writer.append(0, &Record::Metadata(metadata)));
-        kept.await?;
+            .wait_durable(self.writer.append(0, &Record::Metadata(metadata)));
+        durable.await?;
         let took = monotonic_clock::now() - began;
         self.sync_time.set(Some(
             self.sync_time.get().map_or(took, |least| least.min(took)),
@@ -183,20 +183,22 @@ impl NodeJournal {
             true if persistent.intact.is_none() => journal.note_intact(Some(0)),
             _ => {}
         }
-        self.places.borrow_mut().insert(group, journal.clone());
+        self.group_journals
+            .borrow_mut()
+            .insert(group, journal.clone());
         (persistent, journal)
     }
 
     /// Records that a group has ended on this node for good, and that its state is dropped.
     pub(crate) fn forget(&self, group: u32) {
         self.persistent_states.borrow_mut().remove(&group);
-        self.places.borrow_mut().remove(&group);
+        self.group_journals.borrow_mut().remove(&group);
         self.writer.append(group, &Record::Forget);
     }
 
     /// Records that the node has left a group, and that its state is dropped.
     pub(crate) fn leave(&self, group: u32, left: FormerState) {
-        self.places.borrow_mut().remove(&group);
+        self.group_journals.borrow_mut().remove(&group);
         self.writer.append(group, &Record::Left(left));
     }
 }
@@ -204,7 +206,10 @@ impl NodeJournal {
 impl Drop for NodeJournal {
     /// Syncs all appended records, so the next start finds them even after a crash of the machine.
     fn drop(&mut self) {
-        self.places.take().values().for_each(GroupJournal::end);
+        self.group_journals
+            .take()
+            .values()
+            .for_each(GroupJournal::end);
         self.tasks.iter().for_each(JoinHandle::abort);
         self.writer.close();
         self.committing.join();

@@ -61,9 +61,9 @@ pub struct RecoveredJournal {
 impl RecoveredJournal {
     /// Returns the groups that the node had, and whether each had members yet.
     pub fn groups(&self) -> impl Iterator<Item = (u32, bool)> + '_ {
-        let is_founded = |memory: &PersistentState| memory.log.last().is_some();
+        let is_founded = |persistent: &PersistentState| persistent.log.last().is_some();
         let groups = self.groups.iter();
-        groups.map(move |(group, memory)| (*group, is_founded(memory)))
+        groups.map(move |(group, persistent)| (*group, is_founded(persistent)))
     }
 
     /// Returns a flag that is set while the disk is nearly full.
@@ -204,11 +204,11 @@ impl<R: Restore> JournalReplay<'_, R> {
         }
         if record == Record::Renewed {
             let groups = self.groups.values_mut();
-            groups.for_each(|memory| memory.through = 0);
+            groups.for_each(|persistent| persistent.through = 0);
             return Ok(());
         }
-        let memory = self.groups.get_mut(&group);
-        if sequence > 0 && memory.is_some_and(|memory| memory.has(sequence, &record)) {
+        let persistent = self.groups.get_mut(&group);
+        if sequence > 0 && persistent.is_some_and(|persistent| persistent.has(sequence, &record)) {
             return Ok(());
         }
         match record {
@@ -235,24 +235,24 @@ impl<R: Restore> JournalReplay<'_, R> {
 
     /// Applies a record to the persistent state of a group.
     fn change(&mut self, group: u32, record: Record) -> Result<(), String> {
-        let Some(memory) = self.groups.get_mut(&group) else {
+        let Some(persistent) = self.groups.get_mut(&group) else {
             self.headless.insert(group);
             return Ok(());
         };
         match record {
             // The vote in a checkpoint may be newer than that of a record read after it.
-            Record::Vote(vote) if memory.vote <= Some(vote) => memory.vote = Some(vote),
-            Record::Intact(since) => memory.intact = Some(since),
-            Record::Truncate { end } => memory.log.truncate(end),
+            Record::Vote(vote) if persistent.vote <= Some(vote) => persistent.vote = Some(vote),
+            Record::Intact(since) => persistent.intact = Some(since),
+            Record::Truncate { end } => persistent.log.truncate(end),
             Record::Entries { committed, entries } => {
-                let checked = memory.log.check(&entries);
+                let checked = persistent.log.check(&entries);
                 checked.map_err(|error| error.to_string())?;
-                memory.log.append(entries);
-                memory.apply(group, committed, self.restore)?;
+                persistent.log.append(entries);
+                persistent.apply(group, committed, self.restore)?;
             }
             Record::State(state) => {
                 self.restore.install(group)?;
-                memory.install(*state);
+                persistent.install(*state);
             }
             Record::Vote(_)
             | Record::Metadata(_)
@@ -407,16 +407,16 @@ mod tests {
             (vote(2), true),
             (Record::Truncate { end: 1 }, false),
         ] {
-            let mut memory = PersistentState {
+            let mut persistent = PersistentState {
                 vote: Some(Vote::new(1, 1)),
                 through: 9,
                 ..PersistentState::default()
             };
             if let Record::Entries { entries, .. } = entries(0, 4) {
-                memory.log.append(entries);
+                persistent.log.append(entries);
             }
-            assert_eq!(memory.has(9, &record), !is_behind, "{record:?}");
-            assert_eq!(memory.has(9, &Record::Begin), !is_behind, "{record:?}");
+            assert_eq!(persistent.has(9, &record), !is_behind, "{record:?}");
+            assert_eq!(persistent.has(9, &Record::Begin), !is_behind, "{record:?}");
         }
     }
 

@@ -23,7 +23,7 @@ pub(super) type Operations = Rc<RefCell<Vec<u64>>>;
 pub(super) struct OperationLog {
     pub(super) node: u64,
     pub(super) operations: Operations,
-    pub(super) book: Rc<RefCell<Referee>>,
+    pub(super) referee: Rc<RefCell<Referee>>,
 }
 
 /// The context of a proposal: a flag that is set when the proposal is in the leader's log.
@@ -52,10 +52,11 @@ impl StateMachine for OperationLog {
         entries: Vec<CommittedEntry<AppendedFlag>>,
     ) -> Result<Vec<Option<usize>>, String> {
         let mut answers = Vec::new();
-        let (mut operations, mut book) = (self.operations.borrow_mut(), self.book.borrow_mut());
+        let (mut operations, mut referee) =
+            (self.operations.borrow_mut(), self.referee.borrow_mut());
         for entry in entries {
             let position = operations.len();
-            book.entry(
+            referee.entry(
                 self.node,
                 entry.index,
                 position,
@@ -64,7 +65,7 @@ impl StateMachine for OperationLog {
             );
             for mut proposal in entry.proposals {
                 let (position, operation) = (operations.len(), proposal.bytes.get_u64_le());
-                book.applied(self.node, position, operation);
+                referee.applied(self.node, position, operation);
                 operations.push(operation);
                 answers.extend(proposal.context.map(|_| Some(position)));
             }
@@ -87,7 +88,7 @@ impl StateMachine for OperationLog {
     }
 
     async fn install(&mut self, import: Vec<u64>) -> Result<(), String> {
-        self.book.borrow_mut().installed(self.node, &import);
+        self.referee.borrow_mut().installed(self.node, &import);
         self.operations.replace(import);
         Ok(())
     }

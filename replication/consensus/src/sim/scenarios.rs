@@ -19,26 +19,26 @@ fn with_three<F>(config: Config, case: F)
 where
     F: AsyncFnOnce(&SimCluster) -> Result<(), String>,
 {
-    let outcome = in_cluster(1, None, config, async |world| {
-        world.found(3).await?;
-        world.write_one().await?;
-        case(&world).await?;
-        world.settle().await?;
-        world.book.borrow_mut().close()
+    let outcome = in_cluster(1, None, config, async |cluster| {
+        cluster.found(3).await?;
+        cluster.write_one().await?;
+        case(&cluster).await?;
+        cluster.settle().await?;
+        cluster.referee.borrow_mut().close()
     });
     outcome.expect("the case holds");
 }
 
-fn followers(world: &SimCluster) -> Vec<u64> {
-    let leader = world.leader().map(|member| member.id);
-    let ids = world.ids().into_iter();
+fn followers(cluster: &SimCluster) -> Vec<u64> {
+    let leader = cluster.leader().map(|member| member.id);
+    let ids = cluster.ids().into_iter();
     ids.filter(|id| Some(*id) != leader).collect()
 }
 
 #[test]
 fn one_founder_and_only_once() {
-    with_three(Config::default(), async |world| {
-        for member in world.all() {
+    with_three(Config::default(), async |cluster| {
+        for member in cluster.all() {
             let voters = BTreeMap::from([(member.id, String::new())]);
             let again = member.handle.bootstrap(voters).await;
             assert!(
@@ -52,30 +52,30 @@ fn one_founder_and_only_once() {
 
 #[test]
 fn a_silent_leader_is_replaced_after_its_lease_and_an_election_timeout() {
-    with_three(Config::default(), async |world| {
-        let old = world.leader().ok_or("no leader")?;
-        world.network.set_held(old.id, true);
+    with_three(Config::default(), async |cluster| {
+        let old = cluster.leader().ok_or("no leader")?;
+        cluster.network.set_held(old.id, true);
         let (began, config) = (Instant::now(), Config::default());
-        let new = || world.leader().filter(|leader| leader.id != old.id);
-        world.until("another leader", || new().is_some()).await?;
+        let new = || cluster.leader().filter(|leader| leader.id != old.id);
+        cluster.until("another leader", || new().is_some()).await?;
         let took = began.elapsed();
         // Each split vote takes another term, and another timeout.
         let terms = new().ok_or("gone")?.handle.status().term - old.handle.status().term;
         let longest = (1 + terms as u32) * config.election_max + config.heartbeat;
         assert!(took > config.election_max + config.heartbeat, "{took:?}");
         assert!(took < longest, "{took:?} for {terms} terms");
-        world.network.mend();
+        cluster.network.mend();
         Ok(())
     });
 }
 
 #[test]
 fn a_dead_leader_is_replaced_as_soon_as_its_lease_has_expired() {
-    with_three(Config::default(), async |world| {
-        let leader = world.leader().ok_or("no leader")?.id;
-        world.kill(leader).await;
+    with_three(Config::default(), async |cluster| {
+        let leader = cluster.leader().ok_or("no leader")?.id;
+        cluster.kill(leader).await;
         let began = Instant::now();
-        world.write_one().await?;
+        cluster.write_one().await?;
         let took = began.elapsed();
         let Config {
             heartbeat,
@@ -84,9 +84,9 @@ fn a_dead_leader_is_replaced_as_soon_as_its_lease_has_expired() {
         } = Config::default();
         assert!(took > lease - heartbeat, "{took:?}");
         assert!(took < lease + 2 * heartbeat, "{took:?}");
-        let new = world.start(None).await?;
-        world.admit(new).await?;
-        let status = world.leader().ok_or("no leader")?.handle.status();
+        let new = cluster.start(None).await?;
+        cluster.admit(new).await?;
+        let status = cluster.leader().ok_or("no leader")?.handle.status();
         let voters: BTreeSet<u64> = status.voters().collect();
         assert!(
             voters.contains(&new) && !voters.contains(&leader),
@@ -98,33 +98,33 @@ fn a_dead_leader_is_replaced_as_soon_as_its_lease_has_expired() {
 
 #[test]
 fn a_member_without_a_majority_refuses_and_recovers_without_a_hand() {
-    with_three(Config::default(), async |world| {
-        let leader = world.leader().ok_or("no leader")?;
-        world.cut_off(leader.id);
+    with_three(Config::default(), async |cluster| {
+        let leader = cluster.leader().ok_or("no leader")?;
+        cluster.cut_off(leader.id);
         let point = leader.handle.read_point(LeaderCheck::Confirm).await;
         assert_eq!(point, Err(ReadError::NoQuorum));
         sleep(2 * Config::default().election_max).await;
         let lease = leader.handle.read_point(LeaderCheck::Lease).await;
         assert!(lease.is_err(), "a lease that ran out: {lease:?}");
-        let operation = world.operation();
+        let operation = cluster.operation();
         let refused = leader.handle.propose(proposal(operation), None).await;
         assert!(
             matches!(refused, Err(ProposeError::NotLeader { .. })),
             "{refused:?}"
         );
-        world.network.mend();
-        world.write_one().await.map(|_| ())
+        cluster.network.mend();
+        cluster.write_one().await.map(|_| ())
     });
 }
 
 #[test]
 fn a_follower_cut_off_does_not_depose_the_leader_when_it_returns() {
-    with_three(Config::default(), async |world| {
-        let (leader, follower) = (world.leader().ok_or("no leader")?, followers(world)[0]);
+    with_three(Config::default(), async |cluster| {
+        let (leader, follower) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
         let term = leader.handle.status().term;
-        world.cut_off(follower);
+        cluster.cut_off(follower);
         sleep(Duration::from_secs(10)).await;
-        world.network.mend();
+        cluster.network.mend();
         sleep(Duration::from_secs(2)).await;
         let status = leader.handle.status();
         assert_eq!((status.role, status.term), (Role::Leader, term));
@@ -134,8 +134,8 @@ fn a_follower_cut_off_does_not_depose_the_leader_when_it_returns() {
 
 #[test]
 fn leadership_transfers_in_a_few_round_trips() {
-    with_three(Config::default(), async |world| {
-        let (leader, to) = (world.leader().ok_or("no leader")?, followers(world)[0]);
+    with_three(Config::default(), async |cluster| {
+        let (leader, to) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
         let began = Instant::now();
         let handed = leader.handle.transfer(to, TIMEOUT).await;
         assert_eq!(handed, Ok(()));
@@ -144,7 +144,7 @@ fn leadership_transfers_in_a_few_round_trips() {
             "{:?}",
             began.elapsed()
         );
-        let operation = world.operation();
+        let operation = cluster.operation();
         let refused = leader.handle.propose(proposal(operation), None).await;
         assert_eq!(refused, Err(ProposeError::NotLeader { leader: Some(to) }));
         let stranger = leader.handle.transfer(99, TIMEOUT).await;
@@ -155,14 +155,14 @@ fn leadership_transfers_in_a_few_round_trips() {
 
 #[test]
 fn a_leader_goes_on_serving_instead_of_transferring_to_a_silent_member() {
-    with_three(Config::default(), async |world| {
-        let (leader, to) = (world.leader().ok_or("no leader")?, followers(world)[0]);
+    with_three(Config::default(), async |cluster| {
+        let (leader, to) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
         let term = leader.handle.status().term;
-        world.network.set_held(to, true);
+        cluster.network.set_held(to, true);
         sleep(Config::default().election_max).await;
         let handed = leader.handle.transfer(to, TIMEOUT).await;
         assert_eq!(handed, Err(ChangeError::TimedOut));
-        world.write_one().await?;
+        cluster.write_one().await?;
         let status = leader.handle.status();
         assert_eq!((status.role, status.term), (Role::Leader, term));
         Ok(())
@@ -171,16 +171,16 @@ fn a_leader_goes_on_serving_instead_of_transferring_to_a_silent_member() {
 
 #[test]
 fn one_change_of_the_members_at_a_time() {
-    with_three(Config::default(), async |world| {
-        let (leader, follower) = (world.leader().ok_or("no leader")?, followers(world)[0]);
-        let learner = world.start(None).await?;
+    with_three(Config::default(), async |cluster| {
+        let (leader, follower) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
+        let learner = cluster.start(None).await?;
         let time_limit = Duration::from_secs(1);
         let added = leader.handle.add_learner(learner, "", time_limit).await;
         assert_eq!(added, Ok(()));
         // The voters of the new set cannot be reached, so the change stays in progress.
-        world.cut_off(follower);
-        let other = followers(world)[1];
-        world.cut_off(other);
+        cluster.cut_off(follower);
+        let other = followers(cluster)[1];
+        cluster.cut_off(other);
         let first = leader
             .handle
             .set_voters(BTreeSet::from([leader.id, learner]), time_limit);
@@ -194,15 +194,15 @@ fn one_change_of_the_members_at_a_time() {
             ),
             "{second:?}"
         );
-        world.network.mend();
-        world.admit(learner).await
+        cluster.network.mend();
+        cluster.admit(learner).await
     });
 }
 
 /// Kills a leader some time after it began to replace a voter by a learner.
-async fn die_while_changing(world: &SimCluster, after: Duration) -> Result<(), String> {
-    let (leader, other) = (world.leader().ok_or("no leader")?, followers(world)[0]);
-    let learner = world.start(None).await?;
+async fn die_while_changing(cluster: &SimCluster, after: Duration) -> Result<(), String> {
+    let (leader, other) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
+    let learner = cluster.start(None).await?;
     let time_limit = Duration::from_secs(1);
     let added = leader.handle.add_learner(learner, "", time_limit).await;
     assert_eq!(added, Ok(()));
@@ -212,20 +212,20 @@ async fn die_while_changing(world: &SimCluster, after: Duration) -> Result<(), S
     sleep(after).await;
     let id = leader.id;
     drop(leader);
-    world.kill(id).await;
+    cluster.kill(id).await;
     let _unknown = changed.await;
-    world.write_one().await?;
-    world
+    cluster.write_one().await?;
+    cluster
         .until("voters of one set", || {
-            let leader = world.leader();
+            let leader = cluster.leader();
             leader.is_some_and(|leader| !leader.handle.status().changing)
         })
         .await?;
-    let status = world.leader().ok_or("no leader")?.handle.status();
+    let status = cluster.leader().ok_or("no leader")?.handle.status();
     let is_out = |id: &u64| status.members.iter().all(|member| member.id != *id);
     // No member sends messages to a node that has left.
-    for id in world.ids().into_iter().filter(is_out) {
-        world.kill(id).await;
+    for id in cluster.ids().into_iter().filter(is_out) {
+        cluster.kill(id).await;
     }
     Ok(())
 }
@@ -234,18 +234,18 @@ async fn die_while_changing(world: &SimCluster, after: Duration) -> Result<(), S
 fn a_change_of_the_voters_that_its_leader_did_not_finish_is_finished_by_the_next() {
     for millis in 0..8 {
         let after = Duration::from_millis(millis);
-        with_three(Config::default(), async |world| {
-            die_while_changing(world, after).await
+        with_three(Config::default(), async |cluster| {
+            die_while_changing(cluster, after).await
         });
     }
 }
 
 /// Cuts off a follower until it lacks far more entries than the log has.
-async fn leave_behind(world: &SimCluster) -> Result<u64, String> {
-    let follower = followers(world)[0];
-    world.cut_off(follower);
+async fn leave_behind(cluster: &SimCluster) -> Result<u64, String> {
+    let follower = followers(cluster)[0];
+    cluster.cut_off(follower);
     for _ in 0..600 {
-        world.write_one().await?;
+        cluster.write_one().await?;
     }
     Ok(follower)
 }
@@ -257,22 +257,22 @@ fn members_drop_entries_that_all_have_and_keep_those_that_one_lacks() {
         log_bytes_keep: 64 << 10,
         ..Config::default()
     };
-    with_three(config, async |world| {
+    with_three(config, async |cluster| {
         let log_bytes = |id| {
-            world
+            cluster
                 .member(id)
                 .map_or(0, |it| it.handle.status().log_bytes)
         };
-        let follower = leave_behind(world).await?;
-        for id in world.ids().into_iter().filter(|id| *id != follower) {
+        let follower = leave_behind(cluster).await?;
+        for id in cluster.ids().into_iter().filter(|id| *id != follower) {
             assert!(log_bytes(id) > 32 << 10, "{id}: {}", log_bytes(id));
         }
-        world.settle().await?;
-        assert_eq!(world.book.borrow().installs, 0, "it came by entries");
+        cluster.settle().await?;
+        assert_eq!(cluster.referee.borrow().installs, 0, "it came by entries");
         for _ in 0..600 {
-            world.write_one().await?;
+            cluster.write_one().await?;
         }
-        for id in world.ids() {
+        for id in cluster.ids() {
             assert!(log_bytes(id) < 8 << 10, "{id}: {}", log_bytes(id));
         }
         Ok(())
@@ -281,9 +281,9 @@ fn members_drop_entries_that_all_have_and_keep_those_that_one_lacks() {
 
 #[test]
 fn a_lagging_member_gets_a_snapshot_over_a_bad_network() {
-    with_three(short_log(), async |world| {
-        let follower = leave_behind(world).await?;
-        let status = world.leader().ok_or("no leader")?.handle.status();
+    with_three(short_log(), async |cluster| {
+        let follower = leave_behind(cluster).await?;
+        let status = cluster.leader().ok_or("no leader")?.handle.status();
         assert!(
             status.log_bytes < 20 << 10,
             "the log takes {} bytes",
@@ -295,48 +295,48 @@ fn a_lagging_member_gets_a_snapshot_over_a_bad_network() {
             delay_max: Duration::from_millis(10),
             ..Faults::default()
         };
-        world.network.set_faults(faults);
-        world.network.mend();
-        let member = world.member(follower).ok_or("gone")?;
-        world
+        cluster.network.set_faults(faults);
+        cluster.network.mend();
+        let member = cluster.member(follower).ok_or("gone")?;
+        cluster
             .until("the follower has the state", || {
                 member.operations.borrow().len() > 600
             })
             .await?;
-        assert!(world.book.borrow().installs > 0, "it came by entries");
+        assert!(cluster.referee.borrow().installs > 0, "it came by entries");
         Ok(())
     });
 }
 
 #[test]
 fn a_new_member_gets_a_snapshot_and_not_the_old_log() {
-    with_three(Config::default(), async |world| {
+    with_three(Config::default(), async |cluster| {
         for _ in 0..50 {
-            world.write_one().await?;
+            cluster.write_one().await?;
         }
-        let leader = world.leader().ok_or("no leader")?;
-        let new = world.start(None).await?;
+        let leader = cluster.leader().ok_or("no leader")?;
+        let new = cluster.start(None).await?;
         let added = leader.handle.add_learner(new, "", TIMEOUT).await;
         assert_eq!(added, Ok(()));
-        let member = world.member(new).ok_or("gone")?;
-        world
+        let member = cluster.member(new).ok_or("gone")?;
+        cluster
             .until("the new member has the state", || {
                 member.operations.borrow().len() >= 50
             })
             .await?;
-        assert_eq!(world.book.borrow().installs, 1);
+        assert_eq!(cluster.referee.borrow().installs, 1);
         Ok(())
     });
 }
 
 #[test]
 fn a_damaged_snapshot_is_reported_and_retried_with_backoff() {
-    with_three(short_log(), async |world| {
-        let follower = leave_behind(world).await?;
+    with_three(short_log(), async |cluster| {
+        let follower = leave_behind(cluster).await?;
         let failures = Arc::new(Mutex::new(Vec::new()));
-        for member in world.all() {
+        for member in cluster.all() {
             let failures = Arc::clone(&failures);
-            member.host.set_snapshot_rules(SnapshotRules {
+            member.groups.set_snapshot_rules(SnapshotRules {
                 on_failure: Arc::new(move |failure| {
                     failures.lock().expect("no panic").push(failure);
                 }),
@@ -344,22 +344,22 @@ fn a_damaged_snapshot_is_reported_and_retried_with_backoff() {
             });
         }
         let damaged = 1.0;
-        world.network.set_faults(Faults {
+        cluster.network.set_faults(Faults {
             damaged,
             ..Faults::default()
         });
-        world.network.mend();
-        world
+        cluster.network.mend();
+        cluster
             .until("three failures", || {
                 failures.lock().expect("no panic").len() == 3
             })
             .await?;
-        assert_eq!(world.book.borrow().installs, 0);
+        assert_eq!(cluster.referee.borrow().installs, 0);
         // The other members continue to serve.
-        world.write_one().await?;
-        world.network.set_faults(Faults::default());
-        let member = world.member(follower).ok_or("gone")?;
-        world
+        cluster.write_one().await?;
+        cluster.network.set_faults(Faults::default());
+        let member = cluster.member(follower).ok_or("gone")?;
+        cluster
             .until("the follower has the state", || {
                 member.operations.borrow().len() > 600
             })
@@ -378,57 +378,62 @@ fn a_damaged_snapshot_is_reported_and_retried_with_backoff() {
 
 #[test]
 fn entries_written_during_a_snapshot_are_kept_for_its_receiver() {
-    with_three(short_log(), async |world| {
+    with_three(short_log(), async |cluster| {
         for _ in 0..600 {
-            world.write_one().await?;
+            cluster.write_one().await?;
         }
         let slow = Duration::from_millis(10);
-        world.network.set_faults(Faults {
+        cluster.network.set_faults(Faults {
             delay_min: slow,
             delay_max: slow,
             ..Faults::default()
         });
-        let leader = world.leader().ok_or("no leader")?;
-        let new = world.start(None).await?;
+        let leader = cluster.leader().ok_or("no leader")?;
+        let new = cluster.start(None).await?;
         let added = leader.handle.add_learner(new, "", TIMEOUT).await;
         assert_eq!(added, Ok(()));
-        let member = world.member(new).ok_or("gone")?;
+        let member = cluster.member(new).ok_or("gone")?;
         // More than the log normally keeps, and less than it may hold during a transfer.
         for _ in 0..7 {
-            let (operation, floor) = (world.operation(), world.book.borrow().floor());
+            let (operation, floor) = (cluster.operation(), cluster.referee.borrow().floor());
             let mut long = proposal(operation).to_vec();
             long.resize(1 << 10, 0);
             let answer = leader.handle.propose(long.into(), None).await;
-            world.book.borrow_mut().proposed(operation, floor, &answer);
+            cluster
+                .referee
+                .borrow_mut()
+                .proposed(operation, floor, &answer);
             assert!(member.operations.borrow().is_empty(), "it was copied soon");
         }
-        world
+        cluster
             .until("the new member has it all", || {
                 member.operations.borrow().len() > 607
             })
             .await?;
-        assert_eq!(world.book.borrow().installs, 1, "it was copied anew");
+        assert_eq!(cluster.referee.borrow().installs, 1, "it was copied anew");
         Ok(())
     });
 }
 
 #[test]
 fn a_leader_knows_when_an_entry_is_in_its_log_before_anybody_else_has_it() {
-    with_three(Config::default(), async |world| {
-        let leader = world.leader().ok_or("no leader")?;
-        world.cut_off(leader.id);
+    with_three(Config::default(), async |cluster| {
+        let leader = cluster.leader().ok_or("no leader")?;
+        cluster.cut_off(leader.id);
         let before = leader.handle.applied();
         let is_appended = Arc::new(AtomicBool::new(false));
         let context = Some(Arc::clone(&is_appended));
-        let answer = leader.handle.propose(proposal(world.operation()), context);
-        world
+        let answer = leader
+            .handle
+            .propose(proposal(cluster.operation()), context);
+        cluster
             .until("it is appended", || is_appended.load(Ordering::Relaxed))
             .await?;
         assert_eq!(leader.handle.applied(), before);
         // The other members elect a leader that never received the proposal.
         sleep(3 * Config::default().election_max).await;
-        world.network.mend();
-        world.write_one().await?;
+        cluster.network.mend();
+        cluster.write_one().await?;
         let lost = answer.await;
         assert!(lost.is_err(), "{lost:?}");
         Ok(())
@@ -437,18 +442,18 @@ fn a_leader_knows_when_an_entry_is_in_its_log_before_anybody_else_has_it() {
 
 #[test]
 fn full_replication_waits_for_the_missing_voter() {
-    with_three(Config::default(), async |world| {
-        let (leader, follower) = (world.leader().ok_or("no leader")?, followers(world)[0]);
-        world.cut_off(follower);
-        world.write_one().await?;
+    with_three(Config::default(), async |cluster| {
+        let (leader, follower) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
+        cluster.cut_off(follower);
+        cluster.write_one().await?;
         let index = leader.handle.applied();
         let held = leader.handle.wait_held(index);
         let early = tokio::time::timeout(Duration::from_secs(30), held).await;
         assert!(early.is_err(), "a majority is not all: {early:?}");
-        world.network.mend();
+        cluster.network.mend();
         let held = tokio::time::timeout(TIMEOUT, leader.handle.wait_held(index)).await;
         assert_eq!(held, Ok(Ok(())));
-        let other = world.member(follower).ok_or("gone")?;
+        let other = cluster.member(follower).ok_or("gone")?;
         let refused = other.handle.wait_held(index).await;
         let leader = Some(leader.id);
         assert_eq!(refused, Err(ReadError::NotLeader { leader }));
@@ -458,11 +463,11 @@ fn full_replication_waits_for_the_missing_voter() {
 
 #[test]
 fn log_time_stands_still_without_a_leader_and_never_goes_back() {
-    with_three(Config::default(), async |world| {
-        let before = world.book.borrow().last_time();
+    with_three(Config::default(), async |cluster| {
+        let before = cluster.referee.borrow().last_time();
         sleep(Duration::from_secs(3)).await;
-        world.write_one().await?;
-        let after = world.book.borrow().last_time();
+        cluster.write_one().await?;
+        let after = cluster.referee.borrow().last_time();
         assert!(
             (after - before).abs_diff(3_000) < 100,
             "{before} to {after}"
@@ -473,61 +478,61 @@ fn log_time_stands_still_without_a_leader_and_never_goes_back() {
 
 #[test]
 fn a_group_of_one_serves_and_grows() {
-    let outcome = in_cluster(3, None, Config::default(), async |world| {
-        world.found(1).await?;
-        world.write_one().await?;
+    let outcome = in_cluster(3, None, Config::default(), async |cluster| {
+        cluster.found(1).await?;
+        cluster.write_one().await?;
         for _ in 0..2 {
-            let new = world.start(None).await?;
-            world.admit(new).await?;
+            let new = cluster.start(None).await?;
+            cluster.admit(new).await?;
         }
-        world.settle().await?;
-        world.book.borrow_mut().close()
+        cluster.settle().await?;
+        cluster.referee.borrow_mut().close()
     });
     outcome.expect("one member is a majority of one");
 }
 
 /// Moves a group from its first node to another one and back.
 fn move_and_return(mutant: Option<Mutant>) -> Result<(), String> {
-    in_cluster(4, mutant, Config::default(), async |world| {
-        world.found(1).await?;
+    in_cluster(4, mutant, Config::default(), async |cluster| {
+        cluster.found(1).await?;
         for _ in 0..600 {
-            world.write_one().await?;
+            cluster.write_one().await?;
         }
-        let other = world.start(None).await?;
-        world.admit(other).await?;
-        world.leave_and_return(1).await?;
+        let other = cluster.start(None).await?;
+        cluster.admit(other).await?;
+        cluster.leave_and_return(1).await?;
         // The member leaves and returns once more, before it has any entries again.
-        world.leave_and_return(1).await?;
-        let leader = world.member(other).ok_or("gone")?;
+        cluster.leave_and_return(1).await?;
+        let leader = cluster.member(other).ok_or("gone")?;
         let term = leader.handle.status().term;
         // The member receives the entries in parts, and the leader is silent after the first one.
         let slow = Duration::from_millis(60);
-        world.network.set_faults(Faults {
+        cluster.network.set_faults(Faults {
             delay_min: slow,
             delay_max: slow,
             ..Faults::default()
         });
         let silence = async {
             let has_entries = || {
-                world
+                cluster
                     .member(1)
                     .is_some_and(|it| it.handle.status().last > 0)
             };
-            world.until("the first entries", has_entries).await?;
-            world.network.set_held(other, true);
+            cluster.until("the first entries", has_entries).await?;
+            cluster.network.set_held(other, true);
             sleep(2 * Config::default().election_max).await;
-            world.network.set_held(other, false);
+            cluster.network.set_held(other, false);
             Ok(())
         };
-        tokio::try_join!(world.admit(1), silence)?;
+        tokio::try_join!(cluster.admit(1), silence)?;
         let status = leader.handle.status();
         assert_eq!((status.role, status.term), (Role::Leader, term));
         // The member now takes part in elections again.
-        world.network.set_faults(Faults::default());
+        cluster.network.set_faults(Faults::default());
         sleep(Duration::from_secs(1)).await;
         assert_eq!(leader.handle.transfer(1, TIMEOUT).await, Ok(()));
-        world.settle().await?;
-        world.book.borrow_mut().close()
+        cluster.settle().await?;
+        cluster.referee.borrow_mut().close()
     })
 }
 
@@ -543,13 +548,13 @@ fn a_returning_first_member_does_not_lead_with_old_entries() {
 
 #[test]
 fn too_long_a_proposal_and_too_many_are_refused() {
-    with_three(Config::default(), async |world| {
-        let leader = world.leader().ok_or("no leader")?;
+    with_three(Config::default(), async |cluster| {
+        let leader = cluster.leader().ok_or("no leader")?;
         let long = bytes::Bytes::from(vec![0; crate::limits::PROPOSAL_BYTES_MAX + 1]);
         let refused = leader.handle.propose(long.clone(), None).await;
         assert_eq!(refused, Err(ProposeError::TooLong { bytes: long.len() }));
         let longest = || {
-            let mut bytes = proposal(world.operation()).to_vec();
+            let mut bytes = proposal(cluster.operation()).to_vec();
             bytes.resize(crate::limits::PROPOSAL_BYTES_MAX, 0);
             bytes.into()
         };
@@ -567,36 +572,36 @@ fn too_long_a_proposal_and_too_many_are_refused() {
 
 #[test]
 fn a_node_that_votes_after_losing_its_state_is_caught() {
-    let outcome = in_cluster(1, None, Config::default(), async |world| {
-        world.found(3).await?;
-        world.write_one().await?;
-        let leader = world.leader().ok_or("no leader")?.id;
-        let [behind, forgetful] = followers(&world)[..] else {
+    let outcome = in_cluster(1, None, Config::default(), async |cluster| {
+        cluster.found(3).await?;
+        cluster.write_one().await?;
+        let leader = cluster.leader().ok_or("no leader")?.id;
+        let [behind, forgetful] = followers(&cluster)[..] else {
             return Err("no two followers".to_owned());
         };
-        world.cut_off(behind);
-        world.write_one().await?;
-        world.kill(leader).await;
-        world.kill(forgetful).await;
-        world.start(Some(forgetful)).await?;
-        world.network.mend();
+        cluster.cut_off(behind);
+        cluster.write_one().await?;
+        cluster.kill(leader).await;
+        cluster.kill(forgetful).await;
+        cluster.start(Some(forgetful)).await?;
+        cluster.network.mend();
         // The node elects the member that lacks the acknowledged write.
-        world.write_one().await?;
-        Ok(world.book.borrow_mut().close())
+        cluster.write_one().await?;
+        Ok(cluster.referee.borrow_mut().close())
     });
     assert!(matches!(outcome, Ok(Err(_))), "{outcome:?}");
 }
 
 #[test]
 fn a_single_voter_reports_it_until_there_is_another() {
-    let outcome = in_cluster(4, None, Config::default(), async |world| {
-        world.found(1).await?;
-        world.write_one().await?;
-        let first = world.all().remove(0);
+    let outcome = in_cluster(4, None, Config::default(), async |cluster| {
+        cluster.found(1).await?;
+        cluster.write_one().await?;
+        let first = cluster.all().remove(0);
         let led = first.handle.status().term;
         assert_eq!(first.handle.single_voter_term(), Some(led));
         // From now on an entry may only be acknowledged while no other member can decide alone.
-        let second = world.start(None).await?;
+        let second = cluster.start(None).await?;
         let step = Duration::from_secs(2);
         let changed = |changed: Result<(), ChangeError>| changed.map_err(|error| error.to_string());
         changed(first.handle.add_learner(second, "", step).await)?;
@@ -613,15 +618,15 @@ fn a_single_voter_reports_it_until_there_is_another() {
         )?;
         assert_eq!(first.handle.single_voter_term(), None);
         changed(first.handle.transfer(second, step).await)?;
-        world.write_one().await?;
-        let second = world.member(second).ok_or("the second is there")?;
+        cluster.write_one().await?;
+        let second = cluster.member(second).ok_or("the second is there")?;
         changed(
             second
                 .handle
                 .set_voters(BTreeSet::from([second.id]), step)
                 .await,
         )?;
-        world.write_one().await?;
+        cluster.write_one().await?;
         let led = second.handle.status().term;
         assert_eq!(
             (
@@ -630,9 +635,9 @@ fn a_single_voter_reports_it_until_there_is_another() {
             ),
             (None, Some(led))
         );
-        world.kill(first.id).await;
-        world.settle().await?;
-        world.book.borrow_mut().close()
+        cluster.kill(first.id).await;
+        cluster.settle().await?;
+        cluster.referee.borrow_mut().close()
     });
     outcome.expect("the case holds");
 }

@@ -23,14 +23,14 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct SimMember {
     pub(super) id: u64,
-    pub(super) host: Rc<NodeGroups>,
+    pub(super) groups: Rc<NodeGroups>,
     pub(super) handle: GroupHandle<OperationLog>,
     pub(super) operations: Operations,
 }
 
 pub(super) struct SimCluster {
     pub(super) network: Rc<Network>,
-    pub(super) book: Rc<RefCell<Referee>>,
+    pub(super) referee: Rc<RefCell<Referee>>,
     pub(super) members: RefCell<BTreeMap<u64, Rc<SimMember>>>,
     config: Config,
     next_id: Cell<u64>,
@@ -49,15 +49,15 @@ where
     #[cfg(tokio_unstable)]
     runtime.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
     let runtime = runtime.build().expect("a runtime");
-    let world = Rc::new(SimCluster {
+    let cluster = Rc::new(SimCluster {
         network: Network::new(seed),
-        book: Rc::default(),
+        referee: Rc::default(),
         members: RefCell::default(),
         config,
         next_id: Cell::new(1),
         next_operation: Cell::new(1),
     });
-    LocalSet::new().block_on(&runtime, task::seeded(seed, body(world)))
+    LocalSet::new().block_on(&runtime, task::seeded(seed, body(cluster)))
 }
 
 /// Settings with a log so short that a member needs a snapshot after a short absence.
@@ -103,20 +103,20 @@ impl SimCluster {
     }
 
     /// Starts the group on a node, with an empty state.
-    async fn start_on(&self, host: Rc<NodeGroups>) -> Result<u64, String> {
-        let id = host.node();
+    async fn start_on(&self, groups: Rc<NodeGroups>) -> Result<u64, String> {
+        let id = groups.node();
         let operations = Operations::default();
         let start = GroupStart::new(id, GROUP, self.config.clone());
-        let ledger = OperationLog {
+        let machine = OperationLog {
             node: id,
             operations: Rc::clone(&operations),
-            book: Rc::clone(&self.book),
+            referee: Rc::clone(&self.referee),
         };
-        let handle = host.start(ledger, start).await;
+        let handle = groups.start(machine, start).await;
         let handle = handle.map_err(|error| error.to_string())?;
         let member = SimMember {
             id,
-            host,
+            groups,
             handle,
             operations,
         };
@@ -139,7 +139,7 @@ impl SimCluster {
     pub(super) async fn kill(&self, id: u64) {
         let member = self.members.borrow_mut().remove(&id);
         if let Some(member) = member {
-            member.host.stop().await;
+            member.groups.stop().await;
         }
     }
 
@@ -209,8 +209,8 @@ impl SimCluster {
             self.kill(id).await;
             return self.start(Some(id)).await.map(|_| ());
         }
-        member.host.stop_group(GROUP).await;
-        self.start_on(Rc::clone(&member.host)).await.map(|_| ())
+        member.groups.stop_group(GROUP).await;
+        self.start_on(Rc::clone(&member.groups)).await.map(|_| ())
     }
 
     /// Removes a member from the group, in steps that are retried until they succeed.
@@ -241,9 +241,11 @@ impl SimCluster {
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             if let Some(leader) = self.leader() {
-                let (operation, floor) = (self.operation(), self.book.borrow().floor());
+                let (operation, floor) = (self.operation(), self.referee.borrow().floor());
                 let answer = leader.handle.propose(proposal(operation), None).await;
-                self.book.borrow_mut().proposed(operation, floor, &answer);
+                self.referee
+                    .borrow_mut()
+                    .proposed(operation, floor, &answer);
                 if answer.is_ok() {
                     return Ok(operation);
                 }
@@ -259,10 +261,10 @@ impl SimCluster {
         self.network.set_faults(Default::default());
         self.write_one().await?;
         self.until("all members hold all operations", || {
-            let book = self.book.borrow();
+            let referee = self.referee.borrow();
             self.all()
                 .iter()
-                .all(|member| *member.operations.borrow() == book.order)
+                .all(|member| *member.operations.borrow() == referee.order)
         })
         .await
     }

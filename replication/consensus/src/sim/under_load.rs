@@ -28,57 +28,62 @@ const BAD_NETWORK: Faults = Faults {
 
 /// Returns the number of snapshots that members installed, or the first fault that the referee found.
 fn run(seed: u64, mutant: Option<Mutant>) -> Result<u64, String> {
-    in_cluster(seed, mutant, short_log(), async |world| {
-        world.found(3).await?;
-        world.network.set_faults(BAD_NETWORK);
-        let members = world.all();
+    in_cluster(seed, mutant, short_log(), async |cluster| {
+        cluster.found(3).await?;
+        cluster.network.set_faults(BAD_NETWORK);
+        let members = cluster.all();
         let clients = members.iter().map(|member| {
-            let read = |check| read(&world, member, check);
+            let read = |check| read(&cluster, member, check);
             let (confirmed, leased) = (read(LeaderCheck::Confirm), read(LeaderCheck::Lease));
-            join3(write(&world, member), confirmed, leased)
+            join3(write(&cluster, member), confirmed, leased)
         });
         tokio::select! {
             biased;
-            outcome = cut_off_leaders(&world) => outcome?,
+            outcome = cut_off_leaders(&cluster) => outcome?,
             _ = join_all(clients) => unreachable!("clients never end"),
         }
-        world.settle().await?;
-        let mut book = world.book.borrow_mut();
-        book.close().map(|()| book.installs)
+        cluster.settle().await?;
+        let mut referee = cluster.referee.borrow_mut();
+        referee.close().map(|()| referee.installs)
     })
 }
 
-async fn cut_off_leaders(world: &SimCluster) -> Result<(), String> {
+async fn cut_off_leaders(cluster: &SimCluster) -> Result<(), String> {
     let lease = Config::default().election_max;
     for _ in 0..4 {
-        world.until("a leader", || world.leader().is_some()).await?;
-        world.cut_off(world.leader().ok_or("no leader")?.id);
+        cluster
+            .until("a leader", || cluster.leader().is_some())
+            .await?;
+        cluster.cut_off(cluster.leader().ok_or("no leader")?.id);
         sleep(5 * lease).await;
-        world.network.mend();
+        cluster.network.mend();
         sleep(2 * lease).await;
     }
     Ok(())
 }
 
-async fn write(world: &SimCluster, member: &SimMember) {
+async fn write(cluster: &SimCluster, member: &SimMember) {
     loop {
         sleep(CLIENT_PAUSE).await;
-        let (operation, floor) = (world.operation(), world.book.borrow().floor());
+        let (operation, floor) = (cluster.operation(), cluster.referee.borrow().floor());
         let answer = member.handle.propose(proposal(operation), None).await;
-        world.book.borrow_mut().proposed(operation, floor, &answer);
+        cluster
+            .referee
+            .borrow_mut()
+            .proposed(operation, floor, &answer);
     }
 }
 
-async fn read(world: &SimCluster, member: &SimMember, check: LeaderCheck) {
+async fn read(cluster: &SimCluster, member: &SimMember, check: LeaderCheck) {
     loop {
         sleep(CLIENT_PAUSE).await;
-        let floor = world.book.borrow().floor();
+        let floor = cluster.referee.borrow().floor();
         if let Ok(index) = member.handle.read_point(check).await
             && let applied = member.handle.wait_applied(index)
             && timeout(Duration::from_secs(1), applied).await == Ok(Ok(()))
         {
             let seen = member.operations.borrow().len();
-            world.book.borrow_mut().read(member.id, floor, seen);
+            cluster.referee.borrow_mut().read(member.id, floor, seen);
         }
     }
 }

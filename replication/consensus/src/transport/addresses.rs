@@ -8,24 +8,24 @@ use std::sync::Arc;
 
 /// Most learned addresses of a node. Three sources may differ at a time: the directory, the node itself, and the other
 /// servers.
-const HEARD_MAX: usize = 4;
+const LEARNED_MAX: usize = 4;
 
 /// The addresses of one node: host names or IP addresses, each with a port.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     /// Learned addresses. The newest one, or the one of the last connection, is first.
-    last_contact: Vec<Arc<str>>,
+    learned: Vec<Arc<str>>,
     /// The address with which the node became a member of a group.
     original: Option<Arc<str>>,
 }
 
 impl Addresses {
     /// Adds a learned address of the node. Returns whether it is new.
-    pub(super) fn hear(&mut self, address: &str) -> bool {
-        let is_new = self.last_contact.iter().all(|known| **known != *address);
+    pub(super) fn learn(&mut self, address: &str) -> bool {
+        let is_new = self.learned.iter().all(|known| **known != *address);
         if is_new {
-            self.last_contact.insert(0, address.into());
-            self.last_contact.truncate(HEARD_MAX);
+            self.learned.insert(0, address.into());
+            self.learned.truncate(LEARNED_MAX);
         }
         is_new
     }
@@ -41,16 +41,16 @@ impl Addresses {
 
     /// Records a successful connection to this address.
     pub(super) fn confirm(&mut self, address: &Arc<str>) {
-        self.last_contact.retain(|known| known != address);
-        self.last_contact.insert(0, Arc::clone(address));
-        self.last_contact.truncate(HEARD_MAX);
+        self.learned.retain(|known| known != address);
+        self.learned.insert(0, Arc::clone(address));
+        self.learned.truncate(LEARNED_MAX);
     }
 
     /// Returns the addresses to try, in this order.
     pub(super) fn candidates(&self) -> Vec<Arc<str>> {
         let original = self.original.iter();
-        let original = original.filter(|address| !self.last_contact.contains(address));
-        self.last_contact.iter().chain(original).cloned().collect()
+        let original = original.filter(|address| !self.learned.contains(address));
+        self.learned.iter().chain(original).cloned().collect()
     }
 }
 
@@ -67,10 +67,10 @@ mod tests {
     fn the_newest_word_goes_first_and_what_a_log_keeps_last() {
         let mut addresses = Addresses::default();
         assert!(addresses.recall("old:1"));
-        assert!(addresses.hear("directory:1"));
-        assert!(addresses.hear("itself:1"));
+        assert!(addresses.learn("directory:1"));
+        assert!(addresses.learn("itself:1"));
         // The directory repeats its address many times a second, and this one is not new.
-        assert!(!addresses.hear("directory:1"));
+        assert!(!addresses.learn("directory:1"));
         assert_eq!(texts(&addresses), ["itself:1", "directory:1", "old:1"]);
         let back: Arc<str> = "old:1".into();
         addresses.confirm(&back);
@@ -81,10 +81,10 @@ mod tests {
     fn a_node_that_moves_often_is_found_where_it_is() {
         let mut addresses = Addresses::default();
         for place in 0..20 {
-            addresses.hear("what the directory says:1");
-            addresses.hear(&format!("{place}:1"));
+            addresses.learn("what the directory says:1");
+            addresses.learn(&format!("{place}:1"));
             assert_eq!(texts(&addresses)[0], format!("{place}:1"));
-            assert!(texts(&addresses).len() <= HEARD_MAX);
+            assert!(texts(&addresses).len() <= LEARNED_MAX);
         }
     }
 }

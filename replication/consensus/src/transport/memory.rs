@@ -66,13 +66,13 @@ struct State {
     /// Cut links, each from one node to another.
     cut: BTreeSet<(u64, u64)>,
     /// The address checks of nodes that can only be reached at certain addresses.
-    places: BTreeMap<u64, LeadsThere>,
+    address_checks: BTreeMap<u64, AddressCheck>,
     /// Pairs of connected nodes, each with the lower id first.
-    met: BTreeSet<(u64, u64)>,
+    connected: BTreeSet<(u64, u64)>,
 }
 
 /// Whether an address leads to a node.
-type LeadsThere = Rc<dyn Fn(&str) -> bool>;
+type AddressCheck = Rc<dyn Fn(&str) -> bool>;
 
 impl Network {
     /// Creates a network without nodes and without faults.
@@ -84,8 +84,8 @@ impl Network {
             starts: BTreeMap::new(),
             held: BTreeSet::new(),
             cut: BTreeSet::new(),
-            places: BTreeMap::new(),
-            met: BTreeSet::new(),
+            address_checks: BTreeMap::new(),
+            connected: BTreeSet::new(),
         })))
     }
 
@@ -101,16 +101,16 @@ impl Network {
         PRESENT.with_borrow(Clone::clone)
     }
 
-    /// Returns the transport of a starting node that others can only reach at an address for which `leads_there` returns
+    /// Returns the transport of a starting node that others can only reach at an address for which `is_own_address` returns
     /// `true`: see [`Transport::learn`].
     pub fn node_at(
         self: &Rc<Self>,
         id: u64,
-        leads_there: impl Fn(&str) -> bool + 'static,
+        is_own_address: impl Fn(&str) -> bool + 'static,
     ) -> Rc<dyn Transport> {
         let transport = self.node(id);
         let mut state = self.0.borrow_mut();
-        state.places.insert(id, Rc::new(leads_there));
+        state.address_checks.insert(id, Rc::new(is_own_address));
         transport
     }
 
@@ -184,16 +184,17 @@ impl State {
     /// Removes a node with its connections.
     fn end(&mut self, id: u64) {
         let _dead = self.nodes.remove(&id);
-        self.places.remove(&id);
-        self.met.retain(|(one, other)| *one != id && *other != id);
+        self.address_checks.remove(&id);
+        self.connected
+            .retain(|(one, other)| *one != id && *other != id);
     }
 
     /// Whether one node is connected to another, or can connect with the addresses that it knows.
-    fn meet(&mut self, from: u64, to: u64, known: &Addresses) -> bool {
+    fn connect(&mut self, from: u64, to: u64, known: &Addresses) -> bool {
         let pair = (from.min(to), from.max(to));
-        let leads = self.places.get(&to).map(Rc::clone);
+        let leads = self.address_checks.get(&to).map(Rc::clone);
         let leads = leads.is_none_or(|leads| known.candidates().iter().any(|it| leads(it)));
-        self.met.contains(&pair) || leads && self.met.insert(pair)
+        self.connected.contains(&pair) || leads && self.connected.insert(pair)
     }
 
     /// Returns the delay of each copy of a message: none if it is lost.
@@ -257,7 +258,7 @@ impl Transport for MemoryTransport {
 
     fn learn(&self, node: u64, address: &str) {
         let mut addresses = self.addresses.borrow_mut();
-        addresses.entry(node).or_default().hear(address);
+        addresses.entry(node).or_default().learn(address);
     }
 
     fn recall(&self, node: u64, address: &str) {
@@ -272,7 +273,7 @@ impl Transport for MemoryTransport {
                 return Err(SendError);
             }
             let mut addresses = self.addresses.borrow_mut();
-            if !state.meet(self.id, to, addresses.entry(to).or_default()) {
+            if !state.connect(self.id, to, addresses.entry(to).or_default()) {
                 return Err(SendError);
             }
             (state.draw(), state.carry(message))

@@ -100,7 +100,7 @@ pub(crate) enum Request {
 
 /// The vote, the last entry and the role of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct VoterState {
     pub(crate) vote: Vote,
     /// Its last entry.
     pub(crate) last: Option<LogId>,
@@ -114,10 +114,10 @@ pub(crate) struct Standing {
 pub(crate) enum Reply {
     Appended(AppendEntriesResponse<Types>),
     Voted(VoteResponse<Types>),
-    Handed(TransferLeaderResponse<Types>),
+    Transferred(TransferLeaderResponse<Types>),
     Next { number: u64 },
     Ended { vote: Vote },
-    Standing(Standing),
+    VoterState(VoterState),
     Refused(RefusedRequest),
 }
 
@@ -149,11 +149,11 @@ mod kind {
     pub(super) const ASK: u8 = 8;
     pub(super) const APPENDED: u8 = 129;
     pub(super) const VOTED: u8 = 130;
-    pub(super) const HANDED: u8 = 131;
+    pub(super) const TRANSFERRED: u8 = 131;
     pub(super) const NEXT: u8 = 132;
     pub(super) const ENDED: u8 = 133;
     pub(super) const REFUSED: u8 = 134;
-    pub(super) const STANDING: u8 = 135;
+    pub(super) const VOTER_STATE: u8 = 135;
     pub(super) const NOTE: u8 = 200;
 }
 

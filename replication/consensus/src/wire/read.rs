@@ -9,7 +9,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use super::{Begin, Body, Envelope, Malformed, RefusedRequest, Reply, Request, Standing, kind};
+use super::{Begin, Body, Envelope, Malformed, RefusedRequest, Reply, Request, VoterState, kind};
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use crate::types::{
     Entry, LogId, MemberAddress, Membership, ProposalBatch, SnapshotMeta, StoredMembership,
@@ -53,12 +53,12 @@ impl Reader {
             kind::ASK => Body::Request(Request::Ask),
             kind::APPENDED => Body::Reply(Reply::Appended(self.appended()?)),
             kind::VOTED => Body::Reply(Reply::Voted(self.voted()?)),
-            kind::HANDED => Body::Reply(Reply::Handed(self.handed()?)),
+            kind::TRANSFERRED => Body::Reply(Reply::Transferred(self.transferred()?)),
             kind::NEXT => Body::Reply(Reply::Next {
                 number: self.u64()?,
             }),
             kind::ENDED => Body::Reply(Reply::Ended { vote: self.vote()? }),
-            kind::STANDING => Body::Reply(Reply::Standing(Standing {
+            kind::VOTER_STATE => Body::Reply(Reply::VoterState(VoterState {
                 vote: self.vote()?,
                 last: self.option()?,
                 leads: self.flag()?,
@@ -127,7 +127,7 @@ impl Reader {
         if sets.is_empty() && nodes.is_empty() {
             return Ok(Membership::default());
         }
-        Membership::new(sets, nodes).map_err(|_| Malformed("a voter is no member"))
+        Membership::new(sets, nodes).map_err(|_| Malformed("a voter is not a member"))
     }
 
     fn set(&mut self) -> Read<BTreeSet<u64>> {
@@ -145,7 +145,7 @@ impl Reader {
         }
         let address = self.bytes(length)?;
         let address =
-            std::str::from_utf8(&address).map_err(|_| Malformed("an address is no text"))?;
+            std::str::from_utf8(&address).map_err(|_| Malformed("an address is not UTF-8"))?;
         Ok(MemberAddress {
             address: address.into(),
         })
@@ -208,7 +208,7 @@ impl Reader {
         })
     }
 
-    fn handed(&mut self) -> Read<TransferLeaderResponse<Types>> {
+    fn transferred(&mut self) -> Read<TransferLeaderResponse<Types>> {
         Ok(match self.u8()? {
             0 => Ok(()),
             1 => Err(TransferLeaderError::VoteChanged {

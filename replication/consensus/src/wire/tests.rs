@@ -8,7 +8,7 @@ use openraft::raft::{
 };
 use proptest::prelude::*;
 
-use super::{Begin, Body, Envelope, RefusedRequest, Reply, Request, Standing, read, write};
+use super::{Begin, Body, Envelope, RefusedRequest, Reply, Request, VoterState, read, write};
 use crate::types::{
     Entry, LogId, MemberAddress, Membership, ProposalBatch, SnapshotMeta, StoredMembership,
 };
@@ -150,7 +150,7 @@ fn reply() -> impl Strategy<Value = Reply> {
         Just(AppendEntriesResponse::Conflict),
         vote().prop_map(AppendEntriesResponse::HigherVote),
     ];
-    let handed = prop_oneof![
+    let transferred = prop_oneof![
         Just(Ok(())),
         (vote(), vote()).prop_map(|(expected, actual)| Err(TransferLeaderError::VoteChanged {
             expected,
@@ -169,11 +169,11 @@ fn reply() -> impl Strategy<Value = Reply> {
                 last_log_id,
             })
         }),
-        handed.prop_map(Reply::Handed),
+        transferred.prop_map(Reply::Transferred),
         any::<u64>().prop_map(|number| Reply::Next { number }),
         vote().prop_map(|vote| Reply::Ended { vote }),
         (vote(), option(), any::<bool>(), any::<bool>()).prop_map(
-            |(vote, last, leads, recovers)| Reply::Standing(Standing {
+            |(vote, last, leads, recovers)| Reply::VoterState(VoterState {
                 vote,
                 last,
                 leads,

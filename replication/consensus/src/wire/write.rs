@@ -104,9 +104,9 @@ impl<B: BufMut> Writer<B> {
                 self.head(kind::VOTED, envelope);
                 self.voted(voted);
             }
-            Reply::Handed(handed) => {
-                self.head(kind::HANDED, envelope);
-                self.handed(handed.as_ref().copied());
+            Reply::Transferred(transferred) => {
+                self.head(kind::TRANSFERRED, envelope);
+                self.transferred(transferred.as_ref().copied());
             }
             Reply::Next { number } => {
                 self.head(kind::NEXT, envelope);
@@ -116,12 +116,12 @@ impl<B: BufMut> Writer<B> {
                 self.head(kind::ENDED, envelope);
                 self.vote(vote);
             }
-            Reply::Standing(standing) => {
-                self.head(kind::STANDING, envelope);
-                self.vote(&standing.vote);
-                self.option(standing.last.as_ref());
-                self.0.put_u8(standing.leads.into());
-                self.0.put_u8(standing.recovers.into());
+            Reply::VoterState(state) => {
+                self.head(kind::VOTER_STATE, envelope);
+                self.vote(&state.vote);
+                self.option(state.last.as_ref());
+                self.0.put_u8(state.leads.into());
+                self.0.put_u8(state.recovers.into());
             }
             Reply::Refused(refused) => {
                 self.head(kind::REFUSED, envelope);
@@ -237,8 +237,8 @@ impl<B: BufMut> Writer<B> {
         self.option(voted.last_log_id.as_ref());
     }
 
-    fn handed(&mut self, handed: Result<(), &TransferLeaderError<Types>>) {
-        match handed {
+    fn transferred(&mut self, transferred: Result<(), &TransferLeaderError<Types>>) {
+        match transferred {
             Ok(()) => self.0.put_u8(0),
             Err(TransferLeaderError::VoteChanged { expected, actual }) => {
                 self.0.put_u8(1);

@@ -124,11 +124,11 @@ impl<E: Exportable> Checkpointer<E> {
         let shared = &self.store.shared;
         let (sequence, written_bytes) = (shared.log.last(), shared.log.written_bytes());
         shared.key_locks.pass_all();
-        let (tell, saved) = channel();
+        let (sender, saved) = channel();
         let store = Arc::clone(&self.store);
         let save = move || {
             // The receiver is gone if the server has ended.
-            let _gone = tell.send(store.save(sequence));
+            let _gone = sender.send(store.save(sequence));
             store.shared.log.signals.work();
         };
         match Builder::new().name("image".to_owned()).spawn(save) {
@@ -198,7 +198,7 @@ impl<E: Exportable> DurableStore<E> {
                 let engine = &self.shared.engine;
                 cursor = engine.export(partition, &from, BLOCK_BYTES, &mut add);
                 if self.stop.load(Ordering::Relaxed) {
-                    return Err(io::Error::other("the server ends"));
+                    return Err(io::Error::other("the server is stopping"));
                 }
                 if block.len() >= BLOCK_BYTES {
                     checkpoint.block(&block)?;

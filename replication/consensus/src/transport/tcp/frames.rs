@@ -28,11 +28,11 @@ const LANES: [Lane; 3] = [Lane::Urgent, Lane::Entries, Lane::Snapshot];
 pub(crate) enum FrameError {
     #[error("a frame of {0} bytes, where {HEAD} to {max} are allowed", max = FRAME_BYTES + HEAD)]
     Length(u32),
-    #[error("a frame for node {0}, which is another")]
+    #[error("a frame is addressed to another node, {0}")]
     Target(u64),
     #[error("a frame of unknown lane {0}")]
     Lane(u8),
-    #[error("a message that is too long, or whose pieces do not fit together")]
+    #[error("a message is too long, or its frames are inconsistent")]
     Message,
 }
 

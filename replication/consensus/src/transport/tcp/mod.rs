@@ -46,7 +46,7 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 const REDIAL_TIME_MIN: Duration = Duration::from_millis(20);
 const REDIAL_TIME_MAX: Duration = Duration::from_millis(300);
 /// Most connections without a completed handshake.
-const STRANGERS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 /// Limits for the bytes in a socket's send buffer, and for those that were not sent yet. A heartbeat cannot overtake bytes in
 /// this buffer.
 const SOCKET_SEND_BYTES: usize = 256 << 10;
@@ -89,7 +89,7 @@ struct PeerConnections {
     access: AccessControl,
     deliver: RefCell<Option<Deliver>>,
     peers: RefCell<BTreeMap<u64, Rc<Peer>>>,
-    strangers: Cell<usize>,
+    handshakes: Cell<usize>,
     random: RefCell<Xoshiro256PlusPlus>,
     closed: Cell<bool>,
     closing: Notify,
@@ -130,7 +130,7 @@ impl TcpTransport {
             access,
             deliver: RefCell::default(),
             peers: RefCell::default(),
-            strangers: Cell::new(0),
+            handshakes: Cell::new(0),
             random: RefCell::new(Xoshiro256PlusPlus::from_rng(&mut Runtime::thread_rng())),
             closed: Cell::new(false),
             closing: Notify::new(),
@@ -147,7 +147,7 @@ impl Transport for TcpTransport {
 
     fn learn(&self, node: u64, address: &str) {
         let peer = self.0.peer(node);
-        if peer.addresses.borrow_mut().hear(address) {
+        if peer.addresses.borrow_mut().learn(address) {
             peer.down_until.set(None);
         }
     }
@@ -220,19 +220,19 @@ impl PeerConnections {
         peer.dialing.set(true);
         let (hub, peer) = (Rc::clone(self), Rc::clone(peer));
         task::spawn(async move {
-            let met = timeout(
+            let outcome = timeout(
                 HELLO_TIMEOUT,
                 peer_connection::dial(&hub.config, &hub.access, peer.id, addresses),
             )
             .await;
             peer.dialing.set(false);
-            match met {
+            match outcome {
                 Ok(Ok((stream, address))) => {
                     peer.addresses.borrow_mut().confirm(&address);
                     hub.run(peer, stream, address.to_string()).await;
                 }
-                Ok(Err(unmet)) => {
-                    hub.unreachable(&peer, &first, unmet.to_string(), unmet.is_strange());
+                Ok(Err(failure)) => {
+                    hub.unreachable(&peer, &first, failure.to_string(), failure.is_strange());
                 }
                 Err(_) => hub.unreachable(&peer, &first, "it does not answer".to_owned(), false),
             }
@@ -266,12 +266,12 @@ impl PeerConnections {
     }
 
     /// Reports a connection that was refused in the handshake.
-    fn report_stranger(&self, address: SocketAddr, unmet: &PeerConnectError) {
+    fn report_failed_handshake(&self, address: SocketAddr, failure: &PeerConnectError) {
         (self.config.on_closed)(ClosedConnection {
             peer: None,
             address: address.to_string(),
-            reason: unmet.to_string(),
-            is_strange: unmet.is_strange(),
+            reason: failure.to_string(),
+            is_strange: failure.is_strange(),
         });
     }
 
@@ -312,21 +312,21 @@ impl PeerConnections {
 
     /// Serves a connection that another node made.
     async fn receive(self: Rc<Self>, stream: TcpStream, address: SocketAddr) {
-        self.strangers.set(self.strangers.get() + 1);
+        self.handshakes.set(self.handshakes.get() + 1);
         let nonce = self.random.borrow_mut().next_u64();
         let receiving = async {
             let admitted = self.access.admit(stream, ListenerKind::Peers).await;
             let (stream, _) = admitted.map_err(io::Error::from)?;
             peer_connection::receive(&self.config, stream, nonce).await
         };
-        let met = timeout(HELLO_TIMEOUT, receiving).await;
-        self.strangers.set(self.strangers.get() - 1);
-        match met {
+        let outcome = timeout(HELLO_TIMEOUT, receiving).await;
+        self.handshakes.set(self.handshakes.get() - 1);
+        match outcome {
             Ok(Ok((from, stream))) => {
                 let peer = self.peer(from);
                 self.run(peer, stream, address.to_string()).await;
             }
-            Ok(Err(unmet)) => self.report_stranger(address, &unmet),
+            Ok(Err(failure)) => self.report_failed_handshake(address, &failure),
             Err(_) => self.report(None, address.to_string(), "it sent no hello".to_owned()),
         }
     }
@@ -341,7 +341,7 @@ async fn accept(hub: Rc<PeerConnections>, listener: tokio::net::TcpListener) {
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, address)) if hub.strangers.get() < STRANGERS_MAX => {
+            Ok((stream, address)) if hub.handshakes.get() < HANDSHAKES_MAX => {
                 task::spawn(Rc::clone(&hub).receive(stream, address));
             }
             Ok((_, address)) => {

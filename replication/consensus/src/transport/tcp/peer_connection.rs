@@ -72,12 +72,13 @@ pub(super) async fn dial(
 ) -> Result<(SecureStream<TcpStream>, Arc<str>), PeerConnectError> {
     let by_name = |name: Arc<str>| async move {
         let addresses = lookup_host(&*name).await?;
-        let met = first_to_succeed(addresses, |address| dial_at(config, access, to, address)).await;
-        met.map(|stream| (stream, name))
+        let race = first_to_succeed(addresses, |address| dial_at(config, access, to, address));
+        race.await
+            .map(|stream| (stream, name))
             .map_err(PeerConnectError::most_telling)
     };
-    let met = first_to_succeed(names, by_name).await;
-    met.map_err(PeerConnectError::most_telling)
+    let outcome = first_to_succeed(names, by_name).await;
+    outcome.map_err(PeerConnectError::most_telling)
 }
 
 async fn dial_at(
@@ -124,11 +125,11 @@ pub(super) async fn receive(
     tune(stream.socket())?;
     let mut hello = [0; HELLO_BYTES];
     stream.read_exact(&mut hello).await?;
-    let met = match NodeHello::read(&hello, config.cluster, config.node) {
+    let outcome = match NodeHello::read(&hello, config.cluster, config.node) {
         Ok(hello) => confirm(&mut stream, nonce).await?.map(|()| hello.from),
         Err(stranger) => Err(stranger),
     };
-    match met {
+    match outcome {
         Ok(from) => Ok((from, stream)),
         Err(stranger) => {
             stream.write_all(&refusal(&stranger)).await?;
@@ -215,7 +216,7 @@ impl PeerConnection {
             return read.await;
         }
         let read = timeout(STALL_MAX, read).await;
-        read.map_err(|_| io::Error::other("a frame was begun and not ended"))?
+        read.map_err(|_| io::Error::other("the rest of a frame did not arrive in time"))?
     }
 
     /// Writes the waiting messages as long as this is the peer's newest connection. Returns why the connection ended.
