@@ -23,6 +23,7 @@ mod ownership_changes;
 mod pending_groups;
 mod replaced_server;
 mod resp;
+mod rolling_restarts;
 mod scaling;
 #[cfg(feature = "lsm")]
 mod scans;

@@ -1,59 +1,13 @@
 //! Servers join and leave while clients write: no operation fails, and no write is lost.
 
+use crate::common::Server;
 use crate::common::cluster::{
-    KEYS, bootstrap, check_all, is_whole, join, key, operate, options, order, put_all, until,
+    KEYS, bootstrap, check_all, is_whole, join, operate, order, patient, put_all, until,
+    write_until,
 };
 use crate::common::running::runtime;
-use crate::common::{Server, TIMEOUT, directory};
-use batchkv_client::{Batch, Client, Options, Outcome};
 use batchkv_protocol::operator::{Digest, OperatorAnswer, OperatorRequest, ServerState};
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
-
-/// Writes all keys repeatedly until `ends` is ready, and reads them back. Each operation must succeed at the first
-/// attempt.
-async fn write_until<T>(client: Client, ends: impl Future<Output = T>) -> T {
-    let mut ends = std::pin::pin!(ends);
-    for round in 0.. {
-        let mut batch = Batch::new();
-        let value = format!("round {round}");
-        for number in 0..KEYS {
-            batch.put(&key(number), value.as_bytes()).unwrap();
-            batch.get(&key(number)).unwrap();
-        }
-        let answers = client.execute(batch).await;
-        for (place, answer) in answers.iter().enumerate() {
-            let expected = match place % 2 {
-                0 => Outcome::Stored,
-                _ => Outcome::Value(value.as_bytes()),
-            };
-            assert_eq!(answer, expected, "operation {place} of round {round}");
-        }
-        let ended = tokio::select! {
-            biased;
-            ended = &mut ends => Some(ended),
-            () = std::future::ready(()) => None,
-        };
-        if let Some(ended) = ended {
-            return ended;
-        }
-    }
-    unreachable!("there are rounds enough");
-}
-
-/// A client whose operations do not time out during the test.
-async fn patient(server: SocketAddr) -> Client {
-    let options = Options {
-        deadline: TIMEOUT,
-        ..options()
-    };
-    let client = Client::connect(&[server.to_string()], options).await;
-    client.unwrap()
-}
 
 /// Drains the first server of a cluster under load. The cluster has one server more than it has replicas.
 fn drain_the_first(replicas: u32) {
@@ -182,119 +136,4 @@ fn replicas_are_added_and_removed_and_a_drain_is_cancelled() {
     });
     let (status, _, said) = second.stop();
     assert!(status.success(), "{said}");
-}
-
-/// The first line of the response to `GET path`.
-fn asked(address: &str, path: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(address).ok()?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    BufReader::new(stream).read_line(&mut answer).ok()?;
-    Some(answer.trim_end().to_owned())
-}
-
-/// An address on which no program listens.
-fn free() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
-}
-
-/// A member whose state the test reads only through its probes.
-struct Probed {
-    listen: String,
-    metrics: String,
-    directory: Option<PathBuf>,
-    child: Child,
-}
-
-impl Probed {
-    fn start(seed: Option<&str>, directory: Option<PathBuf>) -> Self {
-        let (listen, metrics) = (free(), free());
-        let child = Self::spawn(&listen, &metrics, seed, directory.as_deref());
-        let started = Self {
-            listen,
-            metrics,
-            directory,
-            child,
-        };
-        started.await_ready();
-        started
-    }
-
-    fn spawn(listen: &str, metrics: &str, seed: Option<&str>, directory: Option<&Path>) -> Child {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_batchkv-server"));
-        command.args(["--cluster", "--listen", listen, "--metrics-listen", metrics]);
-        match seed {
-            Some(seed) => command.args(["--join", seed]),
-            None => command.args(["--bootstrap", "--replicas", "5"]),
-        };
-        directory.map(|directory| command.arg("--data-dir").arg(directory));
-        let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
-        quiet.spawn().unwrap()
-    }
-
-    /// Waits until the server is ready. It is live before that.
-    fn await_ready(&self) {
-        let end = Instant::now() + TIMEOUT;
-        while asked(&self.metrics, "/ready").is_none_or(|it| !it.ends_with("200 OK")) {
-            assert!(Instant::now() < end, "{} is never ready", self.listen);
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        let lives = asked(&self.metrics, "/live").unwrap();
-        assert!(lives.ends_with("200 OK"), "{lives}");
-    }
-
-    fn restart(&mut self, seed: &str, is_killed: bool) {
-        let signal = if is_killed { "-KILL" } else { "-TERM" };
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill").args([signal, &pid]).status().unwrap();
-        assert!(sent.success());
-        self.child.wait().unwrap();
-        let directory = self.directory.as_deref();
-        self.child = Self::spawn(&self.listen, &self.metrics, Some(seed), directory);
-        self.await_ready();
-    }
-}
-
-impl Drop for Probed {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
-    }
-}
-
-/// Restarts `count` servers one after the other, each when the previous one is ready. Meanwhile a client writes; all
-/// its writes must be acknowledged and read back. The cluster wants more replicas than it has servers.
-fn roll(name: &str, count: usize, has_disks: bool) {
-    let root = directory(name);
-    let place = |number: usize| has_disks.then(|| root.join(number.to_string()));
-    let mut servers = vec![Probed::start(None, place(0))];
-    for number in 1..count {
-        let seed = servers[0].listen.clone();
-        servers.push(Probed::start(Some(&seed), place(number)));
-    }
-    runtime().block_on(async {
-        let client = patient(servers[0].listen.parse().unwrap()).await;
-        let restarted = spawn_blocking(move || {
-            for number in 0..count {
-                let seed = servers[(number + 1) % count].listen.clone();
-                servers[number].restart(&seed, number % 2 == 0);
-            }
-            servers
-        });
-        let servers = write_until(client.clone(), restarted).await.unwrap();
-        check_all(&client, |_, value| value.is_some()).await;
-        drop(servers);
-    });
-}
-
-#[test]
-fn servers_in_memory_are_restarted_by_their_readiness_and_no_operation_fails() {
-    roll("rolled-in-memory", 3, false);
-}
-
-#[test]
-fn five_servers_with_disks_are_restarted_by_their_readiness_and_no_operation_fails() {
-    roll("rolled-with-disks", 5, true);
 }

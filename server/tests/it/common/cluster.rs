@@ -109,6 +109,47 @@ pub async fn put_all(client: &Client, value: &str) {
     }
 }
 
+/// Writes all keys repeatedly until `ends` is ready, and reads them back. Each operation must succeed at the first
+/// attempt.
+pub async fn write_until<T>(client: Client, ends: impl Future<Output = T>) -> T {
+    let mut ends = std::pin::pin!(ends);
+    for round in 0.. {
+        let mut batch = Batch::new();
+        let value = format!("round {round}");
+        for number in 0..KEYS {
+            batch.put(&key(number), value.as_bytes()).unwrap();
+            batch.get(&key(number)).unwrap();
+        }
+        let answers = client.execute(batch).await;
+        for (place, answer) in answers.iter().enumerate() {
+            let expected = match place % 2 {
+                0 => Outcome::Stored,
+                _ => Outcome::Value(value.as_bytes()),
+            };
+            assert_eq!(answer, expected, "operation {place} of round {round}");
+        }
+        let ended = tokio::select! {
+            biased;
+            ended = &mut ends => Some(ended),
+            () = std::future::ready(()) => None,
+        };
+        if let Some(ended) = ended {
+            return ended;
+        }
+    }
+    unreachable!("there are rounds enough");
+}
+
+/// A client whose operations do not time out during the test.
+pub async fn patient(server: SocketAddr) -> Client {
+    let options = Options {
+        deadline: TIMEOUT,
+        ..options()
+    };
+    let client = Client::connect(&[server.to_string()], options).await;
+    client.unwrap()
+}
+
 /// Deletes a key until the delete is acknowledged. Returns whether the key existed, if the first attempt was answered.
 pub async fn delete(client: &Client, key: &[u8]) -> Option<bool> {
     let end = Instant::now() + TIMEOUT;

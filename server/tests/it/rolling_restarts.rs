@@ -1,0 +1,184 @@
+//! The servers of a cluster are restarted, or upgraded, one after the other while a client of the library writes. No
+//! operation fails, and no record is lost.
+
+use crate::common::cluster::{KEYS, check_all, is_whole, patient, until, write_until};
+use crate::common::running::runtime;
+use crate::common::{TIMEOUT, directory};
+use batchkv_client::{Batch, Client, Outcome};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
+
+const CURRENT: &str = env!("CARGO_BIN_EXE_batchkv-server");
+/// The oldest commit from which a cluster is upgraded one server after the other.
+const RELEASED_COMMIT: &str = "b2cc451";
+
+/// The server of [`RELEASED_COMMIT`]; the first call builds it.
+fn released() -> PathBuf {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released-server.sh");
+    let built = Command::new(script).arg(RELEASED_COMMIT).output().unwrap();
+    let errors = String::from_utf8_lossy(&built.stderr);
+    assert!(built.status.success(), "{errors}");
+    String::from_utf8(built.stdout).unwrap().trim_end().into()
+}
+
+/// The first line of the response to `GET path`.
+fn asked(address: &str, path: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).ok()?;
+    let mut answer = String::new();
+    BufReader::new(stream).read_line(&mut answer).ok()?;
+    Some(answer.trim_end().to_owned())
+}
+
+/// An address on which no program listens.
+fn free() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.local_addr().unwrap().to_string()
+}
+
+/// A member whose state the test reads only through its probes.
+struct Member {
+    listen: String,
+    metrics: String,
+    directory: Option<PathBuf>,
+    child: Option<Child>,
+}
+
+impl Member {
+    fn new(directory: Option<PathBuf>) -> Self {
+        Self {
+            listen: free(),
+            metrics: free(),
+            directory,
+            child: None,
+        }
+    }
+
+    /// Starts `program`, and waits until it is ready. It is live before that.
+    fn start(&mut self, program: &Path, flags: &[&str]) {
+        let mut command = Command::new(program);
+        command.args(["--cluster", "--listen", &self.listen]);
+        command
+            .args(["--metrics-listen", &self.metrics])
+            .args(flags);
+        if let Some(directory) = &self.directory {
+            command.arg("--data-dir").arg(directory);
+        }
+        let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
+        let child = self.child.insert(quiet.spawn().unwrap());
+        let end = Instant::now() + TIMEOUT;
+        while asked(&self.metrics, "/ready").is_none_or(|it| !it.ends_with("200 OK")) {
+            assert_eq!(child.try_wait().unwrap(), None, "{command:?} has ended");
+            assert!(Instant::now() < end, "{command:?} is never ready");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        let lives = asked(&self.metrics, "/live").unwrap();
+        assert!(lives.ends_with("200 OK"), "{lives}");
+    }
+
+    fn stop(&mut self, signal: &str) {
+        let mut child = self.child.take().unwrap();
+        assert_eq!(child.try_wait().unwrap(), None, "it has ended by itself");
+        let pid = child.id().to_string();
+        let sent = Command::new("kill").args([signal, &pid]).status().unwrap();
+        assert!(sent.success());
+        child.wait().unwrap();
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.child {
+            child.kill().ok();
+            child.wait().ok();
+        }
+    }
+}
+
+/// Starts `count` members of `program`, with data directories under `root` if there is one.
+fn cluster(program: &Path, count: usize, replicas: &str, root: Option<PathBuf>) -> Vec<Member> {
+    let place = |number: usize| root.as_ref().map(|root| root.join(number.to_string()));
+    let mut members: Vec<_> = (0..count).map(place).map(Member::new).collect();
+    let (first, others) = members.split_first_mut().unwrap();
+    first.start(program, &["--bootstrap", "--replicas", replicas]);
+    for member in others {
+        member.start(program, &["--join", &first.listen]);
+    }
+    members
+}
+
+/// Keys that the load does not write again: only the servers carry their records through the restarts.
+fn old_keys() -> impl Iterator<Item = Vec<u8>> {
+    (0..KEYS).map(|number| format!("old {number}").into_bytes())
+}
+
+async fn put_old_records(client: &Client) {
+    let mut batch = Batch::new();
+    for key in old_keys() {
+        batch.put(&key, &key).unwrap();
+    }
+    let answers = client.execute(batch).await;
+    assert!(answers.iter().all(|answer| answer == Outcome::Stored));
+}
+
+async fn check_old_records(client: &Client) {
+    let mut batch = Batch::new();
+    for key in old_keys() {
+        batch.get(&key).unwrap();
+    }
+    let answers = client.execute(batch).await;
+    for (place, key) in old_keys().enumerate() {
+        assert_eq!(answers.get(place), Some(Outcome::Value(&key)));
+    }
+}
+
+/// Replaces each member by the current program, when the previous one is ready. Every other one is killed.
+fn roll(mut members: Vec<Member>) -> Vec<Member> {
+    runtime().block_on(async {
+        let client = patient(members[0].listen.parse().unwrap()).await;
+        put_old_records(&client).await;
+        let restarted = spawn_blocking(move || {
+            for number in 0..members.len() {
+                let seed = members[(number + 1) % members.len()].listen.clone();
+                members[number].stop(["-KILL", "-TERM"][number % 2]);
+                members[number].start(Path::new(CURRENT), &["--join", &seed]);
+            }
+            members
+        });
+        let members = write_until(client.clone(), restarted).await.unwrap();
+        check_all(&client, |_, value| value.is_some()).await;
+        check_old_records(&client).await;
+        members
+    })
+}
+
+/// The cluster wants more replicas than it has servers.
+#[test]
+#[ignore = "full tier"]
+fn servers_in_memory_are_restarted_by_their_readiness_and_no_operation_fails() {
+    roll(cluster(Path::new(CURRENT), 3, "5", None));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn five_servers_with_disks_are_restarted_by_their_readiness_and_no_operation_fails() {
+    let root = directory("rolled-with-disks");
+    roll(cluster(Path::new(CURRENT), 5, "5", Some(root)));
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails() {
+    for root in [None, Some(directory("upgraded"))] {
+        let members = cluster(&released(), 3, "3", root);
+        let first = members[0].listen.parse().unwrap();
+        until(first, "a whole released cluster", is_whole);
+        let _members = roll(members);
+        until(first, "a whole upgraded cluster", is_whole);
+    }
+}
