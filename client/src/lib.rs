@@ -42,7 +42,6 @@ mod api;
 pub mod backoff;
 pub mod cluster;
 pub mod error;
-mod future_set;
 mod net;
 #[doc(hidden)]
 mod old_names;

@@ -1,7 +1,6 @@
 //! Makes connections: looks up addresses, opens a socket, and exchanges hellos with the server.
 
 use crate::error::{ConnectError, Loss};
-use crate::future_set::FutureSet;
 use crate::net::connection::{Connection, ConnectionShared, Traffic};
 use crate::net::dial;
 use crate::net::io_task::IoTask;
@@ -15,6 +14,7 @@ use batchkv_protocol::control::{
     FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS,
 };
 use batchkv_protocol::{Control, Login, PartitionMap, ReceiveBuffer, SendBuffer, ServerHello};
+use batchkv_retry::FutureSet;
 use batchkv_security::{Credentials, SecureStream};
 use std::fmt;
 use std::net::SocketAddr;
@@ -396,7 +396,7 @@ async fn reach(
         let greeting = say_hello(stream, name, options).await?;
         is_meant(&greeting).map(|()| greeting)
     };
-    let reached = dial::first_to_succeed(addresses, attempt).await;
+    let reached = batchkv_retry::first_to_succeed(addresses.iter().copied(), attempt).await;
     reached.map_err(|failures| {
         most_telling(failures)
             .unwrap_or_else(|| ConnectError::unreachable(name, dial::no_address()))

@@ -1,6 +1,7 @@
 //! Connects to a host that has several addresses: tries them concurrently, as in RFC 8305.
 
 use crate::net::system::{TcpStream, lookup};
+use batchkv_retry::first_to_succeed;
 use std::io;
 use std::net::SocketAddr;
 
@@ -17,7 +18,7 @@ use std::net::SocketAddr;
 /// # Errors
 /// When the name cannot be resolved, or when all addresses have failed; then it is the last error.
 pub async fn connect(host: &str) -> io::Result<TcpStream> {
-    let connected = first_to_succeed(&addresses(host).await?, TcpStream::connect).await;
+    let connected = first_to_succeed(addresses(host).await?, TcpStream::connect).await;
     connected.map_err(|mut failures| failures.pop().unwrap_or_else(no_address))
 }
 
@@ -44,17 +45,6 @@ fn in_turn(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
         ordered.extend(second.get(index));
     }
     ordered
-}
-
-/// Races the addresses: see [`batchkv_retry::first_to_succeed`].
-pub(crate) async fn first_to_succeed<T, E, F>(
-    addresses: &[SocketAddr],
-    attempt: impl Fn(SocketAddr) -> F,
-) -> Result<T, Vec<E>>
-where
-    F: Future<Output = Result<T, E>>,
-{
-    batchkv_retry::first_to_succeed(addresses.iter().copied(), attempt).await
 }
 
 #[cfg(test)]

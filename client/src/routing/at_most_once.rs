@@ -4,9 +4,9 @@
 use crate::api::answers::{Answers, RequestOutcomes};
 use crate::api::batch::Batch;
 use crate::backoff::Backoff;
-use crate::future_set::FutureSet;
 use crate::net::connection_pool::ConnectionPool;
 use crate::routing::router::{BatchRequest, RoutedBatch};
+use batchkv_retry::FutureSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
