@@ -1,4 +1,4 @@
-//! Measurements that batchkv's design decisions rest on. RESULTS.md in this crate's directory records their figures.
+//! Measurements that batchkv's design decisions rest on. `bench/RESULTS.md` records their figures.
 //!
 //! - `cargo run -r -p batchkv-bench -- ceilings`: every layer of the standard job, compared with only moving its bytes.
 //!   Needs `cargo build --release --workspace` first.
@@ -63,7 +63,7 @@ enum Command {
     },
     /// Session and engine without sockets, both engines
     Serving,
-    /// Gets that many tasks ask for one by one, beside batches that the program builds itself
+    /// Single gets of many tasks, compared with explicit batches
     SingleGets(single_gets::Args),
 }
 

@@ -23,7 +23,8 @@ pub struct Config {
     pub election_max: Duration,
     /// A proposal that is not applied within this time is answered as unknown.
     pub propose_timeout: Duration,
-    /// When a log is longer than this, its oldest applied entries are dropped.
+    /// When a log is longer than this, its oldest applied entries are dropped. With a quarter of the default, a follower that
+    /// lags for a second under load needs a snapshot.
     pub log_bytes_max: usize,
     /// At least this many bytes of entries are kept, so that followers with a small lag need no snapshot.
     pub log_bytes_keep: usize,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::limits::{ROUND_BYTES, ROUND_PROPOSALS_MAX};
 
 /// The longest time that a proposal waits for others, in addition to the duration of the previous batch.
+/// A longer wait adds latency and no throughput.
 pub(crate) const LINGER_MAX: Duration = Duration::from_millis(10);
 /// The shortest linger. Timers have steps of a millisecond, so a shorter one would have no effect.
 const LINGER_MIN: Duration = Duration::from_millis(1);

@@ -2,7 +2,7 @@
 //!
 //! 1. After each chunk a transfer pauses for as long as the chunk took, from the store to its acknowledgement. It therefore
 //!    uses half of the free capacity of processors and network, and less under load. A configured rate applies to all
-//!    transfers of the node together.
+//!    transfers of the node together. Longer pauses gain clients little, and nearly double the time of a move.
 //! 2. A transfer does not pause while the log exceeds its size limit, or while the state changes almost as fast as it is
 //!    sent. The member also needs the entries written meanwhile, and the log keeps only a limited number of them.
 //! 3. A transfer that the receiver cannot use is repeated with a new snapshot. The delay before it doubles with each failure.

@@ -11,11 +11,13 @@ use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES, SOCKET_RECEIVE_
 use tokio::sync::Notify;
 
 /// With more stalled peers than the first number, answers are sent frame by frame; with more than the second, in small
-/// frames.
+/// frames. Counting the bytes of all buffers instead would halve the throughput of a thousand healthy connections.
 const STALLED_PEERS_MAX: [usize; 2] = [32, 128];
 /// Bytes of answers that are written at once while memory is plentiful: half of a socket's capacity.
+/// One frame per write costs a tenth of the throughput, and four gain nothing.
 const ANSWER_BYTES: usize = 2 * FRAME_BYTES;
 /// With more connections than this, the sockets of further ones buffer fewer unread bytes.
+/// Their send buffers keep their size: with 16 KiB, each write to a slow reader waits 40 ms.
 const ROOMY_CONNECTIONS_MAX: u64 = 64;
 
 /// Bytes of unread input that the socket of a new connection may buffer, given `connections` open ones. The size must

@@ -192,7 +192,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
                 _ if !self.held.is_empty() => self.wait_at_gate(progress).await,
                 Progress::Failed if self.session.has_quit() => return ConnectionEnd::Shutdown,
                 Progress::Failed if self.session.is_denied() => {
-                    // Whoever guesses tokens must wait for each answer.
+                    // A peer that guesses tokens must wait for each answer.
                     sleep(FAILED_LOGIN_TIME).await;
                     return ConnectionEnd::ClosedWithReason(CloseReason::NotAllowed);
                 }
@@ -246,7 +246,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     }
 
     /// Waits until the socket has taken everything and has room for more. Then yields to the thread's other
-    /// connections.
+    /// connections; without the yield, each peer that stops reading holds 32 KiB more.
     async fn flush(&mut self) -> Result<(), ConnectionEnd> {
         let is_stalled = !self.output.is_empty() || !self.has_room();
         let stalled = is_stalled.then(|| self.context.budget.stalled());

@@ -3,7 +3,7 @@
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position, Refusal};
 use std::io;
 
-/// The most operations in a window: enough for their cache misses to overlap.
+/// The most operations in a window: enough for their cache misses to overlap. Windows of 32 or fewer are slower.
 pub const WINDOW_OPERATIONS: usize = 64;
 
 /// One operation of a window, and its place in its request.

@@ -57,6 +57,7 @@ impl Deref for Words {
 }
 
 /// Prefetches one cache line for each 64 of `bytes`, from the word `first` on. There may be fewer words.
+/// The lines go to the first-level cache: prefetching only into the second makes a lookup a fifth slower.
 #[inline(always)]
 pub(crate) fn prefetch(words: &[AtomicU64], first: usize, bytes: usize) {
     #[cfg(target_arch = "x86_64")]

@@ -20,7 +20,7 @@
 //! [`group_options`](crate::group_options) defines the flags and the options before the operations. A server refuses each
 //! operation of a group with a flag that it does not know.
 //!
-//! Operations are stored row by row, not in columns; bench/RESULTS.md has the measurement.
+//! Operations are stored row by row, not in columns: columns decode faster, but need a second copy of each value.
 
 mod encoded;
 mod frame;
