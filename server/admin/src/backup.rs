@@ -81,7 +81,7 @@ impl Backup {
     }
 
     /// Describes the backup in `directory`, for people.
-    pub(crate) fn told(&self, directory: &Path) -> String {
+    pub(crate) fn description(&self, directory: &Path) -> String {
         let bytes = self.partitions.iter().map(|partition| partition.bytes);
         format!(
             "{}: {} of cluster {}, {} MiB: all checksums match; each partition is a snapshot of one moment during the backup",
@@ -121,7 +121,7 @@ pub(crate) fn take(hosts: &[String], to: &Path) -> anyhow::Result<String> {
             partitions: partitions.collect::<Result<_, _>>()?,
         };
         backup.write(to)?;
-        Ok(backup.told(to))
+        Ok(backup.description(to))
     };
     copied().inspect_err(|_| target.clear())
 }

@@ -16,7 +16,7 @@ const ENGINE_FILES: &str = "lsm";
 /// Reads a stopped server's directory without writing there. Returns a description of its content.
 pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
     if Backup::is_in(path) {
-        return Ok(Backup::read(path)?.told(path));
+        return Ok(Backup::read(path)?.description(path));
     }
     let disk = Disk::read(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => anyhow!("no server keeps its records there"),

@@ -105,7 +105,7 @@ impl Snapshots {
 
     /// The report of server `server`. `offset` is from this client's clock to client 0's. The report remains available when the
     /// server no longer answers.
-    pub(crate) fn told(&self, server: usize, offset: Offset) -> Option<ServerReport> {
+    pub(crate) fn report_of(&self, server: usize, offset: Offset) -> Option<ServerReport> {
         let said = |look: &StatusSample| look.servers.get(server).cloned().flatten();
         let any = self.looks.iter().find_map(said)?;
         let both = |in_window| {

@@ -25,7 +25,7 @@ pub(super) fn per_server(
         parts[*server].unknown.add(&account.unknown);
     }
     for (server, part) in parts.iter_mut().enumerate() {
-        part.told = outcome.snapshots.told(server, outcome.clock);
+        part.told = outcome.snapshots.report_of(server, outcome.clock);
         part.settings = outcome.snapshots.settings(server);
     }
     let shares = partitions(outcome).into_iter().flatten();

@@ -25,7 +25,7 @@ pub const FORMAT_VERSION: u32 = 2;
 pub struct Summary {
     /// [`FORMAT_VERSION`].
     pub format_version: u32,
-    /// The run's id, which all its clients and files have; made up anew for each run.
+    /// The run's id, which all its clients and files have; new for each run.
     pub run: String,
     pub verdict: Verdict,
     /// Sentences: what was expected, what was seen, what to do.

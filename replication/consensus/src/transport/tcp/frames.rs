@@ -28,7 +28,7 @@ const LANES: [Lane; 3] = [Lane::Urgent, Lane::Entries, Lane::Snapshot];
 pub(crate) enum FrameError {
     #[error("a frame of {0} bytes, where {HEAD} to {max} are allowed", max = FRAME_BYTES + HEAD)]
     Length(u32),
-    #[error("a frame is addressed to another node, {0}")]
+    #[error("a frame for node {0} arrived at another node")]
     Target(u64),
     #[error("a frame of unknown lane {0}")]
     Lane(u8),
