@@ -4,6 +4,7 @@ set -euo pipefail
 study=() client=()
 while [ $# != 0 ]; do
     case $1 in
+        -h | --help) sed -n '2s/^# //p' "${BASH_SOURCE[0]}" && exit 0 ;;
         --secs) client+=("$1" "${2-}") && shift ;;
         --) client+=("${@:2}") && break ;;
         *) study+=("$1") ;;

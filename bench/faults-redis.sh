@@ -5,6 +5,7 @@ set -euo pipefail
 study=() client=(--secs 15 --rate 4000)
 while [ $# != 0 ]; do
     case $1 in
+        -h | --help) sed -n '2,3s/^# //p' "${BASH_SOURCE[0]}" && exit 0 ;;
         --secs=* | --rate=*) client+=("$1") ;;
         --secs | --rate) client+=("$1" "${2-}") && shift ;;
         *) study+=("$1") ;;
