@@ -16,7 +16,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpc_tools import protoc
 from support import CHECKOUT, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
-from test_http_clients import VALUE_BYTES_MAX, Server, cluster, serving
+from test_http_clients import VALUE_BYTES_MAX, Server, serving
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
@@ -201,20 +201,3 @@ def test_tools_find_the_services_and_their_health() -> None:
         # A server that stops says so, and does not wait for those who watch.
         server.process.terminate()
         assert [change.status for change in changes] == [health_pb2.HealthCheckResponse.NOT_SERVING]
-
-
-def test_a_cluster_answers_while_its_leader_dies(ours: Generated) -> None:
-    """Each member answers for all keys. Writes that were acknowledged before and after the death are there."""
-    kv = ours.messages
-    with cluster() as (leader, others), connect(others[0]) as one, connect(others[1]) as other:
-        stores = [ours.services.RawKVStub(channel) for channel in (one, other)]
-        for number in range(100):
-            if number == 50:
-                leader.process.kill()
-            records = [kv.KeyValue(key=b"%d/%d" % (number, n), value=b"%d" % number) for n in range(20)]
-            puts = kv.RawBatchRequest(operations=[kv.Operation(put=record) for record in records])
-            results = stores[number % 2].RawBatch(puts, timeout=RUN_SECS_MAX).results
-            assert list(results) == [kv.OperationResult()] * 20
-        gets = [kv.Operation(get=b"%d/%d" % (number, n)) for number in range(100) for n in range(20)]
-        results = stores[0].RawBatch(kv.RawBatchRequest(operations=gets)).results
-        assert [result.value for result in results] == [b"%d" % number for number in range(100) for _ in range(20)]

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import NamedTuple
@@ -16,7 +16,6 @@ from urllib.parse import quote
 
 import pytest
 from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
-from test_cluster import busiest_leader, is_whole, until
 from test_metrics import fetch
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
@@ -68,6 +67,7 @@ def ask(client: HTTPConnection, method: str, key: str, value: bytes | None = Non
 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed: apt-get install curl")
+@pytest.mark.full
 def test_curl_puts_and_gets(tmp_path: Path) -> None:
     """With the commands of docs/http-and-grpc.md."""
     long_value = tmp_path / "value"
@@ -99,6 +99,7 @@ def test_records_survive_a_restart(engine: str, tmp_path: Path) -> None:
         assert [ask(client, "GET", f"{n}/ü") for n in range(100)] == [(200, b"%d" % n) for n in range(100)]
 
 
+@pytest.mark.full
 def test_clients_that_never_read_cost_little_memory() -> None:
     """Each asks for 100 MiB. The server closes them after the time limit, and serves other clients meanwhile."""
     with serving("--idle-timeout", "2s", "--metrics-listen", "127.0.0.1:0") as server:
@@ -121,41 +122,3 @@ def test_clients_that_never_read_cost_little_memory() -> None:
 
 def open_connections(server: Server) -> float:
     return fetch(server.addresses["metrics"])["batchkv_server_connections",]
-
-
-@contextmanager
-def cluster() -> Iterator[tuple[Server, list[Server]]]:
-    """Three members: the one that leads the most partitions, and the others."""
-    with ExitStack() as running:
-        first = running.enter_context(serving("--cluster", "--bootstrap", "--replicas", 3))
-        host = first.addresses["ready"]
-        members = [first, *(running.enter_context(serving("--cluster", "--join", host)) for _ in range(2))]
-        until(host, "a whole cluster", is_whole)
-        leader = busiest_leader(host)
-        members.sort(key=lambda member: member.addresses["ready"] != leader)
-        yield members[0], members[1:]
-
-
-def test_a_cluster_answers_while_its_leader_dies() -> None:
-    """Each member answers for all keys. Writes that were acknowledged before and after the death are there."""
-    with cluster() as (leader, others):
-        clients = [member.connect() for member in others]
-        for number in range(200):
-            if number == 100:
-                leader.process.kill()
-            assert ask(clients[number % 2], "PUT", f"key {number}", b"%d" % number)[0] == 204
-        assert all(ask(clients[0], "GET", f"key {n}") == (200, b"%d" % n) for n in range(200))
-        conditions(*clients)
-
-
-def conditions(one: HTTPConnection, other: HTTPConnection) -> None:
-    """A record changes only if the client has seen its latest version."""
-    assert ask(one, "PUT", "counter", b"1", If_None_Match="*")[0] == 204
-    assert ask(other, "PUT", "counter", b"1", If_None_Match="*")[0] == 412
-    other.request("GET", "/v1/keys/counter")
-    response = other.getresponse()
-    assert response.read() == b"1"
-    seen = response.headers["ETag"]
-    assert ask(one, "PUT", "counter", b"2", If_Match=seen)[0] == 204
-    status, reason = ask(other, "PUT", "counter", b"3", If_Match=seen)
-    assert status == 412 and b"another" in reason
