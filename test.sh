@@ -1,30 +1,59 @@
 #!/usr/bin/env bash
-# Says whether this checkout is sound: format, lints, all tests, documents, system tests.
-# Installs nothing outside the checkout, unless asked to with --install-system-packages.
+# Says whether a change may go in: format, lints, types and tests, in a quick tier and a full one.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-usage='Usage: ./test.sh [--install-system-packages] [--all-seeds] | --audit
+usage='Usage: ./test.sh [--full] [--all-seeds] [--install-system-packages] [-- COMMAND...] | --audit
 
-  --all-seeds                 search all 200 seeds of the simulation instead of the first 40, some minutes more
-  --audit                     check licences, sources and known faults of all crates with cargo-deny, which
-                              fetches its database from the network, and do nothing else
-  --install-system-packages   install what some tests need: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
-                              npm and containerd with apt-get, as root or by sudo; podman and Kubernetes into .cache/
-                              with micromamba. A skipped test then counts as a failure'
+Without flags: format, lints, types, every quick test, one real run, each protocol and 4 seeds of the simulation.
+It needs no root and no other server.
 
+  --full                      also the slow tests: real clusters with faults, the upgrade, 40 seeds, mutants, loom, rustdoc.
+                              A test that lacks root or a program is skipped, and named at the end
+  --all-seeds                 --full with 200 seeds of the simulation
+  --install-system-packages   --full, after installing what its tests need: sshd, ssh, ss, iptables, chromium, redis,
+                              memcached, etcd, npm and containerd with apt-get, as root or by sudo; podman and Kubernetes
+                              into .cache/ with micromamba. A skipped test then counts as a failure
+  --audit                     only check licences, sources and known faults of all crates with cargo-deny, which
+                              fetches its database from the network
+  -- COMMAND...               only run this command, with the compiler flags of the tier, so that both share one build'
+
+tier=quick
 install=no
-audit=no
 seeds=0..40
-for word in "$@"; do
-    case $word in
-        --install-system-packages) install=yes ;;
-        --all-seeds) seeds=0..200 ;;
-        --audit) audit=yes ;;
+while [ $# != 0 ]; do
+    case $1 in
+        --full) tier=full ;;
+        --install-system-packages) tier=full install=yes ;;
+        --all-seeds) tier=full seeds=0..200 ;;
+        --audit) tier=audit ;;
+        --) shift && break ;;
         -h | --help) echo "$usage" && exit 0 ;;
-        *) printf 'test.sh: unknown argument %s\n%s\n' "$word" "$usage" >&2 && exit 2 ;;
+        *) printf 'test.sh: unknown argument %s\n%s\n' "$1" "$usage" >&2 && exit 2 ;;
     esac
+    shift
 done
+
+# One set of flags for all builds, so that dependencies are compiled once. The simulation needs tokio_unstable.
+# rustc's own ThinLTO between the units of a crate would take longer than all else. `lto` in the profile would turn it off
+# too, but then each command compiles all dependencies again.
+export RUSTFLAGS="--cfg tokio_unstable -D warnings -C lto=off"
+# Lines for debuggers take time to write. A panic still names its line.
+export CARGO_PROFILE_DEV_DEBUG=false
+# As `cargo clippy` does it; but the linted code is also the tested code, and nothing is read twice.
+export RUSTC_WORKSPACE_WRAPPER=clippy-driver
+# The same cases for every change; PROPTEST_RNG_SEED=$RANDOM searches for others.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-42}
+# The tests start the launcher some hundred times.
+unset PYTHONDONTWRITEBYTECODE
+# Optimising these two crates takes longer than all their quick tests. Only the full tier gains by it.
+if [ "$tier" = quick ]; then
+    cargo() { command cargo --config=profile.dev.package.batchkv-{consensus,cluster}.opt-level=0 "$@"; }
+fi
+if [ $# != 0 ]; then
+    "$@"
+    exit
+fi
 
 # install_package COMMAND PACKAGE: installs the package where the command is missing.
 install_package() {
@@ -34,6 +63,26 @@ install_package() {
     "${as_root[@]}" apt-get update -qq
     "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
         apt-get install -y -qq --no-install-recommends "$2"
+}
+
+install_system_packages() {
+    install_package sshd openssh-server
+    install_package ssh openssh-client
+    install_package ss iproute2
+    install_package iptables iptables
+    install_package chromium chromium
+    install_package chromedriver chromium-driver
+    install_package redis-server redis-server
+    install_package redis-benchmark redis-tools
+    install_package memcached memcached
+    install_package etcd etcd-server
+    install_package npm npm
+    install_package strip binutils
+    install_package systemd-analyze systemd
+    install_package containerd containerd
+    install_package /usr/lib/cni/bridge containernetworking-plugins
+    # sshd run as root wants this directory, which a boot would make.
+    if [ "$(id -u)" = 0 ]; then mkdir -p /run/sshd; fi
 }
 
 # Kubernetes and podman, which Debian does not have, or too old. Later versions may refuse control groups of version 1.
@@ -90,90 +139,98 @@ audit() {
     step cargo deny check advisories
 }
 
-if [ "$audit" = yes ]; then
+check_python() {
+    python3 -m bench.launcher.tools plots/requirements.txt tests/requirements.txt
+    .venv/bin/python -m ruff check
+    .venv/bin/python -m mypy
+}
+
+# Each skipped test is named, with its reason, just above the last line.
+python_tests() {
+    .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "$@" plots/tests bench/launcher/tests tests
+}
+
+# The features of the whole workspace, like every build here: a single crate would compile its dependencies again.
+build_simulation() {
+    executable cargo test --workspace --features batchkv-server/simulation --test simulation --no-run
+}
+
+# run_seeds RANGE: fails also if the filter matches no test.
+run_seeds() {
+    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$1} "$simulation" --exact seeds_keep_every_promise | awk '{ print } / 1 passed/ { ran = 1 } END { exit !ran }'
+}
+
+# After the simulation, so that the programs are those that users have.
+build() {
+    step cargo build --workspace --all-targets
+    joined 'Python packages, ruff, mypy'
+}
+
+# All tests are run, whichever fails. Those of Rust never run beside those of Python: the launcher starts each program in a
+# session of its own, and Linux shares the cores among sessions first, so they would stand still for seconds.
+failed=()
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
+
+quick_tier() {
+    simulation=$(build_simulation)
+    build
+    beside simulation run_seeds 0..4
+    step cargo test --workspace --no-fail-fast || failed+=('cargo test')
+    joined simulation || failed+=(simulation)
+    step python_tests -m 'not full' || failed+=('Python tests')
+    printf '\nThe quick tier left out the tests marked "full", the other seeds and scenarios of the simulation, loom and rustdoc.\n'
+    printf './test.sh --full runs them.\n'
+}
+
+# These checks know no real clock, so they get the CPU time that the other steps leave.
+untimed_checks() {
+    "$simulation" --include-ignored --skip seeds_keep_every_promise
+    run_seeds "$seeds"
+    "$loom" --include-ignored
+    # The server that run-cluster.sh builds first.
+    cargo check -p batchkv-server --no-default-features
+    RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
+}
+
+full_tier() {
+    local pytest_flags=()
+    if [ "$install" = yes ]; then
+        pytest_flags=(-p tests.no_skips)
+        beside 'podman and Kubernetes' install_containers
+    fi
+    install_ioredis
+    simulation=$(build_simulation)
+    loom=$(executable cargo test --workspace --features batchkv-store/loom --test loom --no-run)
+    export -f untimed_checks run_seeds
+    export simulation loom seeds
+    beside 'simulation, models, documentation' nice -n 19 bash -euo pipefail -c untimed_checks
+    build
+    if [ "$install" = yes ]; then joined 'podman and Kubernetes'; fi
+    # The test of the upgrade would build it, too, but beside tests that have time limits.
+    step tests/released-server.sh b2cc451 || failed+=('the released server')
+    step cargo test --workspace --no-fail-fast --lib --bins --tests -- --include-ignored || failed+=('cargo test')
+    step cargo test --workspace --no-fail-fast --doc || failed+=('cargo test --doc')
+    beside 'Python tests' python_tests "${pytest_flags[@]}"
+    joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
+    joined 'Python tests' || failed+=('Python tests')
+}
+
+if [ "$tier" = audit ]; then
     audit
     exit
 fi
-
-pytest_flags=()
-if [ "$install" = yes ]; then
-    install_package sshd openssh-server
-    install_package ssh openssh-client
-    install_package ss iproute2
-    install_package iptables iptables
-    install_package chromium chromium
-    install_package chromedriver chromium-driver
-    install_package redis-server redis-server
-    install_package redis-benchmark redis-tools
-    install_package memcached memcached
-    install_package etcd etcd-server
-    install_package npm npm
-    install_package strip binutils
-    install_package containerd containerd
-    install_package /usr/lib/cni/bridge containernetworking-plugins
-    # sshd run as root wants this directory, which a boot would make.
-    if [ "$(id -u)" = 0 ]; then mkdir -p /run/sshd; fi
-    pytest_flags=(-p tests.no_skips)
-fi
+if [ "$install" = yes ]; then install_system_packages; fi
 if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
     echo "test.sh: python3 3.10 or newer is missing: sudo apt-get install python3 python3-venv" >&2
     exit 1
 fi
 
-# The same cases for every change; PROPTEST_RNG_SEED=$RANDOM searches for others.
-export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-42}
-# The tests start the launcher some hundred times.
-unset PYTHONDONTWRITEBYTECODE
-
 step python3 -m bench.launcher.tools
-check_python() {
-    python3 -m bench.launcher.tools plots/requirements.txt tests/requirements.txt
-    install_ioredis
-    .venv/bin/ruff check
-    .venv/bin/mypy
-}
 beside 'Python packages, ruff, mypy' check_python
-if [ "$install" = yes ]; then beside 'podman and Kubernetes' install_containers; fi
 step cargo fmt --check
-# All are built with the flags that the simulation needs, and with the features of the whole workspace: so what they
-# depend on is compiled once.
-# Without rustc's own ThinLTO between the units of a crate, which takes longer than all else. `lto` in the profile would do
-# the same, but then each command compiles all dependencies again.
-export RUSTFLAGS="--cfg tokio_unstable -D warnings -C lto=off"
-# Without notes for the next build, and without lines for debuggers: both take time to write. A panic still names its line.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
-# As `cargo clippy` does it; but what has been linted is also what is tested, and nothing is read twice.
-export RUSTC_WORKSPACE_WRAPPER=clippy-driver
-simulation=$(executable cargo test --workspace --features batchkv-server/simulation --test simulation --no-run)
-loom=$(executable cargo test --workspace --features batchkv-store/loom --test loom --no-run)
-# These checks know no real clock, so they get the CPU time that the other steps leave.
-unhurried() {
-    "$simulation" --skip seeds_keep_every_promise
-    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$seeds} "$simulation" seeds_keep_every_promise
-    "$loom"
-    # The server that run-cluster.sh builds first.
-    cargo check -p batchkv-server --no-default-features
-    RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
-}
-export -f unhurried
-export simulation loom seeds
-beside 'simulation, models, documentation' nice -n 19 bash -euo pipefail -c unhurried
-# Last, so that the programs are those that users have, and not the simulation's.
-step cargo build --workspace --all-targets
-joined 'Python packages, ruff, mypy'
-if [ "$install" = yes ]; then joined 'podman and Kubernetes'; fi
-
-# All are run, whichever fails.
-failed=()
-# Not beside the Python tests. The launcher starts each program in a session of its own, and Linux shares the cores among
-# sessions first: these tests would stand still for seconds.
-step env RUST_TEST_THREADS=4 cargo test --workspace --no-fail-fast || failed+=('cargo test')
-# Each skipped test is named, with its reason, just above the last line.
-beside 'Python tests' .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "${pytest_flags[@]}" \
-    plots/tests bench/launcher/tests tests
-joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
-joined 'Python tests' || failed+=('Python tests')
+"${tier}_tier"
 if [ "${#failed[@]}" != 0 ]; then
     printf 'test.sh: failed, see above: %s\n' "${failed[@]}" >&2
     exit 1
 fi
+echo "test.sh: the $tier tier passed"

@@ -12,7 +12,7 @@ import pytest
 from support import PROGRAMS, PROGRAMS_ABSENT, SHORT, programs_absent, run
 from test_cluster import server as member
 
-pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 
 
 @contextmanager

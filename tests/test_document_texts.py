@@ -86,6 +86,7 @@ def test_readme_lists_every_page() -> None:
     assert [page.name for page in PAGES if f"(docs/{page.name})" not in readme] == []
 
 
+@pytest.mark.full
 def test_the_unit_is_valid(tmp_path: Path) -> None:
     """systemd accepts the unit and finds its program."""
     text = UNIT.read_text()

@@ -6,7 +6,6 @@ few records, short times. Their flags stay. A command that the test does not kno
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import subprocess
@@ -18,6 +17,9 @@ from threading import Timer
 import pytest
 from support import CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
+from bench.launcher import events
+from bench.launcher.arguments import parse
+from bench.launcher.flags import window_secs
 from bench.launcher.preflight import local_ports
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
@@ -78,21 +80,21 @@ def cluster(command: str, tmp_path: Path) -> None:
         hosts.write_text("a\nb\n")
         run("./run-cluster.sh", "--hosts-file", hosts, "--list-nodes")
         return
+    if "--event" in words:
+        # tests/test_launch_events.py executes events; here they are only checked.
+        config = parse(words)
+        events.check(config.events, config.servers or config.replicas or 1, bool(config.replicas), window_secs(config), config.isolate)
+        return
     # This machine is small: one server and one client, unless the run needs a cluster.
     if "--replicas" not in words:
         words = ["1" if re.fullmatch(r"\d", word) else word for word in words]
-    small = SMALL.split()
-    if "--event" in words:
-        # The same events in a tenth of the time, and a second after them for their effects to end.
-        words = [re.sub(r"\b(\d+)s\b", r"\g<1>00ms", word) for word in words]
-        small += ["--secs", "4"]
     fixed = ("--local", "--no-plots", "--bin-dir", str(PROGRAMS), "--logs", str(tmp_path / "logs"))
-    run("./run-cluster.sh", *words, *fixed, *small)
+    run("./run-cluster.sh", *words, *fixed, *SMALL.split())
 
 
 def cluster_as_root(command: str, tmp_path: Path) -> None:
-    if os.geteuid() != 0:
-        pytest.skip("the command needs root")
+    """Only events need root, and they are not executed."""
+    assert "--event" in command
     cluster(command.removeprefix("sudo "), tmp_path)
 
 
@@ -134,9 +136,7 @@ def subcommand(command: str, _tmp_path: Path) -> None:
 def measurement(command: str, _tmp_path: Path) -> None:
     """The script exists and has these flags."""
     script, *words = shlex.split(command)
-    # It looks for the other stores first.
-    start = [".venv/bin/python", "-m", "bench.cluster"] if script == "bench/cluster.sh" else [script]
-    text = run(*start, "--help")
+    text = run(script, "--help")
     assert [word for word in words if word.startswith("--") and word not in text] == []
 
 
@@ -194,7 +194,13 @@ KNOWN = {
 }
 
 
-@pytest.mark.parametrize("command", commands())
+def is_slow(command: str) -> bool:
+    """Whether the test of a command makes a real run, or packages all crates."""
+    is_run = command.startswith("./run-cluster.sh") and not {"--event", "--help", "--hosts-file"} & set(command.split())
+    return is_run or command.startswith("cargo add")
+
+
+@pytest.mark.parametrize("command", [pytest.param(each, marks=[pytest.mark.full] if is_slow(each) else []) for each in commands()])
 def test_a_command_of_the_documents_works(command: str, tmp_path: Path) -> None:
     known = [start for start in KNOWN if command.startswith(start)]
     assert known, f"no test runs {command!r}: add it to KNOWN"
@@ -211,6 +217,7 @@ def by_hand(name: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", [name for name in DOCUMENTS if by_hand(name)])
+@pytest.mark.full
 def test_a_page_by_hand(name: str, tmp_path: Path) -> None:
     """Executes the page's lines in their order; servers on consecutive lines start together."""
     ports = local_ports(4)

@@ -25,6 +25,7 @@ ROOM_AGAIN = "there is room on the disk again"
 LOAD = ("--mix", "update=1", "--value-bytes", "4000", "--records", "20000", "--batch-size", "512")
 
 pytestmark = [
+    pytest.mark.full,
     pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT),
     pytest.mark.skipif(os.geteuid() != 0, reason="a disk of its own needs root"),
 ]

@@ -100,6 +100,7 @@ def test_a_server_that_dies_while_clients_run(fake: Launcher) -> None:
     assert fake.processes() == []
 
 
+@pytest.mark.full
 def test_clients_that_notice_nothing_are_ended(fake: Launcher) -> None:
     done = fake.run(*LOCAL, "--server-args", "--break late", "--client-args", "--hang")
     assert done.returncode == 1

@@ -10,6 +10,7 @@ from support import SHORT, Launcher
 LOCAL = ("--local", "--no-plots")
 
 
+@pytest.mark.full
 def test_a_replicated_cluster_is_loaded_and_measured(real: Launcher) -> None:
     flags = ("--replicas", "3", "--reads", "lease", "--partitions", "4")
     done = real.run(*flags, *LOCAL, *SHORT)
@@ -28,6 +29,7 @@ def test_a_replicated_cluster_is_loaded_and_measured(real: Launcher) -> None:
     assert len(summary["per_server"]) == 3
 
 
+@pytest.mark.full
 def test_fewer_servers_than_replicas_serve_and_are_told(real: Launcher) -> None:
     done = real.run("--servers", "2", "--replicas", "3", *LOCAL, *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -36,6 +38,7 @@ def test_fewer_servers_than_replicas_serve_and_are_told(real: Launcher) -> None:
     assert seen["missing_replicas"] == len(seen["partitions"])
 
 
+@pytest.mark.full
 def test_servers_without_replicas_are_static(real: Launcher) -> None:
     done = real.run("--servers", "3", *LOCAL, *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr

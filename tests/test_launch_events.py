@@ -77,6 +77,7 @@ def namespaces() -> set[str]:
     os.geteuid() != 0 or not shutil.which("ip") or not shutil.which("tc"),
     reason="namespaces need root and iproute2",
 )
+@pytest.mark.full
 def test_an_interrupted_run_leaves_no_namespace(fake: Launcher) -> None:
     before = namespaces()
     cut = ("--event", "0 cut 0|1", "--event", "0 slow 0 1000000", "--client-args", "--hang")
@@ -106,6 +107,7 @@ def test_impossible_events_start_nothing(
     assert not fake.logs.exists()
 
 
+@pytest.mark.full
 def test_a_follower_that_is_paused_is_found_in_the_real_cluster(real: Launcher) -> None:
     done = real.run("--replicas", "3", "--event", "200ms pause directory 300ms", *LOCAL, *SHORT)
     seen = json.loads((real.latest / "cluster-begin.json").read_text())
@@ -117,6 +119,7 @@ def test_a_follower_that_is_paused_is_found_in_the_real_cluster(real: Launcher) 
     assert pause["server"] == ids.index(seen["directory"]["leader"])
 
 
+@pytest.mark.full
 def test_a_leader_that_is_killed_and_comes_back_costs_no_operation(real: Launcher) -> None:
     kill = ("--event", "1s kill leader", "--event", "2s restart")
     done = real.run("--replicas", "3", *kill, *LOCAL, *SHORT, "--secs", "5")
@@ -127,6 +130,7 @@ def test_a_leader_that_is_killed_and_comes_back_costs_no_operation(real: Launche
     assert summary["cluster"]["retries"]["resent"] > 0
 
 
+@pytest.mark.full
 def test_a_server_that_joins_and_one_that_is_drained_cost_no_operation(real: Launcher) -> None:
     moves = ("--event", "1s add", "--event", "2s drain 1")
     done = real.run("--replicas", "3", *moves, *LOCAL, *SHORT, "--secs", "5")

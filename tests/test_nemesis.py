@@ -11,6 +11,7 @@ from nemesis import NOT_WHOLE, run
 from support import PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 pytestmark = [
+    pytest.mark.full,
     pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT),
     pytest.mark.skipif(
         os.geteuid() != 0 or not shutil.which("ip") or not shutil.which("tc"),

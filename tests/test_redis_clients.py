@@ -152,12 +152,14 @@ def command(draw: random.Random, names: tuple[str, ...]) -> bytes:
 @needs_redis
 @pytest.mark.parametrize("version", [2, 3])
 @pytest.mark.parametrize("flags", [(), ("--engine", "dashmap", "--partitions", "16")])
+@pytest.mark.full
 def test_replies_are_those_of_redis(tmp_path: Path, version: int, flags: tuple[str, ...]) -> None:
     with redis(tmp_path) as path, serving(*flags) as address:
         compare(path, [address], version, NAMES, rounds=ROUNDS)
 
 
 @needs_redis
+@pytest.mark.full
 def test_each_member_of_a_cluster_answers_for_all_keys(tmp_path: Path) -> None:
     with redis(tmp_path) as path, ExitStack() as cluster:
         first, native = cluster.enter_context(running("--cluster", "--bootstrap", "--replicas", 1))
@@ -203,6 +205,7 @@ def compare(path: str, servers: list[Address], version: int, names: tuple[str, .
     ],
     ids=repr,
 )
+@pytest.mark.full
 def test_what_ends_a_connection_to_redis_ends_it_here(tmp_path: Path, sent: bytes) -> None:
     def ended(address: str | tuple[str, int]) -> list[bytes]:
         peer = Peer(address)
@@ -304,6 +307,7 @@ def test_half_a_command_ends_its_connection_in_time() -> None:
 
 
 @pytest.mark.parametrize("flags", [(), ("--cluster", "--bootstrap", "--replicas", "1")])
+@pytest.mark.full
 def test_peers_that_never_read_cost_little_memory(flags: tuple[str, ...]) -> None:
     """Each asks for gigabytes, and also claims to send half a gigabyte."""
     asked = encode([b"GET", b"k"]) * 10_000 + b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\n"
@@ -332,6 +336,7 @@ def test_peers_that_never_read_cost_little_memory(flags: tuple[str, ...]) -> Non
 
 
 @needs_redis
+@pytest.mark.full
 def test_the_programs_of_redis_work() -> None:
     def run(*words: str) -> str:
         done = subprocess.run(words, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=True)

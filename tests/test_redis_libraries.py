@@ -12,7 +12,7 @@ import redis
 from support import CHECKOUT, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 from test_redis_clients import Address, serving
 
-# Where ./test.sh installs ioredis.
+# Where ./test.sh --full installs ioredis.
 NODE_MODULES = CHECKOUT / ".cache" / "node" / "node_modules"
 IOREDIS_PROGRAM = """
 const Redis = require("ioredis");
@@ -55,6 +55,7 @@ def test_redis_py(address: Address, protocol: int) -> None:
     not (shutil.which("node") and (NODE_MODULES / "ioredis").exists()),
     reason="ioredis is not installed: ./test.sh installs it where node and npm are",
 )
+@pytest.mark.full
 def test_ioredis(address: Address) -> None:
     command = ["node", "--eval", IOREDIS_PROGRAM, address.host, str(address.port)]
     variables = os.environ | {"NODE_PATH": str(NODE_MODULES)}

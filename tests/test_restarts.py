@@ -10,7 +10,7 @@ import pytest
 from restarts import run
 from support import PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
-pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 
 
 @pytest.mark.parametrize(("seed", "sync"), [(1, "always"), (4, "none")])

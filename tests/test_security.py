@@ -15,7 +15,7 @@ from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, SHORT, programs_abs
 
 from bench.launcher.preflight import local_ports
 
-pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 
 # Each phase of the change restarts three servers.
 PHASE_SECS = 20

@@ -26,6 +26,7 @@ def of_run(launcher: Launcher, program: str) -> int:
 
 @pytest.mark.parametrize("program", ["batchkv-client", "batchkv-server"])
 @pytest.mark.parametrize("pacing", [(), ("--client-args", "--rate 2000")])
+@pytest.mark.full
 def test_a_stopped_program_is_reported(
     real: Launcher, program: str, pacing: tuple[str, ...]
 ) -> None:

@@ -14,7 +14,7 @@ from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_
 GRID = ("batch-size=64,256", "tasks=2,4", "records=20000")
 SHORT_RUNS = ("--repetitions", "1", "--secs", "1", "--warmup-secs", "0", "--pause", "0")
 
-pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 
 
 def start(studies: Path) -> subprocess.Popen[str]:

@@ -29,7 +29,7 @@ def check_closing_lines(stdout: str, summary: dict) -> None:
     assert stdout.splitlines()[-len(lines) :] == lines
 
 
-@pytest.mark.parametrize(("servers", "clients"), [(1, 1), (2, 2)])
+@pytest.mark.parametrize(("servers", "clients"), [(1, 1), pytest.param(2, 2, marks=pytest.mark.full)])
 def test_a_run_leaves_the_whole_tree(real: Launcher, servers: int, clients: int) -> None:
     done = real.run(str(servers), str(clients), "--local", *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -58,6 +58,7 @@ def test_a_run_leaves_the_whole_tree(real: Launcher, servers: int, clients: int)
     assert real.processes() == []
 
 
+@pytest.mark.full
 def test_merged_seconds_are_the_sum_of_the_clients(real: Launcher) -> None:
     assert real.run("1", "2", "--local", *SHORT).returncode == 0
     run = real.latest
@@ -66,11 +67,13 @@ def test_merged_seconds_are_the_sum_of_the_clients(real: Launcher) -> None:
     assert merged == sum(int(row["ops"]) for part in parts for row in part)
 
 
+@pytest.mark.full
 def test_the_baseline_engine_runs(real: Launcher) -> None:
     done = real.run("1", "1", "--engine dashmap", "--local", *SHORT, "--no-plots")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.full
 def test_course_flags_work(real: Launcher) -> None:
     flags = "-theta 0.9 -workload YCSB-B -secs 1 -numClients 4 -batchSize 512"
     done = real.run("1", "1", "", flags, "--records", "20000", "--local", "--no-plots")
@@ -95,12 +98,14 @@ def test_wrong_usage_starts_nothing(real: Launcher, flags: tuple[str, ...], name
     assert not real.logs.exists()
 
 
+@pytest.mark.full
 def test_without_verification_a_run_is_qualified(real: Launcher) -> None:
     done = real.run("--local", *SHORT, "--no-plots", "--client-args", "--no-verify")
     assert done.returncode == 0, done.stdout + done.stderr
     assert json.loads((real.latest / "summary.json").read_text())["verdict"] == "QUALIFIED"
 
 
+@pytest.mark.full
 def test_repeated_answers_are_sent_once(real: Launcher) -> None:
     done = real.run("--local", *SHORT, "--no-plots", "--client-args", "--dedup-answers")
     assert done.returncode == 0, done.stdout + done.stderr

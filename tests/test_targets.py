@@ -14,7 +14,7 @@ from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_
 from bench.launcher.preflight import local_ports
 from bench.launcher.study import servers
 
-pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 SHORT = ("--records", "2000", "--tasks", "4", "--batch-size", "64", "--secs", "1", "--warmup-secs", "0")
 # Few records are written twice.
 RARE_WRITES = ("--warmup-secs", "1", "--records", "50000", "--rate", "5000", "--mix", "update=1", "--chooser", "uniform")

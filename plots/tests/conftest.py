@@ -121,11 +121,13 @@ def metrics(summaries: list[dict]) -> dict[str, dict]:
     }
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Assigns tests of the same runs to the same test process, so that these runs are made only once."""
+    """Assigns tests of the same runs to the same test process, so that these runs are made only once, and to the full tier."""
     for item in items:
         if {"study_dir", "run_dir_with_report"} & set(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.xdist_group("runs"))
+            item.add_marker(pytest.mark.full)
 
 
 @pytest.fixture(scope="session")

@@ -20,10 +20,13 @@ CHECKOUT = Path(__file__).resolve().parent.parent.parent
 CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 WAIT_SECS = 20
 
-pytestmark = pytest.mark.skipif(
-    not (CHROMIUM and DRIVER),
-    reason="chromium is missing: sudo apt-get install chromium chromium-driver",
-)
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(
+        not (CHROMIUM and DRIVER),
+        reason="chromium is missing: sudo apt-get install chromium chromium-driver",
+    ),
+]
 
 
 @pytest.fixture(scope="module")

@@ -50,6 +50,7 @@ def test_draws_all_pictures(run_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("expected", [(0.42, 0.58), (None, None)])
+@pytest.mark.full
 def test_shares_are_drawn_beside_theory(
     run_dir: Path, expected: tuple[float | None, float | None]
 ) -> None:
@@ -63,6 +64,7 @@ def test_shares_are_drawn_beside_theory(
     assert ("in theory" in (run_dir / "shares.svg").read_text()) == (None not in expected)
 
 
+@pytest.mark.full
 def test_latency_is_drawn_in_parts(run_dir: Path) -> None:
     """Every figure is at its bar: the means of the parts, and the percentiles of each."""
     names = ("mean", "p50", "p95", "p99")
@@ -89,6 +91,7 @@ def test_latency_is_drawn_in_parts(run_dir: Path) -> None:
     ],
 )
 @pytest.mark.parametrize("how", ["empty", "absent"])
+@pytest.mark.full
 def test_names_the_file_that_gives_no_picture(
     run_dir: Path, broken: str, picture: str, other: str, how: str
 ) -> None:
@@ -111,6 +114,7 @@ def test_header_alone_holds_nothing_to_draw(run_dir: Path) -> None:
     assert "latency.hlog holds no latency" in done.stderr
 
 
+@pytest.mark.full
 def test_draws_what_is_whole_in_cut_off_files(run_dir: Path) -> None:
     for name in ("throughput.csv", "latency.hlog"):
         content = (run_dir / name).read_bytes()
@@ -122,11 +126,13 @@ def test_draws_what_is_whole_in_cut_off_files(run_dir: Path) -> None:
     assert drawn(run_dir / "throughput.png") and drawn(run_dir / "latency.png")
 
 
+@pytest.mark.full
 def test_names_a_missing_column(run_dir: Path) -> None:
     (run_dir / "throughput.csv").write_text("time,ops\n1,2\n")
     assert "has no column second" in plot(run_dir).stderr
 
 
+@pytest.mark.full
 def test_one_second_is_drawn(run_dir: Path) -> None:
     (run_dir / "throughput.csv").write_text("second,ops,server_0_ops\n1,1000,1000\n")
     assert plot(run_dir).returncode == 0
@@ -201,6 +207,7 @@ def test_numbers_are_short() -> None:
     assert [style.ops_text(value) for value in values] == ["0", "640 k", "1 M", "13.2 M"]
 
 
+@pytest.mark.full
 def test_draws_what_the_nodes_used(run_dir: Path) -> None:
     columns = (
         "second,unix_time,node,role,cores,user_cores,system_cores,softirq_cores,steal_cores,"

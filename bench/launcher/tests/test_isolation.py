@@ -15,10 +15,13 @@ from bench.launcher.node_links import changeable, check
 from bench.launcher.nodes import Host, Node
 from bench.launcher.shell import Shell
 
-pytestmark = pytest.mark.skipif(
-    os.geteuid() != 0 or not shutil.which("ip") or not shutil.which("tc"),
-    reason="namespaces need root and iproute2",
-)
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(
+        os.geteuid() != 0 or not shutil.which("ip") or not shutil.which("tc"),
+        reason="namespaces need root and iproute2",
+    ),
+]
 LISTEN = "import socket, sys; s = socket.create_server((sys.argv[1], int(sys.argv[2]))); print(flush=True)\n"
 LISTEN += "while True: s.accept()[0].sendall(b'x')"
 CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], int(sys.argv[2])), 1).recv(1)"

@@ -96,6 +96,7 @@ def test_package_names() -> None:
     assert tools.package_names(text) == ["matplotlib", "pytest"]
 
 
+@pytest.mark.full
 def test_the_environment_is_made_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     requirements = tmp_path / "requirements.txt"
     requirements.write_text("# nothing needed\n")

@@ -74,6 +74,7 @@ fn an_http_request() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn half_a_frame_then_silence() {
     beside_a_good_client(&["--idle-timeout", "2"], |server| {
         let error = error_after_hello(server, &framed(&one_get())[..9]);

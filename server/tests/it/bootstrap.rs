@@ -79,6 +79,7 @@ fn found_or_join(seed: SocketAddr) -> JoinMode {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn bootstrap_waits_for_a_seed_without_answer() {
     let (mine, seed) = (listen(), listen());
     let founder = Member::start(mine, found_or_join(seed.local_addr().unwrap()));

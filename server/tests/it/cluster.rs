@@ -12,6 +12,7 @@ use crate::common::{Server, wait_until};
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
 
 #[test]
+#[ignore = "full tier"]
 fn acknowledged_writes_survive_any_server_and_service_continues() {
     let first = bootstrap("3");
     let (second, third) = (join(first.address, &[]), join(first.address, &[]));
@@ -115,6 +116,7 @@ fn invalid_cluster_flags_are_refused_with_the_reason() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_stopping_server_transfers_leadership_and_rejoins_as_a_new_one() {
     let first = Server::start(&["--cluster", "--bootstrap", "--dead-secs", "60"]);
     let more = ["--dead-secs", "60"];

@@ -31,6 +31,7 @@ fn refusal(arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_restarted_cluster_has_all_acknowledged_writes() {
     let root = directory("cluster-disks");
     let place = |number: usize| root.join(number.to_string());
@@ -74,6 +75,7 @@ fn a_restarted_cluster_has_all_acknowledged_writes() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_data_directory_belongs_to_one_server() {
     let root = directory("cluster-disks-refused");
     let path = |name: &str| root.join(name).to_str().unwrap().to_owned();

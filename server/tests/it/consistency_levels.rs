@@ -74,6 +74,7 @@ async fn get_all(client: &Client) -> (Vec<Option<String>>, Duration) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn reads_of_any_replica_see_own_writes_never_go_back_and_need_no_leader() {
     let ([first, second, third], _) = three();
     runtime().block_on(async {
@@ -192,6 +193,7 @@ fn redirects(
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_replica_behind_the_client_redirects_it_to_the_leader() {
     let ([first, second, third], _) = three();
     runtime().block_on(async { put_all(&connect_any(&first).await, "one").await });
@@ -244,6 +246,7 @@ fn all_keys(value: &str) -> Batch {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn ack_all_waits_for_a_stopped_replica() {
     let ([first, second, third], _) = three();
     runtime().block_on(async {
@@ -269,6 +272,7 @@ fn ack_all_waits_for_a_stopped_replica() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn ack_leader_answers_before_replication() {
     let ([first, second, third], _) = three();
     let options = Options {

@@ -130,12 +130,14 @@ async fn check(address: &str, client: u64, keys: &Mutex<Keys>) -> Client {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn acknowledged_writes_survive_kills_under_load() {
     kill_under_load("partitioned");
 }
 
 #[cfg(feature = "lsm")]
 #[test]
+#[ignore = "full tier"]
 fn acknowledged_writes_survive_kills_with_the_lsm_engine() {
     kill_under_load("lsm");
 }
@@ -367,6 +369,7 @@ async fn contended(address: &str) -> Vec<Option<Vec<u8>>> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_log_has_the_writes_of_a_key_in_the_order_in_which_they_took_effect() {
     let directory = directory("order");
     let mut left = vec![None; 4];

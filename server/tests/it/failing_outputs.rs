@@ -117,6 +117,7 @@ fn an_output_that_is_full_does_not_end_the_service() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn an_output_that_nobody_reads_does_not_stop_the_service() {
     let (reader, writer) = std::io::pipe().unwrap();
     let mut filler = writer.try_clone().unwrap();

@@ -192,6 +192,7 @@ async fn count(client: &Client, partitions: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier"]
 async fn writes_over_a_thousand_lost_connections_apply_once() {
     let first = bootstrap("3");
     let (second, third) = (join(first.address, &[]), join(first.address, &[]));

@@ -8,6 +8,7 @@ use batchkv_protocol::operator::{ServerState, ServerStatus};
 const DEAD_SOON: [&str; 2] = ["--dead-secs", "2"];
 
 #[test]
+#[ignore = "full tier"]
 fn a_replaced_server_says_so_and_ends() {
     let first = Server::start(&[&["--cluster", "--bootstrap"], &DEAD_SOON[..]].concat());
     let others = [(); 3].map(|()| join(first.address, &DEAD_SOON));

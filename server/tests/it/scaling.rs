@@ -34,11 +34,13 @@ fn drain_the_first(replicas: u32) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_server_of_an_unreplicated_cluster_is_drained_and_ends_well() {
     drain_the_first(1);
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_server_of_a_replicated_cluster_is_drained_and_ends_well() {
     drain_the_first(3);
 }
@@ -63,6 +65,7 @@ fn digests(servers: &[&Server], partition: u32) -> Option<Vec<Digest>> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn replicas_are_compared_at_one_entry_while_clients_write() {
     let first = bootstrap("3");
     let others = [join(first.address, &[]), join(first.address, &[])];
@@ -88,6 +91,7 @@ fn replicas_are_compared_at_one_entry_while_clients_write() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn drain_on_exit_drains_before_the_end() {
     let first = bootstrap("1");
     let drains = ["--drain-on-exit", "--drain-secs", "200"];
@@ -116,6 +120,7 @@ fn drain_on_exit_drains_before_the_end() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn replicas_are_added_and_removed_and_a_drain_is_cancelled() {
     let first = bootstrap("1");
     let second = join(first.address, &[]);

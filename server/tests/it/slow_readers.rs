@@ -88,6 +88,7 @@ fn send_some(peer: &mut Peer, rest: &mut &[u8]) -> bool {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_thousand_peers_that_stop_reading_cost_little() {
     let server = Server::start(&[
         "--threads",

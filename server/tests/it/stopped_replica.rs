@@ -45,6 +45,7 @@ fn role(status: &ClusterStatus, partition: usize, server: u64) -> Option<MemberR
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_replica_without_room_stops_and_is_copied_to_again_when_there_is_room() {
     let first = bootstrap("3");
     let _second = join(first.address, &[]);

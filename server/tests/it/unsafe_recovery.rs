@@ -49,6 +49,7 @@ fn until_lost(server: SocketAddr, dead: &BTreeSet<u64>) -> ClusterStatus {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_partition_is_recovered_from_one_survivor() {
     let first = bootstrap("3");
     let mut servers: Vec<Server> = (0..4).map(|_| join(first.address, &[])).collect();
@@ -109,6 +110,7 @@ fn a_partition_is_recovered_from_one_survivor() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_partition_without_survivors_is_recovered_empty() {
     let first = bootstrap("1");
     let (second, third) = (join(first.address, &[]), join(first.address, &[]));
@@ -144,6 +146,7 @@ fn a_partition_without_survivors_is_recovered_empty() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_last_of_three_servers_recovers_directory_and_partitions() {
     let first = bootstrap("3");
     let (second, third) = (join(first.address, &[]), join(first.address, &[]));

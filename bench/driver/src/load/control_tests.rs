@@ -120,6 +120,7 @@ async fn until_ops(reports: &mut UnboundedReceiver<Message>, ops: u64) -> (u64, 
 }
 
 #[test]
+#[ignore = "full tier"]
 fn batches_allocate_nothing() {
     let flags = format!(
         "--hosts {} --records 5000 --batch-size {BATCH_SIZE} --tasks 8 --threads 1",

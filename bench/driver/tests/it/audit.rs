@@ -8,6 +8,7 @@ use crate::harness::{Lie, SMALL, Scratch, Server, client, measure_with_two, reas
 const TWO_WORKERS: &str = "--workload A --threads 2";
 
 #[test]
+#[ignore = "full tier"]
 fn an_older_write_of_another_worker_is_a_loss() {
     let server = Server::lying(Lie::KeepsTheFirstWriter);
     let run = |words: &str| client(&format!("--hosts {} {SMALL} {words}", server.address));
@@ -24,6 +25,7 @@ fn an_older_write_of_another_worker_is_a_loss() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn an_honest_server_passes_and_says_how_much_was_looked_at() {
     let server = Server::start(0, 1);
     let scratch = Scratch::new("audited");

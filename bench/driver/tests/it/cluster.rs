@@ -63,6 +63,7 @@ fn faults(
 }
 
 #[test]
+#[ignore = "full tier"]
 fn under_any_failure_the_run_continues_with_correct_answers() {
     let runs = [
         "--workload A --check-linearizability 1",
@@ -139,6 +140,7 @@ fn a_leader_that_hangs_is_left_for_the_next() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_pause_without_resends_is_reported() {
     const PAUSE: Duration = Duration::from_millis(1200);
     let mut groups = 0;
@@ -170,6 +172,7 @@ fn losses_that_a_level_allows_are_still_counted() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn unknown_outcomes_make_the_run_invalid() {
     let mut groups = 0;
     let world = FakeCluster::start(2, move |_, _, options| {

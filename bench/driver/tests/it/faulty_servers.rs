@@ -43,6 +43,7 @@ fn no_record_is_too_hot_or_too_cold_to_be_watched() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn deletes_are_watched() {
     let mix = "--mix read=0.6,update=0.25,delete=0.15";
     for lie in [Lie::DropsDeletes, Lie::BringsDeletedBack] {
@@ -56,6 +57,7 @@ fn deletes_are_watched() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn writes_that_nobody_reads_are_read_back() {
     caught(
         Lie::DropsOverwrites,
@@ -84,6 +86,7 @@ fn values_of_an_earlier_run_are_no_excuse() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn values_of_another_length_than_asked_for_are_found() {
     let server = Server::start(0, 1);
     for (loaded, asked) in [("64", "128"), ("8", "128"), ("128", "8")] {
@@ -103,6 +106,7 @@ fn values_of_another_length_than_asked_for_are_found() {
 
 /// A correct store, with deletes and without gets: no rule makes the run INVALID.
 #[test]
+#[ignore = "full tier"]
 fn honest_servers_are_not_blamed_for_deletes() {
     let server = Server::start(0, 1);
     for words in [

@@ -90,6 +90,7 @@ fn run_with_clock(name: &str, speed: f64) -> (i32, serde_json::Value) {
 
 /// A client whose clock runs at half speed sees all other clocks run at double speed.
 #[test]
+#[ignore = "full tier"]
 fn clocks_of_other_speeds_are_found() {
     for (name, speed) in [("double", 2.0), ("half", 0.5)] {
         let (code, summary) = run_with_clock(name, speed);

@@ -200,6 +200,7 @@ fn stale_answers_contradict_the_recorded_histories() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn values_that_change_on_their_way_are_found() {
     caught(Fault::CorruptsRequests, "wrong-values");
     caught(Fault::CorruptsAnswers, "wrong-values");
@@ -242,6 +243,7 @@ fn a_slow_way_is_no_fault_and_shows_in_the_latency() {
 
 /// The batches after the window follow each other, 1,024 on a connection. Here they take longer than a single request may.
 #[test]
+#[ignore = "full tier"]
 fn a_slow_way_leaves_time_for_the_small_batches_after_the_window() {
     let server = Server::start(0, 1);
     let address = proxy(&server.address, |frame, mut to| {

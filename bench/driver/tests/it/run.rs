@@ -154,6 +154,7 @@ fn framing_is_small(summary: &serde_json::Value) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn every_workload_is_true() {
     let server = Server::start(0, 1);
     let workloads = [
@@ -173,6 +174,7 @@ fn every_workload_is_true() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn unchecked_or_unloaded_runs_are_qualified() {
     let server = Server::start(0, 1);
     let hosts = format!("--hosts {} {SMALL}", server.address);
@@ -193,6 +195,7 @@ fn unchecked_or_unloaded_runs_are_qualified() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn an_open_loop_sends_what_arrives() {
     let servers = [Server::start(0, 2), Server::start(1, 2)];
     let scratch = Scratch::new("open");
@@ -283,6 +286,7 @@ fn an_output_that_cannot_be_written_is_refused_before_the_run() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn two_clients_meet_and_are_merged() {
     let server = Server::start(0, 1);
     let scratch = Scratch::new("merged");
@@ -367,6 +371,7 @@ fn an_early_end_by_hand_is_qualified_and_fails() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn ending_one_of_two_clients_by_hand_ends_both_without_failure() {
     let server = Server::start(0, 1);
     let small = SMALL.replace("--secs 1", "--secs 600");

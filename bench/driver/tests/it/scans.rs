@@ -129,6 +129,7 @@ impl Executor for Ordered {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_run_with_scans_is_true_and_tells_what_they_returned() {
     let server = Ordered::serve(None);
     let scratch = Scratch::new("scans");
@@ -154,6 +155,7 @@ fn a_run_with_scans_is_true_and_tells_what_they_returned() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn answers_to_scans_that_cannot_be_are_found() {
     for (lie, named) in [
         (Lie::SkipsTheFirst, "gets found nothing"),

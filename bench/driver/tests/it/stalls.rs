@@ -147,6 +147,7 @@ fn latency_secs(summary: &serde_json::Value, percentile: &str) -> f64 {
 
 /// Each arrival during a stall waits for its end, even if it is sent late.
 #[test]
+#[ignore = "full tier"]
 fn an_open_loop_shows_a_stall_to_each_arrival() {
     let flags = "--secs 4 --rate 2000";
     let (summary, stall) = stalled("open", flags, (1, 1), Duration::from_millis(900));
@@ -171,6 +172,7 @@ fn an_open_loop_shows_a_stall_to_each_arrival() {
 
 /// Arrivals that wait for the end of a stall after the window count with their real latency.
 #[test]
+#[ignore = "full tier"]
 fn arrivals_that_are_answered_behind_the_window_count_with_their_time() {
     let flags = "--secs 3 --rate 2000";
     let (summary, stall) = stalled("behind", flags, (1, 3), Duration::from_millis(500));
@@ -197,6 +199,7 @@ fn arrivals_that_are_answered_behind_the_window_count_with_their_time() {
 
 /// A server that stalls for seconds: the medians of both halves may not show it, but the seconds do.
 #[test]
+#[ignore = "full tier"]
 fn seconds_without_answers_are_named() {
     let (summary, _) = stalled("gap", "--secs 8", (3, 6), Duration::ZERO);
     let said = reasons(&summary, "stalled");
@@ -220,6 +223,7 @@ fn signal(child: &Child, name: &str) {
 
 /// A client that is stopped: its seconds are empty, and the reason names the client itself.
 #[test]
+#[ignore = "full tier"]
 fn a_client_that_is_stopped_is_named_as_the_cause() {
     const STOPPED: Duration = Duration::from_millis(2_500);
     let (server, scratch) = (Server::start(0, 1), Scratch::new("stopped"));

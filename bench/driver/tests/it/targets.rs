@@ -183,6 +183,7 @@ fn a_correct_store_is_measured_and_its_version_is_named() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn faults_of_a_store_are_found() {
     for (lie, words) in [
         (Lie::SwapsValues, "another key's"),

@@ -250,6 +250,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "full tier"]
     fn a_new_server_gets_its_share_and_nothing_else_moves(
         count in 1..12u64, partitions in 1..65usize, wanted in 1..4usize
     ) {
@@ -274,6 +275,7 @@ proptest! {
     /// Besides the drained server's replicas, at most one replica moves. Evenness may require that move: the server
     /// that should get two of the drained partitions may already hold all but one of them.
     #[test]
+    #[ignore = "full tier"]
     fn draining_moves_what_was_there(
         count in 2..12u64, drained in 0..12u64, partitions in 1..65usize, wanted in 1..4usize
     ) {
@@ -353,6 +355,7 @@ fn the_lost_are_replaced_before_those_that_drain() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn partitions_of_a_server_share_their_others_with_many() {
     let servers = all_up(20);
     let before = placed(&assign(&servers, &empty(256), 3));

@@ -154,6 +154,7 @@ async fn copied_while_written() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn members_catch_up_during_writes_and_resent_groups_apply_once() {
     let runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = { runtime }.worker_threads(1).enable_time().build().unwrap();

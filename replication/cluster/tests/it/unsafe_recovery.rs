@@ -241,6 +241,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
+    #[ignore = "full tier"]
     fn a_lost_partition_is_recovered_by_one_server_and_all_follow(
         killed in any::<u8>(),
         cut_off in any::<u8>(),

@@ -251,6 +251,7 @@ async fn leave_behind(cluster: &SimCluster) -> Result<u64, String> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn members_drop_entries_that_all_have_and_keep_those_that_one_lacks() {
     let config = Config {
         log_bytes_max: 256 << 10,
@@ -280,6 +281,7 @@ fn members_drop_entries_that_all_have_and_keep_those_that_one_lacks() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_lagging_member_gets_a_snapshot_over_a_bad_network() {
     with_three(short_log(), async |cluster| {
         let follower = leave_behind(cluster).await?;
@@ -330,6 +332,7 @@ fn a_new_member_gets_a_snapshot_and_not_the_old_log() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_damaged_snapshot_is_reported_and_retried_with_backoff() {
     with_three(short_log(), async |cluster| {
         let follower = leave_behind(cluster).await?;
@@ -377,6 +380,7 @@ fn a_damaged_snapshot_is_reported_and_retried_with_backoff() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn entries_written_during_a_snapshot_are_kept_for_its_receiver() {
     with_three(short_log(), async |cluster| {
         for _ in 0..600 {

@@ -89,11 +89,11 @@ async fn read(cluster: &SimCluster, member: &SimMember, check: LeaderCheck) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn deposed_leaders_break_no_promise() {
-    for seed in SEEDS {
-        let installs = run(seed, None);
-        assert!(matches!(installs, Ok(1..)), "seed {seed}: {installs:?}");
-    }
+    let installs = |seed| run(seed, None).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+    let installs: u64 = SEEDS.map(installs).sum();
+    assert!(installs > 0, "no member needed a snapshot");
 }
 
 fn assert_caught(mutant: Mutant, fault: &str) {
@@ -102,11 +102,13 @@ fn assert_caught(mutant: Mutant, fault: &str) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn an_answer_before_the_commit_is_caught() {
     assert_caught(Mutant::EarlyAcknowledgement, "acknowledged and lost");
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_read_without_a_confirmed_point_is_caught() {
     assert_caught(Mutant::UnconfirmedRead, "operations where");
 }

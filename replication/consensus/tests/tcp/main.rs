@@ -272,6 +272,7 @@ async fn garbage_from_unknown_peers_costs_only_their_connection() {
 }
 
 #[tokio::test]
+#[ignore = "full tier"]
 async fn a_stalled_member_delays_no_other() {
     let config = Config {
         // A member that does not answer is only sent heartbeats, and they have to fill the kernel's buffers.

@@ -244,6 +244,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "full tier"]
     fn short_spikes_and_oscillating_load_do_not_scale() {
         let spikes = |second: u64| match second % 60 {
             0..8 => 9e6,
@@ -262,6 +263,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "full tier"]
     fn constant_load_settles_on_one_size() {
         for load in 0_u32..=120 {
             let course = simulate(&policy(), 1200, |_| f64::from(load) * 1e5);

@@ -174,6 +174,7 @@ fn a_dry_run_says_what_it_would_do_and_why_and_does_nothing() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_stateful_set_grows_and_loses_its_highest_ordinal_when_that_is_empty() {
     let stage = Stage::new("autoscale-kubernetes");
     let mut scaler = stage.scale(&["--executor", "kubernetes:kv"]);

@@ -217,6 +217,7 @@ fn whoever_waits_for_a_whole_cluster_is_told_what_it_lacks() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_status_waits_until_the_next_server_may_be_stopped() {
     let looks = AtomicUsize::new(0);
     let cluster = start(FEATURE_CLUSTER, move |_| {

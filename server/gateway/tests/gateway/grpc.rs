@@ -42,6 +42,7 @@ fn what_is_no_grpc_ends_its_connection() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn unused_connections_end_in_time() {
     let gateway = Gateway::start(Duration::from_millis(100), 10);
     let settings = [PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat();

@@ -231,6 +231,7 @@ fn survive(seed: u64, call: u64, trouble: Trouble) -> bool {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn acknowledged_records_survive_a_crash_at_any_call() {
     let mut crashes = 0;
     for seed in 0..seeds() {
@@ -242,6 +243,7 @@ fn acknowledged_records_survive_a_crash_at_any_call() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn no_failed_call_acknowledges_a_missing_record() {
     for trouble in [Trouble::Error, Trouble::Full] {
         for seed in 0..seeds() / 3 {

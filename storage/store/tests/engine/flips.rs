@@ -104,6 +104,7 @@ fn read(engine: &Lsm, model: &Model) -> bool {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_flipped_bit_is_found_or_changes_nothing() {
     let directory = Directory::new();
     let model = fill(&directory);

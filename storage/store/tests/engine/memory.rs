@@ -9,6 +9,7 @@ fn keys(count: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_million_records_are_found_and_cost_little() {
     const RECORDS: usize = 1_000_000;
     let engine = Partitioned::new(256, None);

@@ -147,6 +147,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "full tier"]
     fn an_export_and_the_writes_since_its_begin_are_the_content(
         before in 0..600_u64,
         limit_bytes in prop_oneof![Just(0), 1..300_usize, 300..20_000_usize],

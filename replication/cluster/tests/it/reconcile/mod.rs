@@ -523,6 +523,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
+    #[ignore = "full tier"]
     fn under_any_message_loss_groups_bootstrap_once_and_become_whole(
         replicas in 1..6_u32,
         events in proptest::collection::vec(event(), 0..400),
@@ -531,6 +532,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "full tier"]
     fn a_live_server_declared_dead_ends_once_it_is_replaced(
         replicas in 2..4_u32,
         events in proptest::collection::vec(event_or_silence(), 0..300),
