@@ -119,7 +119,7 @@ def study(directory: Path, *words: str, flags: tuple[str, ...] = SHORT) -> str:
 def test_equal_programs_are_compared_and_stores_have_a_table(tmp_path: Path) -> None:
     with servers.running("redis", PROGRAMS) as server:
         said = study(tmp_path, "compare", server.words[1], server.words[1], "--rounds", "2")
-        assert "differences from" in said.splitlines()[-1]
+        assert "smallest detectable difference" in said.splitlines()[-1]
         assert said.count(" ops/s  QUALIFIED") == 8
     said = study(tmp_path, "stores", "batchkv", "redis", "--rounds", "1")
     assert "| redis | Redis " in said
