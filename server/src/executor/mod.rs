@@ -2,7 +2,7 @@
 //!
 //! An executor decides on a group once, when the group begins. [`ImmediateExecutor`] executes each group at once,
 //! window by window. An executor may also defer a group ([`GroupDecision::Defer`]). The group is then
-//! [pending](crate::pending): the executor completes it later, in any order, and the connection meanwhile goes on with
+//! [pending]: the executor completes it later, in any order, and the connection meanwhile goes on with
 //! the next groups.
 
 pub mod admin_api;
