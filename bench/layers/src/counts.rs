@@ -273,7 +273,8 @@ impl Sub for Counted {
         Self {
             operations: self.operations - shorter.operations,
             instructions: self.instructions - shorter.instructions,
-            misses: self.misses - shorter.misses,
+            // A layer that fits into the cache has about as many misses in both runs.
+            misses: self.misses.saturating_sub(shorter.misses),
         }
     }
 }
@@ -315,5 +316,15 @@ mod tests {
         assert_eq!((counted.instructions, counted.misses), (87, 6));
         assert!(parse("events: Ir\ntotals: 5\n", 10).is_none());
         assert!(parse("", 10).is_none());
+    }
+
+    #[test]
+    fn fewer_misses_in_the_longer_run_count_as_none() {
+        let counted = |operations, misses| Counted {
+            operations,
+            instructions: 100 * operations,
+            misses,
+        };
+        assert_eq!((counted(5, 10) - counted(1, 11)).misses, 0);
     }
 }
