@@ -88,11 +88,7 @@ impl<F: File> BackupFiles<F> {
 
     fn copy_files(&self, directory: &impl Directory) -> io::Result<()> {
         for (name, segment) in self.segments.iter().rev() {
-            let mut content = vec![0; length(segment)?];
-            let pages = content.chunks_mut(PAGE_BYTES).enumerate();
-            for (number, page) in pages.rev() {
-                segment.read_at(page, (number * PAGE_BYTES) as u64)?;
-            }
+            let content = read_backwards(segment)?;
             let used = length_without_zeros(&content);
             let copy = directory.create(name, 0)?;
             copy.write_at(&content[..used], 0)?;
@@ -116,6 +112,75 @@ impl<F: File> BackupFiles<F> {
     }
 }
 
+/// Reads a segment from its last page to its first. The journal cuts the zeros off a segment that it leaves; the read then
+/// starts again.
+fn read_backwards(segment: &impl File) -> io::Result<Vec<u8>> {
+    loop {
+        let mut content = vec![0; length(segment)?];
+        let mut pages = content.chunks_mut(PAGE_BYTES).enumerate().rev();
+        let read = pages
+            .try_for_each(|(number, page)| segment.read_at(page, (number * PAGE_BYTES) as u64));
+        if read.is_ok() || length(segment)? >= content.len() {
+            return read.map(|()| content);
+        }
+    }
+}
+
 fn length(file: &impl File) -> io::Result<usize> {
     usize::try_from(file.bytes()?).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// A segment of ones with three pages. Its first read fails, after a cut to `bytes_after_read`.
+    struct Segment {
+        bytes_after_read: u64,
+        was_read: Cell<bool>,
+    }
+
+    impl File for Segment {
+        fn bytes(&self) -> io::Result<u64> {
+            Ok(match self.was_read.get() {
+                true => self.bytes_after_read,
+                false => 3 * PAGE_BYTES as u64,
+            })
+        }
+
+        fn read_at(&self, buffer: &mut [u8], _offset: u64) -> io::Result<()> {
+            buffer.fill(1);
+            match self.was_read.replace(true) {
+                true => Ok(()),
+                false => Err(io::ErrorKind::UnexpectedEof.into()),
+            }
+        }
+
+        fn write_at(&self, _bytes: &[u8], _offset: u64) -> io::Result<()> {
+            unreachable!("a backup only reads")
+        }
+
+        fn cut(&self, _bytes: u64) -> io::Result<()> {
+            unreachable!("a backup only reads")
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            unreachable!("a backup only reads")
+        }
+    }
+
+    #[test]
+    fn a_segment_is_read_again_only_if_it_was_cut() {
+        let read = |bytes_after_read| {
+            let was_read = Cell::new(false);
+            read_backwards(&Segment {
+                bytes_after_read,
+                was_read,
+            })
+            .ok()
+        };
+        assert_eq!(read(5000), Some(vec![1; 5000]));
+        assert_eq!(read(3 * PAGE_BYTES as u64), None);
+    }
 }

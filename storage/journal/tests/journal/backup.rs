@@ -54,12 +54,22 @@ fn write(path: &Path, acknowledged: &AtomicU64, ends: &AtomicBool) {
     }
 }
 
+/// Ends the writer also when an assertion fails, so that the test does not hang.
+struct EndOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for EndOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 #[test]
 fn a_copy_beside_a_writer_has_all_that_was_acknowledged_before_it_began() {
     let [from, to] = ["copied-from", "copied-to"].map(directory);
     let (acknowledged, ends) = (AtomicU64::new(0), AtomicBool::new(false));
     thread::scope(|scope| {
         scope.spawn(|| write(&from, &acknowledged, &ends));
+        let _end = EndOnDrop(&ends);
         for copy in 1..=COPIES {
             while acknowledged.load(Ordering::Acquire) < copy * RECORDS_BETWEEN_COPIES {
                 thread::sleep(Duration::from_millis(1));
@@ -86,6 +96,5 @@ fn a_copy_beside_a_writer_has_all_that_was_acknowledged_before_it_began() {
             );
             fs::remove_dir_all(&to).expect("nobody uses it");
         }
-        ends.store(true, Ordering::Relaxed);
     });
 }
