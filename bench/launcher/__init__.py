@@ -4,6 +4,8 @@
     flags       finds the program that takes a flag: pure, except that it asks the programs
     tools       missing tools, the build, the virtual environment
     nodes       the machines: hosts file, CloudLab, this machine
+    testbeds    the experiments that --testbed rehearses on this machine
+    placement   the owner of each partition: dealt by load, or as the data directories have it
     plan        pure: nodes, addresses and ports -> the command of each node
     scripts     pure: the bash scripts that run on nodes
     shell       runs those scripts here or over ssh
@@ -18,6 +20,7 @@
     results     the run's directory: collecting, merging, plots, the closing lines
     run_record  run.json: the outcome of the run, for programs to read
     signals     keeps signals out of the starts of threads and programs
+    sudo_user   builds as the user who called sudo, and gives that user the results
     terminal    output for people
     launch      one run, from Config to exit code
     kubernetes  one run on the servers of deploy/kubernetes, which are the pods of stateful_set

@@ -11,6 +11,7 @@ from pathlib import Path
 from bench.launcher import config_file, events
 from bench.launcher.errors import UsageError
 from bench.launcher.events import Event
+from bench.launcher.testbeds import TESTBEDS, Testbed
 
 USAGE = """\
 Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
@@ -21,6 +22,11 @@ and one client on this machine.
 
   --servers N          servers to start; they run on the first nodes
   --clients N          clients to start; they run on the nodes after the servers
+  --colocate           every node runs a server and a client, each with half of its cores; with --servers and
+                       --clients both run on the first nodes
+  --placement HOW      how servers outside a cluster share the partitions. load (the default): dealt out by the
+                       workload's load, with --dedup-answers by its bytes. modulo: server p mod N owns partition p
+  --assignment OWNERS  the server of each partition instead, like 0,1,1,0
   --replicas R         the servers are a replicated cluster: each partition is on R of them; on this
                        machine R servers unless --servers says otherwise
   --server-args ARGS   flags for every batchkv-server, in one shell-quoted string; of -port and
@@ -43,6 +49,8 @@ Faults, in the measured window; events.csv, the plots and the report show their 
 Where:
   --hosts-file FILE    nodes to use, one per line: [user@]name[:ssh_port] [data_address]
   --local              run on this machine, even on CloudLab
+  --testbed m510       rehearse eight m510 on this machine: network namespaces whose links are 200 times slower than
+                       10 GbE. Only the links are emulated. Needs root
   --tls                use TLS for all connections, with a certificate and a user generated for the run
   --ssh-option OPTION  one more `-o OPTION` for ssh; may be given several times
   --kubernetes KUBECTL the servers that deploy/kubernetes started; KUBECTL is the command that reaches them, like
@@ -67,10 +75,16 @@ Exit codes: 0 the run's verdict is VALID or QUALIFIED, 1 INVALID or failed, 2 wr
 
 VALUE_FLAGS = (
     "--servers", "--clients", "--replicas", "--server-args", "--client-args", "--hosts-file", "--ssh-option",
-    "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image",
+    "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image", "--placement", "--assignment", "--testbed",
 )  # fmt: skip
 REPEATABLE = ("--ssh-option", "--event")
-SWITCHES = ("--local", "--tls", "--isolate", "--no-plots", "--details", "--strict", "--list-nodes", "--help")
+SWITCHES = ("--local", "--tls", "--isolate", "--colocate", "--no-plots", "--details", "--strict", "--list-nodes", "--help")
+PLACEMENTS = ("load", "modulo")
+# Pairs of flags that exclude each other.
+EXCLUSIVE = (
+    ("--local", "--hosts-file"), ("--testbed", "--hosts-file"), ("--testbed", "--kubernetes"), ("--colocate", "--kubernetes"),
+    ("--colocate", "--isolate"), ("--placement", "--assignment"),
+)  # fmt: skip
 POSITIONALS = ("--servers", "--clients", "--server-args", "--client-args")
 
 # The plan sets these; a second value would make the nodes disagree.
@@ -99,6 +113,9 @@ class Config:
     local: bool = False
     tls: bool = False
     isolate: bool = False
+    colocate: bool = False
+    placement: str = PLACEMENTS[0]
+    testbed: Testbed | None = None
     ssh_options: tuple[str, ...] = ()
     kubernetes: tuple[str, ...] = ()  # the command that reaches the servers there
     tools_image: str = "busybox"
@@ -110,6 +127,11 @@ class Config:
     list_nodes: bool = False
     help: bool = False
 
+    @property
+    def has_namespaces(self) -> bool:
+        """Whether the nodes are network namespaces of this machine."""
+        return self.isolate or self.testbed is not None
+
 
 def parse(argv: list[str]) -> Config:
     """Converts the words after `run-cluster.sh` to a Config; raises UsageError."""
@@ -119,9 +141,12 @@ def parse(argv: list[str]) -> Config:
         return Config(help=True)
     if "--isolate" in switches and "--hosts-file" in values:
         raise UsageError("--isolate is for servers of this machine: leave --hosts-file out")
-    if "--local" in switches and "--hosts-file" in values:
-        raise UsageError("--local and --hosts-file exclude each other: give one of them")
+    for first, second in EXCLUSIVE:
+        if {first, second} <= switches | values.keys():
+            raise UsageError(f"{first} and {second} exclude each other: give one of them")
     server_args, port = _take_port(_words("--server-args", values))
+    server_args += tuple(f"--assignment={owners}" for owners in values.get("--assignment", ()))
+    testbed = _choice("--testbed", values, tuple(TESTBEDS))
     client_args = _words("--client-args", values)
     _refuse("--server-args", server_args, RESERVED_SERVER_FLAGS)
     _refuse("--client-args", client_args, RESERVED_CLIENT_FLAGS)
@@ -140,6 +165,9 @@ def parse(argv: list[str]) -> Config:
         local="--local" in switches,
         tls="--tls" in switches,
         isolate="--isolate" in switches,
+        colocate="--colocate" in switches,
+        placement=_choice("--placement", values, PLACEMENTS) or PLACEMENTS[0],
+        testbed=TESTBEDS[testbed] if testbed else None,
         ssh_options=tuple(values.get("--ssh-option", ())),
         kubernetes=_words("--kubernetes", values),
         tools_image=values.get("--tools-image", ["busybox"])[0],
@@ -236,6 +264,14 @@ def _count(flag: str, values: dict[str, list[str]]) -> int | None:
     if not text.isascii() or not text.isdigit() or int(text) == 0:
         raise UsageError(f"{flag} is {text!r}, but must be a whole number of 1 or more")
     return int(text)
+
+
+def _choice(flag: str, values: dict[str, list[str]], allowed: tuple[str, ...]) -> str | None:
+    if flag not in values:
+        return None
+    if values[flag][0] not in allowed:
+        raise UsageError(f"{flag} is {values[flag][0]!r}; allowed: {', '.join(allowed)}")
+    return values[flag][0]
 
 
 def _path(flag: str, values: dict[str, list[str]]) -> Path | None:

@@ -6,11 +6,13 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from bench.launcher.arguments import Config
-from bench.launcher.plan import founding_flags
+from bench.launcher.plan import flag_value, founding_flags
 
 # The client's default value.
 WINDOW_SECS_DEFAULT = 30.0
 SEED_DEFAULT = 1
+# Older clients lack this flag.
+SHARES_MACHINE = "--shares-machine"
 
 # Asks a program whether it takes these flags.
 Takes = Callable[[tuple[str, ...]], bool]
@@ -33,12 +35,16 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
     if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit") for word in of_client):
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
+    if config.testbed and all(flag_value(of_client, flag) is None for flag in ("--tasks", "--numClients")):
+        of_client += ["--tasks", str(config.testbed.tasks)]
+    if (config.colocate or config.testbed) and client_takes((*of_client, SHARES_MACHINE)):
+        of_client.append(SHARES_MACHINE)
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
 
 
-def server_flags(config: Config) -> tuple[str, ...]:
+def server_flags(config: Config, servers: int) -> tuple[str, ...]:
     """The flags of a run's first server, except for its addresses."""
-    return (*config.server_args, *founding_flags(config))
+    return (*config.server_args, *(founding_flags(config) or ("--servers", str(servers))))
 
 
 def client_seed(config: Config) -> int:
@@ -57,11 +63,5 @@ def window_secs(config: Config) -> float:
 
 
 def _value(config: Config, name: str) -> str | None:
-    """The value of a flag for the clients; if it is given twice, the last one counts."""
-    words = [*config.client_args, *(word for words in config.passed_on for word in words)]
-    found = None
-    for word, following in zip(words, [*words[1:], ""]):
-        flag, equals, value = word.partition("=")
-        if "--" + flag.lstrip("-") == name:
-            found = value if equals else following
-    return found
+    """The value of a flag for the clients."""
+    return flag_value([*config.client_args, *(word for words in config.passed_on for word in words)], name)

@@ -29,6 +29,10 @@ NOBODY = "02:00:00:00:00:00"
 # The most bytes that a slowed server sends at once, and the longest time that its packets may wait.
 BURST_BYTES = 16384
 QUEUE_MILLIS = 400
+# The token bucket at both ends of a testbed's link. Its burst holds several packets, because it drops a larger one. It counts
+# the headers of all segments of an offloaded packet, so offloading does not defeat it.
+TESTBED_BUCKET = ("burst", "64kb", "latency", "100ms")
+TESTBED_PACKET_BYTES_MAX = 16384
 
 
 def bucket(bytes_per_sec: int) -> tuple[str, ...]:
@@ -37,13 +41,13 @@ def bucket(bytes_per_sec: int) -> tuple[str, ...]:
     return ("root", "tbf", "rate", rate, "burst", str(BURST_BYTES), "latency", latency)
 
 
-def check() -> None:
-    """Raises a UsageError if this user cannot create namespaces."""
+def check(flag: str = "--isolate") -> None:
+    """Raises a UsageError if this user cannot create the namespaces that a flag asks for."""
     if os.geteuid() != 0:
-        raise UsageError("--isolate makes network namespaces, which needs root: start it with sudo")
+        raise UsageError(f"{flag} makes network namespaces, which needs root: start it with sudo")
     for tool in ("ip", "tc"):
         if shutil.which(tool) is None:
-            raise UsageError(f"--isolate needs {tool}: sudo apt-get install iproute2")
+            raise UsageError(f"{flag} needs {tool}: sudo apt-get install iproute2")
 
 
 class Isolation:
@@ -80,6 +84,14 @@ class Isolation:
             self._ip("-n", name, "address", "add", f"{self.address(node)}/24", "dev", "eth0")
             self._ip("-n", name, "link", "set", "eth0", "up")
             self._ip("-n", name, "link", "set", "lo", "up")
+
+    def shape(self, bits_per_sec: int) -> None:
+        """Limits both directions of every node's link."""
+        for name, end in zip(self._names, self._ends):
+            for space, device in ((("-n", name), "eth0"), ((), end)):
+                self._ip(*space, "link", "set", device, "gso_max_size", str(TESTBED_PACKET_BYTES_MAX))
+                rate = ("rate", f"{bits_per_sec}bit")
+                self.root_shell.do("tc", *space, "qdisc", "add", "dev", device, "root", "tbf", *rate, *TESTBED_BUCKET)
 
     def close(self) -> None:
         """Removes everything that was created."""
@@ -129,8 +141,8 @@ def place(sites: list[Site], isolation: Isolation) -> list[Site]:
     return [
         replace(
             site,
-            address=isolation.address(site.node.index),
-            wrapper=isolation.wrapper(site.node.index),
+            address=isolation.address(site.node.machine),
+            wrapper=isolation.wrapper(site.node.machine),
         )
         for site in sites
     ]

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import resource
 import secrets
 import shlex
 import shutil
+from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 
@@ -19,16 +21,19 @@ from bench.launcher import (
     flags,
     isolation,
     node_links,
+    placement,
     preflight,
     results,
     scripts,
+    sudo_user,
     tools,
 )
 from bench.launcher.arguments import Config
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.event_runner import Links
 from bench.launcher.isolation import isolated, place
-from bench.launcher.nodes import Host, Node, assign_roles, discover_cloudlab, parse_hosts_file
+from bench.launcher.nodes import Host, Node, assign_roles, colocate_roles, discover_cloudlab, parse_hosts_file
+from bench.launcher.placement import Placement
 from bench.launcher.plan import (
     ADMIN_BINARY,
     CLIENT_BINARY,
@@ -76,13 +81,13 @@ def run(config: Config, command: str) -> int:
     servers = sum(node.role == "server" for node in nodes)
     founders = servers - events.added(config.events)
     window_secs = flags.window_secs(config)
-    links_change = config.isolate or nodes[0].host is not None
+    links_change = config.has_namespaces or nodes[0].host is not None
     clients = len(nodes) - servers
     events.check(config.events, founders, config.replicas is not None, window_secs, links_change, clients)
     # The machines of an experiment have the cores to build everything, and runs of all kinds before them.
     is_local = nodes[0].host is None
     minimal = is_local and config.replicas is None and not config.tls
-    config, programs = prepare_programs(config, minimal)
+    config, programs = prepare_programs(config, founders, minimal)
     shells = [shell_for(node, config.ssh_options) for node in nodes]
     checks = preflight.check_all(shells, programs)
     if changes_nodes(config):
@@ -118,7 +123,8 @@ def keep(record: Record, code: int) -> None:
     """Records how the run ended. An error here does not change the run's outcome."""
     try:
         record.write(code)
-    except LaunchError as error:
+        sudo_user.hand_over(record.run_dir)
+    except (LaunchError, OSError) as error:
         warn(f"the run's outcome could not be recorded: {error}")
 
 
@@ -175,14 +181,16 @@ def find_hosts(config: Config) -> list[Host]:
     """The machines of the run; empty if all programs run on this one."""
     if config.hosts_file:
         return parse_hosts_file(config.hosts_file)
-    hosts = [] if config.local else discover_cloudlab()
+    hosts = [] if config.local or config.testbed else discover_cloudlab()
     return hosts if len(hosts) != 1 else []  # an experiment of one node: it is this machine
 
 
 def choose_nodes(config: Config) -> list[Node]:
     hosts = find_hosts(config)
     added = events.added(config.events)
-    nodes = assign_roles(hosts, config.servers, config.clients, config.replicas, added)
+    machines = [None] * config.testbed.nodes if config.testbed else hosts
+    roles = colocate_roles if config.colocate else assign_roles
+    nodes = roles(machines, config.servers, config.clients, config.replicas, added)
     servers = sum(node.role == "server" for node in nodes) - added
     if servers < 1:
         raise UsageError(f"{added} of the servers are added later, so none runs at the start")
@@ -191,23 +199,25 @@ def choose_nodes(config: Config) -> list[Node]:
             f"--replicas {config.replicas} needs as many servers, but there are {servers}: the cluster "
             "runs with fewer replicas, and reports them as missing"
         )
-    if config.isolate:
+    if config.has_namespaces:
         if hosts:
             raise UsageError("--isolate is for servers of this machine: add --local")
-        isolation.check()
+        if config.colocate and any(event.action in events.OF_LINKS for event in config.events):
+            raise UsageError("with --colocate a server and a client share each link, so events cannot change it: leave one out")
+        isolation.check("--testbed" if config.testbed else "--isolate")
     if hosts and shutil.which("ssh") is None:
         raise LaunchError("ssh is missing: sudo apt-get install openssh-client")
     return nodes
 
 
-def prepare_programs(config: Config, minimal: bool) -> tuple[Config, Programs]:
+def prepare_programs(config: Config, servers: int, minimal: bool) -> tuple[Config, Programs]:
     """The run's programs, with all parts that its flags need, and the flags of each. `minimal`: see `tools.build`."""
     try:
         programs = find_programs(config, minimal)
-        return assign_flags(config, programs), programs
+        return assign_flags(config, programs, servers), programs
     except tools.PartMissing:
         programs = find_programs(config, minimal=False)
-        return assign_flags(config, programs), programs
+        return assign_flags(config, programs, servers), programs
 
 
 def find_programs(config: Config, minimal: bool) -> Programs:
@@ -224,7 +234,7 @@ def find_programs(config: Config, minimal: bool) -> Programs:
     return Programs(directory, is_cluster)
 
 
-def assign_flags(config: Config, programs: Programs) -> Config:
+def assign_flags(config: Config, programs: Programs, servers: int) -> Config:
     """Assigns each flag to the program that takes it, and lets the programs check their flags."""
     server, client = (programs.directory / name for name in (SERVER_BINARY, CLIENT_BINARY))
     assigned = flags.assign(
@@ -234,7 +244,7 @@ def assign_flags(config: Config, programs: Programs) -> Config:
         # flag. Some flags are valid only outside a cluster.
         lambda words: any(tools.takes(server, (*mode, *words)) for mode in (("--cluster", "--bootstrap"), ())),
     )
-    tools.check_flags(server, flags.server_flags(assigned))
+    tools.check_flags(server, flags.server_flags(assigned, servers))
     tools.check_flags(client, assigned.client_args)
     return assigned
 
@@ -258,9 +268,15 @@ def start_and_watch(
     """Runs the benchmark and returns the nodes that failed. Leaves no process running."""
     servers = sum(site.node.role == "server" for site in sites)
     links: Links | None = None
+    placed = placement.decide(config, programs.directory, dict(zip(shells[:servers], sites)))
+    keep_deployment(config, placed, record.run_dir)
+    config = replace(config, server_args=(*config.server_args, *placed.server_args))
+    sites = divide_cores(config, shells, sites)
     with ExitStack() as undone_at_the_end:
-        if config.isolate:
-            links = own = undone_at_the_end.enter_context(isolated(len(sites)))
+        if config.has_namespaces:
+            links = own = undone_at_the_end.enter_context(isolated(len({site.node.machine for site in sites})))
+            if config.testbed:
+                own.shape(config.testbed.link_bits_per_sec)
             sites = place(sites, own)
         if config.tls:
             provided = certificates.provided(programs.directory, shells, sites)
@@ -274,9 +290,28 @@ def start_and_watch(
         return Session(config, shells, sites, plan, record, links).run()
 
 
+def keep_deployment(config: Config, placed: Placement, run_dir: Path) -> None:
+    """Writes deployment.json, which the merge copies into the summary."""
+    testbed = config.testbed
+    emulated = testbed and {"name": testbed.name, "scale": testbed.scale, "link_bits_per_sec": testbed.link_bits_per_sec}
+    content = {"placement": placed.origin, "partitions": placed.partitions, "colocated": config.colocate, "testbed": emulated}
+    write_whole(run_dir / "deployment.json", json.dumps(content, indent=1) + "\n")
+
+
+def divide_cores(config: Config, shells: list[Shell], sites: list[Site]) -> list[Site]:
+    """The sites with their threads: one on a testbed, and with --colocate an equal share of the host's cores."""
+    if config.testbed:
+        return [replace(site, threads=1) for site in sites]
+    if not config.colocate:
+        return sites
+    programs = Counter(site.node.host for site in sites)
+    cores = on_all(shells, preflight.cores)
+    return [replace(site, threads=max(1, all_cores // programs[site.node.host])) for site, all_cores in zip(sites, cores)]
+
+
 def changes_nodes(config: Config) -> bool:
     """Whether events cut or slow the network of other machines."""
-    return not config.isolate and any(event.action in events.OF_LINKS for event in config.events)
+    return not config.has_namespaces and any(event.action in events.OF_LINKS for event in config.events)
 
 
 def linked(config: Config, servers: int) -> int | None:
@@ -301,6 +336,8 @@ def choose_ports(config: Config, shells: list[Shell], sites: list[Site]) -> tupl
 def announce(config: Config, plan: Plan, run_dir: Path) -> None:
     first = plan.servers[0].node
     where = "on this machine" if first.host is None else "over ssh"
+    where += f", as a rehearsal of {config.testbed.name} nodes" if config.testbed else ""
+    where += ", colocated" if config.colocate else ""
     as_cluster = f" (a cluster, --replicas {config.replicas})" if config.replicas else ""
     counts = f"{plan.founders} server(s){as_cluster} and {len(plan.clients)} client(s)"
     say(f"{counts} {where}; files: {run_dir}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
@@ -37,10 +38,20 @@ class Node:
     index: int
     role: str  # "server" or "client"
     host: Host | None  # None: this machine, without ssh
+    beside: int | None = None  # with --colocate, for a client: the number of the machine, which servers have by their index
+
+    @property
+    def machine(self) -> int:
+        return self.index if self.beside is None else self.beside
 
     @property
     def name(self) -> str:
-        return f"node{self.index}"
+        """A server and a client that share a machine have the same name."""
+        return f"node{self.machine}"
+
+    @property
+    def unique_name(self) -> str:
+        return self.name if self.beside is None else f"{self.name}-{self.role}"
 
     @property
     def label(self) -> str:
@@ -150,7 +161,7 @@ def _find_manifest(value: object) -> str | None:
 
 
 def assign_roles(
-    hosts: list[Host],
+    hosts: Sequence[Host | None],
     servers: int | None,
     clients: int | None,
     replicas: int | None = None,
@@ -158,7 +169,7 @@ def assign_roles(
 ) -> list[Node]:
     """Assigns a role to every node: the first hosts are servers, half of them unless the counts differ.
 
-    The last `added` servers join later, and `servers` does not count them.
+    A host of None is a namespace of this machine. The last `added` servers join later, and `servers` does not count them.
 
     Without hosts, all nodes are processes of this machine: by default one client, and one server or as many as a
     cluster has replicas.
@@ -170,6 +181,28 @@ def assign_roles(
     servers, clients = _split_counts(len(hosts), servers, clients)
     roles = ["server"] * servers + ["client"] * clients
     return [Node(index, role, host) for index, (role, host) in enumerate(zip(roles, hosts))]
+
+
+def colocate_roles(
+    hosts: Sequence[Host | None],
+    servers: int | None,
+    clients: int | None,
+    replicas: int | None = None,
+    added: int = 0,
+) -> list[Node]:
+    """As `assign_roles`, but servers and clients both run on the first hosts. A count that is not given equals the other; without
+    either, all hosts have both.
+    """
+    founders = servers or clients or (len(hosts) - added if hosts else replicas or 1)
+    servers, clients = founders + added, clients or founders
+    hosts = hosts or [None] * max(servers, clients)
+    if max(servers, clients) > len(hosts):
+        raise UsageError(
+            f"--colocate: {servers} server(s) and {clients} client(s) need {max(servers, clients)} nodes, but there are "
+            f"{len(hosts)} node(s)"
+        )
+    nodes = [Node(index, "server", hosts[index]) for index in range(servers)]
+    return nodes + [Node(servers + index, "client", hosts[index], beside=index) for index in range(clients)]
 
 
 def _split_counts(nodes: int, servers: int | None, clients: int | None) -> tuple[int, int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from bench.launcher.arguments import Config
@@ -28,6 +29,7 @@ class Site:
     binary: str  # on that machine
     wrapper: tuple[str, ...] = ()  # precedes the program's command
     access: str = ""  # the directory on that machine with the run's certificate and user; empty without TLS
+    threads: int | None = None  # for its program, unless the user's flags decide; None: the program's default
 
 
 @dataclass(frozen=True)
@@ -141,6 +143,22 @@ def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: 
     return _program(site, [*joining_args(config.server_args, hosts[:1]), *listen], restarts)
 
 
+def flag_value(words: Sequence[str], name: str) -> str | None:
+    """The value of a program's flag, which may have one dash; if it is given twice, the last one counts."""
+    found = None
+    for word, following in zip(words, [*words[1:], ""]):
+        flag, equals, value = word.partition("=")
+        if flag.startswith("-") and "--" + flag.lstrip("-") == name:
+            found = value if equals else following
+    return found
+
+
+def _threads(site: Site, flags: Sequence[str]) -> list[str]:
+    """The flag for the site's threads, unless the program's flags set them. A client's --connections also limits them."""
+    is_set = any(flag_value(flags, flag) is not None for flag in ("--threads", "--connections"))
+    return [] if is_set or site.threads is None else ["--threads", str(site.threads)]
+
+
 def own_data(flags: list[str], node: Node) -> list[str]:
     """The flags, with a separate data directory for the node: several servers may share a machine."""
     owned: list[str] = []
@@ -158,7 +176,7 @@ def own_data(flags: list[str], node: Node) -> list[str]:
 
 def _program(site: Site, flags: list[str], restarts: int) -> Program:
     files = f"{site.directory}/{again(restarts)}"
-    flags = [*own_data(flags, site.node), *server_access(site)]
+    flags = [*own_data(flags, site.node), *_threads(site, flags), *server_access(site)]
     command = [*site.wrapper, site.binary, *flags, "--stats-file", f"{files}server-{site.node.name}.csv"]
     command += ["--resources-file", f"{files}resources-{site.node.name}.csv"]
     return Program(site.node, site.directory, tuple(command), restarts)
@@ -167,7 +185,7 @@ def _program(site: Site, flags: list[str], restarts: int) -> Program:
 def _client(
     config: Config, site: Site, hosts: list[str], barrier: str, index: int, count: int
 ) -> Program:
-    command = [*site.wrapper, site.binary, *config.client_args, "--hosts", ",".join(hosts)]
+    command = [*site.wrapper, site.binary, *config.client_args, *_threads(site, config.client_args), "--hosts", ",".join(hosts)]
     command += ["--client", f"{index}/{count}"]
     if count > 1:
         command += ["--barrier", barrier]

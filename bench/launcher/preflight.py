@@ -124,7 +124,12 @@ def _place(check: NodeCheck, programs: Programs, run_dir: Path, scratch: str) ->
 
 def node_scratch(scratch: str, node: Node) -> str:
     """A node's own directory: several nodes may be one machine, or share a /tmp."""
-    return f"{scratch}-{node.name}"
+    return f"{scratch}-{node.unique_name}"
+
+
+def cores(shell: Shell) -> int:
+    """The hardware threads that programs may use on a node."""
+    return int(scripts.parse_output(shell.run(scripts.ask_programs([("nproc",)])))[0])
 
 
 def check_server_port(shell: Shell, address: str, port: int) -> None:

@@ -79,7 +79,7 @@ def gather(shell: Shell, scratch: str, run_dir: Path) -> None:
     """Copies a node's result files into the run's directory, and checks that each one is complete and unchanged."""
     sent = shell.run(scripts.send_results(scratch), timeout_secs=COPY_SECS)
     wanted, archive = scripts.parse_results(sent)
-    incoming = run_dir / f".incoming-{shell.node.name}"
+    incoming = run_dir / f".incoming-{shell.node.unique_name}"
     incoming.mkdir()
     try:
         unpack(archive, incoming)

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.plan import SERVER_BINARY
+from bench.launcher.sudo_user import as_owner_of
 from bench.launcher.terminal import note
 
 CHECKOUT = Path(__file__).resolve().parents[2]
@@ -75,7 +76,7 @@ def check_tools() -> None:
 def _cargo_version() -> str | None:
     try:
         done = subprocess.run(
-            ["cargo", "--version"], cwd=CHECKOUT, capture_output=True, text=True, check=True
+            ["cargo", "--version"], cwd=CHECKOUT, capture_output=True, text=True, check=True, **as_owner_of(CHECKOUT)
         )
     except (OSError, subprocess.CalledProcessError):
         return None
@@ -100,7 +101,7 @@ def build(programs: Iterable[str], minimal: bool = False) -> Path:
     flags = [word for program in programs for word in ("--package", PACKAGES.get(program, program))]
     if minimal:
         flags.append("--no-default-features")
-    done = subprocess.run(["cargo", "build", "--release", *flags], cwd=CHECKOUT, check=False)
+    done = subprocess.run(["cargo", "build", "--release", *flags], cwd=CHECKOUT, check=False, **as_owner_of(CHECKOUT))
     if done.returncode != 0:
         raise LaunchError("the build failed: see above")
     return directory
@@ -129,6 +130,7 @@ def _target_directory() -> Path:
         capture_output=True,
         text=True,
         check=False,
+        **as_owner_of(CHECKOUT),
     )
     target = re.search(r'"target_directory":"([^"]+)"', metadata.stdout)
     return Path(target[1] if target else CHECKOUT / "target")
@@ -192,7 +194,7 @@ def package_names(requirements: str) -> list[str]:
 def _run_quietly(command: list[str]) -> str:
     """Runs a command; returns the last line of its error output, or nothing if it succeeded."""
     try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, check=False, **as_owner_of(CHECKOUT))
     except OSError as error:
         return str(error)
     if done.returncode == 0:

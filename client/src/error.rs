@@ -266,7 +266,8 @@ pub enum ConnectError {
     /// Two servers have different partition maps.
     #[error(
         "the servers do not fit together: {first_address} has {first_partitions} partitions (map \
-         {first_fingerprint:016x}), {address} has {partitions} (map {fingerprint:016x})"
+         {first_fingerprint:016x}), {address} has {partitions} (map {fingerprint:016x}); start all with the \
+         same --servers, --partitions and --assignment"
     )]
     Maps {
         /// The first server of the list.

@@ -20,20 +20,11 @@ pub fn expected_shares(
     parts: usize,
     part_of: impl Fn(&[u8]) -> usize,
 ) -> Option<Vec<f64>> {
-    let chooser = spec.tables();
-    let inserting = spec.mix().share(Kind::Insert);
-    if chooser.follows_inserts() && inserting > 0.0 {
-        return None;
+    let mut shares = vec![0.0; parts];
+    for (key, share) in key_shares(spec)? {
+        shares[part_of(key.as_bytes())] += share;
     }
     let part = |record| part_of(KeyBuf::new(spec.key_style(), record).as_bytes());
-    let alone = WorkerPosition::new(0, 1, 0, 1).expect("worker 0 of client 0 of 1");
-    let inserts = Inserts::new(spec.records(), alone);
-    let ranks = chooser.ranks().len().min(RANKS_MAX);
-    let mut shares = vec![0.0; parts];
-    for rank in 0..ranks {
-        let drawn = (1.0 - inserting) * chooser.ranks().probability(rank);
-        shares[part(chooser.record(rank, &inserts))] += drawn;
-    }
     let rest = 1.0 - shares.iter().sum::<f64>();
     // A smaller rest is a rounding error.
     if rest > 1e-6 {
@@ -44,4 +35,20 @@ pub fn expected_shares(
         }
     }
     Some(shares)
+}
+
+/// The keys of the 2^20 hottest ranks, each with its share of all operations. Inserts and colder ranks have the remaining
+/// share. `None` where the shares change during the run.
+pub fn key_shares(spec: &Spec) -> Option<impl Iterator<Item = (KeyBuf, f64)>> {
+    let chooser = spec.tables();
+    let inserting = spec.mix().share(Kind::Insert);
+    if chooser.follows_inserts() && inserting > 0.0 {
+        return None;
+    }
+    let alone = WorkerPosition::new(0, 1, 0, 1).expect("worker 0 of client 0 of 1");
+    let inserts = Inserts::new(spec.records(), alone);
+    Some((0..chooser.ranks().len().min(RANKS_MAX)).map(move |rank| {
+        let key = KeyBuf::new(spec.key_style(), chooser.record(rank, &inserts));
+        (key, (1.0 - inserting) * chooser.ranks().probability(rank))
+    }))
 }

@@ -7,6 +7,7 @@
 //!  |  load/            worker threads: connections, tasks, requests, pacing, counts
 //!  '> history/         what workers record for the check of linearizability and the audit
 //! command/            command line and configuration; get, put, delete, scan; verify-workload
+//! placement/          --deal: an assignment of partitions that evens the load
 //! clock, terminal     this process's clock; terminal output
 //! ```
 //!
@@ -24,6 +25,7 @@ mod command;
 mod history;
 mod load;
 mod observation;
+mod placement;
 mod run;
 mod terminal;
 
@@ -57,7 +59,7 @@ fn main() -> ExitCode {
         Ok(args) => args,
         Err(said) => return batchkv_cli::terminal::end(&said),
     };
-    let loaded = match args.run.check {
+    let loaded = match args.run.check || args.run.deal.is_some() {
         true => args.credentials.check(),
         false => args.credentials.load(),
     };
@@ -89,6 +91,11 @@ fn main() -> ExitCode {
 fn measure(typed: &RunArgs, credentials: &CredentialArgs) -> anyhow::Result<ExitCode> {
     let mut config = Config::new(typed)?;
     if typed.check {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(request) = typed.deal {
+        let dedup_batch_size = config.dedup_answers.then_some(config.batch_size);
+        say(placement::deal(&config.spec, dedup_batch_size, request).assignment());
         return Ok(ExitCode::SUCCESS);
     }
     config.access = credentials.access().map_err(anyhow::Error::msg)?;

@@ -72,7 +72,7 @@ def test_the_programs_are_built_as_they_are_measured(cargo: Path) -> None:
 def test_a_server_is_built_with_what_flags_need_and_keeps_it(cargo: Path) -> None:
     def builds(*argv: str, minimal: bool = True) -> list[str]:
         (cargo.parent / "built").unlink(missing_ok=True)
-        config, _ = launch.prepare_programs(arguments.parse(["--local", *argv]), minimal)
+        config, _ = launch.prepare_programs(arguments.parse(["--local", *argv]), 1, minimal)
         assert ("--engine" in config.server_args) == ("--engine" in argv)
         lines = (cargo.parent / "built").read_text().splitlines()
         return ["minimal" if line.endswith(" --no-default-features") else "whole" for line in lines]

@@ -190,6 +190,22 @@ impl PartitionMap {
             .unwrap_or(0)
     }
 
+    /// Whether server `p mod servers` owns each partition `p`, as in a [fixed](Self::fixed) map.
+    #[must_use]
+    pub fn is_modulo(&self) -> bool {
+        let servers = self.servers();
+        (0..)
+            .zip(&self.partitions)
+            .all(|(partition, entry)| entry.owner == partition % servers)
+    }
+
+    /// The owner of each partition, with commas: the form of the server's `--assignment`.
+    #[must_use]
+    pub fn assignment(&self) -> String {
+        let owners = self.partitions.iter().map(|entry| entry.owner.to_string());
+        owners.collect::<Vec<_>>().join(",")
+    }
+
     /// A 64-bit fingerprint of the whole map, for comparing the maps of two servers.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {

@@ -9,10 +9,11 @@ use std::{fs, io};
 use nix::unistd::{SysconfVar, sysconf};
 
 use crate::proc_files::{self, CpuTicks, KernelStat, ProcessStat, Traffic};
-use crate::resource_series::{COLUMNS, core_columns};
+use crate::resource_series::{COLUMNS, LINK_COLUMNS, core_columns};
 
 /// Converts an interface's `speed`, in megabits a second, to bytes a second.
 const BYTES_PER_MEGABIT: f64 = 125_000.0;
+const LOOPBACK: &str = "lo";
 
 /// The reason that the counters cannot be read.
 pub type SampleError = io::Error;
@@ -46,7 +47,8 @@ impl Sampler {
     pub fn columns() -> Result<Vec<String>, SampleError> {
         let cores = kernel_stat()?.cores.len();
         let fixed = COLUMNS.iter().map(|column| (*column).to_owned());
-        Ok(fixed.chain(core_columns(cores)).collect())
+        let links = LINK_COLUMNS.map(str::to_owned);
+        Ok(fixed.chain(core_columns(cores)).chain(links).collect())
     }
 
     /// A row, in the order of [`columns`](Self::columns). Counters run since the machine's or the
@@ -90,6 +92,9 @@ impl Sampler {
             self.link_busy_secs,
         ]);
         row.extend(kernel.cores.iter().flat_map(core_secs));
+        let links = || interfaces.iter().filter(|(name, _)| *name != LOOPBACK);
+        row.push(links().map(|(_, it)| it.received_bytes as f64).sum());
+        row.push(links().map(|(_, it)| it.sent_bytes as f64).sum());
         Ok(row)
     }
 

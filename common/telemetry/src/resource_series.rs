@@ -1,7 +1,7 @@
 //! `resources-*.csv`: one row of numbers a second, and the growth of each counter between two moments.
 //!
 //! ```text
-//! unix_time,user_secs,system_secs,softirq_secs,steal_secs,memory_used_bytes,...,core_0_user_secs,...
+//! unix_time,user_secs,system_secs,softirq_secs,steal_secs,memory_used_bytes,...,core_0_user_secs,...,link_sent_bytes
 //! ```
 //!
 //! The two memory columns show the present value. Every other column is a running count, so a missing or an additional row
@@ -31,6 +31,9 @@ pub(crate) const COLUMNS: [&str; 16] = [
     "link_busy_secs",
 ];
 const CORE_COLUMNS: [&str; 4] = ["user_secs", "system_secs", "softirq_secs", "steal_secs"];
+
+/// The columns after those of each core. Older files lack them.
+pub(crate) const LINK_COLUMNS: [&str; 2] = ["link_received_bytes", "link_sent_bytes"];
 
 /// The columns for this number of cores.
 pub(crate) fn core_columns(cores: usize) -> impl Iterator<Item = String> {
@@ -83,6 +86,12 @@ pub struct Usage {
     pub context_switches: f64,
     /// The average use of the busiest interface as a share of its speed, 0 to 1; 0 if no speed is known.
     pub link_use: f64,
+    /// Over all interfaces except loopback.
+    #[serde(default)]
+    pub link_received_bytes: f64,
+    /// Over all interfaces except loopback.
+    #[serde(default)]
+    pub link_sent_bytes: f64,
 }
 
 impl Series {
@@ -147,7 +156,8 @@ impl Series {
     /// The number of the machine's cores.
     #[must_use]
     pub fn cores(&self) -> usize {
-        (self.columns.len().saturating_sub(COLUMNS.len())) / CORE_COLUMNS.len()
+        let of_cores = self.columns.iter().filter(|name| name.starts_with("core_"));
+        of_cores.count() / CORE_COLUMNS.len()
     }
 
     /// As [`usage`](Self::usage), for the part of the time that the rows cover. `None` if that is less than a second.
@@ -193,6 +203,8 @@ impl Series {
             retransmissions: grown("retransmissions"),
             context_switches: grown("context_switches"),
             link_use: grown("link_busy_secs") / secs,
+            link_received_bytes: grown("link_received_bytes"),
+            link_sent_bytes: grown("link_sent_bytes"),
         })
     }
 

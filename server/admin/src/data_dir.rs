@@ -1,10 +1,10 @@
 //! Checks and copies a server's data directory.
 
 use std::path::Path;
-use std::{env, io, process};
+use std::{env, fs, io, process};
 
 use anyhow::{Context, anyhow, bail};
-use batchkv_journal::{Disk, IN_FILES, MEMBER, Replay, open_for_backup};
+use batchkv_journal::{ASSIGNMENT_FILE, Disk, IN_FILES, MEMBER, Replay, open_for_backup};
 use batchkv_store::{LsmFiles, check_lsm};
 
 use crate::backup::Backup;
@@ -90,13 +90,24 @@ pub(crate) fn backup(path: &Path, to: &Path) -> anyhow::Result<String> {
     }
     let target = TargetDirectory::take(to)?;
     let copied = || -> anyhow::Result<String> {
-        journal.copy(&Disk::take(to)?, || match engine {
-            Some(engine) => engine.copy(&to.join(ENGINE_FILES)).map(drop),
-            None => Ok(()),
+        journal.copy(&Disk::take(to)?, || {
+            copy_assignment(path, to)?;
+            engine.map_or(Ok(()), |engine| {
+                engine.copy(&to.join(ENGINE_FILES)).map(drop)
+            })
         })?;
         check(to)
     };
     copied().inspect_err(|_| target.clear())
+}
+
+/// Copies the file with the assignment of partitions durably, if the directory has one.
+fn copy_assignment(from: &Path, to: &Path) -> io::Result<()> {
+    let copy = to.join(ASSIGNMENT_FILE);
+    match fs::copy(from.join(ASSIGNMENT_FILE), &copy) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        copied => copied.and_then(|_| fs::File::open(&copy)?.sync_all()),
+    }
 }
 
 /// The content of a checkpoint.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::access_args::AccessArgs;
+use crate::assignment::MapFlags;
 use crate::cluster_args::ClusterArgs;
 use crate::gateway::GatewaySettings;
 use crate::gateway_args::GatewayArgs;
@@ -14,10 +15,10 @@ use crate::{features, memory_limit};
 use batchkv_cli::listen_address::address_unless_public;
 use batchkv_cli::{parse_with_config, value_parsers};
 use batchkv_protocol::PartitionMap;
-use batchkv_protocol::limits::{BUFFER_BYTES_MAX, PARTITIONS_DEFAULT, PARTITIONS_MAX, SERVERS_MAX};
+use batchkv_protocol::limits::{BUFFER_BYTES_MAX, PARTITIONS_MAX, SERVERS_MAX};
 use batchkv_security::ServerFiles;
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::durable::SyncPolicy;
+use batchkv_server::durable::{StoredAssignment, SyncPolicy};
 use batchkv_telemetry::container::Container;
 #[cfg(feature = "lsm")]
 use batchkv_telemetry::memory_bytes;
@@ -58,6 +59,10 @@ pub(crate) struct Args {
     /// cluster]
     #[arg(long, value_name = "P", value_parser = value_parsers::count(1, PARTITIONS_MAX))]
     pub(crate) partitions: Option<u32>,
+    /// The owner of each partition among --servers, for example 0,1,1,0; the same on every server. `batchkv-client --deal`
+    /// prints one that evens a workload's load [default: that of --data-dir; otherwise server p mod N owns partition p]
+    #[arg(long, value_name = "OWNER,...", allow_hyphen_values = true)]
+    assignment: Option<String>,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// The storage engine
@@ -303,17 +308,16 @@ fn lsm_engine(_: &Args, _: bool) -> Result<EngineKind, String> {
 
 /// The first owner of each partition.
 fn partition_map(args: &Args, is_member: bool) -> Result<PartitionMap, String> {
-    let partitions_default = match is_member {
-        true => PARTITIONS_DEFAULT,
-        false => PartitionMap::partitions_default(args.servers),
+    let flags = MapFlags {
+        servers: args.servers,
+        partitions: args.partitions,
+        assignment: args.assignment.as_deref(),
     };
-    let partitions = args.partitions.unwrap_or(partitions_default);
-    let map = PartitionMap::fixed(partitions, args.servers).map_err(|error| {
-        format!(
-            "--partitions {partitions} --servers {}: {error}",
-            args.servers
-        )
-    })?;
+    let map = match (is_member, &args.data_dir) {
+        (true, _) => flags.of_member(),
+        (false, Some(directory)) => flags.of_server(&StoredAssignment::of(directory)),
+        (false, None) => flags.of_server(&StoredAssignment::Unknown),
+    }?;
     if args.server_index >= args.servers {
         let last = args.servers - 1;
         return Err(format!(

@@ -3,6 +3,7 @@
 
 mod access_args;
 mod args;
+mod assignment;
 mod cluster_args;
 mod features;
 #[cfg_attr(not(feature = "gateway"), path = "no_gateway.rs")]

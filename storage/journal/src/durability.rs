@@ -9,6 +9,9 @@ pub const SEGMENT_BYTES: u64 = 128 << 20;
 /// Default minimum of log bytes between two checkpoints. It keeps the share of data that is written twice small.
 pub const CHECKPOINT_AFTER_BYTES: u64 = 64 << 20;
 
+/// The file in which a server outside a cluster keeps its assignment of partitions, beside the journal's files.
+pub const ASSIGNMENT_FILE: &str = "assignment";
+
 /// The last bytes of the store id of a cluster member. Other store ids end with two numbers, of which the first is smaller.
 pub const MEMBER: [u8; 8] = [0xff; 8];
 

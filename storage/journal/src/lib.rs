@@ -44,7 +44,8 @@ pub use self::commit_schedule::{CheckpointTrigger, CommitSchedule, DiskNotices};
 pub use self::directory::{Directory, File};
 pub use self::disk::{Disk, make_directory};
 pub use self::durability::{
-    CHECKPOINT_AFTER_BYTES, Durability, IN_FILES, MEMBER, SEGMENT_BYTES, SyncPolicy,
+    ASSIGNMENT_FILE, CHECKPOINT_AFTER_BYTES, Durability, IN_FILES, MEMBER, SEGMENT_BYTES,
+    SyncPolicy,
 };
 pub use self::error::{Damage, JournalFault, OpenError, is_no_room};
 pub use self::group_commit::{

@@ -22,6 +22,7 @@ use clap::{Parser, Subcommand};
 use crate::command::address::{ClientPosition, Hosts, address, hosts, place};
 use crate::command::consistency_levels;
 use crate::command::offered_load::Arrivals;
+use crate::placement::{DealRequest, deal_request};
 
 const TASKS_MAX: u32 = 1 << 16;
 const THREADS_MAX: usize = 1024;
@@ -264,6 +265,13 @@ pub(crate) struct RunArgs {
     /// Prints the whole summary: the parts of the latency, servers, nodes and every check
     #[arg(long)]
     pub(crate) details: bool,
+    /// Servers run on this client's machine on purpose, so that is no finding
+    #[arg(long)]
+    pub(crate) shares_machine: bool,
+    /// Only prints a value for the servers' --assignment that evens this workload's load; with --dedup-answers it evens the
+    /// bytes [default partitions: as few as needed]
+    #[arg(long, value_name = "SERVERS[:PARTITIONS]", value_parser = deal_request)]
+    pub(crate) deal: Option<DealRequest>,
     /// Only checks the other flags: exits 0 if they are valid, else 2 with a message
     #[arg(long)]
     pub(crate) check: bool,

@@ -77,6 +77,8 @@ pub(crate) struct Config {
     pub(crate) dedup_answers: bool,
     /// Whether servers report their processing time.
     pub(crate) server_time: bool,
+    /// Whether servers run on this client's machine on purpose.
+    pub(crate) shares_machine: bool,
     /// The consistency levels of a cluster; the default if the servers are not members of one.
     pub(crate) levels: ConsistencyLevels,
     pub(crate) member: ClientPosition,
@@ -138,6 +140,7 @@ impl Config {
             audit: args.audit,
             dedup_answers: args.dedup_answers,
             server_time: args.server_time,
+            shares_machine: args.shares_machine,
             levels: levels(args)?,
             member: args.client,
             barrier,
@@ -195,6 +198,9 @@ impl Config {
         if self.server_time {
             flags.push(("server-time", "true".into()));
         }
+        if self.shares_machine {
+            flags.push(("shares-machine", "true".into()));
+        }
         flags
     }
 
@@ -240,7 +246,7 @@ impl Config {
 
     /// The settings that all clients of a run must share, as text that can be compared.
     pub(crate) fn agreement(&self) -> String {
-        let own = ["connections", "threads", "client"];
+        let own = ["connections", "threads", "client", "shares-machine"];
         let flags = self.flags();
         let shared = flags.iter().filter(|(name, _)| !own.contains(name));
         shared

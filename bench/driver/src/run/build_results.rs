@@ -202,6 +202,7 @@ fn facts(
         }),
         latency_us: None,
         repeated_answers: config.dedup_answers,
+        shares_machine: config.shares_machine,
         busiest_worker: outcome.snapshots.busiest_worker(),
         servers: asked.iter().map(server).collect(),
         container_cores: outcome.snapshots.container(),

@@ -14,6 +14,7 @@ pub(super) fn write(summary: &Summary, lines: &mut Lines) {
         latency,
         overview::checks,
         histories,
+        overview::deployment,
         servers,
         answers,
         cluster,

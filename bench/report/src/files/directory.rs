@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// Names of the files in their directory.
 pub const SUMMARY_FILE: &str = "summary.json";
+pub const DEPLOYMENT_FILE: &str = "deployment.json";
 pub const SERIES_FILE: &str = "throughput.csv";
 pub const LATENCY_FILE: &str = "latency.hlog";
 pub const NODES_FILE: &str = "nodes.csv";

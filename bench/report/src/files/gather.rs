@@ -26,6 +26,13 @@ pub(super) struct Client {
     pub(super) foreign: Option<String>,
 }
 
+impl Client {
+    /// The name of its node, `node1`.
+    pub(super) fn node_name(&self) -> &str {
+        self.name.trim_start_matches("client-")
+    }
+}
+
 /// A server's statistics, of which the last row counts.
 #[derive(Debug, PartialEq)]
 pub(super) struct ServerTotals {
@@ -83,7 +90,7 @@ pub(super) fn read_nodes(
         let samples = client.results.resources.clone();
         nodes.extend(samples.map(|samples| {
             let node = NodeSeries {
-                name: client.name.trim_start_matches("client-").into(),
+                name: client.node_name().into(),
                 role: Role::Client,
                 address: None,
                 samples,

@@ -12,11 +12,12 @@ use batchkv_workload::{KeyBuf, KeyStyle};
 
 use crate::files::Results;
 use crate::files::cluster::ClusterFigures;
-use crate::files::directory::{SUMMARY_FILE, parse};
+use crate::files::deployment::Deployment;
+use crate::files::directory::{DEPLOYMENT_FILE, SUMMARY_FILE, parse};
 use crate::files::gather::{
     Client, MergeError, ServerTotals, read_clients, read_nodes, read_servers,
 };
-use crate::files::nodes::{NodeUsage, Role};
+use crate::files::machines::machines;
 use crate::files::series::{Row, Series};
 use crate::files::summary::{ServerFigures, Summary};
 use crate::files::sums::{merge_latency, merge_series, merge_summaries};
@@ -24,8 +25,7 @@ use crate::history::audit::{Audit, CheckedClient};
 use crate::history::linearizability::{ClientHistory, Linearizability};
 use crate::measurement::counts::Account;
 use crate::verdict::{
-    Judgement, Machine, RunFacts, ServedFacts, Window, counts_do_not_fit, is_of_a_client, judge,
-    judge_run,
+    Judgement, RunFacts, ServedFacts, Window, counts_do_not_fit, is_of_a_client, judge, judge_run,
 };
 
 /// On a busy machine a server is asked for its counts up to so late. In shorter windows that hides every difference.
@@ -56,6 +56,7 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     summary.linearizability = linearizability(&clients);
     summary.audit = audit(&clients, latency.start_nanos());
     summary.events = events(dir);
+    summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     let mut judgement = of_the_clients(&clients);
     faults.extend(missing_servers(&summary, &servers));
     for fault in faults {
@@ -67,7 +68,7 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     let facts = RunFacts {
         misfits: Some(misfits(&clients, &servers)),
         windows: clients.iter().map(window).collect(),
-        ..run_facts(&series, &summary)
+        ..run_facts(&clients, &series, &summary)
     };
     judgement.add(judge_run(Some(&facts)));
     summary.judge(judgement);
@@ -97,7 +98,7 @@ pub fn judge_client(alone: bool, results: Results) -> Results {
     let facts = alone.then(|| {
         summary.linearizability = linearizability(&clients);
         summary.audit = audit(&clients, results.latency.start_nanos());
-        run_facts(&results.series, &summary)
+        run_facts(&clients, &results.series, &summary)
     });
     judgement.add(judge_run(facts.as_ref()));
     summary.judge(judgement);
@@ -214,7 +215,7 @@ fn window(client: &Client) -> Window {
 }
 
 /// What the run's seconds and machines are judged by.
-fn run_facts(series: &Series, summary: &Summary) -> RunFacts {
+fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts {
     let histories = summary.linearizability.as_ref();
     RunFacts {
         misfits: None,
@@ -224,7 +225,8 @@ fn run_facts(series: &Series, summary: &Summary) -> RunFacts {
         histories: histories.map(Linearizability::operations),
         violation: histories.and_then(Linearizability::violation),
         audit: summary.audit.clone(),
-        machines: machines(summary),
+        machines: machines(clients, summary),
+        has_emulated_links: summary.testbed().is_some(),
         served: served(summary),
     }
 }
@@ -252,45 +254,6 @@ fn served(summary: &Summary) -> Vec<ServedFacts> {
         .iter()
         .filter(|_| is_long && !has_retries);
     parts.filter_map(served).collect()
-}
-
-/// The machines of a run. Clients and servers that share one have one entry, if the samples of both are there.
-fn machines(summary: &Summary) -> Vec<Machine> {
-    let is_here = |part: &ServerFigures| part.told?.on_client_machine;
-    let here: Vec<bool> = summary.per_server.iter().filter_map(is_here).collect();
-    let is_local = !here.is_empty() && !here.contains(&false);
-    let is_shared = |node: &&NodeUsage| {
-        let mut parts = summary.per_server.iter();
-        let part = parts.find(|part| node.address.as_ref() == Some(&part.address));
-        match node.role {
-            Role::Client => here.contains(&true),
-            // A server that came or went has told nothing.
-            Role::Server => part.and_then(is_here).unwrap_or(is_local),
-        }
-    };
-    let machine = |nodes: &[&NodeUsage]| Machine {
-        name: nodes[0].name.clone(),
-        usage: Some(nodes[0].usage),
-        own_cores: { nodes.iter() }
-            .map(|node| node.usage.process_cpu_secs / nodes[0].usage.secs)
-            .sum(),
-    };
-    let (mut shared, apart): (Vec<_>, Vec<_>) = summary.nodes.iter().partition(is_shared);
-    let mut machines: Vec<Machine> = apart.iter().map(|node| machine(&[node])).collect();
-    let has_servers = |nodes: &[&NodeUsage]| nodes.iter().any(|node| node.role == Role::Server);
-    if has_servers(&shared) {
-        // A client's samples cover the whole window.
-        shared.sort_by_key(|node| node.role != Role::Client);
-        machines.push(machine(&shared));
-    }
-    if !is_local && !has_servers(&apart) {
-        machines.push(Machine {
-            name: "the servers' machines".into(),
-            usage: None,
-            own_cores: 0.0,
-        });
-    }
-    machines
 }
 
 /// Checks all clients' histories together, if they recorded some.

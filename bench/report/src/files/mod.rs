@@ -1,11 +1,13 @@
 //! The files of a client, and of a whole run: what they hold, how they are written and read.
 
 pub mod cluster;
+pub mod deployment;
 mod details;
 pub mod directory;
 mod gather;
 pub mod host;
 pub mod latency_log;
+mod machines;
 pub mod merge;
 pub mod nodes;
 mod overview;

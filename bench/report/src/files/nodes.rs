@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 type Figure = fn(&Usage) -> f64;
 
 /// The columns with a node's usage, each with its number of decimals.
-const USAGE: [(&str, Figure, usize); 15] = [
+const USAGE: [(&str, Figure, usize); 17] = [
     ("cores", |usage| usage.cores as f64, 0),
     ("user_cores", |usage| usage.user_cores, 3),
     ("system_cores", |usage| usage.system_cores, 3),
@@ -33,6 +33,8 @@ const USAGE: [(&str, Figure, usize); 15] = [
     ("retransmissions", |usage| usage.retransmissions, 0),
     ("context_switches", |usage| usage.context_switches, 0),
     ("link_use", |usage| usage.link_use, 3),
+    ("link_received_bytes", |usage| usage.link_received_bytes, 0),
+    ("link_sent_bytes", |usage| usage.link_sent_bytes, 0),
 ];
 
 /// What a node does in a run.

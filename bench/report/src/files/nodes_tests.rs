@@ -36,9 +36,9 @@ fn seconds_between_samples_are_on_the_windows_axis() {
     assert_eq!(rows.len(), 3, "{csv}");
     assert_eq!(
         rows[0],
-        "1,101.000,node3,server,2,1.000,0.000,0.000,0.000,1.000,5000000000,1000000,1000,1000,1,1,0,0,0.000,5e.all"
+        "1,101.000,node3,server,2,1.000,0.000,0.000,0.000,1.000,5000000000,1000000,1000,1000,1,1,0,0,0.000,0,0,5e.all"
     );
-    assert_eq!(csv.lines().next().unwrap().split(',').count(), 20);
+    assert_eq!(csv.lines().next().unwrap().split(',').count(), 22);
     let part = node.part(100.0, 3, 300).unwrap();
     assert_eq!((part.cpu_ns_per_op, part.bytes_per_op), (1e7, 20.0));
     let idle = node.part(100.0, 3, 0).unwrap();

@@ -2,12 +2,15 @@
 
 use std::fmt::{Display, Write};
 
+use crate::files::deployment::{Placement, Testbed};
 use crate::files::summary::Summary;
 use crate::text::{counted, grouped};
 use crate::verdict::Verdict;
 
 /// Most reasons that are shown; the gravest come first.
 const REASONS_MAX: usize = 6;
+/// If operations spend more than this part of their latency in the client, the latency says little about the servers.
+const QUEUED_MAX: f64 = 0.8;
 
 /// Text in two columns. A line without a label continues the one before.
 pub(super) struct Lines(pub(super) String);
@@ -27,13 +30,94 @@ pub(super) fn write(summary: &Summary, lines: &mut Lines) {
         let [p50, p99, p999, max] = micros.map(|us| shown(us / 1e3));
         let text = format!("p50 {p50} ms, p99 {p99} ms, p99.9 {p999} ms, max {max} ms");
         lines.add("latency", text);
+        own_queue(summary, lines);
     }
+    deployment(summary, lines);
     checks(summary, lines);
     let cluster = summary.cluster.iter();
     for cluster in cluster.filter(|cluster| cluster.has_retries()) {
         lines.add("cluster", cluster.retries_in_words());
     }
     verdict(summary, lines, REASONS_MAX);
+}
+
+/// Says so if a closed loop's latency is mostly the client's own.
+fn own_queue(summary: &Summary, lines: &mut Lines) {
+    let (Some(total), Some(parts), None) = (
+        summary.latency_us,
+        summary.latency_parts_us,
+        summary.offered,
+    ) else {
+        return;
+    };
+    let queued = (parts.fill.mean + parts.queue.mean) / total.mean;
+    if queued > QUEUED_MAX {
+        let text = format!(
+            "{:.0} % of it is the client's own queue of {} operations; fewer may reach the same rate with far less \
+             latency: --tasks 8 --batch-size 1024",
+            100.0 * queued,
+            grouped(summary.in_progress_mean as u64),
+        );
+        lines.add("", text);
+    }
+}
+
+/// How the load was spread over the servers, and where the programs ran.
+pub(super) fn deployment(summary: &Summary, lines: &mut Lines) {
+    let deployment = summary.deployment.clone().unwrap_or_default();
+    if summary.per_server.len() > 1 && summary.cluster.is_none() {
+        let partitions = { deployment.partitions }.map_or(String::new(), |it| format!("{it} "));
+        let placement = match deployment.placement {
+            Some(Placement::Load) if summary.reference_answers.is_some() => "dealt by bytes",
+            Some(Placement::Load) => "dealt by load",
+            Some(Placement::Modulo) => "by p mod N",
+            Some(Placement::Stored) => "as in the data directories",
+            Some(Placement::Given) | None => "as the servers' flags say",
+        };
+        let shares = summary.per_server.iter();
+        let shares: Vec<_> = shares
+            .map(|it| format!("{:.1}", 100.0 * it.share))
+            .collect();
+        let shares = shares.join(", ");
+        let text = format!(
+            "{partitions}partitions {placement}; the servers have {shares} % of the operations"
+        );
+        lines.add("placement", text);
+    }
+    if deployment.colocated {
+        lines.add(
+            "deployment",
+            "colocated: servers and clients share their nodes",
+        );
+    }
+    if let Some(testbed) = summary.testbed() {
+        emulation(summary, testbed, lines);
+    }
+}
+
+fn emulation(summary: &Summary, testbed: &Testbed, lines: &mut Lines) {
+    let (name, scale, rate) = (&testbed.name, testbed.scale, summary.ops_per_sec);
+    let text = format!(
+        "{} ops/s x {scale} = {:.1} M ops/s on the links of {name}. Only the links are emulated ({} Mbit/s), not the CPUs",
+        grouped(rate as u64),
+        rate * scale / 1e6,
+        testbed.link_bits_per_sec / 1e6,
+    );
+    lines.add("testbed", text);
+    let mut nodes: Vec<_> = summary.nodes.iter().collect();
+    nodes.sort_by_key(|node| &node.name);
+    nodes.dedup_by_key(|node| &node.name);
+    let used = nodes.iter().map(|node| {
+        let usage = &node.usage;
+        let percent = |bytes: f64| 800.0 * bytes / usage.secs / testbed.link_bits_per_sec;
+        let [sent, received] = [usage.link_sent_bytes, usage.link_received_bytes].map(percent);
+        format!("{} {sent:.0}/{received:.0}", node.name)
+    });
+    let used = used.collect::<Vec<_>>().join(", ");
+    lines.add(
+        "links",
+        format!("% sent/received, full at about 96: {used}"),
+    );
 }
 
 /// What was answered, and how fast.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::ClusterFigures;
+use super::deployment::{Deployment, Testbed};
 use super::nodes::NodeUsage;
 use crate::files::host::Host;
 use crate::files::server_report::ServerReport;
@@ -66,6 +67,8 @@ pub struct Summary {
     pub per_server: Vec<ServerFigures>,
     /// Null where the servers are in no cluster.
     pub cluster: Option<ClusterFigures>,
+    /// Null unless run-cluster.sh has started the programs.
+    pub deployment: Option<Deployment>,
     /// Over all connections, framing included.
     pub bytes_sent: u64,
     pub bytes_received: u64,
@@ -194,6 +197,11 @@ impl Summary {
         let client = self.flags.get("client");
         let number = client.and_then(|client| client.split('/').next());
         format!("{}.{}", self.run, number.unwrap_or("all"))
+    }
+
+    /// The testbed, if the run's links were emulated.
+    pub fn testbed(&self) -> Option<&Testbed> {
+        self.deployment.as_ref()?.testbed.as_ref()
     }
 
     /// Takes what was found and on how much: verdict, reasons, rules.

@@ -64,6 +64,7 @@ pub fn good() -> Facts {
         offered: None,
         latency_us: Some(latency(1_000.0)),
         repeated_answers: false,
+        shares_machine: false,
         busiest_worker: Some(0.95),
         servers: vec![ServerFacts {
             address: "a:1".into(),

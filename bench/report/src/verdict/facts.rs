@@ -45,6 +45,8 @@ pub struct Facts {
     pub latency_us: Option<LatencyMicros>,
     /// Whether servers answer repeated operations of a frame once.
     pub repeated_answers: bool,
+    /// Whether servers run on the client's machine on purpose.
+    pub shares_machine: bool,
     /// The part of the window, 0 to 1, in which the busiest worker's thread was busy; `None` when it is not known.
     pub busiest_worker: Option<f64>,
     pub servers: Vec<ServerFacts>,
@@ -71,6 +73,8 @@ pub struct RunFacts {
     /// The outcome of the audit of acknowledged writes; `None` when it was not asked for.
     pub audit: Option<Audit>,
     pub machines: Vec<Machine>,
+    /// Whether the links are those of a testbed, which is built to fill them.
+    pub has_emulated_links: bool,
     /// The servers that told how much they served in the window.
     pub served: Vec<ServedFacts>,
 }

@@ -64,6 +64,9 @@ pub(super) fn cpu_quota(facts: &Facts) -> Checked {
 }
 
 pub(super) fn shared_machine(facts: &Facts) -> Checked {
+    if facts.shares_machine {
+        return not_asked("servers and clients share machines on purpose");
+    }
     let here = { facts.servers.iter() }.filter(|server| server.on_client_machine == Some(true));
     let here: Vec<&str> = here.map(|server| server.address.as_str()).collect();
     let silent = |server: &&ServerFacts| server.on_client_machine.is_none();
@@ -127,6 +130,9 @@ pub(super) fn crowded(facts: &RunFacts) -> Checked {
 }
 
 pub(super) fn link_full(facts: &RunFacts) -> Checked {
+    if facts.has_emulated_links {
+        return not_asked("the testbed measures what its links allow; the summary has their use");
+    }
     of_machines(facts, |machine| {
         let link_use = machine.usage?.link_use;
         (link_use > LINK_USE_MAX).then(|| {

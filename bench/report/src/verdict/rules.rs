@@ -94,7 +94,7 @@ pub(super) const RULES: [Rule; 34] = [
     rule("clients-limit", Qualified, Client(resources::clients_limit),
         "a worker thread is busy for more than 90 % of the time, and no server thread for more than 80 %"),
     rule("shared-machine", Qualified, Client(resources::shared_machine),
-        "a server runs on the client's machine"),
+        "a server runs on the client's machine, without `--colocate` or `--testbed`"),
     rule("link-full", Qualified, Run(resources::link_full),
         "an interface carried more than 90 % of its speed"),
     rule("repeated-answers", Qualified, Client(workload::repeated_answers),

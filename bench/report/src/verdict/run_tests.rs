@@ -19,6 +19,7 @@ pub(super) fn steady() -> RunFacts {
         audit: None,
         misfits: Some(Vec::new()),
         machines: vec![quiet()],
+        has_emulated_links: false,
         served: vec![served(99_000.0)],
     }
 }

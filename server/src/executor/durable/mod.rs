@@ -25,6 +25,7 @@
 //!    and refuses reads of them from then on. It serves all other reads.
 //! 5. A checkpoint (`checkpoint`) begins at a record that is executed, as are all earlier ones.
 
+mod assignment;
 mod checkpoint;
 mod committer;
 mod key_locks;
@@ -43,6 +44,7 @@ use batchkv_journal::{Directory, Disk};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Operation, Refusal, group_options};
 use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation};
 
+pub use self::assignment::StoredAssignment;
 use self::key_locks::{KeyLocks, WindowLocks};
 use self::log::Log;
 pub use self::service::{DurableError, run_durable};

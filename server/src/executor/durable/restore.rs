@@ -1,20 +1,20 @@
 //! Restores the store's content from the checkpoint and the log at a start.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
-use batchkv_journal::{IN_FILES, MEMBER, Progress, Replay};
+use batchkv_journal::{IN_FILES, Progress, Replay};
 use batchkv_protocol::{AnswerBuffer, Counters, PartitionMap, Position};
 use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
 
+use super::assignment::StoreOwner;
 use super::log_record;
 
 /// Executes the rows of a checkpoint or log on an engine.
 pub(super) struct LogReplay<'a, E> {
     engine: &'a E,
     map: &'a PartitionMap,
-    /// The server whose records are expected, as encoded in the store's name.
-    server: [u32; 2],
+    /// The server whose records are expected.
+    server: StoreOwner,
     progress: Progress,
 }
 
@@ -22,7 +22,7 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
     pub(super) fn new(
         engine: &'a E,
         map: &'a PartitionMap,
-        server: [u32; 2],
+        server: StoreOwner,
         notice: Arc<dyn Fn(String) + Send + Sync>,
     ) -> Self {
         Self {
@@ -70,18 +70,7 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
 impl<E: Exportable> Replay for LogReplay<'_, E> {
     fn begin(&mut self, store: [u8; 16], bytes: u64) -> Result<(), String> {
         self.progress.begin(bytes);
-        let name = |[index, servers]: [u32; 2]| format!("server {index} of {servers}");
-        match server_of(store) {
-            found if found == self.server => Ok(()),
-            _ if store.ends_with(&MEMBER) => {
-                Err("it is a cluster member's: add --cluster".to_owned())
-            }
-            found => Err(format!(
-                "it holds the records of {}, and this is {}",
-                name(found),
-                name(self.server)
-            )),
-        }
+        self.server.check(store)
     }
 
     fn block(&mut self, body: &[u8]) -> Result<(), String> {
@@ -102,23 +91,4 @@ impl<E: Exportable> Replay for LogReplay<'_, E> {
     fn progress(&mut self, bytes: u64) {
         self.progress.add(bytes);
     }
-}
-
-/// A name for a new store of server `index` of `servers`.
-pub(super) fn store_name([index, servers]: [u32; 2]) -> [u8; 16] {
-    let mut name = [0; 16];
-    let random = RandomState::new().hash_one("store");
-    name[..8].copy_from_slice(&random.to_le_bytes());
-    name[8..12].copy_from_slice(&index.to_le_bytes());
-    name[12..].copy_from_slice(&servers.to_le_bytes());
-    name
-}
-
-/// The server whose store has this name: its index, and the number of servers.
-fn server_of(store: [u8; 16]) -> [u32; 2] {
-    let [.., a, b, c, d, e, f, g, h] = store;
-    [
-        u32::from_le_bytes([a, b, c, d]),
-        u32::from_le_bytes([e, f, g, h]),
-    ]
 }

@@ -15,11 +15,12 @@ use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_store::Exportable;
 use tokio::sync::oneshot;
 
+use super::assignment::{self, StoreOwner};
 use super::checkpoint::{Checkpointer, DurableStore};
 use super::committer::Committer;
 use super::key_locks::KeyLocks;
 use super::log::Log;
-use super::restore::{LogReplay, store_name};
+use super::restore::LogReplay;
 use super::{DurableExecutor, DurableShared};
 use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
@@ -183,6 +184,7 @@ fn start<E: Exportable>(
     let engine = engine(&directory.join(ENGINE_FILES), partitions).map_err(refused)?;
     let (journal, recovered) = read(config, &durability, &disk, &engine)?;
     check_files(&engine, recovered.checkpoint).map_err(refused)?;
+    assignment::keep(&disk, journal.store(), &config.map).map_err(refused)?;
     let Durability {
         sync,
         segment_bytes,
@@ -226,9 +228,9 @@ fn read(
     engine: &impl Exportable,
 ) -> Result<(Journal<Arc<Disk>>, RecoveryReport), DurableError> {
     let (directory, notice) = (&durability.directory, &durability.notice);
-    let server = place(config);
+    let server = StoreOwner::new(config.server_index, &config.map);
     let options = Options {
-        store: store_name(server),
+        store: server.new_id(),
         segment_bytes: durability.segment_bytes,
         zeros_bytes: durability.sync.zeros_bytes(),
     };
@@ -263,10 +265,4 @@ fn check_files(engine: &impl Exportable, checkpoint: Option<u64>) -> io::Result<
         )),
         _ => Ok(()),
     }
-}
-
-/// The server's index, and the number of servers.
-fn place(config: &Config) -> [u32; 2] {
-    let owners = config.map.partitions().iter().map(|known| known.owner);
-    [config.server_index, owners.max().unwrap_or(0) + 1]
 }

@@ -1,0 +1,28 @@
+"""--testbed: experiments that network namespaces on this machine can stand for.
+
+A testbed's links are slower than the real ones by its scale, so that this machine's cores are mostly idle and only the links
+limit the rate. The measured rate times the scale is then the rate that the real links allow.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Testbed:
+    """Equal nodes on one switch."""
+
+    name: str
+    nodes: int
+    real_link_bits_per_sec: int  # in each direction
+    scale: int
+    tasks: int  # of each client: enough to keep the links full, and few enough for latencies of seconds
+    slowdown: int  # the factor by which time limits grow, mostly for loading the records
+
+    @property
+    def link_bits_per_sec(self) -> int:
+        return self.real_link_bits_per_sec // self.scale
+
+
+TESTBEDS = {"m510": Testbed("m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, slowdown=4)}
