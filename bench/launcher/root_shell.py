@@ -40,12 +40,18 @@ class RootShell:
     def pid(self) -> int:
         return self._process.pid
 
-    def do(self, *command: str) -> None:
-        """Executes a command; raises a LaunchError with the command's output if it fails."""
+    def do(self, *command: str) -> str:
+        """Executes a command and returns its output as one line; raises a LaunchError with that output if it fails."""
         with self._lock:
             code, said = self._ask(shlex.join(command))
         if code != "0":
             raise LaunchError(f"{self._where}: `{shlex.join(command)}` failed: {said}")
+        return said
+
+    def at_end(self, *command: str) -> None:
+        """Adds a command that undoes a change. The last one added is executed first."""
+        with self._lock:
+            self._send(f"{scripts.AT_END}{shlex.join(command)}\n")
 
     def try_to(self, *command: str) -> None:
         """Executes a command and ignores its failure: there may be nothing to do."""

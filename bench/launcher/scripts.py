@@ -19,6 +19,12 @@ ANSWER = "batchkv-answer"
 OUTPUT = f"{ANSWER} output"
 # The bytes of an archive follow this line, up to the end.
 ARCHIVE = f"{ANSWER} archive"
+# Ends the line that reports a program as suspended by SIGSTOP.
+SUSPENDED = f"{ANSWER} suspended"
+# Starts a line for `keep` with a command that is executed at the end.
+AT_END = "at-end "
+# How long SIGSTOP may take: a thread stops only after its current fsync.
+SUSPEND_SECS = 10
 # How long a program may take to end after SIGTERM, before SIGKILL; its drain limit is shorter.
 KILL_AFTER_SECS = 15
 
@@ -30,7 +36,8 @@ def _script(body: str) -> str:
 def run_program(command: tuple[str, ...], directory: str) -> str:
     """Runs a command and ends it when standard input ends, so that it cannot outlive the launcher.
 
-    Each line of standard input names a signal to send to the command.
+    Each line of standard input names a signal to send to the command. After STOP, the script prints SUSPENDED once the
+    kernel shows the command as stopped.
     """
     return _script(f"""\
   exec 3<&0
@@ -38,7 +45,15 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
   {shlex.join(command)} </dev/null 3<&- &
   program=$!
   (
-    while read -r signal <&3; do kill -s "$signal" "$program"; done
+    while read -r signal <&3; do
+      kill -s "$signal" "$program" && [ "$signal" = STOP ] || continue
+      for ((look = 0; look < {SUSPEND_SECS * 100}; look++)); do
+        state=$(cat "/proc/$program/stat") || break
+        case ${{state##*) }} in [Tt]*) echo {SUSPENDED} >&4; break ;; esac
+        sleep 0.01
+      done
+    done
+    exec 4>&-
     kill -TERM "$program"
     kill -CONT "$program"
     for _ in $(seq {KILL_AFTER_SECS * 10}); do
@@ -46,7 +61,7 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
       sleep 0.1
     done
     kill -KILL "$program"
-  ) >/dev/null 2>&1 &
+  ) 4>&1 >/dev/null 2>&1 &
   watcher=$!
   wait "$program"
   code=$?
@@ -60,24 +75,27 @@ _AS_ROOT = 'as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$@"; fi;
 
 def keep(undo: Iterable[tuple[str, ...]]) -> str:
     """Executes each line of standard input as root, and answers with its exit code and output. When the input ends,
-    it executes the commands of `undo` and ignores their errors.
+    it executes the lines marked with AT_END, the last one first, and then the commands of `undo`. It ignores their errors.
     """
     undone = "\n".join(f"    as_root {shlex.join(command)}" for command in undo)
     return _script(f"""\
   trap '' HUP INT TERM PIPE
   {_AS_ROOT}
+  at_end=
   while read -r line; do
+    case $line in '{AT_END}'*) at_end="as_root ${{line#'{AT_END}'}}; $at_end"; continue ;; esac
     said=$(eval "as_root $line" 2>&1 </dev/null)
     printf '\\n{ANSWER} %s %s\\n' "$?" "${{said//$'\\n'/ }}"
   done
   {{
+    eval "$at_end"
 {undone}
   }} >/dev/null 2>&1""")
 
 
 def check_network() -> str:
     """Fails if this user cannot change the node's network rules."""
-    return _script(f"  {_AS_ROOT}\n  as_root iptables -S OUTPUT >/dev/null && as_root tc qdisc show >/dev/null")
+    return _script(f"  {_AS_ROOT}\n  {{ as_root iptables -S OUTPUT && as_root tc qdisc show && as_root ss -ltn; }} >/dev/null")
 
 
 def preflight(address_name: str, binaries: list[str]) -> str:

@@ -32,6 +32,7 @@ STOP_SECS = scripts.KILL_AFTER_SECS + 5
 TAIL_LINES = 15
 # The start of the line by which a server announces that it serves.
 READY = "ready "
+SUSPENDED = f"{scripts.SUSPENDED}\n".encode()
 
 
 @dataclass(frozen=True)
@@ -96,6 +97,7 @@ class _Running:
         self.tail: deque[str] = deque(maxlen=TAIL_LINES)
         self.exit_code: int | None = None
         self.is_ready = False
+        self.suspensions = 0  # how often its node has seen it stopped after SIGSTOP
         self.told_to_end: str | None = None  # the signal by which the launcher ended it
         self._events = events
         self._process = subprocess.Popen(
@@ -125,6 +127,11 @@ class _Running:
         try:
             before = self._skip_login(output)
             for raw in before or output:
+                if raw.endswith(SUSPENDED):
+                    self.suspensions += 1
+                    # The signal may have stopped the program within a line.
+                    self.log.write(raw.removesuffix(SUSPENDED))
+                    continue
                 self.log.write(raw)
                 text = _text(raw)
                 self.tail.append(text)
@@ -222,6 +229,10 @@ class Supervisor:
         if not self.runs(node):
             raise LaunchError(f"{node.label} does not run")
         self._running[node].signal(name)
+
+    def suspensions(self, node: Node) -> int:
+        """How often a node's program was seen in the stopped state, once for each SIGSTOP."""
+        return self._running[node].suspensions
 
     def end(self, node: Node, name: str) -> None:
         """Ends a program by a signal while the others continue: its end does not count as a failure."""

@@ -46,3 +46,19 @@ def test_output_of_a_failed_start_is_kept(tmp_path: Path) -> None:
     assert supervisor.next_event(deadline) == Line(NODE, "denied")
     assert supervisor.next_event(deadline) == Exit(NODE, 255)
     assert "denied" in str(supervisor.failure(NODE, "ended"))
+
+
+def test_a_suspension_is_reported_by_the_node_and_stays_out_of_the_log(tmp_path: Path) -> None:
+    supervisor = Supervisor(tmp_path)
+    supervisor.start(SHELL, Program(NODE, str(tmp_path), ("sh", "-c", "echo $$; exec sleep 600")))
+    deadline = time.monotonic() + 600
+    try:
+        pid = supervisor.next_event(deadline).text
+        assert supervisor.suspensions(NODE) == 0
+        supervisor.signal(NODE, "STOP")
+        while not supervisor.suspensions(NODE):
+            assert supervisor.next_event(time.monotonic() + 0.01) is None and time.monotonic() < deadline
+        assert "T (stopped)" in Path(f"/proc/{pid}/status").read_text()
+    finally:
+        supervisor.stop_all()
+    assert "batchkv" not in (tmp_path / "kvsclient-node0.log").read_text()
