@@ -23,8 +23,9 @@ import csv
 import io
 import random
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import astuple, dataclass, fields
+from itertools import permutations
 
 from bench.launcher.errors import LaunchError, UsageError
 
@@ -49,6 +50,8 @@ FORMS_OF_TARGETS = f"a server's number, {', '.join(ROLES)}"
 REST = "rest"
 # The start of a client's name, which only cuts may contain.
 CLIENT = "client"
+# From a sender to a receiver. Servers have the first numbers, then clients.
+Link = tuple[int, int]
 
 
 @dataclass(frozen=True)
@@ -101,7 +104,7 @@ class Outcome:
     server: int | None = None  # the server that it affected
     begin_secs: float | None = None
     end_secs: float | None = None  # when its effect was complete, or had ended
-    took: bool = False
+    took: bool = False  # its effect was observed
     detail: str = ""
     effect: Effect = Effect()  # once the clients' seconds are known
 
@@ -256,13 +259,27 @@ def find_target(
     return ranked[0] if target == "leader" else ranked[-1]
 
 
-def links(event: Event, found: dict[str, int], servers: int) -> list[tuple[int, int]]:
+def links(event: Event, found: dict[str, int], servers: int) -> list[Link]:
     """The links that a cut drops, each from a sender to a receiver; `found` maps targets to nodes."""
     rest = [number for number in range(servers) if number not in found.values()]
     sides = event.sides or ((), ())
     first, second = (rest if side == (REST,) else [found[name] for name in side] for side in sides)
     there = [(a, b) for a in first for b in second if a != b]
     return there if event.one_way else there + [(b, a) for a, b in there]
+
+
+def possible_links(event: Event, servers: int) -> Iterator[list[Link]]:
+    """The links that a cut drops, for each choice of different servers for its roles."""
+    roles = [name for name in event.targets if name in ROLES]
+    fixed = {name: int(name) for name in event.targets if name.isdigit()}
+    fixed |= {name: servers + client for name in event.targets if (client := client_number(name)) is not None}
+    for chosen in permutations(set(range(servers)) - set(fixed.values()), len(roles)):
+        yield links(event, fixed | dict(zip(roles, chosen)), servers)
+
+
+def link_name(link: Link, servers: int) -> str:
+    """A link in messages: `0 to client1`."""
+    return " to ".join(str(node) if node < servers else f"{CLIENT}{node - servers}" for node in link)
 
 
 def _some(found: list[int], what: str) -> list[int]:
