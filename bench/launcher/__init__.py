@@ -13,6 +13,8 @@
     events      pure: the faults and changes that a run applies to its servers, their targets and outcomes
     event_runner  executes the events, with one thread for each
     isolation   a network namespace for each server: cuts and slows links
+    connections  pure: the packets that a cut drops on other machines, by addresses and ports
+    node_links  cuts and slows links on other machines
     event_impact  the effect of events on the throughput
     session     the supervised part of a run
     results     the run's directory: collecting, merging, plots, the closing lines

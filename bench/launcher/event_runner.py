@@ -2,6 +2,8 @@
 
 A thread sleeps until its event is due, asks the cluster for the target, acts, and records the outcome. It stops and
 ends servers through the shell that each of them runs under.
+
+An event took effect only if a node or the cluster showed that effect. A command that succeeds is not enough.
 """
 
 from __future__ import annotations
@@ -10,17 +12,18 @@ import random
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Protocol
 
 from bench.launcher.cluster import Cluster
 from bench.launcher.errors import LaunchError
-from bench.launcher.events import CLIENT, Event, Outcome, client_number, find_target, find_transfer, links
+from bench.launcher.events import Event, Link, Outcome, client_number, find_target, find_transfer, link_name, links
 from bench.launcher.plan import Plan
+from bench.launcher.shell import SSH_FAILED
 from bench.launcher.signals import postponed
 from bench.launcher.supervisor import Supervisor
 
-# The time limit for a server to end or to serve again; after that the event counts as failed.
+# The time limit for an effect to show; after that the event counts as failed.
 EFFECT_SECS = 30
 # How precisely the end of an effect is measured.
 LOOK_AGAIN_SECS = 0.005
@@ -28,12 +31,31 @@ ENDS = {"kill": "KILL", "stop": "TERM"}
 
 
 class Links(Protocol):
-    """The links between nodes, each from a sender to a receiver. Servers have the first numbers, then clients."""
+    """The links between nodes, for one thread at a time."""
 
-    def cut(self, links: Iterable[tuple[int, int]]) -> None: ...
-    def join(self, links: Iterable[tuple[int, int]]) -> None: ...
-    def slow(self, server: int, bytes_per_sec: int) -> None: ...
-    def heal(self) -> None: ...
+    def cut(self, links: Collection[Link]) -> None:
+        """Drops the packets of these links."""
+
+    def join(self, links: Iterable[Link]) -> None:
+        """Undoes `cut`."""
+
+    def slow(self, server: int, bytes_per_sec: int) -> None:
+        """Limits the rate at which a server's node sends."""
+
+    def heal(self) -> None:
+        """Undoes all `cut` and `slow`."""
+
+    def follow_start(self, server: int) -> None:
+        """Extends the cuts and limits to the ports of a server that has just started."""
+
+    def not_seen_cut(self, links: Collection[Link]) -> list[Link]:
+        """The links on which no packet was seen to be dropped. Probes idle links."""
+
+    def is_seen_slow(self, server: int) -> bool:
+        """Whether a packet went through the server's limit. Probes an idle link."""
+
+    def is_seen_healed(self) -> bool:
+        """Whether the kernels list no cut and no limit."""
 
 
 class EventRunner:
@@ -68,8 +90,9 @@ class EventRunner:
         self._replaced: list[tuple[threading.Thread, Outcome]] = []
         # The number of active cuts on each link. The last cut to end joins the link. After a `heal`, the earlier cuts
         # have nothing left to join.
-        self._cuts: Counter[tuple[int, int]] = Counter()
-        self._cutting = threading.Lock()
+        self._cuts: Counter[Link] = Counter()
+        # Guards the links and `_cuts`, from a change until it is observed: no other event can undo it in between.
+        self._changing = threading.Lock()
 
     @postponed()
     def begin(self) -> None:
@@ -185,18 +208,19 @@ class EventRunner:
         servers = len(self._servers)
         return found | {name: servers + client for name, client in clients.items() if client is not None}
 
-    def _name(self, node: int) -> str:
-        client = node - len(self._servers)
-        return str(node) if client < 0 else f"{CLIENT}{client}"
+    def _names(self, links: list[Link]) -> str:
+        return ", ".join(link_name(link, len(self._servers)) for link in links)
 
     def _end(self, outcome: Outcome, server: int) -> None:
         node = self._servers[server].node
         self._supervisor.end(node, ENDS[outcome.event.action])
         self._ended.append(server)
-        outcome.took = self._await(lambda: not self._supervisor.runs(node))
+        self._await(lambda: not self._supervisor.runs(node))
         outcome.end_secs = self._now()
         code = self._supervisor.exit_codes()[node]
-        outcome.detail = f"exit code {code}" if outcome.took else "it did not end"
+        unseen = {None: "it did not end", SSH_FAILED: "ssh failed before its end was seen"}
+        outcome.took = code not in unseen
+        outcome.detail = unseen.get(code, f"exit code {code}")
 
     def _start_again(self, outcome: Outcome, server: int) -> None:
         node = self._servers[server].node
@@ -212,6 +236,12 @@ class EventRunner:
         outcome.took = self._supervisor.is_ready(node)
         outcome.end_secs = self._now()
         outcome.detail = "" if outcome.took else "it was not ready in time"
+        if self._links:
+            try:
+                with self._changing:
+                    self._links.follow_start(server)
+            except LaunchError as error:
+                outcome.detail = str(error)
 
     def _drain(self, outcome: Outcome, server: int) -> None:
         if self._cluster is None:
@@ -226,43 +256,63 @@ class EventRunner:
 
     def _pause(self, outcome: Outcome, server: int) -> None:
         node = self._servers[server].node
+        before = self._supervisor.suspensions(node)
         self._supervisor.signal(node, "STOP")
+        since = time.monotonic()
         try:
-            self._over.wait(outcome.event.secs)
+            self._await(lambda: self._supervisor.suspensions(node) > before or not self._supervisor.runs(node))
+            outcome.took = self._supervisor.suspensions(node) > before
+            outcome.detail = "" if outcome.took else "its process was not seen in the stopped state"
+            self._hold(outcome, since)
         finally:
             self._supervisor.signal(node, "CONT")
             outcome.end_secs = self._now()
-        outcome.took = True
 
-    def _cut(self, outcome: Outcome, cut: list[tuple[int, int]]) -> None:
+    def _hold(self, outcome: Outcome, since: float) -> None:
+        """Waits until an event has lasted its time since its change was made, or until the run is over."""
+        self._over.wait(max(0.0, since + (outcome.event.secs or 0) - time.monotonic()))
+
+    def _cut(self, outcome: Outcome, cut: list[Link]) -> None:
         if not cut:
             raise LaunchError("both sides of the cut are the same server")
-        with self._cutting:
+        unseen = list(cut)
+
+        def is_seen() -> bool:
+            unseen[:] = self._changeable().not_seen_cut(unseen)
+            return not unseen
+
+        with self._changing:
+            outcome.begin_secs = self._now()
             self._changeable().cut(cut)
+            since = time.monotonic()
             self._cuts.update(cut)
             cuts = self._cuts
-        outcome.took = True
-        outcome.detail = ", ".join(f"{self._name(sender)} to {self._name(receiver)}" for sender, receiver in cut)
+            outcome.took = self._await(is_seen)
+        outcome.detail = self._names(cut) if outcome.took else f"no packet was seen to be dropped from {self._names(unseen)}"
         if outcome.event.secs is None:
             return
-        self._over.wait(outcome.event.secs)
-        with self._cutting:
+        self._hold(outcome, since)
+        with self._changing:
             cuts.subtract(cut)
             if cuts is self._cuts:
                 self._changeable().join(link for link in cut if not cuts[link])
         outcome.end_secs = self._now()
 
     def _slow(self, outcome: Outcome, server: int) -> None:
-        self._changeable().slow(server, outcome.event.bytes_per_sec or 0)
-        outcome.took = True
+        with self._changing:
+            outcome.begin_secs = self._now()
+            self._changeable().slow(server, outcome.event.bytes_per_sec or 0)
+            outcome.took = self._await(lambda: self._changeable().is_seen_slow(server))
+        outcome.detail = "" if outcome.took else "no packet went through the limit"
 
     def _heal(self, outcome: Outcome) -> None:
-        outcome.begin_secs = self._now()
-        with self._cutting:
+        with self._changing:
+            outcome.begin_secs = self._now()
             self._changeable().heal()
             self._cuts = Counter()
-        outcome.end_secs = self._now()
-        outcome.took = True
+            outcome.end_secs = self._now()
+            outcome.took = self._changeable().is_seen_healed()
+        outcome.detail = "" if outcome.took else "a node still has a cut or a limit"
 
     def _changeable(self) -> Links:
         if self._links is None:
@@ -275,6 +325,7 @@ class EventRunner:
         partition, to = find_transfer(self._cluster.status())
         outcome.begin_secs = self._now()
         outcome.detail = f"partition {partition} to member {to}"
+        # The old leader answers only after it has seen the new one lead; a later status could show the next election.
         self._cluster.transfer(partition, to)
         outcome.end_secs = self._now()
         outcome.took = True

@@ -13,9 +13,10 @@ server's sending by a token bucket. Nodes have the run's numbers: first the serv
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -29,12 +30,21 @@ NOBODY = "02:00:00:00:00:00"
 # The most bytes that a slowed server sends at once, and the longest time that its packets may wait.
 BURST_BYTES = 16384
 QUEUE_MILLIS = 400
+# Tells the token bucket of `slow` from any other root qdisc.
+HANDLE = "510e:"
+# No program listens on this UDP port.
+PROBE_PORT = 9
 
 
 def bucket(bytes_per_sec: int) -> tuple[str, ...]:
     """The arguments of tc for a token bucket with this rate."""
     rate, latency = f"{bytes_per_sec * 8}bit", f"{QUEUE_MILLIS}ms"
-    return ("root", "tbf", "rate", rate, "burst", str(BURST_BYTES), "latency", latency)
+    return ("root", "handle", HANDLE, "tbf", "rate", rate, "burst", str(BURST_BYTES), "latency", latency)
+
+
+def has_sent(statistics: str) -> bool:
+    """Whether the output of `tc -s` counts a packet."""
+    return bool(re.search(r"Sent [1-9]", statistics))
 
 
 def check() -> None:
@@ -101,16 +111,49 @@ class Isolation:
             self.root_shell.try_to("ip", "-n", self._names[sender], "neighbour", "delete", *neighbour)
 
     def slow(self, server: int, bytes_per_sec: int) -> None:
-        """Limits the rate at which a server sends."""
-        tc = ("tc", "-n", self._names[server], "qdisc", "replace", "dev", "eth0")
+        """Limits the rate at which a server sends. The kernel refuses to add the bucket over another root qdisc."""
+        action = "change" if self._bucket(server) else "add"
+        tc = ("tc", "-n", self._names[server], "qdisc", action, "dev", "eth0")
         self.root_shell.do(*tc, *bucket(bytes_per_sec))
 
     def heal(self) -> None:
         """Undoes all `cut` and `slow`."""
-        nodes = range(len(self._names))
-        self.join((a, b) for a in nodes for b in nodes if a != b)
-        for name in self._names:
-            self.root_shell.try_to("tc", "-n", name, "qdisc", "delete", "dev", "eth0", "root")
+        for node, name in enumerate(self._names):
+            self._ip("-n", name, "neighbour", "flush", "dev", "eth0", "nud", "permanent")
+            if self._bucket(node):
+                self.root_shell.do("tc", "-n", name, "qdisc", "delete", "dev", "eth0", "root")
+
+    def follow_start(self, server: int) -> None:
+        """Cuts and limits hold for a whole namespace, whatever ports its server has."""
+
+    def not_seen_cut(self, links: Collection[tuple[int, int]]) -> list[tuple[int, int]]:
+        """Sends a datagram over each link, and returns the links whose receivers got one."""
+        before = {receiver: self._probes_received(receiver) for receiver in {receiver for _, receiver in links}}
+        for node in {sender for sender, _ in links}:
+            self._probe(node, (self.address(receiver) for sender, receiver in links if sender == node))
+        reached = {receiver for receiver, count in before.items() if self._probes_received(receiver) != count}
+        return [link for link in links if link[1] in reached]
+
+    def is_seen_slow(self, server: int) -> bool:
+        self._probe(server, [f"{self._net}.1"])
+        return has_sent(self._bucket(server))
+
+    def is_seen_healed(self) -> bool:
+        tables = (self.root_shell.do("ip", "-n", name, "neighbour", "show") for name in self._names)
+        return not any(NOBODY in table for table in tables) and not any(map(self._bucket, range(len(self._names))))
+
+    def _bucket(self, node: int) -> str:
+        """The statistics of the token bucket of `slow`; empty if the node has none."""
+        shown = self.root_shell.do("tc", "-n", self._names[node], "-s", "qdisc", "show", "dev", "eth0", "root")
+        return shown if f"tbf {HANDLE} " in shown else ""
+
+    def _probe(self, sender: int, addresses: Iterable[str]) -> None:
+        sends = (f"echo >/dev/udp/{address}/{PROBE_PORT}" for address in addresses)
+        self.root_shell.do(*self.wrapper(sender), "bash", "-c", " && ".join(sends))
+
+    def _probes_received(self, node: int) -> str:
+        """The kernel's count of datagrams to ports without a listener."""
+        return self.root_shell.do(*self.wrapper(node), "awk", "/^Udp: [0-9]/ { print $3 }", "/proc/net/snmp")
 
 
 @contextmanager

@@ -1,12 +1,16 @@
-"""Events that depend on earlier ones."""
+"""Events that depend on earlier ones, and effects that do not show."""
 
 from __future__ import annotations
 
 import threading
 from types import SimpleNamespace
+from unittest.mock import Mock
 
+import pytest
+
+from bench.launcher import event_runner
 from bench.launcher.event_runner import EventRunner
-from bench.launcher.events import Event
+from bench.launcher.events import Event, parse
 
 # The number of status requests until a started server is ready.
 LOOKS = 20
@@ -51,3 +55,32 @@ def test_a_drain_waits_for_the_server_that_was_added_before() -> None:
     runner.finish()
     assert [outcome.took for outcome in runner.outcomes] == [True, True]
     assert servers.was_ready
+
+
+@pytest.mark.parametrize(
+    ("what", "detail"),
+    [
+        ("cut 0|1", "no packet was seen to be dropped from 1 to 0"),
+        ("slow 0 1000", "no packet went through the limit"),
+        ("heal", "a node still has a cut or a limit"),
+        ("pause 0 1ms", "its process was not seen in the stopped state"),
+        ("kill 0", "it did not end"),
+        ("kill 1", "ssh failed before its end was seen"),
+    ],
+)
+def test_a_command_that_succeeds_without_an_effect_did_not_take(what: str, detail: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_runner, "EFFECT_SECS", 0)
+    begun = threading.Event()
+    nodes = Mock()  # the supervisor and the links
+    for command in (nodes.cut, nodes.slow, nodes.heal, nodes.signal, nodes.end):
+        command.side_effect = lambda *_: begun.set()
+    nodes.not_seen_cut.return_value = [(1, 0)]
+    nodes.is_seen_slow.return_value = nodes.is_seen_healed.return_value = False
+    nodes.suspensions.return_value = 0
+    nodes.exit_codes.return_value = {0: None, 1: 255}
+    plan = SimpleNamespace(servers=[SimpleNamespace(node=node) for node in range(2)], hosts=["a", "b"], founders=2)
+    runner = EventRunner((parse(f"0 {what}"),), 1, nodes, plan, None, None, nodes)
+    runner.begin()
+    assert begun.wait(600)
+    runner.finish()
+    assert [(outcome.took, outcome.detail) for outcome in runner.outcomes] == [(False, detail)]

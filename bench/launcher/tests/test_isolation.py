@@ -10,10 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from bench.launcher.errors import LaunchError
 from bench.launcher.isolation import Isolation, isolated
-from bench.launcher.node_links import changeable, check
-from bench.launcher.nodes import Host, Node
-from bench.launcher.shell import Shell
 
 pytestmark = [
     pytest.mark.full,
@@ -88,28 +86,29 @@ def test_a_killed_launcher_leaves_nothing() -> None:
     assert name not in namespaces() and "bkv" + name.split("-")[1] not in links()
 
 
-@pytest.mark.skipif(not shutil.which("iptables"), reason="iptables is missing: apt-get install iptables")
-def test_links_of_nodes_are_cut_by_ports() -> None:
-    """The namespaces act as machines. Other packets between them, for example those of ssh, are not dropped."""
-    with isolated(2) as machines, listener(machines, 0), listener(machines, 1), listener(machines, 1, 22):
-        shells = [
-            Shell(Node(number, "server", Host(f"node{number}")), (*machines.wrapper(number), "bash", "-s"))
-            for number in range(2)
-        ]
-        check(shells)
-        with changeable(shells, tuple(f"{machines.address(number)}:5000" for number in range(2))) as servers:
-            servers.cut([(0, 1)])
-            assert not reaches(machines, 0, 1) and not reaches(machines, 1, 0)
-            assert reaches(machines, 0, 1, 22)
-            servers.join([(0, 1)])
-            assert reaches(machines, 0, 1)
-            servers.slow(0, 100_000)
-            assert "rate 800Kbit" in queue(machines, 0)
-            servers.cut([(1, 0)])
-            servers.heal()
-            assert reaches(machines, 1, 0) and "rate" not in queue(machines, 0)
-            servers.cut([(0, 1)])
-        assert reaches(machines, 0, 1)
+def test_cuts_and_limits_are_seen_only_while_they_hold() -> None:
+    with isolated(3) as isolation:
+        assert isolation.not_seen_cut([(0, 1)]) == [(0, 1)]
+        assert not isolation.is_seen_slow(2) and isolation.is_seen_healed()
+        isolation.cut([(0, 1)])
+        assert isolation.not_seen_cut([(0, 1), (1, 0)]) == [(1, 0)] and not isolation.is_seen_healed()
+        isolation.heal()
+        for bytes_per_sec in (200_000, 100_000):
+            isolation.slow(2, bytes_per_sec)
+        assert "rate 800Kbit" in queue(isolation, 2)
+        assert isolation.is_seen_slow(2) and not isolation.is_seen_healed()
+        isolation.heal()
+        assert isolation.is_seen_healed() and "rate" not in queue(isolation, 2)
+
+
+def test_another_root_qdisc_is_neither_replaced_nor_deleted() -> None:
+    with isolated(1) as isolation:
+        isolation.root_shell.do(*isolation.wrapper(0), "sh", "-c", "tc qdisc add dev eth0 root tbf rate 5mbit burst 64kb latency 1s")
+        before = queue(isolation, 0)
+        with pytest.raises(LaunchError):
+            isolation.slow(0, 100_000)
+        isolation.heal()
+        assert queue(isolation, 0) == before
 
 
 def queue(isolation: Isolation, server: int) -> str:
