@@ -25,6 +25,7 @@ from bench.launcher import (
     tools,
 )
 from bench.launcher.arguments import Config
+from bench.launcher.connections import Connections
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.event_runner import Links
 from bench.launcher.isolation import isolated, place
@@ -265,11 +266,13 @@ def start_and_watch(
         if config.tls:
             provided = certificates.provided(programs.directory, shells, sites)
             sites = undone_at_the_end.enter_context(provided)
-        plan = make_plan(config, sites, *choose_ports(config, shells, sites))
+        ports, barrier_port = choose_ports(config, shells, sites)
+        plan = make_plan(config, sites, ports, barrier_port)
         if changes_nodes(config):
             hosts = (*plan.hosts, *(endpoint(site.address, 0) for site in sites[servers:]))
-            nodes = linked(config, servers)
-            links = undone_at_the_end.enter_context(node_links.changeable(shells[:nodes], hosts[:nodes]))
+            connections = Connections(hosts, config.replicas is not None, barrier_port)
+            changeable = node_links.changeable(shells[: linked(config, servers)], connections, config.events)
+            links = undone_at_the_end.enter_context(changeable)
         announce(config, plan, record.run_dir)
         return Session(config, shells, sites, plan, record, links).run()
 
