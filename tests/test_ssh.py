@@ -10,7 +10,9 @@ import json
 import os
 import pwd
 import shutil
+import signal
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -19,6 +21,7 @@ from pathlib import Path
 import pytest
 from support import CHECKOUT, RUN_SECS_MAX, SHORT, Launcher, wait_for_end
 
+from bench.launcher.isolation import Isolation, isolated
 from bench.launcher.preflight import claim, local_ports
 
 SSHD = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
@@ -58,20 +61,20 @@ def make_key(path: Path) -> None:
 
 
 @contextmanager
-def sshd(home: Path, port: int, authorized: Path) -> Iterator[None]:
-    """An sshd that finds the programs in home/bin before all others."""
+def sshd(home: Path, port: int, authorized: Path, address: str = "127.0.0.1", wrapper: tuple[str, ...] = ()) -> Iterator[None]:
+    """An sshd that finds the programs in home/bin before all others. `wrapper` precedes its command."""
     (home / "bin").mkdir(parents=True)
     make_key(home / "host_key")
     config = home / "sshd_config"
     config.write_text(
-        f"ListenAddress 127.0.0.1:{port}\nHostKey {home}/host_key\nPidFile none\n"
+        f"ListenAddress {address}:{port}\nHostKey {home}/host_key\nPidFile none\n"
         f"AuthorizedKeysFile {authorized}\nStrictModes no\nUsePAM no\nPermitRootLogin yes\n"
         # The user's own start files could change PATH, and may take seconds at each of the many logins.
         f"PasswordAuthentication no\nSetEnv HOME={home} PATH={home}/bin:{os.environ['PATH']}\n"
         "KexAlgorithms curve25519-sha256\n"
     )
     with subprocess.Popen(
-        [SSHD, "-D", "-e", "-f", str(config)], stderr=subprocess.PIPE, text=True
+        [*wrapper, SSHD, "-D", "-e", "-f", str(config)], stderr=subprocess.PIPE, text=True
     ) as daemon:
         try:
             lines: list[str] = []
@@ -283,3 +286,87 @@ def test_tls_over_ssh_leaves_no_key(real: Launcher, nodes: Callable[[int], Nodes
     assert left_behind(real) == []
     for path in real.latest.rglob("*"):
         assert path.is_dir() or "bkv_" not in path.read_text(errors="replace"), path
+
+
+@dataclass
+class Experiment:
+    """Four namespaces as machines with shaped links. The launcher runs on the first, so its ssh crosses every cut."""
+
+    machines: Isolation
+    words: list[str]
+
+    def on(self, node: int, commands: str) -> str:
+        command = [*self.machines.wrapper(node), "sh", "-ec", commands]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+    def state(self) -> list[str]:
+        return [self.on(node, "tc qdisc; iptables -S; ls /sys/class/net") for node in range(4)]
+
+    def host(self, launcher: Launcher, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Makes a launcher run on the first machine, and use all four."""
+        command = launcher.command
+        monkeypatch.setattr(launcher, "command", lambda *words: [*self.machines.wrapper(0), *command(*words, *self.words)])
+
+
+@pytest.fixture
+def experiment(tmp_path: Path) -> Iterator[Experiment]:
+    if os.geteuid() != 0 or not all(map(shutil.which, ("ip", "tc", "ss", "iptables"))):
+        pytest.skip("namespaces need root, iproute2 and iptables")
+    with isolated(4) as machines, ExitStack() as stack:
+        make_key(tmp_path / "key")
+        (tmp_path / "hosts").write_text("".join(f"{machines.address(node)}\n" for node in range(4)))
+        words = ["--servers", "3", "--hosts-file", str(tmp_path / "hosts"), "--no-plots", *Nodes(tmp_path, []).options()]
+        made = Experiment(machines, words)
+        for node in range(4):
+            made.on(node, "tc qdisc add dev eth0 root tbf rate 50mbit burst 64kb latency 100ms")
+            stack.enter_context(sshd(tmp_path / f"node{node}", 22, tmp_path / "key.pub", machines.address(node), machines.wrapper(node)))
+        yield made
+
+
+def wait_until(is_so: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + RUN_SECS_MAX
+    while not is_so():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+@pytest.mark.xdist_group("nodes")
+@pytest.mark.parametrize("cut", ["0|rest", "0>rest"])
+def test_a_leader_that_is_cut_off_loses_its_partitions(
+    real: Launcher, experiment: Experiment, monkeypatch: pytest.MonkeyPatch, cut: str
+) -> None:
+    experiment.host(real, monkeypatch)
+    before = experiment.state()
+
+    def leaders() -> list[int | None]:
+        """As the second server sees them. The first server has the id 1."""
+        status = experiment.on(1, f"{real.programs}/batchkv-admin --hosts {experiment.machines.address(1)}:60000 status --json")
+        return [partition["leader"] for partition in json.loads(status)["partitions"]]
+
+    load = ("--secs", "7200", "--warmup-secs", "1", "--records", "1000", "--batch-size", "8", "--tasks", "1")
+    faults = ("--event", f"0 cut {cut}", "--event", "0 slow 2 1000000")
+    # No port is 10,000 higher, so each server takes any free port for its peers.
+    cluster = ("--replicas", "3", "--server-args", "--partitions 4 --dead-secs 3600 -port 60000")
+    with real.running(*cluster, *load, *faults, until="measuring for") as launcher:
+        begin = json.loads((real.latest / "cluster-begin.json").read_text())
+        assert 1 in [partition["leader"] for partition in begin["partitions"]]
+        wait_until(lambda: set(leaders()) <= {2, 3} and "clsact" in experiment.on(2, "tc qdisc"))
+        launcher.send_signal(signal.SIGINT)
+        assert launcher.wait(timeout=RUN_SECS_MAX) == 130
+    assert [event["took"] for event in json.loads((real.latest / "run.json").read_text())["events"]] == [True, True]
+    assert experiment.state() == before and left_behind(real) == []
+
+
+@pytest.mark.xdist_group("nodes")
+def test_a_killed_launcher_leaves_the_nodes_as_they_were(
+    fake: Launcher, experiment: Experiment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    experiment.host(fake, monkeypatch)
+    before = experiment.state()
+    faults = ("--event", "0 cut client0|1", "--event", "0 slow 1 1000")
+    with fake.running(*faults, "--client-args", "--hang", until="1 s ") as launcher:
+        wait_until(lambda: all(word in experiment.state()[1] for word in ("DROP", "clsact")))
+        launcher.kill()
+        wait_until(lambda: experiment.state() == before and fake.processes() == [])
+    for path in left_behind(fake):
+        shutil.rmtree(path)
