@@ -34,16 +34,18 @@ QUEUE_MILLIS = 400
 # the headers of all segments of an offloaded packet, so offloading does not defeat it.
 TESTBED_BUCKET = ("burst", "64kb", "latency", "100ms")
 TESTBED_PACKET_BYTES_MAX = 16384
+# About the queue that such a bucket makes for itself.
+TESTBED_QUEUE = ("handle", "2:", "bfifo", "limit", "690kb")
 # Tells the token bucket of `slow` from any other root qdisc.
 HANDLE = "510e:"
 # No program listens on this UDP port.
 PROBE_PORT = 9
 
 
-def bucket(bytes_per_sec: int) -> tuple[str, ...]:
+def bucket(bytes_per_sec: int, place: tuple[str, ...] = ("root",)) -> tuple[str, ...]:
     """The arguments of tc for a token bucket with this rate."""
     rate, latency = f"{bytes_per_sec * 8}bit", f"{QUEUE_MILLIS}ms"
-    return ("root", "handle", HANDLE, "tbf", "rate", rate, "burst", str(BURST_BYTES), "latency", latency)
+    return (*place, "handle", HANDLE, "tbf", "rate", rate, "burst", str(BURST_BYTES), "latency", latency)
 
 
 def has_sent(statistics: str) -> bool:
@@ -75,6 +77,8 @@ class Isolation:
         undo = [("ip", "netns", "delete", name) for name in self._names]
         undo += [("ip", "link", "delete", link) for link in (*self._ends, self._bridge)]
         self.root_shell = RootShell(("bash", "-s"), "this machine", undo)
+        # Where the token bucket of `slow` goes on a node's device.
+        self._slow_place: tuple[str, ...] = ("root",)
 
     def address(self, node: int) -> str:
         return f"{self._net}.{node + 2}"
@@ -101,7 +105,8 @@ class Isolation:
             for space, device in ((("-n", name), "eth0"), ((), end)):
                 self._ip(*space, "link", "set", device, "gso_max_size", str(TESTBED_PACKET_BYTES_MAX))
                 rate = ("rate", f"{bits_per_sec}bit")
-                self.root_shell.do("tc", *space, "qdisc", "add", "dev", device, "root", "tbf", *rate, *TESTBED_BUCKET)
+                self.root_shell.do("tc", *space, "qdisc", "add", "dev", device, "root", "handle", "1:", "tbf", *rate, *TESTBED_BUCKET)
+        self._slow_place = ("parent", "1:1")
 
     def close(self) -> None:
         """Removes everything that was created."""
@@ -123,17 +128,20 @@ class Isolation:
             self.root_shell.try_to("ip", "-n", self._names[sender], "neighbour", "delete", *neighbour)
 
     def slow(self, server: int, bytes_per_sec: int) -> None:
-        """Limits the rate at which a server sends. The kernel refuses to add the bucket over another root qdisc."""
+        """Limits the rate at which a server sends."""
         action = "change" if self._bucket(server) else "add"
         tc = ("tc", "-n", self._names[server], "qdisc", action, "dev", "eth0")
-        self.root_shell.do(*tc, *bucket(bytes_per_sec))
+        self.root_shell.do(*tc, *bucket(bytes_per_sec, self._slow_place))
 
     def heal(self) -> None:
         """Undoes all `cut` and `slow`."""
         for node, name in enumerate(self._names):
             self._ip("-n", name, "neighbour", "flush", "dev", "eth0", "nud", "permanent")
-            if self._bucket(node):
-                self.root_shell.do("tc", "-n", name, "qdisc", "delete", "dev", "eth0", "root")
+            if not self._bucket(node):
+                continue
+            # A testbed's bucket needs a queue in that place: without one it drops every packet.
+            action, queue = ("delete", ()) if self._slow_place == ("root",) else ("replace", TESTBED_QUEUE)
+            self.root_shell.do("tc", "-n", name, "qdisc", action, "dev", "eth0", *self._slow_place, *queue)
 
     def follow_start(self, server: int) -> None:
         """Cuts and limits hold for a whole namespace, whatever ports its server has."""
@@ -156,8 +164,8 @@ class Isolation:
 
     def _bucket(self, node: int) -> str:
         """The statistics of the token bucket of `slow`; empty if the node has none."""
-        shown = self.root_shell.do("tc", "-n", self._names[node], "-s", "qdisc", "show", "dev", "eth0", "root")
-        return shown if f"tbf {HANDLE} " in shown else ""
+        shown = self.root_shell.do("tc", "-n", self._names[node], "-s", "qdisc", "show", "dev", "eth0")
+        return shown.partition(f"tbf {HANDLE} ")[2]
 
     def _probe(self, sender: int, addresses: Iterable[str]) -> None:
         sends = (f"echo >/dev/udp/{address}/{PROBE_PORT}" for address in addresses)

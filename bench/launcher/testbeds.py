@@ -25,4 +25,4 @@ class Testbed:
         return self.real_link_bits_per_sec // self.scale
 
 
-TESTBEDS = {"m510": Testbed("m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, slowdown=4)}
+TESTBEDS = {"m510": Testbed("m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=4, slowdown=4)}

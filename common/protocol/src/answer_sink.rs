@@ -27,6 +27,17 @@ pub trait AnswerSink {
     /// Names the record of the last answer's value, so that a repeated value is sent only once. `record` is any number that is
     /// always the same for one record and seldom for others.
     fn refer(&mut self, record: u64);
+
+    /// Whether [`repeat`](Self::repeat) can succeed.
+    fn takes_repeats(&self) -> bool {
+        false
+    }
+
+    /// Answers a get with the value of the last answer, without a copy. That answer must be a value that
+    /// [`refer`](Self::refer) was called for, or a repeat. Returns `false` if nothing was added.
+    fn repeat(&mut self, _position: Position) -> bool {
+        false
+    }
 }
 
 impl AnswerSink for AnswerWriter<'_> {
@@ -55,5 +66,15 @@ impl AnswerSink for AnswerWriter<'_> {
     #[inline(always)]
     fn refer(&mut self, record: u64) {
         self.refer(record);
+    }
+
+    #[inline(always)]
+    fn takes_repeats(&self) -> bool {
+        self.has_references()
+    }
+
+    #[inline(always)]
+    fn repeat(&mut self, position: Position) -> bool {
+        self.repeat(position)
     }
 }

@@ -92,6 +92,35 @@ pub(crate) fn ask(
     push(worker, buffers, full_steps, operation.kind.into(), record)
 }
 
+/// As [`ask`] for operations of one step each, outside a cluster. Stops when a buffer is full, and gives the index of the last
+/// operation and that buffer's server.
+#[inline(never)]
+pub(crate) fn ask_plain(
+    worker: &Worker,
+    buffers: &mut [Buffer],
+    full_steps: usize,
+    operations: &[Operation],
+) -> Option<(usize, usize)> {
+    let (table, key_style) = (worker.routes.live(), worker.key_style);
+    let (partitioning, last) = (table.partitioning(), buffers.len() - 1);
+    for (at, operation) in operations.iter().enumerate() {
+        let step = Step::placed(
+            operation.kind.into(),
+            operation.record,
+            key_style,
+            partitioning,
+        );
+        let owner = table.ownership(step.partition()).map_or(0, |it| it.owner);
+        let server = last.min(owner as usize);
+        let steps = &mut buffers[server].steps;
+        steps.push(step);
+        if steps.len() >= full_steps {
+            return Some((at, server));
+        }
+    }
+    None
+}
+
 #[inline(never)]
 fn push_first_half(worker: &Worker, buffers: &mut [Buffer], full_steps: usize, record: u64) {
     push(worker, buffers, full_steps, StepKind::ModifyGet, record);

@@ -15,6 +15,7 @@ pub(crate) mod reading_back;
 pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod schedule;
+mod send_order;
 pub(crate) mod server_registry;
 pub(crate) mod source;
 pub(crate) mod start_times;

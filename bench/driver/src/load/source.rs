@@ -8,7 +8,7 @@ use std::vec::IntoIter;
 use batchkv_workload::random::Random;
 use batchkv_workload::{Identity, Kind, LoadOrder, Operation, Phase, Stream};
 
-use crate::load::buffer::{Buffer, FillOutcome, ask};
+use crate::load::buffer::{Buffer, FillOutcome, ask, ask_plain};
 use crate::load::pacing::Open;
 use crate::load::step::{Step, StepKind};
 use crate::load::worker::Worker;
@@ -102,13 +102,20 @@ impl Run {
         full_steps: usize,
     ) -> FillOutcome {
         let mut inserts = worker.inserts.borrow_mut();
+        let is_plain =
+            worker.cluster.is_none() && worker.spec.mix().share(Kind::ReadModifyWrite) == 0.0;
         loop {
-            for &operation in &self.drawn[self.asked..] {
-                self.asked += 1;
-                let (server, is_full) = ask(worker, buffers, full_steps, operation);
-                if is_full {
-                    return FillOutcome::Full(server);
-                }
+            let ahead = &self.drawn[self.asked..];
+            let full = match is_plain {
+                true => ask_plain(worker, buffers, full_steps, ahead),
+                false => ahead.iter().enumerate().find_map(|(at, &operation)| {
+                    let (server, is_full) = ask(worker, buffers, full_steps, operation);
+                    is_full.then_some((at, server))
+                }),
+            };
+            if let Some((at, server)) = full {
+                self.asked += at + 1;
+                return FillOutcome::Full(server);
             }
             self.stream.draw(&mut self.drawn, &mut inserts);
             self.asked = 0;

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use batchkv_client::operation_kind::OperationKind;
-use batchkv_protocol::Key;
+use batchkv_protocol::{Key, Partitioning};
 use batchkv_workload::{KeyBuf, KeyStyle, Kind, keys};
 
 use batchkv_report::measurement::counts::Kinds;
@@ -113,6 +113,25 @@ impl Step {
                 | (kind as u64) << (RECORD_BITS + PARTITION_BITS),
             key_word,
         }
+    }
+
+    /// A step on `record`, in the partition of its key.
+    #[inline(always)]
+    pub(crate) fn placed(
+        kind: StepKind,
+        record: u64,
+        style: KeyStyle,
+        partitioning: Partitioning,
+    ) -> Self {
+        let word = keys::short_word(style, record);
+        let partition = match word {
+            Some(word) => {
+                let bytes = word.get().to_le_bytes();
+                partitioning.of(Key::padded(&bytes, keys::short_bytes(word)))
+            }
+            None => partitioning.of(wire_key(&KeyBuf::new(style, record))),
+        };
+        Self::new(kind, record, word, partition)
     }
 
     /// Makes `key` the key of the step's record, which has this `style`.

@@ -9,16 +9,13 @@ use std::time::Instant;
 
 use batchkv_client::connection::Traffic;
 use batchkv_client::error::{ConnectionError, Loss};
-use batchkv_client::grouping::Grouping;
 use batchkv_client::routing_table::RoutingTable;
-use batchkv_protocol::{Answer, Key, Ownership, Refusal};
+use batchkv_protocol::{Answer, Ownership, Refusal};
 use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::cluster::Trouble;
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_workload::random::Random;
-use batchkv_workload::{
-    Inserts, KeyBuf, KeyStyle, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer, keys,
-};
+use batchkv_workload::{Inserts, KeyStyle, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::command::config::Config;
@@ -30,7 +27,8 @@ use crate::load::interval::Volume;
 use crate::load::memory::RequestMemory;
 use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::Message;
-use crate::load::step::{Step, StepKind, wire_key};
+use crate::load::send_order::SendOrder;
+use crate::load::step::{Step, StepKind};
 use crate::load::worker_stats::{Stage, WorkerStats};
 use crate::terminal::grouped;
 
@@ -41,8 +39,6 @@ const TASKS_DRAWING_LATE_MIN: usize = 4;
 const WATCHED_ONE_IN: u64 = 2;
 /// Requests of fewer operations are all watched.
 const WATCHED_ALL_BELOW: usize = 256;
-/// Classes of a request's records that stand together where repeated answers are sent once.
-const ALIKE_CLASSES: u32 = 256;
 /// Names the random stream that draws them.
 const WATCH_STREAM: u64 = 0x7761_7463;
 
@@ -96,11 +92,9 @@ pub(crate) struct Worker {
     loss_told: RefCell<Vec<bool>>,
     /// The highest index of a server of the run.
     last_server: usize,
-    grouping: RefCell<Grouping>,
-    /// Of the steps that are grouped.
-    classes: RefCell<Vec<u32>>,
-    /// Whether operations on the same records stand together in a request: an answer refers to an equal one in its frame.
-    joins_alike: bool,
+    order: RefCell<SendOrder>,
+    /// Whether answers may refer to an equal one in their frame.
+    pub(crate) takes_references: bool,
     stopping: Cell<bool>,
     reading_back: Cell<bool>,
     report: UnboundedSender<Message>,
@@ -150,9 +144,8 @@ impl Worker {
             is_queueing: servers == 1 && tasks >= TASKS_DRAWING_LATE_MIN * links,
             drawn: RefCell::default(),
             last_server: servers - 1,
-            grouping: RefCell::default(),
-            classes: RefCell::default(),
-            joins_alike: config.dedup_answers,
+            order: RefCell::default(),
+            takes_references: config.dedup_answers,
             cluster: None,
             routes,
             traffic,
@@ -189,15 +182,12 @@ impl Worker {
     /// A step on `record`.
     #[inline(always)]
     pub(crate) fn step(&self, kind: StepKind, record: u64) -> Step {
-        let (live, word) = (self.routes.live(), keys::short_word(self.key_style, record));
-        let partition = match word {
-            Some(word) => {
-                let bytes = word.get().to_le_bytes();
-                live.partition_of(Key::padded(&bytes, keys::short_bytes(word)))
-            }
-            None => live.partition_of(wire_key(&KeyBuf::new(self.key_style, record))),
-        };
-        Step::new(kind, record, word, partition)
+        Step::placed(
+            kind,
+            record,
+            self.key_style,
+            self.routes.live().partitioning(),
+        )
     }
 
     #[inline]
@@ -242,8 +232,8 @@ impl Worker {
         self.stopping.get()
     }
 
-    /// Moves steps into `memory` in the order of their partitions, and of classes of records where those are to stand
-    /// together, keeping the order within each. An open loop's have a time each, `intended`. What is left in both means nothing.
+    /// Moves steps into `memory`, grouped by partition. With references the steps on a record also stand together, as far as a
+    /// class for each step achieves that. An open loop's have a time each, `intended`. What is left in both means nothing.
     pub(crate) fn group(
         &self,
         steps: &mut Vec<Step>,
@@ -253,26 +243,22 @@ impl Worker {
         let partitions = self.routes.live().partitioning().partitions();
         // A server that owns one partition, or the destination of a cluster's, which is one.
         let is_one = self.cluster.is_some() || partitions as usize == self.last_server + 1;
-        if is_one && !self.joins_alike {
+        if is_one && !self.takes_references {
             mem::swap(steps, &mut memory.steps);
             mem::swap(intended, &mut memory.intended);
             return;
         }
-        // Both are powers of two, and so is this.
-        let parts = match self.joins_alike {
-            true => ALIKE_CLASSES.div_ceil(partitions),
+        let own_partitions = match is_one {
+            true => 1,
+            false => (partitions as usize).div_ceil(self.last_server + 1),
+        };
+        let parts = match self.takes_references {
+            true => (steps.len() / own_partitions).next_power_of_two(),
             false => 1,
         };
-        let class = |step: &Step| (step.partition() * parts) | (step.record() as u32 & (parts - 1));
-        let (mut grouping, mut classes) = (self.grouping.borrow_mut(), self.classes.borrow_mut());
-        classes.clear();
-        classes.extend(steps.iter().map(class));
-        let count = (partitions * parts) as usize;
-        grouping.arrange(&classes, count, steps, &mut memory.steps);
-        memory.intended.clear();
-        if !intended.is_empty() {
-            grouping.arrange(&classes, count, intended, &mut memory.intended);
-        }
+        let mut order = self.order.borrow_mut();
+        order.classify(steps, partitions, parts as u32);
+        order.arrange(steps, intended, memory);
     }
 
     /// Takes note that a batch is about to be queued.

@@ -135,6 +135,12 @@ pub struct Gap {
     pub last: u64,
 }
 
+impl Gap {
+    pub(super) fn secs(&self) -> u64 {
+        self.last - self.first + 1
+    }
+}
+
 /// A client's comparison with another clock.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClockFacts {

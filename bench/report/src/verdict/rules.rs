@@ -82,7 +82,7 @@ pub(super) const RULES: [Rule; 34] = [
     rule("not-verified", Qualified, Client(workload::not_verified),
         "`--no-verify`, or no value was read"),
     rule("stalled", Qualified, Client(timing::stalled),
-        "a server answered less than a tenth of the usual in a second, or operations waited for 1 s and 10 median latencies"),
+        "a server answered less than a tenth of the usual for 1 s and 1.5 median latencies, or operations waited for 1 s and 10"),
     rule("latency-does-not-fit", Qualified, Run(timing::latency_does_not_fit),
         "the operations in progress differ by more than 5 % from throughput x mean latency"),
     rule("rate-missed", Qualified, Client(workload::rate_missed),

@@ -9,6 +9,8 @@ use crate::text::grouped;
 const GAP_PART: f64 = 0.1;
 /// With fewer operations in a usual second, gaps occur by chance.
 const USUAL_MIN: f64 = 20.0;
+/// A gap must last more than this many median latencies. A closed loop sends nothing to one server while it waits for another.
+const GAP_LATENCIES_MIN: f64 = 1.5;
 /// Operations stalled if they waited for this long, and for this many median latencies. The median serves here because a stall
 /// raises the mean. If all operations wait long, none of them stalled.
 const LONG_WAIT_SECS: f64 = 1.0;
@@ -71,7 +73,8 @@ fn runs(ops: &[u64]) -> Vec<(u64, u64)> {
 pub(super) fn stalled(facts: &Facts) -> Checked {
     let stalls = &facts.stalls;
     let usual_secs = facts.latency_us.map_or(0.0, |latency| latency.p50 / 1e6);
-    let mut seen: Vec<String> = stalls.gaps.iter().map(in_words).collect();
+    let is_long = |gap: &&Gap| gap.secs() as f64 > GAP_LATENCIES_MIN * usual_secs;
+    let mut seen: Vec<String> = stalls.gaps.iter().filter(is_long).map(in_words).collect();
     let longest_secs = stalls.longest_secs;
     if longest_secs > LONG_WAIT_SECS.max(LATENCIES_MIN * usual_secs) {
         seen.push(format!(
@@ -87,7 +90,7 @@ pub(super) fn stalled(facts: &Facts) -> Checked {
 
 fn in_words(gap: &Gap) -> String {
     let Gap { who, first, last } = gap;
-    let secs = last - first + 1;
+    let secs = gap.secs();
     format!(
         "{who} answered less than a tenth of the usual for {secs} s (seconds {first} to {last})"
     )

@@ -48,6 +48,18 @@ fn a_second_without_answers_speaks_whatever_the_medians_say() {
 }
 
 #[test]
+fn on_slow_links_a_gap_must_outlast_the_usual_latency() {
+    let slow_links = |facts: &mut super::Facts, seconds| {
+        facts.latency_us = Some(latency(2_000_000.0));
+        facts.stalls.gaps = super::gaps(&[("a:1".into(), with_gap(seconds, 0))]);
+    };
+    let mut facts = good();
+    slow_links(&mut facts, 7..=8);
+    assert_eq!(judge(&facts), []);
+    provoke("stalled", &["for 4 s"], |facts| slow_links(facts, 7..=10));
+}
+
+#[test]
 fn a_long_wait_is_reported_with_its_cause() {
     let words = [
         "the longest for 2.1 s",

@@ -170,6 +170,46 @@ impl<'a> AnswerFrame<'a> {
         self.reader.at += 2 + value.len();
     }
 
+    /// As [`next_short_value`](Self::next_short_value), if the next answer is a reference to such a value.
+    #[inline(always)]
+    pub fn next_short_reference(&self) -> Option<&'a [u8]> {
+        let before = self.reader.bytes.get(..self.reader.at)?;
+        match &before[before.len().checked_sub(self.next_distance()?)?..] {
+            [TAG_VALUE, value_bytes @ ..=250, rest @ ..] => rest.get(..usize::from(*value_bytes)),
+            _ => None,
+        }
+    }
+
+    /// Whether the piece's next answer is a reference to `value`, which this frame has returned as a short value.
+    #[inline(always)]
+    pub fn next_refers_to(&self, value: &[u8]) -> bool {
+        let next = self.reader.bytes.as_ptr().addr() + self.reader.at;
+        self.next_distance() == Some(next.wrapping_sub(value.as_ptr().addr()).wrapping_add(2))
+    }
+
+    /// Takes the reference to `value` that one of the last two functions has found.
+    #[inline(always)]
+    pub fn take_short_reference(&mut self, value: &[u8]) {
+        let is_wide = self.reader.bytes[self.reader.at + 1] > 250;
+        self.reader.at += if is_wide { 4 } else { 2 };
+        self.answers_left -= 1;
+        self.references += References {
+            answers: 1,
+            value_bytes: value.len() as u64,
+        };
+    }
+
+    /// The distance of the piece's next answer, if that is a reference with a distance of 16 bits.
+    #[inline(always)]
+    fn next_distance(&self) -> Option<usize> {
+        match *self.reader.bytes.get(self.reader.at..)? {
+            _ if self.answers_left == 0 => None,
+            [TAG_REFERENCE, distance @ ..=250, ..] => Some(distance.into()),
+            [TAG_REFERENCE, 251, low, high, ..] => Some(u16::from_le_bytes([low, high]).into()),
+            _ => None,
+        }
+    }
+
     /// Takes the piece's next answer if it is a value of up to 250 bytes and `accepts` returns `true` for it.
     #[inline(always)]
     pub fn take_value_if(&mut self, accepts: impl FnOnce(&'a [u8]) -> bool) -> bool {

@@ -153,7 +153,8 @@ pub struct AnswerWriter<'a> {
 #[derive(Debug, Clone, Copy)]
 struct WriterState {
     filled: u32,
-    /// Where the answer with the last value begins. It ends at `filled`.
+    /// Where the answer with the last value begins; after a reference, the answer that it refers to. 0 if that value is shorter
+    /// than a reference.
     value_at: u32,
     /// The position that would continue the open piece; its group is [`NO_GROUP`] when no piece is open.
     next: Position,
@@ -310,12 +311,38 @@ impl<'a> AnswerWriter<'a> {
         }
     }
 
+    pub(crate) fn has_references(&self) -> bool {
+        self.seen.is_some()
+    }
+
+    /// See [`AnswerSink::repeat`](crate::AnswerSink::repeat).
+    #[inline(always)]
+    pub(crate) fn repeat(&mut self, position: Position) -> bool {
+        let fits = self.has_references()
+            && self.state.value_at != 0
+            && self.make_room(position, REFERENCE_BYTES_MAX);
+        if fits {
+            self.put_reference(self.state.filled as usize);
+        }
+        fits
+    }
+
+    /// Ends the frame's answers with a reference at `at` to the last value.
+    #[inline(always)]
+    fn put_reference(&mut self, at: usize) {
+        let (bytes, distance) = (&mut self.out.bytes, at - self.state.value_at as usize);
+        bytes[at] = TAG_REFERENCE;
+        self.state.filled = crate::wire::put_varint(bytes, at + 1, distance as u64) as u32;
+    }
+
+    #[inline]
     fn refer_back(&mut self, record: u64) {
         let Some(seen) = self.seen.as_deref_mut() else {
             return;
         };
         let (at, filled) = (self.state.value_at as usize, self.state.filled as usize);
         if filled - at <= REFERENCE_BYTES_MAX {
+            self.state.value_at = 0;
             return;
         }
         if let Some(offset) = seen.find(record) {
@@ -324,10 +351,8 @@ impl<'a> AnswerWriter<'a> {
             // The remembered answer may have been removed since.
             let known = before.get(earlier..).unwrap_or(&[]);
             if known.starts_with(answer) {
-                let (bytes, distance) = (&mut self.out.bytes, at - earlier);
-                bytes[at] = TAG_REFERENCE;
-                self.state.filled = crate::wire::put_varint(bytes, at + 1, distance as u64) as u32;
-                return;
+                self.state.value_at = earlier as u32;
+                return self.put_reference(at);
             }
         }
         seen.set(record, at - self.frame_start);

@@ -128,14 +128,13 @@ impl Engine for Partitioned {
     ) -> usize {
         let mut applied = 0;
         for window in window.chunks(WINDOW_OPERATIONS) {
-            let mut hints = [None; WINDOW_OPERATIONS];
-            self.stage(window, &mut hints);
-            for (hint, placed) in hints.iter_mut().zip(window) {
-                let Some(hint) = hint else { break };
-                if !self.execute(hint, placed, answers, counters) {
-                    return applied;
-                }
-                applied += 1;
+            let executed = match answers.takes_repeats() {
+                true => self.apply_repeating(window, answers, counters),
+                false => self.apply_window(window, answers, counters),
+            };
+            applied += executed;
+            if executed < window.len() {
+                break;
             }
         }
         applied

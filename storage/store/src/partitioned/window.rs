@@ -27,6 +27,13 @@ impl Hint<'_, '_> {
         bucket::is_unchanged(self.head, self.version)
     }
 
+    /// Whether the hint points to the record, if necessary after another look. Often a put of the same window has changed the
+    /// bucket, and this detects that before the value is copied for nothing.
+    #[inline(always)]
+    fn refresh(&mut self) -> bool {
+        self.is_current() || (self.look() == 0 && self.version != NO_VERSION)
+    }
+
     /// Searches the bucket's first line for the record of a short key. Returns 0 if that gives a result, otherwise the unit that
     /// has to be read next.
     #[inline(always)]
@@ -51,15 +58,72 @@ impl Hint<'_, '_> {
 }
 
 impl Partitioned {
+    /// Applies up to [`WINDOW_OPERATIONS`] operations. Returns the number of those whose answers had room.
+    #[inline(always)]
+    pub(super) fn apply_window(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        let mut hints = [None; WINDOW_OPERATIONS];
+        self.stage(window.iter(), &mut hints);
+        for (executed, (hint, placed)) in hints.iter_mut().zip(window).enumerate() {
+            let Some(hint) = hint else { break };
+            let fits = self.read_hinted(hint, placed, answers, counters);
+            if !fits.unwrap_or_else(|| self.execute_again(hint.key, placed, answers, counters)) {
+                return executed;
+            }
+        }
+        window.len()
+    }
+
+    /// As [`apply_window`](Self::apply_window), for a sink that takes repeats. Consecutive operations on a short key share a
+    /// hint. Each get checks the version of its bucket, and copies the value only if that has changed since the get before it.
+    #[inline(never)]
+    pub(super) fn apply_repeating(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        let (mut hints, starts) = ([None; WINDOW_OPERATIONS], run_starts(window));
+        self.stage(ones(starts).map(|at| &window[at]), &mut hints);
+        let ends = ones(starts).skip(1).chain([window.len()]);
+        let mut executed = 0;
+        for (hint, end) in hints.iter_mut().zip(ends) {
+            let Some(hint) = hint else { break };
+            // Whether the last answer is the value that the hint points to.
+            let mut is_last = false;
+            for placed in &window[executed..end] {
+                let is_get = matches!(placed.operation, Operation::Get { .. });
+                if is_last && is_get && hint.is_current() && answers.repeat(placed.position) {
+                    counters.gets += 1;
+                    counters.hits += 1;
+                } else {
+                    let fits = self.read_hinted(hint, placed, answers, counters);
+                    is_last = fits.is_some();
+                    if !fits
+                        .unwrap_or_else(|| self.execute_again(hint.key, placed, answers, counters))
+                    {
+                        return executed;
+                    }
+                }
+                executed += 1;
+            }
+        }
+        executed
+    }
+
     /// The first and the second stage. Nothing here waits for another thread.
     // Inlined into `apply` for each type of answer sink: a call would cost a tenth of the server's throughput.
     #[inline(always)]
-    pub(super) fn stage<'s, 'k>(
+    fn stage<'s, 'k: 'w, 'w>(
         &'s self,
-        window: &[WindowOperation<'k>],
+        operations: impl Iterator<Item = &'w WindowOperation<'k>>,
         hints: &mut [Option<Hint<'s, 'k>>; WINDOW_OPERATIONS],
     ) {
-        for (hint, placed) in hints.iter_mut().zip(window) {
+        for (hint, placed) in hints.iter_mut().zip(operations) {
             let key = Key::new(placed.operation.key(), &self.secrets);
             let head = self
                 .table(placed.partition, key.hash)
@@ -73,7 +137,7 @@ impl Partitioned {
             });
         }
         let mut undecided = 0u64;
-        for (number, hint) in hints[..window.len()].iter_mut().enumerate() {
+        for (number, hint) in hints.iter_mut().enumerate() {
             let Some(hint) = hint else { break };
             let next = hint.look();
             if next == 0 {
@@ -83,11 +147,10 @@ impl Partitioned {
                 undecided |= 1 << number;
             }
         }
-        while undecided != 0 {
-            if let Some(hint) = &mut hints[undecided.trailing_zeros() as usize] {
+        for number in ones(undecided) {
+            if let Some(hint) = &mut hints[number] {
                 self.follow(hint);
             }
-            undecided &= undecided - 1;
         }
     }
 
@@ -118,24 +181,19 @@ impl Partitioned {
         }
     }
 
-    /// Applies one operation; returns `false` if its answer has no room.
+    /// Answers a get by its hint, and returns whether the answer has room. `None` if the hint does not suffice.
     #[inline(always)]
-    pub(super) fn execute(
+    fn read_hinted(
         &self,
         hint: &mut Hint<'_, '_>,
         placed: &WindowOperation<'_>,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
-    ) -> bool {
-        if matches!(placed.operation, Operation::Get { .. }) {
-            // Often a put of the same window has changed the bucket. This check detects that before it copies the value for
-            // nothing.
-            let is_known = hint.is_current() || (hint.look() == 0 && hint.version != NO_VERSION);
-            if is_known && let Some(fits) = self.read(hint, placed.position, answers, counters) {
-                return fits;
-            }
+    ) -> Option<bool> {
+        match matches!(placed.operation, Operation::Get { .. }) && hint.refresh() {
+            true => self.read(hint, placed.position, answers, counters),
+            false => None,
         }
-        self.execute_again(hint.key, placed, answers, counters)
     }
 
     /// Applies one operation without a hint.
@@ -160,4 +218,29 @@ impl Partitioned {
             }
         }
     }
+}
+
+/// A bit for each operation of a window that does not have the same short key and partition as the one before it.
+#[inline(always)]
+fn run_starts(window: &[WindowOperation<'_>]) -> u64 {
+    let (mut starts, mut before) = (0, None);
+    for (at, placed) in window.iter().enumerate() {
+        let key = placed.operation.key();
+        let place = key
+            .short_word()
+            .map(|word| (word, key.len(), placed.partition));
+        starts |= u64::from(place.is_none() || place != before) << at;
+        before = place;
+    }
+    starts
+}
+
+/// The places of the bits that are set, in ascending order.
+#[inline(always)]
+fn ones(mut bits: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let place = (bits != 0).then(|| bits.trailing_zeros() as usize);
+        bits &= bits.wrapping_sub(1);
+        place
+    })
 }

@@ -42,6 +42,21 @@ impl Request {
         if self.schedule_begin.is_some() || !worker.verify || worker.recorder().is_some() {
             return 0;
         }
+        match worker.takes_references {
+            true => self.take_run::<true>(index, frame),
+            false => self.take_run::<false>(index, frame),
+        }
+    }
+
+    /// `REFERENCES`: whether answers may refer to earlier values. The checksum of the same bytes under the same key is computed
+    /// once for a run of gets; each get has its own check for a stale value.
+    #[inline(always)]
+    fn take_run<const REFERENCES: bool>(
+        &mut self,
+        index: usize,
+        frame: &mut AnswerFrame<'_>,
+    ) -> usize {
+        let worker = &*self.worker;
         let (run, writer) = (worker.run, worker.writer_number);
         let steps = &self.memory.steps[index..];
         let floors = self.memory.floors.get(index..).unwrap_or_default();
@@ -50,21 +65,40 @@ impl Request {
         let mut answers = *frame;
         // Not in a closure: as a function of its own it takes a fifth more instructions a value.
         while let Some(word) = steps.get(taken).and_then(|step| step.short_get())
-            && let Some(value) = answers.next_short_value()
+            && let sent = answers.next_short_value()
+            && let Some(value) =
+                sent.or_else(|| REFERENCES.then(|| answers.next_short_reference())?)
             && let Ok(Some(stamp)) = values::check(keys::short_hash(word), value)
         {
-            let floor = floors.get(taken).copied().unwrap_or_default();
-            let is_own = stamp.run == run;
+            let is_stale = |at: usize| {
+                floors
+                    .get(at)
+                    .is_some_and(|it| it.forbids(run, writer, stamp))
+            };
+            let (first, is_own) = (taken, stamp.run == run);
             // This run's own values have the right length.
-            if floor.forbids(run, writer, stamp)
+            if is_stale(taken)
                 || !(is_own || worker.has_length(steps[taken].record(), Some(stamp), value))
             {
                 break;
             }
-            answers.take_short_value(value);
-            value_bytes += value.len();
-            foreign += u64::from(!is_own);
+            match sent {
+                Some(_) => answers.take_short_value(value),
+                None => answers.take_short_reference(value),
+            }
             taken += 1;
+            while REFERENCES
+                && answers.next_refers_to(value)
+                && steps
+                    .get(taken)
+                    .is_some_and(|step| step.short_get() == Some(word))
+                && !is_stale(taken)
+            {
+                answers.take_short_reference(value);
+                taken += 1;
+            }
+            value_bytes += (taken - first) * value.len();
+            foreign += (taken - first) as u64 * u64::from(!is_own);
         }
         *frame = answers;
         worker.read(value_bytes);
