@@ -9,8 +9,8 @@ Start reading at `report`, then from top to bottom:
     hdr_log        latency logs                         figures        a run's figures
     findings       a study's results in words           study_figures  a study's figures
     plot           reads and draws a run's files        page           the parts of a page
-                                                        run_page       a run's page
-                                                        study_page     a study's page
+    deployment     a run's nodes and testbed            run_page       a run's page
+    record         the steps to the course record       study_page     a study's page
 
 A new figure of a study is one function in `study_figures`.
 """

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import fmean, median
 from typing import Any
 
 from matplotlib import pyplot
@@ -77,7 +78,8 @@ def draw_throughput(
             linewidth=1.2,
             label=f"server {index}",
         )
-    axes.set_title(f"Throughput, median {ops_text(median(data.total))} ops/s{note}", loc="left")
+    rates = f"mean {ops_text(fmean(data.total))} ops/s, median second {ops_text(median(data.total))}"
+    axes.set_title(f"Throughput: {rates}{note}", loc="left")
     axes.set_xlabel("time in the measured window (s)")
     axes.set_ylabel("answered operations (ops/s)")
     axes.set_xlim(0, data.seconds[-1] + 0.5)
@@ -242,7 +244,7 @@ def draw_nodes(
     for index, node in enumerate(nodes):
         look = {
             "color": COLOURS[index % len(COLOURS)],
-            "linestyle": "-" if node.role == "server" else "--",
+            "linestyle": "--" if node.role == "client" else "-",
             "marker": MARKERS[index % len(MARKERS)],
             "markevery": max(1, len(node.seconds) // 12),
             "markersize": 4,
@@ -321,9 +323,3 @@ def percentile_ticks(end: float) -> list[float]:
     while 10 ** len(ticks) <= end and len(ticks) <= 8:
         ticks.append(round(100 - 100 / 10 ** len(ticks), 10))
     return ticks
-
-
-def median(values: list[float]) -> float:
-    ordered = sorted(values)
-    middle = len(ordered) // 2
-    return (ordered[middle] + ordered[~middle]) / 2

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+from plots import deployment
 from plots.study import Point, Study, label, swept, value_text
 from plots.style import ms_text, ops_text, percent
 
@@ -14,7 +15,7 @@ HOT = 1.1
 CROWDED = 0.1
 # Axes that change the work itself, or its guarantees. The other axes change how much of it is in progress.
 WORK_AXES = (
-    "theta", "mix", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads",
+    "theta", "mix", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
 )  # fmt: skip
 
 
@@ -27,8 +28,9 @@ class Scaled:
     """A point, compared with the best possible throughput of the same number of servers."""
 
     point: Point
+    reference: Point  # differs only in its servers, and has the fewest
     servers: int
-    speedup: float  # against the reference: the best with the fewest servers
+    speedup: float  # against the reference
     ideal: float  # ops/s
     ceiling: float | None  # ops/s, if the hottest server has the throughput of the reference server
 
@@ -78,19 +80,23 @@ def _scaled(values: list[float]) -> list[float]:
 
 
 def scaling(points: list[Point]) -> list[Scaled]:
-    """A sweep over servers: each point is compared with the best point of the same work with the fewest servers."""
+    """A sweep over servers. Only points that differ in nothing else are compared, not even in the clients that ran."""
     if "servers" not in swept(points):
         return []
-    rows = [
-        _scaled_to(_reference(same), point) for same in by_work(points).values() for point in same
-    ]
+    lines: dict[str, list[Point]] = {}
+    for point in sorted(points, key=lambda point: point.values["servers"]):
+        lines.setdefault(_beside_servers(point), []).append(point)
+    rows = [_scaled_to(line[0], point) for line in lines.values() if len(line) > 1 for point in line]
     return sorted(rows, key=lambda row: row.servers)
 
 
-def _reference(points: list[Point]) -> Point:
-    fewest = min(point.values["servers"] for point in points)
-    few = [point for point in points if point.values["servers"] == fewest]
-    return max(few, key=lambda point: point.known("throughput"))
+def _beside_servers(point: Point) -> str:
+    return label(point.settings, [axis for axis in point.settings if axis != "servers"])
+
+
+def largest(rows: list[Scaled]) -> Scaled:
+    """The fastest row with the most servers."""
+    return max(rows, key=lambda row: (row.servers, row.point.known("throughput")))
 
 
 def _scaled_to(reference: Point, point: Point) -> Scaled:
@@ -100,6 +106,7 @@ def _scaled_to(reference: Point, point: Point) -> Scaled:
     share = point.median("hottest_server_share")
     return Scaled(
         point=point,
+        reference=reference,
         servers=servers,
         speedup=point.known("throughput") / throughput,
         ideal=throughput * servers / fewest,
@@ -116,14 +123,18 @@ def sentences(study: Study) -> list[str]:
     said = [_best_sentence(top, points), *_knee_sentences(points)]
     said += _mix_sentences(points) + _failure_sentences(points)
     for _, part in study.parts:
-        said += _scaling_sentences(study, part) + _skew_sentences(part)
+        said += _scaling_sentences(study, part)
+        for placement in dict.fromkeys(point.values.get("placement") for point in part):
+            said += _skew_sentences([point for point in part if point.values.get("placement") == placement], placement)
     return [*said, _limit_sentence(study, top)]
 
 
 def _best_sentence(top: Point, points: list[Point]) -> str:
     interval = top.metrics["throughput"]
     span = f" ({range_text(interval.low, interval.high)})" if interval.low is not None and interval.high is not None else ""
-    text = f"The highest throughput is {ops_text(interval.median)} ops/s{span}, with {_at(top)}"
+    text = f"The highest throughput is {ops_text(interval.median)} ops/s{span}, with {top.name}"
+    if scaled := top.median("scaled_throughput"):
+        text += f", or {ops_text(scaled)} after scaling"
     if p99 := top.median("latency_p99_us"):
         text += f"; 99 % of its operations were answered within {ms_text(p99 / 1e3)} ms"
     rivals = sum(
@@ -134,10 +145,6 @@ def _best_sentence(top: Point, points: list[Point]) -> str:
         many = "point's interval overlaps" if rivals == 1 else "points' intervals overlap"
         text += f". {rivals} other {many} with it: they may be as fast"
     return text + "."
-
-
-def _at(point: Point) -> str:
-    return label(point.values) or "the default flags"
 
 
 def range_text(low: float, high: float) -> str:
@@ -155,7 +162,7 @@ def _knee_sentences(points: list[Point]) -> list[str]:
     if not bends:
         return []
     places = [
-        f"{_at(bend)} ({ops_text(bend.known('throughput'))} ops/s, p99 "
+        f"{bend.name} ({ops_text(bend.known('throughput'))} ops/s, p99 "
         f"{ms_text(bend.known('latency_p99_us') / 1e3)} ms)"
         for bend in bends
     ]
@@ -183,18 +190,24 @@ def _failure_sentences(points: list[Point]) -> list[str]:
     if not worst.median("failure_rate"):
         return ["No operation failed."]
     rate = percent(worst.known("failure_rate"), 3)
-    return [f"Most operations failed with {_at(worst)}: {rate} of them."]
+    return [f"Most operations failed with {worst.name}: {rate} of them."]
 
 
 def _scaling_sentences(study: Study, points: list[Point]) -> list[str]:
+    if "servers" not in swept(points):
+        return []
     rows = scaling(points)
     if not rows:
-        return []
-    most = max(row.servers for row in rows)
-    top = max((row for row in rows if row.servers == most), key=lambda row: row.speedup)
+        splits = dict.fromkeys(f"{point.values['servers']}+{point.settings.get('clients', '?')}" for point in points)
+        return [
+            f"The points differ in more than their servers (servers+clients: {', '.join(splits)}), so they do not show how "
+            "servers scale. An axis like clients=1 keeps the clients equal."
+        ]
+    top = largest(rows)
+    same = f" ({others})" if (others := _beside_servers(top.point)) else ""
     text = (
-        f"With {most} servers it reaches {top.speedup:.2g} times the throughput of "
-        f"{rows[0].servers}, {percent(top.speedup * rows[0].servers / most)} of ideal scaling"
+        f"With {top.servers} servers{same} it reaches {top.speedup:.2g} times the throughput of "
+        f"{top.reference.values['servers']}, {percent(top.point.known('throughput') / top.ideal)} of ideal scaling"
     )
     if top.ceiling and top.ceiling < top.ideal / 1.02:
         text += (
@@ -202,12 +215,12 @@ def _scaling_sentences(study: Study, points: list[Point]) -> list[str]:
             f"{percent(top.point.known('hottest_server_share'), 1)} of the operations"
         )
     run = study.typical_run(top.point)
-    if run and on_one_machine(run.summary):
+    if run and deployment.on_loopback(run.summary):
         text += ". All servers shared one machine: this shows their overhead, not their scaling"
     return [text + "."]
 
 
-def _skew_sentences(points: list[Point]) -> list[str]:
+def _skew_sentences(points: list[Point], placement: str | None) -> list[str]:
     known = [p for p in points if (p.median("hottest_server_share") or 1) < 1]
     most = max((point.values.get("servers", 0) for point in known), default=0)
     known = [point for point in known if point.values.get("servers", 0) == most]
@@ -221,7 +234,8 @@ def _skew_sentences(points: list[Point]) -> list[str]:
         )
         for theta in (thetas[0], thetas[-1])
     )
-    where = f"With {most} servers, the" if most else "The"
+    setting = [f"{most} servers"] * bool(most) + [f"placement {placement}"] * bool(placement)
+    where = f"With {' and '.join(setting)}, the" if setting else "The"
     return [
         f"{where} hottest server's share goes from {_share_text(low)} at theta {thetas[0]:g} to "
         f"{_share_text(high)} at theta {thetas[-1]:g}."
@@ -256,17 +270,12 @@ def limits(summary: dict) -> list[str]:
                 f"operations, {share * len(servers):.2f} times an even share, and limits the throughput."
             )
     cores = summary.get("host", {}).get("cores")
-    if cores and on_one_machine(summary):
+    if cores and deployment.on_loopback(summary):
         usages = [node["usage"] for node in summary.get("nodes", ())]
-        busy = max((busy_cores(usage) for usage in usages), default=None)
+        busy = max((deployment.busy_cores(usage) for usage in usages), default=None)
         part = f", of which {busy:.2f} were busy" if busy else ""
         said.append(f"Clients and servers shared one machine's {cores} cores{part}.")
     return said
-
-
-def busy_cores(usage: dict) -> float:
-    """A figure of a node's machine, averaged over the measured window."""
-    return sum(usage[f"{kind}_cores"] for kind in ("user", "system", "softirq"))
 
 
 def is_crowded(summary: dict) -> bool:
@@ -277,19 +286,12 @@ def is_crowded(summary: dict) -> bool:
 def others_cores(summary: dict) -> float:
     """The cores that other programs used, on the machine where they used the most; 0 if unknown."""
     secs = summary.get("measured_secs")
-    usages = [node["usage"] for node in summary.get("nodes", ())] if secs else []
-    own = [usage["process_cpu_secs"] / secs for usage in usages]
-    if on_one_machine(summary):
-        own = [sum(own)] * len(own)
-    taken = [busy_cores(usage) - cores for usage, cores in zip(usages, own, strict=True)]
+    is_one_machine = deployment.on_loopback(summary) or deployment.scale(summary)
+    machines: dict[str, list[dict]] = {}
+    for program in summary.get("nodes", ()) if secs else ():
+        machines.setdefault("" if is_one_machine else program["name"], []).append(program["usage"])
+    taken = [
+        max(map(deployment.busy_cores, usages)) - sum(usage["process_cpu_secs"] / secs for usage in usages)
+        for usages in machines.values()
+    ]
     return max(taken, default=0.0)
-
-
-def on_one_machine(summary: dict) -> bool:
-    """Whether clients and servers of a run shared a machine."""
-    servers = summary.get("per_server", ())
-    return bool(servers) and all(is_loopback(server.get("address", "")) for server in servers)
-
-
-def is_loopback(address: str) -> bool:
-    return address.startswith(("127.", "[::1]", "localhost"))

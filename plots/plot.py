@@ -11,10 +11,11 @@ from __future__ import annotations
 import csv
 import json
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 try:
-    from plots import events, figures, hdr_log
+    from plots import deployment, events, figures, hdr_log
 except ModuleNotFoundError as error:
     sys.exit(
         f"plot.py: the Python package {error.name} is missing. run-cluster.sh sets it up; by hand: "
@@ -68,27 +69,26 @@ def read_latency(path: Path) -> hdr_log.Log:
     return log
 
 
-def read_nodes(path: Path) -> list[figures.Node]:
-    """Reads nodes.csv; skips a row that is cut off, with a warning."""
-    nodes: dict[str, figures.Node] = {}
+def read_nodes(path: Path, summary: dict) -> list[figures.Node]:
+    """Reads nodes.csv; skips a row that is cut off, with a warning. A colocated server and client are one node."""
+    programs: dict[str, dict[str, figures.Node]] = {}
     with path.open(newline="", encoding="utf-8", errors="replace") as file:
         rows = csv.DictReader(file)
         for row in rows:
             try:
-                busy = sum(float(row[f"{kind}_cores"]) for kind in ("user", "system", "softirq"))
-                network = float(row["received_bytes"]) + float(row["sent_bytes"])
-                cpu = 100 * busy / float(row["cores"])
+                network = sum(deployment.traffic_bytes(row, summary))
+                cpu = 100 * deployment.busy_cores(row) / float(row["cores"])
                 second, memory = int(row["second"]), float(row["memory_used_bytes"])
             except (KeyError, TypeError, ValueError, ZeroDivisionError) as error:
                 warn(f"{path}, line {rows.line_num} is left out: {error}")
                 continue
             fresh = figures.Node(row["node"], row["role"], [], [], [], [])
-            node = nodes.setdefault(row["node"], fresh)
+            node = programs.setdefault(row["node"], {}).setdefault(row["role"], fresh)
             node.seconds.append(second)
             node.cpu.append(cpu)
             node.memory.append(memory)
             node.network.append(network)
-    return list(nodes.values())
+    return [replace(next(iter(roles.values())), role=" and ".join(roles)) for roles in programs.values()]
 
 
 def _require(path: Path) -> None:
@@ -163,9 +163,10 @@ def draw_shares(directory: Path, summary: dict) -> None:
 def draw_nodes(directory: Path, summary: dict) -> None:
     """Draws the nodes' resources; nothing if the table is empty, because no node had such counters."""
     path = directory / "nodes.csv"
-    if path.is_file() and (nodes := read_nodes(path)):
+    if path.is_file() and (nodes := read_nodes(path, summary)):
         marks = events.read(directory)
-        figures.draw_nodes(nodes, verdict_note(summary), directory / "nodes.png", marks)
+        shared = "\nCPU and memory: of the testbed's one real machine" if deployment.scale(summary) else ""
+        figures.draw_nodes(nodes, verdict_note(summary) + shared, directory / "nodes.png", marks)
 
 
 # Each function draws one or more figures from a run's directory and its summary.

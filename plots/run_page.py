@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
-from plots import events, findings, page, plot, study_figures
+from plots import deployment, events, findings, page, plot, study_figures
 from plots.page import Cell, Column, Figure, Page, Table
 from plots.style import ms_text, ops_text, percent
 
@@ -51,10 +51,10 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
     return (
         Page(
             kind="run",
-            title=f"{ops_text(summary['ops_per_sec'])} operations a second",
+            title=f"{ops_text(summary['ops_per_sec'])} operations a second on average",
             byline=_byline(directory, summary),
             badges=[(verdict, 1)],
-            notices=[],
+            notices=list(filter(None, [deployment.testbed_notice(summary)])),
             sentences=[
                 *_sentences(summary),
                 *map(events.sentence, events.read(directory)),
@@ -73,6 +73,8 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
 
 def _byline(directory: Path, summary: dict) -> str:
     counts = f"{_many(len(summary['per_server']), 'server')}, {_many(summary['clients'], 'client')}"
+    if deployment.of(summary).get("colocated"):
+        counts += ", colocated"
     if replicas := _replicas(directory, summary):
         counts += f", {_many(replicas, 'replica')}"
     return f"{directory.resolve().name} · {counts} · commit {summary['commit']}"
@@ -98,8 +100,9 @@ def _sentences(summary: dict) -> list[str]:
         "INVALID": "the figures are wrong or not provably right",
     }[summary["verdict"]]
     said = [
-        f"{ops_text(ops)} operations were answered per second, over {secs:g} s. The run is "
-        f"{summary['verdict']}: {good}."
+        f"{ops_text(ops)} operations were answered per second, on average over {secs:g} s. The run is "
+        f"{summary['verdict']}: {good}.",
+        *_deployment(summary),
     ]
     if latency := summary.get("latency_us"):
         said.append(
@@ -116,6 +119,17 @@ def _sentences(summary: dict) -> list[str]:
         )
     said.append(_checks(summary))
     return said + findings.limits(summary)
+
+
+def _deployment(summary: dict) -> list[str]:
+    """The placement with the servers' shares, and colocation; nothing for a single server on a node of its own."""
+    said = []
+    shares = ", ".join(percent(server["share"], 1) for server in summary["per_server"])
+    if len(summary["per_server"]) > 1 and (placement := deployment.placement(summary)):
+        said.append(f"With {placement}, the servers answered {shares} of the operations.")
+    if deployment.of(summary).get("colocated"):
+        said.append(f"Servers and clients were colocated on {_many(deployment.node_count(summary), 'node')}.")
+    return [" ".join(said)] if said else []
 
 
 def _loop(summary: dict) -> str:
@@ -172,10 +186,17 @@ def _figures(summary: dict) -> list[Figure]:
         Figure(
             "Final throughput",
             f"{ops_text(summary['ops_per_sec'])} ops/s",
-            f"{ops_text(summary['reads_per_sec'])} reads, "
+            f"mean: {ops_text(summary['reads_per_sec'])} reads, "
             f"{ops_text(summary['writes_per_sec'])} writes",
-        )
+        ),
+        Figure(
+            "Sum of medians",
+            f"{ops_text(sum(server['median_ops_per_sec'] for server in summary['per_server']))} ops/s",
+            "each server's median second; the terminal's total",
+        ),
     ]
+    if scale := deployment.scale(summary):
+        made.append(Figure("Scaled", f"{ops_text(summary['ops_per_sec'] * scale)} ops/s", f"mean x {scale:g}; only the links are emulated"))
     if latency := summary.get("latency_us"):
         names = {"p50": "p50", "p95": "p95", "p999": "p99.9"}
         rest = ", ".join(f"{name} {ms_text(latency[key] / 1e3)}" for key, name in names.items())
@@ -250,35 +271,46 @@ def _latency_table(summary: dict) -> Table:
 def _nodes_table(summary: dict) -> Table:
     """Utilization; without rows if the run did not observe its nodes."""
 
-    def row(node: dict) -> list[Cell]:
-        usage = node["usage"]
-        busy = findings.busy_cores(usage)
-        memory = usage["process_memory_bytes"]
+    scale = deployment.scale(summary)
+
+    def cell(value: float | None, form: str, unit: float = 1, detail: str = "") -> Cell:
+        return page.number(format((value or 0) / unit, form), value, detail)
+
+    def rate(bits_per_sec: float) -> Cell:
+        return cell(bits_per_sec, ".3g", 1e9, f"scaled {bits_per_sec * scale / 1e9:.3g}" if scale else "")
+
+    def row(node: deployment.NodeUse) -> list[Cell]:
         return [
-            Cell(node["name"], node["name"], "word"),
-            Cell(node["role"], node["role"], "word"),
-            page.number(f"{busy:.2f}", busy, f"of {usage['cores']}"),
-            page.number(f"{usage['busiest_core'] * 100:.0f}", usage["busiest_core"]),
-            page.number(f"{node['cpu_ns_per_op']:.3g}", node["cpu_ns_per_op"]),
-            page.number(f"{node['bytes_per_op']:.1f}", node["bytes_per_op"]),
-            page.number(f"{memory / 2**20:,.0f}", memory),
+            Cell(node.name, node.name, "word"),
+            Cell(node.roles, node.roles, "word"),
+            cell(node.busy_cores, ".2f", detail=f"of {node.cores}"),
+            cell(node.busiest_core, ".0f", 0.01),
+            cell(node.process_cores, ".1f", 0.01),
+            cell(node.cpu_ns_per_op, ",.0f"),
+            cell(node.process_memory_bytes, ",.0f", 2**20),
+            rate(node.received_bits_per_sec),
+            rate(node.sent_bits_per_sec),
+            cell(node.link_use, ".0f", 0.01),
         ]
 
     return Table(
         key="utilisation",
         title="Utilisation",
-        note="Busy cores, busiest core and network are the whole machine's, on average over the "
-        "measured window; CPU time per operation and memory are the program's own.",
+        note="Averages over the measured window. CPU and memory are the sums of a node's programs; the other figures are its "
+        f"machine's. {deployment.nodes_note(summary)}",
         columns=[
             Column("node"),
             Column("role"),
             Column("busy cores", "", "number"),
             Column("busiest core", "%", "number"),
+            Column("CPU", "% of a core", "number"),
             Column("CPU", "ns/op", "number"),
-            Column("network", "bytes/op", "number"),
             Column("memory", "MiB", "number"),
+            Column("received", "Gbit/s", "number"),
+            Column("sent", "Gbit/s", "number"),
+            Column("link", "%", "number"),
         ],
-        rows=[row(node) for node in summary.get("nodes", ())],
+        rows=[row(node) for node in deployment.nodes(summary)],
     )
 
 
@@ -372,6 +404,7 @@ def _facts(directory: Path, summary: dict) -> list[tuple[str, str]]:
         ("commit", summary["commit"]),
         ("workload", workload.get("line")),
         ("fingerprint", workload.get("fingerprint")),
+        ("placement", deployment.placement(summary)),
         ("cluster", _cluster(directory, summary)),
         ("files", str(directory.resolve())),
     ]

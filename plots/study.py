@@ -8,9 +8,11 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+
+from plots import deployment
 
 FORMAT_VERSION = 1
 VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
@@ -21,6 +23,7 @@ AXES = {
     "window": ("window", "unanswered requests of a task"),
     "clients": ("clients", ""),
     "servers": ("servers", ""),
+    "split": ("servers+clients", ""),
     "replicas": ("replicas", "of each partition"),
     "ack": ("acknowledged by", ""),
     "reads": ("reads", ""),
@@ -56,6 +59,17 @@ class Point:
     command: str
     runs: dict[str, int]  # verdict -> runs
     metrics: dict[str, Interval]
+    # The servers and clients that ran, where no axis sets them: the launcher gives the other role all remaining nodes.
+    chosen: dict[str, int] = field(default_factory=dict)
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        return self.values | self.chosen
+
+    @property
+    def name(self) -> str:
+        """Its values; a count of servers or of clients never stands without the other."""
+        return label(self.settings if len(self.chosen) == 1 else self.values) or "the default flags"
 
     @property
     def qualified(self) -> bool:
@@ -113,6 +127,13 @@ class Study:
     points: list[Point]
     runs: list[Run]
     broken_lines: int
+    left_out: list[dict[str, Any]] = field(default_factory=list)  # the values of the points that did not fit the nodes
+    tables: list[dict[str, Any]] = field(default_factory=list)  # that the study printed: title, note, columns, rows
+
+    @property
+    def scale(self) -> float | None:
+        """The scale of the testbed that it ran on."""
+        return next(filter(None, (deployment.scale(run.summary) for run in self.runs)), None)
 
     @property
     def measured(self) -> list[Point]:
@@ -203,8 +224,8 @@ def read(directory: Path) -> Study:
             found = study["format_version"]
             raise StudyError(f"{path}: format_version {found}, expected {FORMAT_VERSION}")
         axes = [axis["name"] for axis in study.get("axes", ())]
-        points = [_point(point, axes) for point in study["points"]]
         runs, broken = _runs(directory / "results.jsonl", axes)
+        points = [_point(point, axes, runs) for point in study["points"]]
         return Study(
             name=study["name"],
             title=study.get("title") or study["name"],
@@ -216,6 +237,8 @@ def read(directory: Path) -> Study:
             points=points,
             runs=runs,
             broken_lines=broken,
+            left_out=[each["point"] for each in study.get("left_out", ())],
+            tables=study.get("tables", []),
         )
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise StudyError(f"{path} is no study: {error!r}") from None
@@ -226,10 +249,14 @@ def _in_order(values: dict[str, object], axes: list[str]) -> dict[str, object]:
     return {axis: values[axis] for axis in dict.fromkeys([*axes, *values]) if axis in values}
 
 
-def _point(point: dict, axes: list[str]) -> Point:
+def _point(point: dict, axes: list[str], runs: list[Run]) -> Point:
+    part, values = point.get("part") or "", _in_order(point["point"], axes)
+    ran = (deployment.counts(run.summary) for run in runs if run.values == values and run.part in ("", part))
+    counts = {} if "split" in values else next(filter(None, ran), {})
     return Point(
-        part=point.get("part") or "",
-        values=_in_order(point["point"], axes),
+        part=part,
+        values=values,
+        chosen={role: count for role, count in counts.items() if role not in values},
         command=point["command"],
         runs={verdict: point.get(verdict.lower(), 0) for verdict in VERDICTS},
         metrics={

@@ -86,11 +86,20 @@ def throughput(data: Study) -> Drawn:
     for part, points, axis in _axes_of(data):
         figure, axes = new_axes()
         _curves(axes, points, axis, "throughput", 1)
-        axes.set_ylim(0, None)
-        axes.set_ylabel("throughput (ops/s)")
-        axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
+        _rates(axes, data.scale)
         _legend(figure, points, axis)
         yield _named("throughput", "Throughput", part, axis), figure
+
+
+def _rates(axes: Axes, scale: float | None) -> None:
+    """A vertical scale for throughput; on a testbed a second one with the scaled rate."""
+    axes.set_ylim(0, None)
+    axes.set_ylabel("throughput (ops/s)")
+    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
+    if scale:
+        scaled = axes.secondary_yaxis("right", functions=(lambda ops: ops * scale, lambda ops: ops / scale))  # type: ignore[operator]
+        scaled.set_ylabel(f"x {scale:g}; only the links are emulated")
+        scaled.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
 
 
 @picture
@@ -184,7 +193,7 @@ def _frontiers(axes: Axes, kinds: dict[str, list[Point]]) -> None:
         edge = findings.frontier(same)
         axes.plot(*zip(*map(place, edge), strict=True), "-", color=INK, zorder=1, label=names[0])
         if bend := findings.knee(edge):
-            only = f"knee: {study.label(bend.values)}" if len(kinds) == 1 else names[1]
+            only = f"knee: {bend.name}" if len(kinds) == 1 else names[1]
             axes.plot(*place(bend), color=INK, label=only, **ring)
             names[1] = "_"
         names[0] = "_"  # one entry in the legend is enough
@@ -199,17 +208,16 @@ def scaling(data: Study) -> Drawn:
             continue
         figure, axes = new_axes()
         _curves(axes, points, "servers", "throughput", 1)
-        tops = {row.servers: row for row in sorted(rows, key=lambda row: row.speedup)}.values()
+        reference = findings.largest(rows).reference
+        tops = [row for row in rows if row.reference is reference]
         ideal = sorted((row.servers, row.ideal) for row in tops)
         axes.plot(*zip(*ideal, strict=True), "--", color=INK, linewidth=1.2, label="ideal")
         ceiling = sorted((row.servers, row.ceiling) for row in tops if row.ceiling)
         axes.plot([x for x, _ in ceiling], [y for _, y in ceiling], ":", color=INK, label=CEILING)
-        axes.set_ylim(0, None)
-        axes.set_ylabel("throughput (ops/s)")
-        axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
+        _rates(axes, data.scale)
         _legend(figure, points, "servers")
         caption = (
-            "Ideal: each server is as fast as in the best setting with the fewest servers. Skew's "
+            f"Ideal: each server is as fast as with {reference.name}. Skew's "
             "ceiling: the throughput limit if the hottest server runs at that rate."
         )
         yield Picture(file_name("scaling", name), titled("Scaling", name), caption), figure
@@ -243,7 +251,7 @@ def hottest_share(data: Study) -> Drawn:
 
 @picture
 def every_share(data: Study) -> Drawn:
-    """Every server's share over theta, compared with theory; one panel for each number of servers."""
+    """Every server's share over theta, compared with theory; one panel for each number of servers and placement."""
     for name, part in data.parts:
         counts = _by_servers(data, part)
         if "theta" not in study.swept(part) or not counts:
@@ -252,10 +260,10 @@ def every_share(data: Study) -> Drawn:
         figure, rows = pyplot.subplots(
             len(counts), 1, figsize=size, sharex=True, squeeze=False, layout="constrained"
         )
-        for axes, (servers, runs) in zip(rows[:, 0], counts.items(), strict=True):
+        for axes, ((servers, placement), runs) in zip(rows[:, 0], counts.items(), strict=True):
             plain(axes)
             _shares_of_runs(axes, servers, runs)
-            axes.set_title(f"{servers} servers", loc="left")
+            axes.set_title(f"{servers} servers" + (f", placement {placement}" if placement else ""), loc="left")
             axes.set_ylabel("share (%)")
         rows[-1, 0].set_xlabel(study.axis_title("theta"))
         most = rows[-1, 0].get_legend_handles_labels()
@@ -269,12 +277,12 @@ def every_share(data: Study) -> Drawn:
         yield Picture(file_name("server-shares", name), title, caption), figure
 
 
-def _by_servers(data: Study, points: list[Point]) -> dict[int, list[Run]]:
-    """The valid runs of these points with several servers, by the number of servers, the fewest first."""
-    runs: dict[int, list[Run]] = {}
+def _by_servers(data: Study, points: list[Point]) -> dict[tuple[int, str], list[Run]]:
+    """The valid runs of these points with several servers, by the number of servers and the placement, the fewest first."""
+    runs: dict[tuple[int, str], list[Run]] = {}
     for run in (run for point in points for run in data.runs_of(point) if run.counts):
-        runs.setdefault(len(run.summary["per_server"]), []).append(run)
-    return {servers: runs[servers] for servers in sorted(runs) if servers > 1}
+        runs.setdefault((len(run.summary["per_server"]), run.values.get("placement", "")), []).append(run)
+    return {panel: runs[panel] for panel in sorted(runs, key=lambda panel: panel[0]) if panel[0] > 1}
 
 
 def _shares_of_runs(axes: Axes, servers: int, runs: list[Run]) -> None:
@@ -367,6 +375,7 @@ def _curves(
     `first` is the position of its first line among all lines of the figure.
     """
     places = _place_axis(axes, axis, study.swept(points)[axis])
+    _name_chosen(axes, points, axis, places)
     for index, line in enumerate(_series(points, axis).values(), start=first):
         colour, marker = _look(index)
         drawn = [point for point in line if metric in point.metrics]
@@ -377,6 +386,13 @@ def _curves(
         for place, point in zip(x, drawn, strict=True):
             here = study.Interval(place, None, None, 1)
             _mark(axes, here, point.metrics[metric], (1, factor), colour, marker, point.qualified)
+
+
+def _name_chosen(axes: Axes, points: list[Point], axis: str, places: dict[object, float]) -> None:
+    """Adds to each tick the servers or clients that the launcher chose, if they change along the axis."""
+    chosen = {value: {study.label(dict(p.chosen)) for p in points if p.values[axis] == value} for value in places}
+    if all(len(names) == 1 for names in chosen.values()) and len(set.union(*chosen.values())) > 1:
+        axes.set_xticks(list(places.values()), [f"{study.value_text(value)}\n{min(chosen[value])}" for value in places])
 
 
 def _mark(

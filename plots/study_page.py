@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from plots import faults, findings, page, plot, run_page, study, study_figures
+from plots import deployment, faults, findings, page, plot, record, run_page, study, study_figures
 from plots.page import Cell, Column, Figure, Page, Table
 from plots.run_page import host_text, network
 from plots.study import VERDICTS, Interval, Point, Run, Study
@@ -17,6 +18,7 @@ from plots.style import ms_text, ops_text
 # Metric, column, and the format of a value.
 METRICS: tuple[tuple[str, Column, Callable[[float], str]], ...] = (
     ("throughput", Column("throughput", "ops/s", "number"), ops_text),
+    ("scaled_throughput", Column("scaled", "ops/s", "number"), ops_text),
     ("latency_mean_us", Column("mean", "ms", "number"), lambda us: ms_text(us / 1e3)),
     ("latency_p50_us", Column("p50", "ms", "number"), lambda us: ms_text(us / 1e3)),
     ("latency_p95_us", Column("p95", "ms", "number"), lambda us: ms_text(us / 1e3)),
@@ -45,7 +47,10 @@ def make(directory: Path, ceilings: Path | None) -> Page:
     """Draws the study's figures and writes its page."""
     data = study.read(directory)
     faulty, steady = faults.split(data)
-    pictures = study_figures.draw_all(steady, directory)
+    if data.kind == record.KIND:
+        pictures, sentences = [record.draw(data, directory)] if data.measured else [], record.sentences(data)
+    else:
+        pictures, sentences = study_figures.draw_all(steady, directory), findings.sentences(steady) if steady.points else []
     if faulty.points:
         pictures.append(faults.draw(faulty, directory))
     if ceilings:
@@ -56,10 +61,7 @@ def make(directory: Path, ceilings: Path | None) -> Page:
         byline=_byline(data),
         badges=_badges(data),
         notices=_notices(data),
-        sentences=[
-            *(findings.sentences(steady) if steady.points else []),
-            *(faults.sentences(faulty) if faulty.points else []),
-        ],
+        sentences=[*sentences, *(faults.sentences(faulty) if faulty.points else [])],
         reasons=_reasons(data),
         figures=[*_figures(steady), *faults.figures(faulty)],
         images=[
@@ -104,7 +106,11 @@ def _badges(data: Study) -> list[tuple[str, int]]:
 
 
 def _notices(data: Study) -> list[str]:
-    said = []
+    said = list(dict.fromkeys(filter(None, (deployment.testbed_notice(run.summary) for run in data.runs))))
+    if data.left_out:
+        shown = [study.label(values) for values in data.left_out[:FACTS_SHOWN]]
+        more = "; and more" if len(data.left_out) > len(shown) else ""
+        said.append(f"Points that do not fit the nodes and were left out: {len(data.left_out)} ({'; '.join(shown)}{more}).")
     if not data.complete:
         said.append(
             f"The study is not complete: {data.runs_done} of {data.runs_total} runs are done. "
@@ -171,15 +177,17 @@ def _figures(data: Study) -> list[Figure]:
     if top is None:
         return []
     interval = top.metrics["throughput"]
-    detail = f"{_interval_text(interval, ops_text)}, {study.label(top.values) or 'default flags'}"
+    detail = f"{_interval_text(interval, ops_text)}, {top.name}"
     made = [Figure("Final throughput", f"{ops_text(interval.median)} ops/s", detail)]
+    if scaled := top.metrics.get("scaled_throughput"):
+        made.append(Figure("Scaled", f"{ops_text(scaled.median)} ops/s", f"x {data.scale:g}; only the links are emulated"))
     if (p50 := top.median("latency_p50_us")) and (p99 := top.median("latency_p99_us")):
         made.append(Figure("p99 there", f"{ms_text(p99 / 1e3)} ms", f"p50 {ms_text(p50 / 1e3)} ms"))
-    bends = findings.knees(data.measured)
+    bends = [] if data.kind == record.KIND else findings.knees(data.measured)
     for bend in bends if len(bends) == 1 else ():  # several knees have their own sentence
         value = f"{ops_text(bend.known('throughput'))} ops/s"
         detail = (
-            f"{study.label(bend.values)}, p99 {ms_text(bend.known('latency_p99_us') / 1e3)} ms"
+            f"{bend.name}, p99 {ms_text(bend.known('latency_p99_us') / 1e3)} ms"
         )
         made.append(Figure("Knee", value, detail))
     if (run := data.typical_run(top)) and (moved := network(run.summary)):
@@ -195,13 +203,29 @@ def _interval_text(interval: Interval, write: Callable[[float], str]) -> str:
 
 def _tables(data: Study) -> list[Table]:
     scaled = [(name, findings.scaling(points)) for name, points in data.parts]
+    # Each step to the record is a grid of one point.
+    grids = [("", data.points)] if data.kind == record.KIND else data.grids
     return [
-        *(_faults_table(name, points) for name, points in data.grids),
+        *map(_printed_table, data.tables),
+        *(_faults_table(name, points) for name, points in grids),
         *(_scaling_table(name, rows) for name, rows in scaled if rows),
-        *(_points_table(name, points) for name, points in data.grids),
+        *(_points_table(name, points) for name, points in grids),
         _use_table(data),
         _runs_table(data),
     ]
+
+
+def _printed_table(table: dict[str, Any]) -> Table:
+    """A table that the study printed. A cell that begins with a number is sorted by it."""
+
+    def cell(text: str) -> Cell:
+        number = re.fullmatch(r"(\d[\d,.]*(?:e-?\d+)?)(?: \(.*\))?", text)
+        return page.number(text, float(number[1].replace(",", ""))) if number else Cell(text, text, "word")
+
+    rows = [list(map(cell, row)) for row in table["rows"]]
+    kinds = ["number" if any(each.kind == "number" for each in column) else "text" for column in zip(*rows)]
+    columns = [Column(name, "", kind) for name, kind in zip(table["columns"], kinds)]
+    return Table(study_figures.file_name("table", table["title"]), table["title"], table["note"], columns, rows)
 
 
 def _key(title: str, part: str) -> str:
@@ -223,14 +247,14 @@ def _axis_cells(axes: list[str], values: dict[str, Any]) -> list[Cell]:
 
 def _axis_columns(axes: list[str], points: list[Point]) -> list[Column]:
     def kind(axis: str) -> str:
-        found = [point.values[axis] for point in points if axis in point.values]
+        found = [point.settings[axis] for point in points if axis in point.settings]
         return "number" if all(map(study.is_number, found)) else "text"
 
     return [Column(study.axis_name(axis), "", kind(axis)) for axis in axes]
 
 
 def _axes(points: list[Point]) -> list[str]:
-    return list(dict.fromkeys(axis for point in points for axis in point.values))
+    return list(dict.fromkeys(axis for point in points for axis in point.settings))
 
 
 def _faults_table(part: str, points: list[Point]) -> Table:
@@ -264,7 +288,7 @@ def _points_table(part: str, points: list[Point]) -> Table:
         known = [m for m in known if m[0] != "hottest_server_share"]
 
     def row(point: Point) -> list[Cell]:
-        cells = _axis_cells(axes, point.values)
+        cells = _axis_cells(axes, point.settings)
         for metric, _, write in known:
             interval = point.metrics.get(metric)
             detail = _interval_text(interval, write) if interval and metric == "throughput" else ""
@@ -299,7 +323,7 @@ def _scaling_table(part: str, rows: list[findings.Scaled]) -> Table:
     return Table(
         key=_key("Scaling", part),
         title="Scaling",
-        note="Ideal: each server is as fast as in the best setting with the fewest servers. Ceiling: "
+        note="Ideal: each server is as fast as with the fewest servers and otherwise equal settings. Ceiling: "
         "the throughput limit if the hottest server runs at that rate.",
         columns=[
             *_axis_columns(axes, points),
@@ -318,7 +342,7 @@ def _scaled_cells(axes: list[str], row: findings.Scaled) -> list[Cell]:
     throughput = row.point.metrics["throughput"]
     share, reached = row.point.median("hottest_server_share"), throughput.median / row.ideal
     return [
-        *_axis_cells(axes, row.point.values),
+        *_axis_cells(axes, row.point.settings),
         page.number(
             ops_text(throughput.median), throughput.median, _interval_text(throughput, ops_text)
         ),
@@ -345,7 +369,7 @@ def _use_table(data: Study) -> Table:
             busy = cpu * point.known("throughput") / 1e9 if cpu else None
             rows.append(
                 [
-                    _point_cell(point.values),
+                    Cell(point.name, point.name),
                     page.number(ops_text(run.summary["ops_per_sec"]), run.summary["ops_per_sec"]),
                     page.number(f"{use.sent * 8 / 1e9:.3g}", use.sent),
                     page.number(f"{use.received * 8 / 1e9:.3g}", use.received),
@@ -419,6 +443,8 @@ def _facts(data: Study) -> list[tuple[str, str]]:
     for name, values in (
         ("hosts", [run.host for run in data.runs]),
         ("machine", map(host_text, summaries)),
+        ("servers+clients", map(deployment.split, summaries)),
+        ("placement", map(deployment.placement, summaries)),
         ("commit", [run.commit for run in data.runs]),
         ("seeds", [str(run.seed) for run in data.runs if run.seed is not None]),
         ("workload", [summary.get("workload", {}).get("line") for summary in summaries]),

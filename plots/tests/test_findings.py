@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from plots import findings, study
@@ -38,15 +40,22 @@ def test_a_straight_frontier_has_no_knee() -> None:
     assert findings.knee(straight[:2]) is None
 
 
-def test_scaling_is_measured_against_the_best_with_the_fewest_servers() -> None:
+def test_scaling_is_measured_against_the_fewest_servers_with_the_same_clients() -> None:
     points = [
-        point(8e6, servers=1, clients=1, share=1.0),
+        point(12e6, servers=1, clients=1, share=1.0),
         point(10e6, servers=1, clients=2, share=1.0),
         point(15e6, servers=2, clients=2, share=0.6),
     ]
     row = findings.scaling(points)[-1]
     assert (row.servers, row.speedup, row.ideal) == (2, 1.5, 20e6)
     assert row.ceiling == pytest.approx(10e6 / 0.6)
+
+
+def test_points_whose_clients_differ_too_show_no_scaling() -> None:
+    points = [replace(point(servers * 1e6, servers=servers), chosen={"clients": 4 - servers}) for servers in (1, 2, 3)]
+    said = " ".join(findings.sentences(of(points)))
+    assert findings.scaling(points) == [] and "ideal" not in said
+    assert "with servers 3, clients 1" in said and "(servers+clients: 1+3, 2+2, 3+1)" in said
 
 
 def test_each_skew_scales_on_its_own() -> None:
@@ -103,7 +112,7 @@ def test_the_hottest_server_is_named_as_a_limit() -> None:
 def test_what_other_programs_used_is_what_the_runs_own_did_not(address: str, others: float) -> None:
     """On one machine, all programs of the run share its cores; otherwise each has those of its own machine."""
     usage = {"user_cores": 1.0, "system_cores": 0.5, "softirq_cores": 0.5}
-    nodes = [{"usage": usage | {"process_cpu_secs": secs}} for secs in (7.5, 10.0)]
+    nodes = [{"name": str(secs), "usage": usage | {"process_cpu_secs": secs}} for secs in (7.5, 10.0)]
     summary = {"measured_secs": 10.0, "nodes": nodes, "host": {"cores": 2}}
     summary["per_server"] = [{"address": address}]
     assert findings.others_cores(summary) == pytest.approx(others)

@@ -221,7 +221,7 @@ def test_draws_what_the_nodes_used(run_dir: Path) -> None:
     ]
     nodes = run_dir / "nodes.csv"
     nodes.write_text(columns + "".join(rows) + "4,1790000004.000,node1")
-    read = plot_module.read_nodes(nodes)
+    read = plot_module.read_nodes(nodes, {})
     assert [(node.name, node.role, node.seconds) for node in read] == [
         ("node0", "server", [1, 2, 3]),
         ("node1", "client", [1, 2, 3]),

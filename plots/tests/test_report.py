@@ -172,7 +172,7 @@ def test_the_parts_of_the_latency_are_a_table(run_dir_with_report: Path, tmp_pat
 def test_what_the_nodes_used_is_a_table(run_dir_with_report: Path, tmp_path: Path) -> None:
     shutil.copytree(run_dir_with_report, tmp_path, dirs_exist_ok=True)
     summary = json.loads((tmp_path / "summary.json").read_text())
-    usage = dict.fromkeys(("user_cores", "system_cores", "softirq_cores"), 1.25)
+    usage = summary["nodes"][0]["usage"] | dict.fromkeys(("user_cores", "system_cores", "softirq_cores"), 1.25)
     usage |= {"cores": 8, "busiest_core": 0.97, "process_memory_bytes": 64 << 20}
     node = {"name": "node0", "role": "server", "cpu_ns_per_op": 51.5, "bytes_per_op": 130.0}
     (tmp_path / "summary.json").write_text(

@@ -1,0 +1,137 @@
+"""Pure: where a run's programs ran, and what each node used, from its summary.
+
+Studies print these figures too, so this module needs only the standard library.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+# The placements of summary.json, for readers.
+PLACEMENTS = {
+    "load": "dealt by load",
+    "modulo": "placed by p mod N",
+    "stored": "placed as the data directories store",
+    "given": "placed as the servers' flags say",
+}
+
+
+@dataclass(frozen=True)
+class NodeUse:
+    """One node's averages over the measured window. A colocated server and client are one node."""
+
+    name: str
+    roles: str
+    cores: int
+    # Of the whole machine; None on the testbed, whose nodes have no cores and no memory of their own.
+    busy_cores: float | None
+    busiest_core: float | None
+    memory_used_bytes: float | None
+    # Sums over the node's programs.
+    process_cores: float
+    process_memory_bytes: float
+    cpu_ns_per_op: float
+    received_bits_per_sec: float
+    sent_bits_per_sec: float
+    link_use: float | None  # of the busier direction, 0 to 1; None if the link's rate is unknown
+
+
+def of(summary: dict) -> dict:
+    """The summary's `deployment`; empty in results of older programs."""
+    return summary.get("deployment") or {}
+
+
+def scale(summary: dict) -> float | None:
+    """How many times as fast real links are as those of the testbed; None without a testbed."""
+    return (of(summary).get("testbed") or {}).get("scale")
+
+
+def counts(summary: dict) -> dict[str, int]:
+    """The servers and the clients that ran; empty if the summary does not name them."""
+    if "per_server" not in summary or "clients" not in summary:
+        return {}
+    return {"servers": len(summary["per_server"]), "clients": summary["clients"]}
+
+
+def split(summary: dict) -> str:
+    """Servers and clients, like `4+4`."""
+    return "+".join(map(str, counts(summary).values()))
+
+
+def node_count(summary: dict) -> int:
+    programs = counts(summary).values()
+    return max(programs) if of(summary).get("colocated") else sum(programs)
+
+
+def on_loopback(summary: dict) -> bool:
+    """Whether clients and servers of a run shared a machine, without links between them."""
+    addresses = [server.get("address", "") for server in summary.get("per_server", ())]
+    return bool(addresses) and all(address.startswith(("127.", "[::1]", "localhost")) for address in addresses)
+
+
+def busy_cores(usage: dict) -> float:
+    """A figure of a node's machine, averaged over the measured window."""
+    return sum(float(usage[f"{kind}_cores"]) for kind in ("user", "system", "softirq"))
+
+
+def traffic_bytes(usage: dict, summary: dict) -> tuple[float, float]:
+    """The bytes that a node received and sent. A colocated client reaches its own server by loopback, which loads no link."""
+    link = "link_" if usage.get("link_sent_bytes") not in (None, "") and not on_loopback(summary) else ""
+    return float(usage[f"{link}received_bytes"]), float(usage[f"{link}sent_bytes"])
+
+
+def nodes(summary: dict) -> list[NodeUse]:
+    """Each node once; empty if the run did not observe its nodes."""
+    programs: dict[str, list[dict]] = {}
+    for program in summary.get("nodes", ()):
+        programs.setdefault(program["name"], []).append(program)
+    return [_node_use(each, summary) for each in programs.values()]
+
+
+def _node_use(programs: list[dict], summary: dict) -> NodeUse:
+    usages = [program["usage"] for program in programs]
+    machine, testbed = usages[0], of(summary).get("testbed")
+    received, sent = (8 * count / machine["secs"] for count in traffic_bytes(machine, summary))
+    return NodeUse(
+        name=programs[0]["name"],
+        roles=" and ".join(dict.fromkeys(program["role"] for program in programs)),
+        cores=machine["cores"],
+        busy_cores=None if testbed else busy_cores(machine),
+        busiest_core=None if testbed else machine["busiest_core"],
+        memory_used_bytes=None if testbed else machine["memory_used_bytes"],
+        process_cores=sum(usage["process_cpu_secs"] / usage["secs"] for usage in usages),
+        process_memory_bytes=sum(usage["process_memory_bytes"] for usage in usages),
+        cpu_ns_per_op=sum(program["cpu_ns_per_op"] or 0 for program in programs),
+        received_bits_per_sec=received,
+        sent_bits_per_sec=sent,
+        link_use=max(received, sent) / testbed["link_bits_per_sec"] if testbed else machine.get("link_use") or None,
+    )
+
+
+def nodes_note(summary: dict) -> str:
+    """Says which figures of `nodes` are a node's own."""
+    if scale(summary):
+        return "The testbed's nodes share one real machine, so only their programs' CPU and memory are their own."
+    if on_loopback(summary):
+        return "All nodes are one machine, so only the programs' CPU and memory are their own. The network is its loopback."
+    return "A machine counts once, even with a server and a client."
+
+
+def testbed_notice(summary: dict) -> str:
+    """Says what a testbed's figures mean; empty without a testbed."""
+    testbed = of(summary).get("testbed")
+    if not testbed:
+        return ""
+    return (
+        f"Testbed {testbed['name']}: only the links are emulated, at {testbed['link_bits_per_sec'] / 1e6:g} Mbit/s. "
+        f"A scaled rate is the measured one times {testbed['scale']:g}. It shows what real links allow, not whether real CPUs keep up."
+    )
+
+
+def placement(summary: dict) -> str:
+    """How the partitions were assigned to the servers: `128 partitions dealt by load`; empty if unknown."""
+    name, partitions = of(summary).get("placement"), of(summary).get("partitions")
+    if not name:
+        return ""
+    how = "dealt by bytes" if name == "load" and summary.get("reference_answers") else PLACEMENTS.get(name, name)
+    return f"{partitions} partitions {how}" if partitions else f"partitions {how}"
