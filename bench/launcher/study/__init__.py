@@ -10,6 +10,7 @@
     intervals   pure: the figures of several runs -> a median and its interval
     study_dir   studies/NAME/: results.jsonl, and the files that follow from it
     tables      pure: the rows of some named studies -> the table that they print
+    course      pure: the tables of the studies `record` and `course`, which their reports show too
     progress    output for people
     report      makes report.html
 

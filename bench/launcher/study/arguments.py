@@ -27,9 +27,13 @@ Usage: ./run-study.sh STUDY [AXIS=VALUES...] [flags] [-- flags of run-cluster.sh
 Runs batchkv's benchmark over a grid of flags with several repetitions, and reports the results in studies/NAME/report.html.
 To continue an interrupted study, type the same command again.
 
+  record               the steps that beat the course record on eight nodes: even load, colocation, repeated values;
+                       without nodes it uses --testbed m510, which needs root
+  course               the figures of a course report: peak, each node's CPU, memory and network, and throughput by
+                       servers and clients, batch size and tasks
   scaling              throughput over batch size, over tasks, and over servers and clients
   load                 latency and failures of 95/5, 50/50 and 5/95 reads/updates over rising concurrency
-  skew                 each server's share over theta, 0 to 1.2
+  skew                 each server's share over theta, 0 to 1.2, with partitions placed by p mod N and dealt by load
   replication          load of 95/5, 50/50 and 5/95 reads/updates over rising concurrency, with 1 and with 3 replicas
   faults               the effect of killing or pausing a server of a cluster: pauses, recovery, failed operations
   elastic              throughput and success of a cluster of 1 to 20 servers, and while a server joins or leaves
@@ -52,11 +56,12 @@ To continue an interrupted study, type the same command again.
 
 An axis is a flag with its values: theta=0.5,0.99 or tasks=1..256*2 or theta=0..1.2+0.2. In a named study it replaces the
 study's own. The axes client-args and server-args vary any flags: 'client-args=--verify;--no-verify'.
+split=1+1,2+6 gives servers and clients in pairs. Points that do not fit the nodes are left out at the start.
 
-  --quick              few points and runs of a second: within three minutes on two cores
+  --quick              few points and short runs: within three minutes on two cores
   --name NAME          the study's name, below --studies [default: the study's, followed by -quick with that flag]
   --repetitions COUNT  runs of each point [default: 3 in most studies]
-  --secs SECONDS       seconds that each run measures [default: 10, --quick 1]
+  --secs SECONDS       seconds that each run measures [default: 10 in most studies, --quick 1]
   --warmup-secs SECONDS
                        seconds before the measured ones [default: 2, --quick 1]
   --order-seed NUMBER  shuffles the runs [default: 1]
@@ -65,7 +70,8 @@ study's own. The axes client-args and server-args vary any flags: 'client-args=-
   --file FILE          of sweep: takes the grid, and flags that are not given here, from a TOML file
 
   --pause SECONDS      seconds between two runs [default: 1]
-  --run-limit SECONDS  seconds after which a run is stopped as FAILED [default: 120 plus three times its measured seconds]
+  --run-limit SECONDS  seconds after which a run is stopped as FAILED [default: 120 plus three times its measured seconds;
+                       more on a testbed]
   --on-failure WHAT    after a FAILED run: continue with the next one, or stop [default: continue]
   --retry-failed       repeats the runs that FAILED
   --dry-run            prints the runs' commands in their order and runs none
@@ -100,7 +106,7 @@ TEXTS = ("--name", "--server-args", "--client-args", "--on-failure")
 SWITCHES = ("--quick", "--retry-failed", "--dry-run", "--no-report", "--help")
 COMMANDS = (
     "scaling", "load", "skew", "replication", "faults", "elastic", "kubernetes", "knobs", "data-sizes", "honest-runs", "kills",
-    "large-cluster", "sweep", "durability", "report",
+    "large-cluster", "record", "course", "sweep", "durability", "report",
 )  # fmt: skip
 # The flags that these commands take; all others take every flag.
 FEW_FLAGS = {"durability": {"--quick", "--launcher", "--studies"}, "report": {"--launcher", "--studies"}}

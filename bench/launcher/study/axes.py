@@ -5,7 +5,7 @@
     FROM..TO+STEP             FROM, FROM + STEP, ... up to TO; +1 may be left out
     AXIS=TEXT;TEXT;...        values that contain commas or dots themselves, taken as they are
 
-A share of reads and updates may be written `mix=95/5,50/50`.
+A share of reads and updates may be written `mix=95/5,50/50`, and servers and clients `split=1+1,2+6`.
 """
 
 from __future__ import annotations
@@ -28,6 +28,10 @@ Axes = dict[str, list[Value]]
 AXES = {
     "servers": None,
     "clients": None,
+    "split": None,
+    "placement": None,
+    "colocate": None,
+    "dedup-answers": None,
     "replicas": None,
     "reads": None,
     "ack": None,
@@ -49,6 +53,10 @@ AXES = {
     "client-args": "--client-args",
     "server-args": "--server-args",
 }
+# The axes whose flag has no value: theirs are yes and no.
+SWITCHES = ("colocate", "dedup-answers")
+# The axes whose values no program checks: a pattern, and its description.
+FORMS = {"split": (r"[1-9]\d*\+[1-9]\d*", "servers+clients, like 2+6")} | dict.fromkeys(SWITCHES, ("yes|no", "yes and no"))
 # A longer list is a typing error.
 VALUES_MAX = 100
 _NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
@@ -99,6 +107,9 @@ def checked(name: str, values: list[Value]) -> list[Value]:
     values = list(dict.fromkeys(values))
     if not 1 <= len(values) <= VALUES_MAX:
         raise UsageError(f"{name} has {len(values)} values; allowed are 1 to {VALUES_MAX}")
+    for value in values:
+        if name in FORMS and not re.fullmatch(FORMS[name][0], str(value), re.ASCII):
+            raise UsageError(f"{name} is {text_of(value)!r}; allowed are {FORMS[name][1]}")
     return values
 
 

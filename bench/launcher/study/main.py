@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import subprocess
 from collections import Counter
+from dataclasses import replace
 
-from bench.launcher import isolation, launch, tools
+from bench.launcher import isolation, launch, sudo_user, tools
+from bench.launcher.arguments import Config
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import LaunchError, UsageError, reason
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
@@ -14,12 +16,16 @@ from bench.launcher.study import arguments, compare, idle, knee, presets, replic
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.outcome import COUNTED, VERDICTS
 from bench.launcher.study.plan import Definition
-from bench.launcher.study.progress import Progress
+from bench.launcher.study.progress import Progress, describe
 from bench.launcher.study.report import complain, report
-from bench.launcher.study.study_dir import StudyDir
+from bench.launcher.study.study_dir import StudyDir, default_placement
 from bench.launcher.terminal import say
 
 LAUNCHER = tools.CHECKOUT / "run-cluster.sh"
+# The flags of the study `record` where it has no nodes.
+RECORD_TESTBED = ("--testbed", "m510")
+# The most points that a notice names.
+POINTS_NAMED_MAX = 8
 # The commands with flags of their own.
 OWN_FLAGS = {
     "compare": compare.main, "stores": stores.main, "knee": knee.main, "replication-cost": replication_cost.main, "idle": idle.main,
@@ -53,13 +59,19 @@ def show_help(_typed: Arguments) -> int:
 
 def study(typed: Arguments) -> int:
     """Executes the runs that have no result yet, and makes the report. Returns the exit code."""
-    preset, definition = presets.PRESETS[typed.command], presets.definition(typed, find_room(typed))
+    typed = with_testbed(typed) if typed.command == "record" else typed
+    preset, room = presets.PRESETS[typed.command], find_room(typed)
+    name = typed.name or typed.command + ("-quick" if typed.quick else "")
+    definition = presets.definition(typed, room, default_placement(typed.studies / name))
+    if definition.left_out:
+        complain(left_out_notice(definition, room.nodes))
     if typed.dry_run:
         for run in definition.runs():
             say(definition.command(run))
         return 0
-    name = typed.name or typed.command + ("-quick" if typed.quick else "")
-    folder = StudyDir(typed.studies, name, definition)
+    folder = StudyDir(
+        typed.studies, name, definition, lambda rows: [table.to_json() for table in preset.report_tables(definition, rows)]
+    )
     runs = folder.pending(typed.retry_failed)
     total = definition.runs_total
     say(f"study {name}: {len(runs)} of {total} runs to do; files: {folder.path}")
@@ -69,19 +81,22 @@ def study(typed: Arguments) -> int:
         if runs:
             execute = executor(typed, definition)
             execute = runner.with_busy_loops(execute) if preset.has_busy_loops else execute
-            ended = runner.run_all(folder, runs, execute, manner(typed, definition), progress)
+            ended = runner.run_all(folder, runs, execute, manner(typed, definition, room), progress)
     except LaunchError as error:
         raise LaunchError(f"{kept(folder)}: {error}") from None
     finally:
         progress.clear()
-    if preset.table:
-        say("\n".join(("", tables.heading(folder.rows), *preset.table(definition, folder.rows))))
+    lines = [*preset.table(definition, folder.rows)] if preset.table else []
+    lines += [line for table in preset.report_tables(definition, folder.rows) for line in table.lines()]
+    if lines:
+        say("\n".join(("", tables.heading(folder.rows), *lines)))
     counts = Counter(row["verdict"] for row in folder.rows)
     say(", ".join(f"{counts[verdict]} {verdict}" for verdict in VERDICTS))
     if ended:
         complain(f"{ended}; {kept(folder)}")
     elif not typed.no_report:
         report(folder.path)
+    sudo_user.hand_over(folder.path)
     if ended == runner.INTERRUPTED:
         return launch.INTERRUPTED
     has_losses = preset.forbids_losses and not all(map(tables.is_lossless, folder.rows))
@@ -92,18 +107,49 @@ def kept(folder: StudyDir) -> str:
     return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; the same run-study.sh command resumes the study"
 
 
+def left_out_notice(definition: Definition, nodes: int) -> str:
+    """Names the points by the axes that decide how many nodes they need."""
+    axes = ("servers", "clients", "split", "colocate", "event")
+    points = [point for _, point in definition.points_left_out]
+    names = list(dict.fromkeys(describe({axis: point[axis] for axis in axes if axis in point}) for point in points))
+    named = "; ".join(names[:POINTS_NAMED_MAX]) + ("; and more" if len(names) > POINTS_NAMED_MAX else "")
+    return f"left out {len(points)} of {len(points) + len(definition.points)} points, which do not fit {nodes} nodes: {named}"
+
+
+def with_testbed(typed: Arguments) -> Arguments:
+    """Adds the testbed if there are no nodes: loopback says nothing about the record. Raises a UsageError without root."""
+    config = parse_launcher_args(typed.launcher_args)
+    if config.testbed or config.local or launch.find_hosts(config):
+        return typed
+    if os.geteuid() != 0 and not typed.dry_run:
+        raise UsageError("record needs nodes: name them with -- --hosts-file FILE, or start it with sudo to emulate their links")
+    complain(f"there are no nodes, so this study emulates their links with {' '.join(RECORD_TESTBED)}")
+    return replace(typed, launcher_args=[*typed.launcher_args, *RECORD_TESTBED])
+
+
 def find_room(typed: Arguments) -> presets.Room:
-    """The machines that the study can use; those of a sweep do not depend on them."""
-    has_own_grid = typed.command != "sweep"
-    nodes = len(launch.find_hosts(parse_launcher_args(typed.launcher_args))) if has_own_grid else 0
-    cuts = True
-    if typed.command == "faults" and not nodes:
-        try:
-            isolation.check()
-        except UsageError:
-            cuts = False
-            complain("cutting links needs root and iproute2, so this study cuts off no server")
-    return presets.Room(len(os.sched_getaffinity(0)), nodes, cuts)
+    """The machines that the study can use."""
+    config, cores = parse_launcher_args(typed.launcher_args), len(os.sched_getaffinity(0))
+    # The commands of a sweep do not depend on the nodes, so they can be printed before the hosts file exists.
+    is_unknown = typed.command == "sweep" and typed.dry_run and config.hosts_file and not config.hosts_file.exists()
+    hosts = [] if is_unknown or config.kubernetes or typed.command == "kubernetes" else launch.find_hosts(config)
+    cuts = typed.command != "faults" or bool(hosts) or can_cut_here(config)
+    if testbed := config.testbed:
+        return presets.Room(cores, testbed.nodes, cuts, config.colocate, testbed.tasks, testbed.slowdown)
+    return presets.Room(cores, len(hosts), cuts, config.colocate)
+
+
+def can_cut_here(config: Config) -> bool:
+    """Whether links between this machine's servers can be cut. If not, says why."""
+    if config.colocate:
+        complain("with --colocate a server and a client share each link, so this study cuts off no server")
+        return False
+    try:
+        isolation.check()
+    except UsageError:
+        complain("cutting links needs root and iproute2, so this study cuts off no server")
+        return False
+    return True
 
 
 def executor(typed: Arguments, definition: Definition) -> runner.Execute:
@@ -123,11 +169,11 @@ def executor(typed: Arguments, definition: Definition) -> runner.Execute:
     return lambda run, logs: runner.run_elsewhere(program, [*definition.words(run), *words], logs)
 
 
-def manner(typed: Arguments, definition: Definition) -> runner.Manner:
+def manner(typed: Arguments, definition: Definition, room: presets.Room) -> runner.Manner:
     measured_secs = sum(int(definition.flags[name]) for name in ("secs", "warmup-secs"))
     return runner.Manner(
         pause_secs=typed.pause,
-        limit_secs=typed.run_limit or 120.0 + 3 * measured_secs,
+        limit_secs=typed.run_limit or 120.0 * room.slowdown + 3 * measured_secs,
         stop_on_failure=typed.on_failure == "stop",
     )
 

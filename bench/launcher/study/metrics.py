@@ -6,7 +6,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from plots import deployment
+
 Summary = dict[str, Any]
+# The course record as published: its rate, its nodes (m510), and its workload in the words of a summary.
+RECORD_OPS_PER_SEC = 31.3e6
+RECORD_NODES = 8
+RECORD_WORKLOAD = {"mix": "read=0.95,update=0.05", "chooser": "zipf", "theta": "0.99", "records": "1000000", "value_bytes": "128"}
 
 
 @dataclass(frozen=True)
@@ -51,6 +57,14 @@ def _failure_rate(run: Summary) -> float:
     return (lost + run["verify_failures"]) / (lost + answered)
 
 
+def _record_ratio(run: Summary) -> float | None:
+    """None unless the run is the record's workload on as many nodes."""
+    has_same_nodes = deployment.node_count(run) == RECORD_NODES and not deployment.on_loopback(run)
+    if not has_same_nodes or not RECORD_WORKLOAD.items() <= run["workload"].items():
+        return None
+    return run["ops_per_sec"] * (deployment.scale(run) or 1) / RECORD_OPS_PER_SEC
+
+
 # Times are microseconds unless the name says otherwise.
 METRICS = {
     "throughput": Metric(lambda run: run["ops_per_sec"]),
@@ -73,4 +87,12 @@ METRICS = {
     "unknown_ops": _with_events(lambda run: run["unknown_ops"]),
     "lost_writes": _with_events(lambda run: run["audit"]["lost"]),
     "wrong_values": _with_events(lambda run: run["verify_failures"]),
+    # Only on a testbed: the rate that real links allow.
+    "scaled_throughput": Metric(lambda run: run["ops_per_sec"] * deployment.scale(run)),
+    "record_ratio": Metric(_record_ratio),
+    # Over the mean of all servers.
+    "hottest_server_load": Metric(lambda run: max(server["share"] for server in run["per_server"]) * len(run["per_server"])),
+    # The launcher chooses a count that the point leaves open.
+    "servers_used": Metric(lambda run: deployment.counts(run)["servers"], of_invalid=True),
+    "clients_used": Metric(lambda run: deployment.counts(run)["clients"], of_invalid=True),
 }

@@ -6,18 +6,21 @@ import json
 import random
 import re
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
+from itertools import count
 from math import prod
 from typing import Any
 
 from bench.launcher.errors import UsageError
-from bench.launcher.study.axes import AXES, Axes, Point, Value, points, text_of
+from bench.launcher.study.axes import AXES, SWITCHES, Axes, Point, Value, points, text_of
 
 # They take about a month.
 RUNS_MAX = 100_000
 # Other names of axes among the clients' flags.
-ALIASES = {"numClients": "tasks", "batchSize": "batch-size"}
+ALIASES = {"numClients": "tasks", "batchSize": "batch-size", **{f"no-{name}": name for name in SWITCHES}}
+# The flags that decide where partitions are: a cluster places them itself.
+PLACING = {"placement", "assignment", "replicas", "kubernetes"}
 
 
 @dataclass(frozen=True)
@@ -44,9 +47,15 @@ def key(part: str, point: Point, repetition: int) -> str:
     return json.dumps([part, point, repetition], sort_keys=True)
 
 
+def flag_names(texts: Iterable[str]) -> set[str]:
+    """The flags among arguments of run-cluster.sh, quoted ones too, under the names of their axes."""
+    names = {word.lstrip("-").partition("=")[0] for text in texts for word in text.split() if word.startswith("-")}
+    return {ALIASES.get(name, name) for name in names}
+
+
 @dataclass(frozen=True)
 class Definition:
-    """Two sessions continue the same study exactly if their definitions are equal."""
+    """Two sessions continue the same study exactly if `to_json` of their definitions is equal."""
 
     kind: str
     title: str
@@ -57,14 +66,18 @@ class Definition:
     server_args: str
     client_args: str
     launcher_args: list[str]
+    # Of runs whose flags name none. A study whose first runs had p mod N keeps it, so that its points stay comparable.
+    default_placement: str = "load"
+    # The keys of the points that do not fit the nodes, with repetition 0. A later session may have more nodes.
+    left_out: frozenset[str] = frozenset()
 
     def check(self) -> None:
         """Raises a UsageError if the study has no axis, too many runs, or a flag that would replace an axis."""
         if not all(self.parts.values()):
             raise UsageError("a sweep needs an axis, like tasks=1,8,128")
-        words = (word for text in self.launcher_args for word in text.split() if word.startswith("-"))
-        names = {word.lstrip("-").partition("=")[0] for word in words}
-        names |= {ALIASES[name] for name in names & ALIASES.keys()}
+        names = flag_names(self.launcher_args)
+        if any("split" in axes and {"servers", "clients"} & {*axes, *names} for axes in self.parts.values()):
+            raise UsageError("the axis split sets servers and clients: leave them out, and write pairs like split=1+1,2+6")
         for axis in (axis for axes in self.parts.values() for axis in axes if axis in names):
             raise UsageError(
                 f"--{axis} among the flags of run-cluster.sh would replace the values of the axis {axis} in every run; leave "
@@ -75,12 +88,20 @@ class Definition:
 
     @property
     def runs_total(self) -> int:
-        return self.repetitions * sum(prod(map(len, axes.values())) for axes in self.parts.values())
+        return self.repetitions * (sum(prod(map(len, axes.values())) for axes in self.parts.values()) - len(self.left_out))
 
     @property
     def points(self) -> list[tuple[str, Point]]:
-        """Every point with the name of its grid."""
-        return [(part, point) for part, axes in self.parts.items() for point in points(axes)]
+        """Every point that is run, with the name of its grid."""
+        return self._points(are_left_out=False)
+
+    @property
+    def points_left_out(self) -> list[tuple[str, Point]]:
+        return self._points(are_left_out=True)
+
+    def _points(self, are_left_out: bool) -> list[tuple[str, Point]]:
+        every = ((part, point) for part, axes in self.parts.items() for point in points(axes))
+        return [at for at in every if (key(*at, 0) in self.left_out) == are_left_out]
 
     def runs(self) -> list[Run]:
         """All runs in their order: one repetition of every point after the other, each shuffled. So a drift in the machine's
@@ -99,12 +120,18 @@ class Definition:
 
         A study that an earlier version began has its runs in another order: the others get the positions that are left.
         """
-        left = sorted(set(range(self.runs_total)) - set(known.values()))
+        taken = set(known.values())
+        left = (order for order in count() if order not in taken)
         return [replace(run, order=order) for run, order in zip((r for r in self.runs() if r.key not in known), left)]
 
     def flags_of(self, run: Run) -> dict[str, Value]:
         """The flags of a run, with the values of its point."""
-        return dict(sorted((self.flags | run.point | {"seed": run.seed}).items()))
+        flags = self.flags | run.point | {"seed": run.seed}
+        if "split" in flags:
+            flags["servers"], flags["clients"] = map(int, str(flags.pop("split")).split("+"))
+        if self.default_placement != "load" and not PLACING & {*flags, *flag_names(self.launcher_args)}:
+            flags["placement"] = self.default_placement
+        return dict(sorted(flags.items()))
 
     def words(self, run: Run) -> list[str]:
         """The arguments of run-cluster.sh for a run."""
@@ -113,7 +140,9 @@ class Definition:
         for name, value in self.flags_of(run).items():
             flag = [f"--{name}", _spelled(name, value)]
             taker = AXES.get(name, "--client-args" if name == "seed" else None)
-            if taker is None:
+            if name in SWITCHES:
+                words.append(f"--{name}" if value == "yes" else f"--no-{name}")
+            elif taker is None:
                 words += flag
             else:
                 args[taker] = f"{args[taker]} {value if taker == flag[0] else shlex.join(flag)}".lstrip()
@@ -125,7 +154,7 @@ class Definition:
 
     def to_json(self) -> dict[str, Any]:
         parts = [{"name": name, "axes": axes_to_json(axes)} for name, axes in self.parts.items()]
-        return vars(self) | {"parts": parts}
+        return {name: value for name, value in vars(self).items() if name != "left_out"} | {"parts": parts}
 
 
 def axes_to_json(axes: Axes) -> list[dict[str, Any]]:

@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from bench.launcher.study import tables
+from bench.launcher import events
+from bench.launcher.arguments import parse as parse_launcher_args
+from bench.launcher.errors import UsageError
+from bench.launcher.nodes import assign_roles, colocate_roles
+from bench.launcher.study import course, tables
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.axes import Axes, Value, parse_axes
-from bench.launcher.study.plan import Definition
+from bench.launcher.study.plan import PLACING, Definition, Run, flag_names, key
 
 T = TypeVar("T")
 QUICK_RECORDS = 100_000
+# The client's default.
+BATCH_SIZE_DEFAULT = 8192
+# A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
+TESTBED_LOAD_FACTOR_MAX = 4
 # The flag of run-cluster.sh for servers that run already.
 KUBERNETES = "--kubernetes"
 # The axes of each grid of a study, as they are typed. {quarter} and {half} are times within the measured window.
@@ -24,8 +32,16 @@ class Room:
     """The machines that a study can use."""
 
     cores: int  # of this machine
-    nodes: int  # machines that run-cluster.sh would use; 0 if all programs run on this one
+    nodes: int  # machines that run-cluster.sh would use, or those of a testbed; 0 if all programs run on this one
     cuts: bool  # whether links between servers can be cut
+    colocated: bool = False  # whether a node runs a server and a client
+    testbed_tasks: int | None = None  # the default of a testbed, which suits its slow links
+    slowdown: float = 1.0  # the factor of time limits
+
+    @property
+    def servers_max(self) -> int:
+        """With as many clients."""
+        return self.nodes if self.colocated else self.nodes // 2
 
 
 @dataclass(frozen=True)
@@ -40,29 +56,55 @@ class Preset:
     server_args: str = ""
     client_args: str = ""  # precede those of the user
     table: tables.Table | None = None  # printed at the end
+    report_tables: course.Tables = lambda *_: []  # printed at the end, and shown in the report
+    quick_records: int | None = QUICK_RECORDS  # None: those of the standard job
     forbids_losses: bool = False  # whether a failed operation or a lost write fails the study, whatever the verdict is
     has_busy_loops: bool = False
 
 
-def definition(arguments: Arguments, room: Room) -> Definition:
-    """The study that a command line asks for; raises UsageError."""
+def definition(arguments: Arguments, room: Room, default_placement: str = Definition.default_placement) -> Definition:
+    """The study that a command line asks for, without the points that do not fit the nodes; raises UsageError."""
     preset, quick = PRESETS[arguments.command], arguments.quick
-    flags: dict[str, Value] = {"records": QUICK_RECORDS} if quick else {}
+    flags: dict[str, Value] = {"records": preset.quick_records} if quick and preset.quick_records else {}
     flags["secs"] = secs = given(arguments.secs, preset.secs[quick])
     flags["warmup-secs"] = given(arguments.warmup_secs, preset.warmup_secs[quick])
+    axes = arguments.axes
+    is_placed = default_placement != "load" or PLACING & {*axes, *flag_names(arguments.launcher_args)}
+    if arguments.command == "skew" and not is_placed:
+        axes = axes | {"placement": ["modulo", "load"]}
     found = Definition(
         kind=arguments.command,
         title=arguments.title or preset.title,
-        parts=parts(arguments.command, quick, room, arguments.axes, secs),
+        parts=parts(arguments.command, quick, room, axes, secs),
         repetitions=given(arguments.repetitions, preset.repetitions[quick]),
         order_seed=arguments.order_seed,
         flags=flags,
         server_args=given(arguments.server_args, preset.server_args),
         client_args=" ".join(filter(None, (preset.client_args, arguments.client_args))),
         launcher_args=launcher_args(arguments, room),
+        default_placement=default_placement,
     )
     found.check()
-    return found
+    return fitted(found, room.nodes) if room.nodes else found
+
+
+def fitted(study: Definition, nodes: int) -> Definition:
+    """The study without the points that need more nodes; raises a UsageError if none is left."""
+    refusals = {key(*at, 0): _refusal(study.words(Run(0, *at, 0)), nodes) for at in study.points}
+    if all(refusals.values()):
+        raise UsageError(f"no point fits: {next(iter(refusals.values()))}. Use fewer servers or clients, or -- --local")
+    return replace(study, left_out=frozenset(point for point, refusal in refusals.items() if refusal))
+
+
+def _refusal(words: list[str], nodes: int) -> str:
+    """The reason that the launcher cannot fit a run onto these nodes; empty if it can."""
+    config = parse_launcher_args(words)
+    roles = colocate_roles if config.colocate else assign_roles
+    try:
+        roles([None] * nodes, config.servers, config.clients, config.replicas, events.added(config.events))
+    except UsageError as error:
+        return str(error)
+    return ""
 
 
 def launcher_args(arguments: Arguments, room: Room) -> list[str]:
@@ -85,11 +127,43 @@ def parts(kind: str, quick: bool, room: Room, given: Axes, secs: int) -> dict[st
     """
     times = {"quarter": f"{secs / 4:g}s", "half": f"{secs / 2:g}s"}
     grids = {name: parse_axes(text.format(**times) for text in texts) for name, texts in PRESETS[kind].grids(quick, room).items()}
+    for axes in grids.values():
+        if room.testbed_tasks and "tasks" in axes:
+            axes["tasks"] = _testbed_tasks(axes, room.testbed_tasks)
     for name, values in given.items():
         having = [axes for axes in grids.values() if name in axes]
         for axes in having or grids.values():
             axes[name] = values
     return grids
+
+
+def _testbed_tasks(axes: Axes, default: int) -> list[Value]:
+    """The grid's tasks, all divided by the factor that makes the largest suit a testbed."""
+    batch_size = max(map(int, axes.get("batch-size", [BATCH_SIZE_DEFAULT])))
+    tasks_max = TESTBED_LOAD_FACTOR_MAX * default * BATCH_SIZE_DEFAULT // batch_size
+    divisor = max(1, max(map(int, axes["tasks"])) // tasks_max)
+    return list(dict.fromkeys(max(1, int(tasks) // divisor) for tasks in axes["tasks"]))
+
+
+def record(_quick: bool, _room: Room) -> Grids:
+    """Each step adds to the one before it. The launcher gives each role half of the nodes, or with --colocate all."""
+    return {
+        "half servers, p mod N": ("placement=modulo",),
+        "half servers, dealt by load": ("placement=load",),
+        "colocated": ("colocate=yes",),
+        "colocated, repeated values": ("colocate=yes", "dedup-answers=yes"),
+    }
+
+
+def course_report(quick: bool, room: Room) -> Grids:
+    every_node = f",{room.nodes}+{room.nodes}" if room.colocated and room.nodes else ""
+    splits = f"split=1+1,2+2,2+4,2+6,4+2,4+4{every_node}"
+    curves = "split=1+1,2+2,4+4" if quick else splits
+    return {
+        course.SPLITS: (splits,),
+        course.BATCH_SIZE: (curves, "batch-size=64,4096" if quick else "batch-size=64..16384*4"),
+        course.TASKS: (curves, "tasks=1,4" if quick else "tasks=1,4,16,64,128,256"),
+    }
 
 
 def scaling(quick: bool, room: Room) -> Grids:
@@ -102,12 +176,12 @@ def scaling(quick: bool, room: Room) -> Grids:
 
 
 def _programs(quick: bool, room: Room) -> tuple[str, str]:
-    """The numbers of servers and clients. On a cluster each gets half of the machines. On one machine there are 1 to 4 server
-    processes, as a course report asks for, and more than two clients only if there are enough cores.
+    """The numbers of servers and clients. On a cluster each gets half of the machines, or all if colocated. On one machine there
+    are 1 to 4 server processes, as a course report asks for, and more than two clients only if there are enough cores.
     """
     if room.nodes >= 2:
-        half = f"1..{room.nodes // 2}*2"
-        return half, half
+        counts = f"1..{room.servers_max}*2"
+        return counts, counts
     if quick:
         return "1,2", "1,2"
     return "1..4", "1,2" if room.cores < 8 else "1,2,4"
@@ -121,8 +195,9 @@ def load(quick: bool, _room: Room) -> Grids:
 
 
 def skew(quick: bool, room: Room) -> Grids:
+    """`definition` adds both placements, unless the placement is decided."""
     if room.nodes:
-        servers = f"2..{room.nodes // 2}*2" if room.nodes >= 4 else "1"
+        servers = f"2..{room.servers_max}*2" if room.servers_max >= 2 else "1"
     else:
         servers = "2" if quick else "2,4"
     thetas = "0,0.4,0.8,0.99,1.2" if quick else "0..0.8+0.2,0.99,1.2"
@@ -216,6 +291,8 @@ def large_cluster(quick: bool, _room: Room) -> Grids:
 
 # Runs of clusters take seconds until their cluster is complete, and time for events and for the recovery from them.
 PRESETS = {
+    "record": Preset("Steps to the course record", record, (3, 1), (30, 10), (5, 2), report_tables=course.record, quick_records=None),
+    "course": Preset("Figures of a course report", course_report, (3, 1), (10, 2), report_tables=course.course),
     "scaling": Preset("Scaling over batch size, tasks, servers and clients", scaling),
     "load": Preset("Latency and failures under rising load", load),
     "skew": Preset("Shares of the servers under skew", skew),

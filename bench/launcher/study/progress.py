@@ -12,6 +12,7 @@ from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.outcome import COUNTED
 from bench.launcher.study.plan import Run
 from bench.launcher.terminal import say
+from plots import deployment
 
 BAR_LETTERS = 30
 # Back to the begin of the line, which is deleted.
@@ -72,5 +73,11 @@ def label(point: Point, repetition: int) -> str:
 def result(row: dict[str, Any]) -> str:
     ops = METRICS["throughput"].of(row["summary"]) if row["verdict"] in COUNTED else None
     figure = "" if ops is None else f" {ops / 1e6:.3f} M ops/s"
+    if figure and (scaled := METRICS["scaled_throughput"].of(row["summary"])):
+        figure += f", scaled {scaled / 1e6:.1f} M"
     failure = f": {row['failure']}" if row["failure"] else ""
-    return f"{label(row['point'], row['repetition'])}: {row['verdict']}{figure}{failure}"
+    point = row["point"]
+    # The launcher chooses the other count.
+    if point.keys() & {"servers", "clients"}:
+        point = point | deployment.counts(row["summary"] or {}) | point
+    return f"{label(point, row['repetition'])}: {row['verdict']}{figure}{failure}"

@@ -13,6 +13,7 @@ import io
 import json
 import os
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ from bench.launcher.study.intervals import INTERVAL, estimate
 from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.outcome import COUNTED, VERDICTS
 from bench.launcher.study.plan import Definition, Run, all_axes, axes_to_json, key
+from bench.launcher.study.progress import describe
 from bench.launcher.terminal import say
 
 # The version of results.jsonl and study.json. It changes when a key changes its meaning or is removed.
@@ -34,13 +36,21 @@ KEYS = (
 # No run is started with less free space than this: its files and its line need far less.
 FREE_MIB_MIN = 64
 Row = dict[str, Any]
+# The values of a definition in a study.json that lacks them.
+IMPLIED = {"default_placement": "modulo"}
 
 
 class StudyDir:
     """An open study. No other session can use it at the same time."""
 
-    def __init__(self, studies: Path, name: str, definition: Definition) -> None:
-        """Opens the study, or creates it. Raises a LaunchError if it has another definition, or cannot be read or written."""
+    def __init__(
+        self, studies: Path, name: str, definition: Definition, tables: Callable[[list[Row]], list[Any]] = lambda _: []
+    ) -> None:
+        """Opens the study, or creates it. Raises a LaunchError if it has another definition, or cannot be read or written.
+
+        `tables` makes the study's own tables for study.json.
+        """
+        self._tables = tables
         self.path = studies / name
         self.definition = definition
         try:
@@ -96,11 +106,7 @@ class StudyDir:
 
     def _check_same(self) -> None:
         """Refuses to mix the runs of two studies."""
-        path = self.path / "study.json"
-        try:
-            begun = json.loads(path.read_text(encoding="utf-8"))["definition"]
-        except (ValueError, KeyError, TypeError):
-            raise LaunchError(f"{path} is damaged") from None
+        begun = _stored_definition(self.path)
         for name, given in self.definition.to_json().items():
             if begun.get(name) != given:
                 old, new = (json.dumps(value, ensure_ascii=False) for value in (begun.get(name), given))
@@ -108,11 +114,33 @@ class StudyDir:
                     f"{self.path} holds a study with {name} {old} and not {new}: resume it with its original flags, or "
                     "choose another --name"
                 )
+        for row in self.rows:
+            if key(row["part"], row["point"], 0) in self.definition.left_out:
+                raise LaunchError(
+                    f"{self.path} holds runs with {describe(row['point'])}, which do not fit these nodes: resume it on its "
+                    "original nodes, or choose another --name"
+                )
 
     def _write_overview(self) -> None:
-        content = overview(self.path.name, self.definition, self.rows)
+        content = overview(self.path.name, self.definition, self.rows) | {"tables": self._tables(self.rows)}
         write_whole(self.path / "study.json", json.dumps(content, indent=2, ensure_ascii=False) + "\n")
         write_whole(self.path / "results.csv", table(self.rows))
+
+
+def default_placement(path: Path) -> str:
+    """The default placement of the study in this directory; that of a new study if it has no run."""
+    results = path / "results.jsonl"
+    if not results.is_file() or not results.stat().st_size:
+        return Definition.default_placement
+    return _stored_definition(path)["default_placement"]
+
+
+def _stored_definition(directory: Path) -> dict[str, Any]:
+    path = directory / "study.json"
+    try:
+        return IMPLIED | json.loads(path.read_text(encoding="utf-8"))["definition"]
+    except (ValueError, KeyError, TypeError):
+        raise LaunchError(f"{path} is damaged") from None
 
 
 def _locked(path: Path) -> io.BufferedRandom:
@@ -176,6 +204,7 @@ def overview(name: str, definition: Definition, rows: list[Row]) -> dict[str, An
             }
             for part, point in definition.points
         ],
+        "left_out": [{"part": part, "point": point} for part, point in definition.points_left_out],
         "definition": described,
     }
 

@@ -11,6 +11,7 @@ from bench.launcher.study.plan import Definition
 from bench.launcher.study.progress import describe
 from bench.launcher.study.runner import has_busy_loop
 from bench.launcher.study.study_dir import Row
+from plots import deployment
 
 Table = Callable[[Definition, list[Row]], Iterator[str]]
 THROUGHPUT = METRICS["throughput"]
@@ -18,9 +19,12 @@ SERVER_MEMORY = Metric(lambda run: max(node["usage"]["process_memory_bytes"] for
 
 
 def heading(rows: list[Row]) -> str:
-    """The machine and the commit of the runs."""
+    """The machine and the commit of the runs, and what a testbed emulates."""
     run = next((row["summary"] for row in rows if "host" in (row["summary"] or {})), None)
-    return "{cpu_model}, {cores} cores, Linux {kernel}; commit {0}".format(run["commit"], **run["host"]) if run else "no results"
+    if run is None:
+        return "no results"
+    machine = "{cpu_model}, {cores} cores, Linux {kernel}; commit {0}".format(run["commit"], **run["host"])
+    return f"{machine}\n{deployment.testbed_notice(run)}".rstrip()
 
 
 def counted(definition: Definition, rows: list[Row]) -> Iterator[tuple[str, str, list[Summary]]]:

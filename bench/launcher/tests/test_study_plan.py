@@ -77,6 +77,12 @@ def test_values_along_an_axis(text: str, values: str) -> None:
         ("sweep tasks=1 --secs", "--secs needs a value"),
         ("sweep theta=0.5,0.99 -- --theta 0", "the axis theta"),
         ("sweep tasks=1,2 -- -numClients=4", "the axis tasks"),
+        ("sweep split=4", "split is '4'; allowed are servers.clients, like 2.6"),
+        ("sweep split=0+1", "allowed are servers.clients"),
+        ("sweep colocate=1", "allowed are yes and no"),
+        ("course servers=2", "the axis split sets servers and clients"),
+        ("course -- --clients 2", "the axis split sets servers and clients"),
+        ("record -- --no-colocate", "the axis colocate"),
         ("report", "one study"),
         ("durability --secs 1", "durability takes no --secs"),
         ("load --file x.toml", "for the study sweep"),
@@ -116,8 +122,8 @@ def test_a_wrong_study_file_is_refused(tmp_path: Path, text: str, named: str) ->
 
 @pytest.mark.parametrize(
     ("study", "quick", "whole"),
-    [("scaling", 10, 26), ("load", 9, 27), ("skew", 5, 14), ("replication", 15, 75), ("faults", 9, 36), ("elastic", 9, 13),
-        ("kubernetes", 7, 7)],
+    [("scaling", 10, 26), ("load", 9, 27), ("skew", 10, 28), ("replication", 15, 75), ("faults", 9, 36), ("elastic", 9, 13),
+        ("kubernetes", 7, 7), ("record", 4, 4), ("course", 18, 72)],
 )
 def test_quick_studies_are_small_and_whole_ones_cover_a_course_report(study: str, quick: int, whole: int) -> None:
     assert len(define(f"{study} --quick").points) == quick
@@ -129,6 +135,64 @@ def test_a_cluster_is_never_asked_for_more_machines_than_it_has(nodes: int) -> N
     for study in ("scaling", "skew"):
         for _, point in define(study, Room(cores=16, nodes=nodes, cuts=True)).points:
             assert int(point.get("servers", 1)) + int(point.get("clients", 1)) <= nodes
+
+
+@pytest.mark.parametrize(
+    ("line", "nodes", "kept"),
+    [
+        ("sweep servers=1..5", 4, [1, 2, 3]),
+        ("sweep clients=1..5", 4, [1, 2, 3]),
+        ("sweep servers=1..5 -- --clients 2", 4, [1, 2]),
+        ("sweep servers=1..5 -- --colocate", 4, [1, 2, 3, 4]),
+        ("sweep servers=1..5 replicas=1 -- --event=add", 4, [1, 2]),
+        ("sweep colocate=no,yes servers=4", 4, ["yes"]),
+        ("sweep split=1+1,2+4,4+4", 6, ["1+1", "2+4"]),
+        ("sweep servers=1,20", 0, [1, 20]),
+    ],
+)
+def test_points_that_do_not_fit_the_nodes_are_left_out(line: str, nodes: int, kept: list) -> None:
+    words = [word.replace("=add", "=1s add") for word in line.split()]
+    study = presets.definition(arguments.parse(words), replace(LAPTOP, nodes=nodes))
+    assert [next(iter(point.values())) for _, point in study.points] == kept
+    assert len(study.runs()) == study.runs_total == 3 * len(kept)
+
+
+def test_a_study_of_which_no_point_fits_is_refused() -> None:
+    with pytest.raises(UsageError, match=r"no point fits: 4 server.* but there are 4 node"):
+        define("sweep servers=4,8", replace(LAPTOP, nodes=4))
+
+
+def test_the_steps_to_the_record_run_the_standard_job() -> None:
+    study = define("record --quick")
+    assert [study.command(Run(0, *at, 0)).partition(" --secs")[0] for at in study.points] == [
+        "./run-cluster.sh --placement modulo",
+        "./run-cluster.sh --placement load",
+        "./run-cluster.sh --colocate",
+        "./run-cluster.sh --colocate --dedup-answers",
+    ]
+    assert define("record").flags == {"secs": 30, "warmup-secs": 5} and "records" not in study.flags
+
+
+def test_a_testbed_gets_fewer_tasks_unless_they_are_typed() -> None:
+    testbed = replace(LAPTOP, nodes=8, testbed_tasks=2)
+    assert define("course", testbed).parts["tasks"]["tasks"] == [1, 2, 4, 8]
+    assert define("knobs", testbed).parts["tasks"]["tasks"] == [2, 1, 4, 8]
+    assert define("load", testbed).parts["load"]["tasks"] == [1, 2, 4, 8, 16, 32, 64]
+    assert define("course tasks=128", testbed).parts["tasks"]["tasks"] == [128]
+
+
+def test_colocated_nodes_can_all_be_servers() -> None:
+    room = replace(LAPTOP, nodes=8, colocated=True)
+    for study, point in (("scaling", {"servers": 8, "clients": 8}), ("course", {"split": "8+8"})):
+        assert ("servers and clients", point) in define(f"{study} -- --colocate", room).points
+
+
+@pytest.mark.parametrize(
+    ("line", "placements"),
+    [("skew", ["modulo", "load"]), ("skew placement=load", ["load"]), ("skew -- --placement modulo", None), ("skew replicas=3", None)],
+)
+def test_skew_shows_both_placements_unless_one_is_decided(line: str, placements: list[str] | None) -> None:
+    assert define(line).parts["skew"].get("placement") == placements
 
 
 def test_given_axes_replace_or_are_added() -> None:

@@ -87,6 +87,7 @@ def test_figures_are_found_or_left_out() -> None:
         "bytes_per_op": 20.0,
         "cpu_ns_per_op": 1000.0,
         "failure_rate": 0.05,
+        "hottest_server_load": 1.5,
     }
     assert [metric.of({}) for metric in METRICS.values()] == [None] * len(METRICS)
 

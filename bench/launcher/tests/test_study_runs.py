@@ -21,9 +21,13 @@ class Studies:
 
     path: Path
 
-    def sweep(self, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+    def sweep(self, *words: str, code: int = 0, nodes: int = 0, study: str = "sweep") -> subprocess.CompletedProcess[str]:
         fixed = ("--pause", "0", "--no-report", "--launcher", str(LAUNCHER), "--studies", str(self.path))
-        command = [str(CHECKOUT / "run-study.sh"), "sweep", *words, *fixed, "--", "--bin-dir", "unused"]
+        command = [str(CHECKOUT / "run-study.sh"), study, "--name", "sweep", *words, *fixed, "--", "--bin-dir", "unused"]
+        if nodes:
+            # The stand-in contacts none of them.
+            (self.path / "nodes").write_text("127.0.0.1\n" * nodes)
+            command += ["--hosts-file", str(self.path / "nodes")]
         done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECS, check=False)
         assert done.returncode == code, done.stdout + done.stderr
         return done
@@ -77,6 +81,28 @@ def test_flags_that_the_launcher_refuses_end_the_study_without_a_result(studies:
     done = studies.sweep("workload=refused", code=1)
     assert "the flags of a run are refused: run-cluster.sh: --workload refused" in done.stderr
     assert studies.rows == []
+
+
+def test_points_that_do_not_fit_wait_for_more_nodes(studies: Studies) -> None:
+    words = ("servers=1,3,5", "workload=good", "--repetitions", "1")
+    assert "left out 1 of 3 points, which do not fit 4 nodes: servers 5" in studies.sweep(*words, nodes=4).stderr
+    assert studies.overview["complete"] and [each["point"]["servers"] for each in studies.overview["left_out"]] == [5]
+    studies.sweep(*words, nodes=6)
+    assert sorted(row["order"] for row in studies.rows) == [0, 1, 2] and studies.rows[-1]["point"]["servers"] == 5
+    assert "resume it on its original nodes" in studies.sweep(*words, nodes=4, code=1).stderr
+
+
+def test_a_study_that_began_with_p_mod_n_resumes_with_it(studies: Studies) -> None:
+    words = ("theta=0,1", "servers=2", "workload=good", "--repetitions", "1")
+    studies.sweep(*words, "placement=modulo", study="skew")
+    # The files of a launcher that has no placement, after the first run.
+    overview, first = studies.overview, studies.rows[0]
+    del overview["definition"]["default_placement"], overview["definition"]["parts"][0]["axes"][-1], first["point"]["placement"]
+    (studies.path / "sweep" / "study.json").write_text(json.dumps(overview))
+    (studies.path / "sweep" / "results.jsonl").write_text(json.dumps(first) + "\n")
+    assert "1 of 2 runs to do" in studies.sweep(*words, study="skew").stdout
+    assert "--placement modulo" in studies.rows[1]["command"]
+    assert "0 of 2 runs to do" in studies.sweep(*words, study="skew").stdout
 
 
 def test_another_study_of_the_same_name_is_refused(studies: Studies) -> None:
