@@ -13,6 +13,8 @@ from plots.style import ms_text, ops_text, percent
 HOT = 1.1
 # Other programs may use this share of a machine's cores without being mentioned.
 CROWDED = 0.1
+# A link is a bottleneck from this share of its rate; packet headers take some of the rest.
+LINK_FULL = 0.9
 # Axes that change the work itself, or its guarantees. The other axes change how much of it is in progress.
 WORK_AXES = (
     "theta", "mix", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
@@ -132,9 +134,10 @@ def sentences(study: Study) -> list[str]:
 def _best_sentence(top: Point, points: list[Point]) -> str:
     interval = top.metrics["throughput"]
     span = f" ({range_text(interval.low, interval.high)})" if interval.low is not None and interval.high is not None else ""
-    text = f"The highest throughput is {ops_text(interval.median)} ops/s{span}, with {top.name}"
+    text = f"The highest throughput is {ops_text(interval.median)} ops/s{span}"
     if scaled := top.median("scaled_throughput"):
         text += f", or {ops_text(scaled)} after scaling"
+    text += f", with {top.name}"
     if p99 := top.median("latency_p99_us"):
         text += f"; 99 % of its operations were answered within {ms_text(p99 / 1e3)} ms"
     rivals = sum(
@@ -269,6 +272,10 @@ def limits(summary: dict) -> list[str]:
                 f"The hottest of {len(servers)} servers got {percent(share, 1)} of the "
                 f"operations, {share * len(servers):.2f} times an even share, and limits the throughput."
             )
+    # A full link is the purpose of a testbed, so no rule of the verdict names it there.
+    nodes = deployment.nodes(summary) if deployment.scale(summary) else []
+    if full := [node for node in nodes if (node.link_use or 0) >= LINK_FULL]:
+        said.append(f"The links of {len(full)} of {len(nodes)} nodes carried at least {percent(LINK_FULL)} of their rate.")
     cores = summary.get("host", {}).get("cores")
     if cores and deployment.on_loopback(summary):
         usages = [node["usage"] for node in summary.get("nodes", ())]
@@ -279,7 +286,11 @@ def limits(summary: dict) -> list[str]:
 
 
 def is_crowded(summary: dict) -> bool:
-    """Whether other programs used more than a tenth of a machine's cores during a run."""
+    """Whether other programs used more than a tenth of a machine's cores during a run. A testbed needs few cores, so there
+    the verdict's rule decides, which also asks whether any were idle.
+    """
+    if deployment.scale(summary):
+        return any(found["rule"] == "crowded" for found in summary.get("findings", ()))
     return others_cores(summary) > CROWDED * summary.get("host", {}).get("cores", math.inf)
 
 

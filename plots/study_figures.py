@@ -258,13 +258,14 @@ def every_share(data: Study) -> Drawn:
             continue
         size = (SIZE_INCHES[0], 0.8 + 2.6 * len(counts))
         figure, rows = pyplot.subplots(
-            len(counts), 1, figsize=size, sharex=True, squeeze=False, layout="constrained"
+            len(counts), 1, figsize=size, sharex=True, sharey=True, squeeze=False, layout="constrained"
         )
         for axes, ((servers, placement), runs) in zip(rows[:, 0], counts.items(), strict=True):
             plain(axes)
             _shares_of_runs(axes, servers, runs)
             axes.set_title(f"{servers} servers" + (f", placement {placement}" if placement else ""), loc="left")
             axes.set_ylabel("share (%)")
+        rows[-1, 0].set_ylim(0, 1.05 * rows[-1, 0].get_ylim()[1])
         rows[-1, 0].set_xlabel(study.axis_title("theta"))
         most = rows[-1, 0].get_legend_handles_labels()
         figure.legend(*most, loc="outside lower center", ncols=4, frameon=False)
@@ -302,7 +303,6 @@ def _shares_of_runs(axes: Axes, servers: int, runs: list[Run]) -> None:
     axes.axhline(100 / servers, color=FAINT, linestyle=":", linewidth=1.2, label="even")
     ticks = sorted(set(thetas))
     axes.set_xticks(ticks, [study.value_text(theta) for theta in ticks])
-    axes.set_ylim(0, None)
 
 
 @picture

@@ -187,7 +187,7 @@ def test_a_picture_enlarges_and_leads_to_the_next(study: webdriver.Chrome) -> No
 def test_tables_are_copied_as_markdown(study: webdriver.Chrome) -> None:
     press(study, "[data-markdown=points-load-table]", "Table copied")
     lines = clipboard(study).splitlines()
-    assert lines[0].startswith("| batch size | tasks | throughput ops/s | mean ms |")
+    assert lines[0].startswith("| batch size | tasks | servers | clients | throughput ops/s | mean ms |")
     assert lines[1] == "|" + " --- |" * (lines[0].count("|") - 1)
     assert len(lines) == 2 + 4 and all(line.count("|") == lines[0].count("|") for line in lines)
     press(study, "[data-markdown=final]", "Table copied")

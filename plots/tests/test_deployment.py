@@ -76,6 +76,13 @@ def test_a_node_of_the_testbed_has_a_link_but_no_machine() -> None:
     assert findings.others_cores(run) == 0
 
 
+def test_a_full_link_of_the_testbed_is_named_as_the_limit() -> None:
+    run = summary(1, 1, testbed=True)
+    assert findings.limits(run) == []
+    run["nodes"][0]["usage"] = USAGE | {"link_sent_bytes": 1.2e7}
+    assert findings.limits(run) == ["The links of 1 of 2 nodes carried at least 90 % of their rate."]
+
+
 def test_the_picture_of_the_nodes_has_one_line_for_a_colocated_machine(tmp_path: Path) -> None:
     rows = [USAGE | {"second": second, "node": "node0", "role": role} for second in (1, 2) for role in ("server", "client")]
     with (tmp_path / "nodes.csv").open("w", newline="") as file:
