@@ -21,6 +21,8 @@ QUICK_RECORDS = 100_000
 BATCH_SIZE_DEFAULT = 8192
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4
+# Queues take seconds to fill on a testbed. Until then the hottest server does not slow the others, and the rate is too high.
+TESTBED_WARMUP_SECS_MIN = 5
 # The flag of run-cluster.sh for servers that run already.
 KUBERNETES = "--kubernetes"
 # The axes of each grid of a study, as they are typed. {quarter} and {half} are times within the measured window.
@@ -67,7 +69,8 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
     preset, quick = PRESETS[arguments.command], arguments.quick
     flags: dict[str, Value] = {"records": preset.quick_records} if quick and preset.quick_records else {}
     flags["secs"] = secs = given(arguments.secs, preset.secs[quick])
-    flags["warmup-secs"] = given(arguments.warmup_secs, preset.warmup_secs[quick])
+    warmup_secs_min = TESTBED_WARMUP_SECS_MIN if room.testbed_tasks and not quick else 0
+    flags["warmup-secs"] = given(arguments.warmup_secs, max(warmup_secs_min, preset.warmup_secs[quick]))
     axes = arguments.axes
     is_placed = default_placement != "load" or PLACING & {*axes, *flag_names(arguments.launcher_args)}
     if arguments.command == "skew" and not is_placed:
@@ -92,7 +95,7 @@ def fitted(study: Definition, nodes: int) -> Definition:
     """The study without the points that need more nodes; raises a UsageError if none is left."""
     refusals = {key(*at, 0): _refusal(study.words(Run(0, *at, 0)), nodes) for at in study.points}
     if all(refusals.values()):
-        raise UsageError(f"no point fits: {next(iter(refusals.values()))}. Use fewer servers or clients, or -- --local")
+        raise UsageError(f"no point fits: {next(iter(refusals.values()))}. Use fewer servers or clients, or more nodes")
     return replace(study, left_out=frozenset(point for point, refusal in refusals.items() if refusal))
 
 
@@ -281,8 +284,10 @@ def kills(_quick: bool, _room: Room) -> Grids:
     return {"kills": ("replicas=3", "workload=A", "records=20000", "event={half} kill leader")}
 
 
-def large_cluster(quick: bool, _room: Room) -> Grids:
-    size = ("servers=5" if quick else "servers=20", "partitions=64", "records=100000")
+def large_cluster(quick: bool, room: Room) -> Grids:
+    """20 servers, or as many as fit beside one client. Three replicas need five, because two leave."""
+    fitting = room.nodes - (not room.colocated) if room.nodes else 20
+    size = (f"servers={5 if quick else max(5, min(20, fitting))}", "partitions=64", "records=100000")
     return {
         "drained": (*size, "replicas=1", "event={half} drain 1"),
         "killed and drained": (*size, "replicas=3", "event={quarter} kill follower and {half} drain 1"),
@@ -291,7 +296,7 @@ def large_cluster(quick: bool, _room: Room) -> Grids:
 
 # Runs of clusters take seconds until their cluster is complete, and time for events and for the recovery from them.
 PRESETS = {
-    "record": Preset("Steps to the course record", record, (3, 1), (30, 10), (5, 2), report_tables=course.record, quick_records=None),
+    "record": Preset("Steps to the course record", record, (3, 1), (30, 10), (5, 5), report_tables=course.record, quick_records=None),
     "course": Preset("Figures of a course report", course_report, (3, 1), (10, 2), report_tables=course.course),
     "scaling": Preset("Scaling over batch size, tasks, servers and clients", scaling),
     "load": Preset("Latency and failures under rising load", load),

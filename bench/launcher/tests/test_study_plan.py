@@ -181,6 +181,16 @@ def test_a_testbed_gets_fewer_tasks_unless_they_are_typed() -> None:
     assert define("course tasks=128", testbed).parts["tasks"]["tasks"] == [128]
 
 
+@pytest.mark.parametrize(("nodes", "servers"), [(0, 20), (8, 7), (30, 20)])
+def test_the_large_cluster_is_as_large_as_the_nodes_allow(nodes: int, servers: int) -> None:
+    assert [point["servers"] for _, point in define("large-cluster", replace(LAPTOP, nodes=nodes)).points] == [servers] * 2
+
+
+@pytest.mark.parametrize(("line", "secs"), [("skew", 5), ("skew --quick", 1), ("skew --warmup-secs 0", 0)])
+def test_a_whole_study_waits_for_the_queues_of_a_testbed(line: str, secs: int) -> None:
+    assert define(line, replace(LAPTOP, nodes=8, testbed_tasks=2)).flags["warmup-secs"] == secs
+
+
 def test_colocated_nodes_can_all_be_servers() -> None:
     room = replace(LAPTOP, nodes=8, colocated=True)
     for study, point in (("scaling", {"servers": 8, "clients": 8}), ("course", {"split": "8+8"})):
