@@ -26,7 +26,7 @@ pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
 PAGES = sorted(f"docs/{page.name}" for page in (CHECKOUT / "docs").glob("*.md"))
 DOCUMENTS = ("README.md", "ARCHITECTURE.md", "bench/RESULTS.md", *PAGES)
-STARTS = ("./run-cluster.sh", "sudo ./run-cluster.sh", "./run-study.sh", "./test.sh", "cargo ", "target/release/", "bench/")
+STARTS = ("./run-cluster.sh", "sudo ./run-", "./run-study.sh", "./test.sh", "cargo ", "target/release/", "bench/")
 STARTS += (".venv/bin/python ", "batchkv-client ", "batchkv-server ", "batchkv-admin ")
 # Lines that start servers and use them, as a user types them; the lines of a page are executed together.
 BY_HAND = tuple(f"target/release/batchkv-{name}" for name in ("server", "client", "admin"))
@@ -93,7 +93,10 @@ def cluster(command: str, tmp_path: Path) -> None:
 
 
 def cluster_as_root(command: str, tmp_path: Path) -> None:
-    """Only events need root, and they are not executed."""
+    """Only events and the testbed need root. Their flags are checked; tests/test_deployments.py runs the testbed."""
+    if "--testbed" in command:
+        assert parse(shlex.split(command)[2:]).testbed
+        return
     assert "--event" in command
     cluster(command.removeprefix("sudo "), tmp_path)
 
@@ -158,6 +161,7 @@ KNOWN = {
     "./run-cluster.sh": cluster,
     "sudo ./run-cluster.sh": cluster_as_root,
     "./run-study.sh": study,
+    "sudo ./run-study.sh": lambda command, tmp_path: study(command.removeprefix("sudo "), tmp_path),
     **{f"./run-study.sh {name}": study_in_turns for name in ("compare", "stores", "knee")},
     "./run-study.sh durability": lambda *_: run("./run-study.sh", "durability", "--help"),
     "./test.sh": lambda *_: run("./test.sh", "--help"),
@@ -179,6 +183,7 @@ KNOWN = {
     "batchkv-admin": subcommand,
     "batchkv-admin user": lambda *_: run(PROGRAMS / "batchkv-admin", "user", "add", "--help"),
     "batchkv-admin --help": lambda *_: run(PROGRAMS / "batchkv-admin", "--help"),
+    "target/release/batchkv-bench counts": lambda command, tmp_path: subcommand(command.removeprefix("target/release/"), tmp_path),
     "target/release/batchkv-bench ceilings": lambda *_: run(PROGRAMS / "batchkv-bench", "--help"),
     ".venv/bin/python -m plots.report": lambda *_: run(
         ".venv/bin/python", "-m", "plots.report", "--help"

@@ -169,6 +169,18 @@ def test_a_run_over_ssh(fake: Launcher, nodes: Callable[[int], Nodes]) -> None:
     assert fake.processes() == [] and left_behind(fake) == []
 
 
+def test_colocated_programs_share_their_nodes_over_ssh(fake: Launcher, nodes: Callable[[int], Nodes]) -> None:
+    there = nodes(2)
+    for index in range(2):
+        script(there.bin(index) / "nproc", "echo 16")
+    done = fake.run("--colocate", *there.words())
+    assert (done.returncode, done.stderr) == (0, "")
+    for node in ("node0", "node1"):
+        arguments = json.loads((fake.latest / f"client-{node}" / "summary.json").read_text())["arguments"]
+        assert arguments[arguments.index("--threads") + 1] == "8" and (fake.latest / f"server-{node}.csv").exists()
+    assert fake.processes() == [] and left_behind(fake) == []
+
+
 def test_programs_are_copied_where_the_directory_is_not_shared(
     fake: Launcher, nodes: Callable[[int], Nodes]
 ) -> None:

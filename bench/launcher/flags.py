@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from bench.launcher.arguments import Config
 from bench.launcher.plan import flag_value, founding_flags
+from bench.launcher.testbeds import Testbed
 
 # The client's default value.
 WINDOW_SECS_DEFAULT = 30.0
@@ -35,11 +36,19 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
     if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit") for word in of_client):
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
-    if config.testbed and all(flag_value(of_client, flag) is None for flag in ("--tasks", "--numClients")):
-        of_client += ["--tasks", str(config.testbed.tasks)]
+    if config.testbed:
+        of_client += testbed_flags(config.testbed, of_client)
     if (config.colocate or config.testbed) and client_takes((*of_client, SHARES_MACHINE)):
         of_client.append(SHARES_MACHINE)
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
+
+
+def testbed_flags(testbed: Testbed, given: list[str]) -> list[str]:
+    """The clients' flags that suit a testbed's slow links, as far as the given ones leave them open."""
+    names = {"--" + word.lstrip("-").partition("=")[0] for word in given if word.startswith("-")}
+    tasks = testbed.dedup_tasks if "--dedup-answers" in names else testbed.tasks
+    words = [] if names & {"--tasks", "--numClients"} else ["--tasks", str(tasks)]
+    return words if "--warmup-secs" in names else [*words, "--warmup-secs", str(testbed.warmup_secs)]
 
 
 def server_flags(config: Config, servers: int) -> tuple[str, ...]:

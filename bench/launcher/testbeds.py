@@ -18,6 +18,8 @@ class Testbed:
     real_link_bits_per_sec: int  # in each direction
     scale: int
     tasks: int  # of each client: enough to keep the links full, and few enough for latencies of seconds
+    dedup_tasks: int  # the same with --dedup-answers, whose answers are shorter and vary more in length
+    warmup_secs: int  # longer than the latencies, so that the queues have filled
     slowdown: int  # the factor by which time limits grow, mostly for loading the records
 
     @property
@@ -25,4 +27,4 @@ class Testbed:
         return self.real_link_bits_per_sec // self.scale
 
 
-TESTBEDS = {"m510": Testbed("m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=4, slowdown=4)}
+TESTBEDS = {"m510": Testbed("m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, dedup_tasks=6, warmup_secs=10, slowdown=4)}

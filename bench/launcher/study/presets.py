@@ -14,6 +14,7 @@ from bench.launcher.study import course, tables
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.axes import Axes, Value, parse_axes
 from bench.launcher.study.plan import PLACING, Definition, Run, flag_names, key
+from bench.launcher.testbeds import TESTBEDS
 
 T = TypeVar("T")
 QUICK_RECORDS = 100_000
@@ -22,7 +23,7 @@ BATCH_SIZE_DEFAULT = 8192
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4
 # Queues take seconds to fill on a testbed. Until then the hottest server does not slow the others, and the rate is too high.
-TESTBED_WARMUP_SECS_MIN = 5
+TESTBED_WARMUP_SECS_MIN = max(testbed.warmup_secs for testbed in TESTBEDS.values())
 # The flag of run-cluster.sh for servers that run already.
 KUBERNETES = "--kubernetes"
 # The axes of each grid of a study, as they are typed. {quarter} and {half} are times within the measured window.

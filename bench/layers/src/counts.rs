@@ -4,6 +4,8 @@
 //! Each figure is the difference between a longer and a shorter run under callgrind, divided by the number of operations between
 //! them. So start-up, tables and the initial load cancel out. Callgrind sees only user code: the kernel's work for a socket is
 //! part of the ceilings' CPU time, not of these figures.
+//!
+//! The programs are also counted in the *spread* job: the standard job on eight servers with 128 partitions and repeated values.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +19,7 @@ use batchkv_cli::terminal::{complain, say};
 use clap::ValueEnum;
 use serde::Serialize;
 
-use crate::programs::{Programs, Server};
+use crate::programs::{Programs, Ran, Server};
 use crate::request_encoding::{Encoder, generate};
 
 /// The sizes of the simulated second-level cache, in KiB. It has 8 ways and lines of 64 bytes, as most have.
@@ -28,6 +30,32 @@ const PROOF: &str = "SkewSample::draw";
 const REQUESTS: [usize; 2] = [32, 160];
 /// The measured seconds of the shorter and of the longer run of a program.
 const SECS: [&str; 2] = ["2", "8"];
+
+/// The arrangement in which the programs are counted.
+#[derive(Debug, Clone, Copy)]
+struct Job {
+    /// The rows of client and servers.
+    names: [&'static str; 2],
+    servers: usize,
+    partitions: usize,
+    client_flags: &'static [&'static str],
+}
+
+const JOBS: [Job; 2] = [
+    Job {
+        names: ["client", "server"],
+        servers: 1,
+        partitions: 1,
+        client_flags: &[],
+    },
+    Job {
+        names: ["client, spread", "servers, spread"],
+        servers: 8,
+        partitions: 128,
+        // With more tasks the client would spend a whole run under callgrind on filling their buffers.
+        client_flags: &["--dedup-answers", "--tasks", "2"],
+    },
+];
 
 /// A layer that can run alone in this process.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -63,37 +91,86 @@ struct Counted {
 struct Row {
     layer: &'static str,
     instructions_per_op: f64,
-    /// The misses for each size in [`LEVEL_2_KIB`].
-    misses_per_op: [f64; LEVEL_2_KIB.len()],
+    /// The misses for each size in [`LEVEL_2_KIB`]; empty if no cache was simulated.
+    misses_per_op: Vec<f64>,
 }
 
-/// Counts every layer and prints the table.
-pub(crate) fn run() -> io::Result<()> {
+/// Counts every layer and prints the table. `with_misses`: whether caches are simulated, which takes ten times as long.
+pub(crate) fn run(with_misses: bool) -> io::Result<()> {
     let programs = Programs::find()?;
-    let out = programs.scratch("callgrind.out")?;
-    let valgrind = |level_2_kib| Valgrind {
+    let out = programs.scratch("callgrind")?;
+    let sizes = match with_misses {
+        true => LEVEL_2_KIB.map(Some).to_vec(),
+        false => vec![None],
+    };
+    let valgrind = |&level_2_kib| Valgrind {
         out: out.clone(),
         level_2_kib,
     };
-    let mut rows = Vec::new();
+    let valgrinds: Vec<Valgrind> = sizes.iter().map(valgrind).collect();
+    let (mut rows, mut commit) = (Vec::new(), String::new());
     for layer in Layer::value_variants() {
-        let count = |level| count_layer(&valgrind(level), *layer);
-        rows.push(row(layer.name(), count)?);
+        rows.push(row(layer.name(), &valgrinds, |it| count_layer(it, *layer))?);
     }
-    let server = Server::start(Command::new(programs.server()))?;
-    let client = Command::new(programs.client());
-    let loaded = programs.run(
-        client,
-        &server.address,
-        &["--warmup-secs", "0", "--secs", "1"],
-    )?;
-    let count = |level| count_client(&valgrind(level), &programs, &server);
-    rows.push(row("client", count)?);
-    drop(server);
-    let count = |level| count_server(&valgrind(level), &programs);
-    rows.push(row("server", count)?);
-    print(&rows, &loaded.commit);
+    for job in JOBS {
+        let servers = job.start(&programs, |_| Command::new(programs.server()))?;
+        commit = job
+            .run(
+                &programs,
+                Command::new(programs.client()),
+                &servers,
+                &["--secs", "1"],
+            )?
+            .commit;
+        let count = |it: &Valgrind| count_client(it, &programs, job, &servers);
+        rows.push(row(job.names[0], &valgrinds, count)?);
+        drop(servers);
+        let count = |it: &Valgrind| count_servers(it, &programs, job);
+        rows.push(row(job.names[1], &valgrinds, count)?);
+    }
+    print(&rows, &commit);
     Ok(())
+}
+
+impl Job {
+    /// Starts the servers, each by the `command` for its index.
+    fn start(
+        self,
+        programs: &Programs,
+        command: impl Fn(usize) -> Command,
+    ) -> io::Result<Vec<Server>> {
+        let mut deal = Command::new(programs.client());
+        let request = format!("{}:{}", self.servers, self.partitions);
+        let dealt = deal
+            .args(self.client_flags)
+            .args(["--deal", &request])
+            .output()?;
+        let assignment = String::from_utf8_lossy(&dealt.stdout);
+        let start = |index: usize| {
+            let mut command = command(index);
+            command.args([
+                "--server-index",
+                &index.to_string(),
+                "--assignment",
+                assignment.trim(),
+            ]);
+            command.args(["--servers", &self.servers.to_string()]);
+            Server::start(command)
+        };
+        (0..self.servers).map(start).collect()
+    }
+
+    fn run(
+        self,
+        programs: &Programs,
+        client: Command,
+        servers: &[Server],
+        flags: &[&str],
+    ) -> io::Result<Ran> {
+        let hosts: Vec<&str> = servers.iter().map(|it| it.address.as_str()).collect();
+        let flags = [self.client_flags, &["--warmup-secs", "0"], flags].concat();
+        programs.run_slowly(client, &hosts.join(","), &flags)
+    }
 }
 
 /// Runs one layer for `requests` requests: this is the process that callgrind observes.
@@ -120,26 +197,26 @@ pub(crate) fn run_layer(layer: Layer, requests_count: usize) {
 /// A layer's figures: the difference between the two runs that `count` makes, for each cache size.
 fn row(
     layer: &'static str,
-    mut count: impl FnMut(u32) -> io::Result<[Counted; 2]>,
+    valgrinds: &[Valgrind],
+    count: impl Fn(&Valgrind) -> io::Result<[Counted; 2]>,
 ) -> io::Result<Row> {
     let mut row = Row {
         layer,
         instructions_per_op: 0.0,
-        misses_per_op: [0.0; LEVEL_2_KIB.len()],
+        misses_per_op: Vec::new(),
     };
-    for (size, misses) in LEVEL_2_KIB.into_iter().zip(&mut row.misses_per_op) {
-        let [shorter, longer] = count(size)?;
+    for valgrind in valgrinds {
+        let [shorter, longer] = count(valgrind)?;
         if longer.operations <= shorter.operations {
             let text = "the longer run did no more than the shorter: something else keeps the machine busy";
             return Err(io::Error::other(text));
         }
         let more = longer - shorter;
         row.instructions_per_op = more.instructions as f64 / more.operations as f64;
-        *misses = more.misses as f64 / more.operations as f64;
-        complain(
-            "batchkv-bench",
-            format_args!("{layer}, {size} KiB: {more:?}"),
-        );
+        let misses = more.misses as f64 / more.operations as f64;
+        row.misses_per_op
+            .extend(valgrind.level_2_kib.map(|_| misses));
+        complain("batchkv-bench", format_args!("{layer}: {more:?}"));
     }
     Ok(row)
 }
@@ -148,66 +225,92 @@ fn count_layer(valgrind: &Valgrind, layer: Layer) -> io::Result<[Counted; 2]> {
     let own = std::env::current_exe()?;
     let count = |requests: usize| {
         let arguments = ["counts-layer", layer.name(), &requests.to_string()];
-        let status = valgrind.command(&own).args(arguments).status()?;
+        let status = valgrind.command(&own, 0).args(arguments).status()?;
         if !status.success() {
             return Err(io::Error::other(format!("valgrind ended with {status}")));
         }
-        valgrind.read((requests * OPERATIONS) as u64)
+        valgrind.read(1, (requests * OPERATIONS) as u64)
     };
     Ok([count(REQUESTS[0])?, count(REQUESTS[1])?])
 }
 
-/// Counts the client. Its server runs without callgrind and holds the records.
+/// Counts the client. Its servers run without callgrind and hold the records.
 fn count_client(
     valgrind: &Valgrind,
     programs: &Programs,
-    server: &Server,
+    job: Job,
+    servers: &[Server],
 ) -> io::Result<[Counted; 2]> {
     let count = |secs: &str| {
-        let client = valgrind.command(&programs.client());
-        let flags = ["--no-load", "--warmup-secs", "0", "--secs", secs];
-        let ran = programs.run_slowly(client, &server.address, &flags)?;
-        valgrind.read(ran.operations)
+        let client = valgrind.command(&programs.client(), 0);
+        let ran = job.run(programs, client, servers, &["--no-load", "--secs", secs])?;
+        valgrind.read(1, ran.operations)
     };
     Ok([count(SECS[0])?, count(SECS[1])?])
 }
 
-/// Counts the server. Its client runs without callgrind.
-fn count_server(valgrind: &Valgrind, programs: &Programs) -> io::Result<[Counted; 2]> {
+/// Counts the servers together. Their client runs without callgrind.
+fn count_servers(valgrind: &Valgrind, programs: &Programs, job: Job) -> io::Result<[Counted; 2]> {
     let count = |secs: &str| {
-        let mut server = Server::start(valgrind.command(&programs.server()))?;
-        let client = Command::new(programs.client());
-        let flags = ["--warmup-secs", "0", "--secs", secs];
-        let ran = programs.run_slowly(client, &server.address, &flags)?;
-        server.stop()?;
-        valgrind.read(ran.operations)
+        let mut servers = job.start(programs, |index| {
+            valgrind.command(&programs.server(), index)
+        })?;
+        let ran = job.run(
+            programs,
+            Command::new(programs.client()),
+            &servers,
+            &["--secs", secs],
+        )?;
+        servers.iter_mut().try_for_each(Server::stop)?;
+        valgrind.read(job.servers, ran.operations)
     };
     Ok([count(SECS[0])?, count(SECS[1])?])
 }
 
 /// Starts programs under callgrind.
 struct Valgrind {
+    /// Each process writes to this path, with its number as the extension.
     out: PathBuf,
-    level_2_kib: u32,
+    level_2_kib: Option<u32>,
 }
 
 impl Valgrind {
-    fn command(&self, program: &Path) -> Command {
+    fn command(&self, program: &Path, process: usize) -> Command {
         let mut command = Command::new("valgrind");
+        command.args(["--quiet", "--tool=callgrind"]);
+        if let Some(kib) = self.level_2_kib {
+            command.args(["--cache-sim=yes", &format!("--LL={},8,64", kib << 10)]);
+        }
         command
-            .args(["--quiet", "--tool=callgrind", "--cache-sim=yes"])
-            .arg(format!("--LL={},8,64", self.level_2_kib << 10))
-            .arg(format!("--callgrind-out-file={}", self.out.display()))
+            .arg(format!(
+                "--callgrind-out-file={}",
+                self.file(process).display()
+            ))
             .arg(program)
             .stdout(Stdio::null());
         command
     }
 
-    fn read(&self, operations: u64) -> io::Result<Counted> {
-        let text = std::fs::read_to_string(&self.out)?;
-        std::fs::remove_file(&self.out)?;
-        parse(&text, operations)
-            .ok_or_else(|| io::Error::other("callgrind's file has no events with their totals"))
+    fn file(&self, process: usize) -> PathBuf {
+        self.out.with_extension(process.to_string())
+    }
+
+    /// The sums of this many processes.
+    fn read(&self, processes: usize, operations: u64) -> io::Result<Counted> {
+        let mut sum = Counted {
+            operations,
+            instructions: 0,
+            misses: 0,
+        };
+        for file in (0..processes).map(|process| self.file(process)) {
+            let counted = parse(&std::fs::read_to_string(&file)?, operations).ok_or_else(|| {
+                io::Error::other("callgrind's file has no events with their totals")
+            })?;
+            std::fs::remove_file(&file)?;
+            sum.instructions += counted.instructions;
+            sum.misses += counted.misses;
+        }
+        Ok(sum)
     }
 }
 
@@ -227,7 +330,7 @@ fn parse(text: &str, operations: u64) -> Option<Counted> {
     Some(Counted {
         operations,
         instructions: sum("Ir")?,
-        misses: sum("ILmr")? + sum("DLmr")? + sum("DLmw")?,
+        misses: ["ILmr", "DLmr", "DLmw"].into_iter().filter_map(sum).sum(),
     })
 }
 
@@ -286,10 +389,11 @@ fn print(rows: &[Row], commit: &str) {
         "{:<24} {:>12} {}",
         "layer",
         "instructions",
-        sizes.join(" ")
+        sizes[..rows[0].misses_per_op.len()].join(" ")
     ));
     for row in rows {
-        let misses = row.misses_per_op.map(|misses| format!("{misses:>9.3}"));
+        let misses = row.misses_per_op.iter();
+        let misses: Vec<_> = misses.map(|misses| format!("{misses:>9.3}")).collect();
         let instructions = row.instructions_per_op;
         say(format_args!(
             "{:<24} {instructions:>12.1} {}",
@@ -314,7 +418,7 @@ mod tests {
         let proof = "fn=(2) SkewSample::draw\n1 5 4\ncfn=(1)\ncalls=1 2\n3 50 9\nfn=(1)\n+2 7\nfn=(2)\n+1 8\n\ntotals:";
         let counted = parse(&text.replace("totals:", proof), 10).expect("the file is whole");
         assert_eq!((counted.instructions, counted.misses), (87, 6));
-        assert!(parse("events: Ir\ntotals: 5\n", 10).is_none());
+        assert!(parse("events: Dr\ntotals: 5\n", 10).is_none());
         assert!(parse("", 10).is_none());
     }
 

@@ -46,7 +46,11 @@ enum Command {
         rounds: u16,
     },
     /// Instructions and simulated cache misses of every layer; needs valgrind
-    Counts,
+    Counts {
+        /// Count instructions alone, which takes two minutes
+        #[arg(long)]
+        no_misses: bool,
+    },
     /// Seconds for 100 to 1,000,000 puts, gets and deletes on disk, by engine, sync and batch size
     Durability(durability::Args),
     /// The process that `counts` starts under valgrind
@@ -84,7 +88,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> io::Result<()> {
     match command {
         Command::Ceilings { rounds } => ceilings::run(rounds.into()),
-        Command::Counts => counts::run(),
+        Command::Counts { no_misses } => counts::run(!no_misses),
         Command::Durability(args) => durability::run(&args),
         Command::CountsLayer { layer, requests } => {
             counts::run_layer(layer, requests);

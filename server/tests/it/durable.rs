@@ -9,6 +9,7 @@ use std::sync::{Arc, Barrier, Mutex, mpsc};
 
 use crate::common::running::{config, runtime};
 use crate::common::{Server, directory, wait_until};
+use batchkv_client::connect::{ConnectOptions, greet};
 use batchkv_client::{Batch, Client, Options, Outcome};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::durable::{Durability, SyncPolicy, run_durable};
@@ -484,4 +485,36 @@ fn a_directory_stays_with_its_engine() {
         code == Some(1) && said.contains("older than the log"),
         "{said}"
     );
+}
+
+#[test]
+fn a_directory_keeps_its_assignment_of_partitions() {
+    let (listed, modulo) = (directory("listed"), directory("modulo"));
+    let owners = |directory: &Path, more: &[&str]| {
+        let flags = ["--data-dir", directory.to_str().unwrap(), "--servers", "2"];
+        let server = Server::start(&[&flags, more].concat());
+        let address = server.address.to_string();
+        let greeting = runtime().block_on(greet(&address, &ConnectOptions::default()));
+        let owners = greeting.unwrap().map().assignment();
+        assert!(server.stop().0.success());
+        owners
+    };
+    let refusal = |directory: &Path, more: &[&str]| {
+        refused(directory, &[&["--servers", "2"], more].concat()).1
+    };
+    let (own, other) = (["--assignment", "1,0,0,0"], ["--assignment", "1,1,0,0"]);
+    assert_eq!(owners(&listed, &own), "1,0,0,0");
+    assert_eq!(owners(&listed, &[]), "1,0,0,0");
+    assert!(refusal(&listed, &other).contains("under the assignment 1,0,0,0"));
+    // Without the file the journal still knows a wrong assignment, and the right one restores the file.
+    std::fs::remove_file(listed.join("assignment")).unwrap();
+    for wrong in [&other[..], &[]] {
+        assert!(refusal(&listed, wrong).contains("under another assignment"));
+    }
+    owners(&listed, &own);
+    assert_eq!(owners(&listed, &[]), "1,0,0,0");
+
+    assert_eq!(owners(&modulo, &["--assignment", "0,1"]), "0,1");
+    assert!(!modulo.join("assignment").exists());
+    assert!(refusal(&modulo, &own).contains("under the assignment p mod N"));
 }

@@ -3,7 +3,7 @@
 
 use crate::common::cluster::{KEYS, check_all, is_whole, patient, until, write_until};
 use crate::common::running::runtime;
-use crate::common::{TIMEOUT, directory};
+use crate::common::{Server, TIMEOUT, directory};
 use batchkv_client::{Batch, Client, Outcome};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -180,5 +180,29 @@ fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails()
         until(first, "a whole released cluster", is_whole);
         let _members = roll(members);
         until(first, "a whole upgraded cluster", is_whole);
+    }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_released_server_opens_a_directory_only_if_its_assignment_is_p_mod_n() {
+    for (assignment, opens) in [("0,1", true), ("1,0", false)] {
+        let directory = directory(&format!("released-{assignment}"));
+        let flags = ["--data-dir", directory.to_str().unwrap(), "--servers", "2"];
+        Server::start(&[&flags[..], &["--assignment", assignment]].concat()).stop();
+        let mut old = Command::new(released());
+        let old = old.args(flags).args(["--listen", "127.0.0.1:0"]);
+        let mut old = old
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        BufReader::new(old.stdout.take().unwrap())
+            .read_line(&mut line)
+            .unwrap();
+        old.kill().unwrap();
+        old.wait().unwrap();
+        assert_eq!(line.starts_with("ready "), opens, "{assignment}");
     }
 }

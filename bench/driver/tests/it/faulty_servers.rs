@@ -126,6 +126,20 @@ fn damaged_values_are_found() {
 }
 
 #[test]
+fn references_hide_neither_damaged_nor_stale_values() {
+    caught(
+        Lie::DamagesValues,
+        "--dedup-answers",
+        &["checksum does not fit"],
+    );
+    caught(
+        Lie::FreezesTheHottest,
+        "--dedup-answers",
+        &["stale read of record"],
+    );
+}
+
+#[test]
 fn lost_keys_are_misses_that_cannot_be() {
     caught(Lie::LosesKeys, "", &["gets found nothing"]);
 }

@@ -420,6 +420,30 @@ fn other_programs_on_a_shared_machine_are_told_first() {
     assert!(summary.reasons[0].contains("used 1.7 of 2"), "{summary:?}");
 }
 
+#[test]
+fn a_server_and_its_client_are_one_machine_among_several() {
+    let run = Run::new("colocated");
+    for client in 0..2 {
+        let mut results = example(2, 3);
+        results
+            .summary
+            .flags
+            .insert("client".into(), format!("{client}/2"));
+        for (server, part) in results.summary.per_server.iter_mut().enumerate() {
+            part.told = Some(ServerReport {
+                on_client_machine: Some(server == client),
+                ..told()
+            });
+        }
+        run.write_client(client, &results);
+    }
+    let clients = read_clients(&run.0, &mut Vec::new()).unwrap();
+    let found = machines(&clients, &run.merge().summary);
+    // Each program uses one core.
+    let cores: Vec<f64> = found.iter().map(|it| it.own_cores).collect();
+    assert_eq!(cores, [2.0, 2.0]);
+}
+
 /// Servers that joined and left a cluster during the run.
 #[test]
 fn samples_of_servers_that_came_and_went_are_used() {

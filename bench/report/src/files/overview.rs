@@ -11,6 +11,8 @@ use crate::verdict::Verdict;
 const REASONS_MAX: usize = 6;
 /// If operations spend more than this part of their latency in the client, the latency says little about the servers.
 const QUEUED_MAX: f64 = 0.8;
+/// A client with more operations in progress has far more than keep the servers busy.
+const QUEUE_LONG: f64 = 200_000.0;
 
 /// Text in two columns. A line without a label continues the one before.
 pub(super) struct Lines(pub(super) String);
@@ -51,7 +53,7 @@ fn own_queue(summary: &Summary, lines: &mut Lines) {
         return;
     };
     let queued = (parts.fill.mean + parts.queue.mean) / total.mean;
-    if queued > QUEUED_MAX {
+    if queued > QUEUED_MAX && summary.in_progress_mean > QUEUE_LONG * f64::from(summary.clients) {
         let text = format!(
             "{:.0} % of it is the client's own queue of {} operations; fewer may reach the same rate with far less \
              latency: --tasks 8 --batch-size 1024",

@@ -76,6 +76,21 @@ mod tests {
     }
 
     #[test]
+    fn a_latency_that_is_mostly_the_clients_queue_is_called_so() {
+        let mut summary = example(1, 3).summary;
+        summary.offered = None;
+        summary.in_progress_mean = 2e6;
+        assert!(!report(&summary, false).contains("own queue"));
+        summary.latency_parts_us.as_mut().unwrap().queue.mean = 9_680.0;
+        summary.latency_us.as_mut().unwrap().mean = 10_000.0;
+        let text = report(&summary, false);
+        assert!(
+            text.contains("97 % of it is the client's own queue of 2,000,000"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn latencies_have_the_digits_that_count() {
         assert_eq!(
             [0.0424, 1.0, 41.26, 1234.5].map(shown),

@@ -5,8 +5,9 @@ use batchkv_protocol::limits::{
     FRAME_BYTES, FRAME_BYTES_MAX, KEY_BYTES_MAX, REQUEST_FRAME_BYTES, VALUE_BYTES_MAX,
 };
 use batchkv_protocol::{
-    Answer, AnswerFrame, AnswerWriter, Control, Malformed, Operation, PartitionMap, Position,
-    ReceiveBuffer, References, Refusal, RequestFrame, RequestWriter, SendBuffer, ValueDedup, frame,
+    Answer, AnswerFrame, AnswerSink as _, AnswerWriter, Control, Malformed, Operation,
+    PartitionMap, Position, ReceiveBuffer, References, Refusal, RequestFrame, RequestWriter,
+    SendBuffer, ValueDedup, frame,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -199,6 +200,9 @@ proptest! {
         let mut writer = AnswerWriter::begin(&mut out, 1).referring(Some(&mut seen));
         for (number, get) in gets.iter().enumerate() {
             let position = Position { group: 0, operation: number as u32 };
+            if number > 0 && gets[number - 1] == *get && writer.repeat(position) {
+                continue;
+            }
             while !writer.answer(position, Answer::Value(&value(get))) {
                 writer.finish(false);
                 writer = AnswerWriter::begin(&mut out, 1).referring(Some(&mut seen));
@@ -211,8 +215,17 @@ proptest! {
             prop_assert!(body.len() + 4 <= FRAME_BYTES);
             let mut answers = AnswerFrame::parse(body).unwrap();
             while answers.next_piece().unwrap().is_some() {
-                while let Some(answer) = answers.next_answer().unwrap() {
+                while let before = answers && let Some(answer) = answers.next_answer().unwrap() {
                     let Answer::Value(value) = answer else { panic!("{answer:?}") };
+                    // The fast path finds every reference to a short value, and ends in the same state.
+                    let is_short_reference = answers.references != before.references && bytes <= 250;
+                    prop_assert_eq!(before.next_short_reference(), is_short_reference.then_some(value));
+                    if is_short_reference {
+                        let mut fast = before;
+                        prop_assert!(fast.next_refers_to(value) && !fast.next_refers_to(&value[1..]));
+                        fast.take_short_reference(value);
+                        prop_assert_eq!((fast.references, fast.next_short_value()), (answers.references, answers.next_short_value()));
+                    }
                     read.push(value.to_vec());
                 }
             }

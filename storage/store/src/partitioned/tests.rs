@@ -60,7 +60,7 @@ fn a_locator_that_leads_nowhere_is_no_harm() {
         let content = (key.word, Locator::new(Some(block), 1000, &key));
         bucket::push(&store.slab, 0, lookup.head, content).unwrap();
         drop(guard);
-        store.stage(&[placed], &mut [None; WINDOW_OPERATIONS]);
+        store.stage([placed].iter(), &mut [None; WINDOW_OPERATIONS]);
     }
 }
 

@@ -118,7 +118,7 @@ impl Partitioned {
     /// The first and the second stage. Nothing here waits for another thread.
     // Inlined into `apply` for each type of answer sink: a call would cost a tenth of the server's throughput.
     #[inline(always)]
-    fn stage<'s, 'k: 'w, 'w>(
+    pub(super) fn stage<'s, 'k: 'w, 'w>(
         &'s self,
         operations: impl Iterator<Item = &'w WindowOperation<'k>>,
         hints: &mut [Option<Hint<'s, 'k>>; WINDOW_OPERATIONS],

@@ -3,7 +3,7 @@
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, Refusal, SendBuffer,
-    key_placement,
+    ValueDedup, key_placement,
 };
 use batchkv_store::{Engine, Exportable, WindowOperation};
 
@@ -44,6 +44,8 @@ pub(crate) fn key_bytes_max(engine: &impl Exportable) -> usize {
 pub(crate) struct Session<'e, E> {
     pub(crate) engine: &'e E,
     pub(crate) counters: Counters,
+    /// Present if repeated values are answered by references.
+    pub(crate) seen: Option<ValueDedup>,
     buffer: SendBuffer,
 }
 
@@ -52,6 +54,7 @@ impl<'e, E: Engine> Session<'e, E> {
         Self {
             engine,
             counters: Counters::default(),
+            seen: None,
             buffer: SendBuffer::default(),
         }
     }
@@ -59,7 +62,7 @@ impl<'e, E: Engine> Session<'e, E> {
     /// Applies one window, and returns the answers that fitted into one frame.
     pub(crate) fn apply(&mut self, operations: &[Operation<'_>]) -> Vec<Answered> {
         let window: Vec<_> = (0u32..).zip(operations).map(place).collect();
-        let mut answers = AnswerWriter::begin(&mut self.buffer, 1);
+        let mut answers = AnswerWriter::begin(&mut self.buffer, 1).referring(self.seen.as_mut());
         let applied = self.engine.apply(&window, &mut answers, &mut self.counters);
         answers.finish(true);
         let answered = read_frame(&self.buffer.pending()[4..]);

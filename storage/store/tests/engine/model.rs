@@ -1,7 +1,7 @@
 //! Random windows, compared with a simple map as the model.
 
 use crate::harness::{Answered, PARTITIONS, Session, delete, get, put};
-use batchkv_protocol::Operation;
+use batchkv_protocol::{Operation, ValueDedup};
 use batchkv_store::{Dashmap, Engine, Partitioned};
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
@@ -24,9 +24,10 @@ fn operation() -> impl Strategy<Value = Owned> {
     (any::<u8>(), key(), value_bytes)
 }
 
-fn check<E: Engine>(engine: &E, windows: &[Vec<Owned>]) {
+fn check<E: Engine>(engine: &E, windows: &[Vec<Owned>], seen: Option<ValueDedup>) {
     let mut model: BTreeMap<&[u8], Vec<u8>> = BTreeMap::new();
     let mut session = Session::new(engine);
+    session.seen = seen;
     for (number, window) in windows.iter().enumerate() {
         let content = vec![number as u8; 6000];
         let operations: Vec<Operation<'_>> = window
@@ -63,12 +64,24 @@ proptest! {
 
     #[test]
     fn engines_agree_with_a_plain_map(windows in vec(vec(operation(), 1..70), 1..20)) {
-        check(&Dashmap::new(PARTITIONS, None), &windows);
-        check(&Partitioned::new(PARTITIONS, None), &windows);
+        check(&Dashmap::new(PARTITIONS, None), &windows, None);
+        check(&Partitioned::new(PARTITIONS, None), &windows, None);
         // The engine on disk is slow, so it runs only a quarter of the cases.
         #[cfg(feature = "lsm")]
         if windows.len() % 4 == 0 {
-            check(&crate::lsm::Settling::new(), &windows);
+            check(&crate::lsm::Settling::new(), &windows, None);
         }
+    }
+
+    /// Runs of operations on one key, mostly gets, as the driver sends them. Keys of zeros differ only in their lengths.
+    #[test]
+    fn references_change_no_answer(windows in vec(vec((key(), vec(operation(), 1..90)), 1..6), 1..12)) {
+        let run = |(key, operations): (Vec<u8>, Vec<Owned>)| {
+            let key: Vec<u8> = key.iter().map(|byte| byte % 2).collect();
+            let kind = |kind: u8| if kind < 200 { 0 } else { kind };
+            operations.into_iter().map(move |(it, _, value_bytes)| (kind(it), key.clone(), value_bytes))
+        };
+        let windows: Vec<Vec<Owned>> = windows.into_iter().map(|runs| runs.into_iter().flat_map(run).collect()).collect();
+        check(&Partitioned::new(PARTITIONS, None), &windows, Some(ValueDedup::default()));
     }
 }
