@@ -146,7 +146,9 @@ fn faulty(server: &str, fault: Fault) -> String {
     proxy(server, move |mut frame, mut to| {
         if fault.fits(&frame) {
             let number = memory.seen.fetch_add(1, Ordering::Relaxed) + 1;
-            if fault == Fault::DelaysAnswers || number.is_multiple_of(CHANGED_ONE_IN) {
+            // Two values of the same key may be equal, and swapping them is no fault.
+            let is_always = matches!(fault, Fault::DelaysAnswers | Fault::SwapsAnswers);
+            if is_always || number.is_multiple_of(CHANGED_ONE_IN) {
                 frame = fault.change(frame, &memory)?;
             }
         }
