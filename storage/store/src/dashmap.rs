@@ -147,8 +147,12 @@ impl Engine for Dashmap {
     fn usage(&self) -> Usage {
         Usage {
             records: self.maps.iter().map(|map| map.len() as u64).sum(),
-            memory_bytes: self.memory_bytes.load(Relaxed),
+            memory_bytes: self.live_bytes(),
         }
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.memory_bytes.load(Relaxed)
     }
 }
 

@@ -50,6 +50,12 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Counts the records and the memory; exact while no operation is being applied.
     fn usage(&self) -> Usage;
+
+    /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records. It
+    /// falls with every delete. The call is cheap enough for every window that writes.
+    fn live_bytes(&self) -> u64 {
+        self.usage().memory_bytes
+    }
 }
 
 /// An engine whose partitions can be moved and saved while it serves.
