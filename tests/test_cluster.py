@@ -225,7 +225,9 @@ def test_a_client_waits_for_servers_that_are_starting() -> None:
                 subprocess.Popen(put, stdout=subprocess.PIPE, text=True) as client,
                 subprocess.Popen([*start, hosts[1]]) as other,
             ):
-                assert client.communicate(timeout=RUN_SECS_MAX)[0] == "stored\n"
-                other.kill()
+                try:
+                    assert client.communicate(timeout=RUN_SECS_MAX)[0] == "stored\n"
+                finally:
+                    other.kill()
         finally:
             alone.kill()

@@ -63,6 +63,9 @@ pub struct Observer {
     pub(crate) stats: Arc<Stats>,
     pub(crate) usage: Arc<dyn Fn() -> Usage + Send + Sync>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) is_memory_full: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// The full servers of the server's cluster, if it is in one.
+    pub(crate) full_servers: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
     /// The status of the server's cluster, if it is in one.
     pub(crate) cluster: Option<ClusterStatusFn>,
     /// Whether the server has all the data that it is to hold. `None`: as soon as it serves.
@@ -77,6 +80,18 @@ impl Observer {
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterStatus> {
         self.cluster.as_ref().and_then(|look| look())
+    }
+
+    /// Whether the server's own memory is so full that it refuses puts, or at least the longest ones.
+    #[must_use]
+    pub fn is_memory_full(&self) -> bool {
+        (self.is_memory_full)()
+    }
+
+    /// The ids of the servers in the server's cluster whose memory is full. `None` if the server is in no cluster.
+    #[must_use]
+    pub fn full_servers(&self) -> Option<Vec<u64>> {
+        self.full_servers.as_ref().map(|look| look())
     }
 
     /// Whether the server has caught up since its start with all the data that it holds. Another server may be stopped

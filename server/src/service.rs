@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use batchkv_protocol::Status;
-use batchkv_store::{Engine, Exportable};
+use batchkv_store::{Engine, Exportable, memory_limit};
 use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
@@ -50,6 +50,8 @@ struct InMemory;
 impl Service for InMemory {
     type Totals = Snapshot;
     type Error = io::Error;
+
+    const ADMITS_PUTS: bool = false;
 
     fn run(self, startup: Startup<'_>) -> Server<'_, Self> {
         startup.start(self)
@@ -113,6 +115,12 @@ pub async fn serve_with<X: Executor>(
             Arc::new(move || executor.usage())
         },
         budget: budget.clone(),
+        is_memory_full: {
+            let (executor, max_bytes) = (executor.clone(), config.max_memory_bytes);
+            let is_full = move |max| memory_limit::is_full(executor.room_bytes(max), max);
+            Arc::new(move || max_bytes.is_some_and(&is_full))
+        },
+        full_servers: None,
         cluster: None,
         is_ready: None,
     };

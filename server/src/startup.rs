@@ -11,7 +11,7 @@ use std::io;
 use std::path::Path;
 use std::pin::Pin;
 
-use batchkv_store::{Dashmap, Exportable, Partitioned};
+use batchkv_store::{Dashmap, Exportable, Partitioned, memory_limit};
 
 use crate::config::{Config, EngineKind};
 use crate::handle::Handle;
@@ -36,6 +36,9 @@ pub(crate) struct Startup<'a> {
 pub(crate) trait Service: Sized + 'static {
     type Totals;
     type Error: From<io::Error>;
+
+    /// Whether the executor admits puts before it logs them. The engine must then apply every put that it gets.
+    const ADMITS_PUTS: bool = true;
 
     /// Calls [`Startup::start`]. This function has no type parameters, so the sessions over all engines are compiled once, in
     /// this crate, and not in each program and test that starts a server.
@@ -77,7 +80,10 @@ impl<'a> Startup<'a> {
 
     /// Runs `service` over the configured engine.
     pub(crate) fn start<S: Service>(self, service: S) -> Server<'a, S> {
-        let max = self.config.max_memory_bytes;
+        let max = match S::ADMITS_PUTS {
+            true => memory_limit::engine_limit(self.config.max_memory_bytes),
+            false => self.config.max_memory_bytes,
+        };
         match self.config.engine {
             EngineKind::Partitioned => {
                 Box::pin(service.serve(self, move |partitions| Partitioned::new(partitions, max)))

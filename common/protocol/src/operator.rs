@@ -122,6 +122,8 @@ pub enum OperatorRequest {
     },
     /// To be told which other clusters this server has met where it looked for its own.
     OtherClusters,
+    /// Get the servers whose memory is full. A server that is older than this request closes the connection.
+    FullServers,
 }
 
 /// The answer to an operator's request.
@@ -162,6 +164,8 @@ pub enum OperatorAnswer {
     },
     /// Servers of other clusters.
     OtherClusters(Vec<OtherCluster>),
+    /// The node ids of servers whose memory is full.
+    FullServers(Vec<u64>),
 }
 
 /// A server of another cluster, at an address where one of this cluster was looked for.
@@ -341,7 +345,8 @@ impl OperatorAnswer {
             | Self::Marked { .. }
             | Self::Digest(_)
             | Self::Snapshot { .. }
-            | Self::Chunk { .. } => true,
+            | Self::Chunk { .. }
+            | Self::FullServers(_) => true,
             Self::Refused { reason } => reason.len() <= ERROR_TEXT_BYTES_MAX,
             Self::NotHere { address } => is_address(address),
             Self::OtherClusters(others) => others.iter().all(|other| is_address(&other.address)),

@@ -17,7 +17,7 @@
 //! - recovery after data loss: [`incarnation`] (how a recreated partition differs from the lost one);
 //! - a move: [`directory`] (the cluster's agreed configuration), [`placement`] (which server should hold which
 //!   partition), [`controller`] (the next membership change), [`replica::snapshot`] (the copied data);
-//! - published state: [`mod@ownership`] for clients, [`gossip`] between servers;
+//! - published state: [`mod@ownership`] for clients, [`gossip`] and [`announcement`] between servers;
 //! - a server: [`node`], which connects all of these.
 //!
 //! Almost all of it is plain synchronous code on bytes and values. Only [`state_machines`], which consensus calls, and
@@ -25,6 +25,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod announcement;
 pub mod client_sessions;
 mod codec;
 pub mod controller;

@@ -48,6 +48,10 @@ pub enum Mutant {
     EarlyDeletion,
     /// A server that counts as dead is removed while groups still have it as a member, and is not notified.
     DroppedInSilence,
+    /// A leader admits puts by its own memory alone.
+    OthersRoomIgnored,
+    /// A leader admits puts as if no other were waiting to be applied.
+    PutsInFlightIgnored,
 }
 
 thread_local! {

@@ -10,7 +10,11 @@ use serde_json::{Value, json};
 use crate::text_output::{cluster_id, state};
 
 /// The status as indented JSON. Node ids stay numbers; an unknown number is null.
-pub(crate) fn status(status: &ClusterStatus, other_clusters: &[OtherCluster]) -> String {
+pub(crate) fn status(
+    status: &ClusterStatus,
+    other_clusters: &[OtherCluster],
+    full_servers: &[u64],
+) -> String {
     let others = other_clusters.iter();
     let other =
         |it: &OtherCluster| json!({"address": it.address, "cluster": cluster_id(it.cluster)});
@@ -26,6 +30,7 @@ pub(crate) fn status(status: &ClusterStatus, other_clusters: &[OtherCluster]) ->
         "directory": group(&status.directory),
         "servers": servers,
         "partitions": partitions,
+        "full_servers": full_servers,
         "other_clusters": others.map(other).collect::<Vec<_>>(),
     });
     format!("{whole:#}")

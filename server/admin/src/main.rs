@@ -158,9 +158,16 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
         }
     };
     let others = other_clusters(&status);
+    // A server that is older than the question knows of none.
+    let full = match admin_connection::to_any(hosts)
+        .and_then(|mut link| link.ask(OperatorRequest::FullServers))
+    {
+        Ok(OperatorAnswer::FullServers(full)) => full,
+        _ => Vec::new(),
+    };
     Ok(match json {
-        true => json_output::status(&status, &others),
-        false => text_output::status(&status, &others),
+        true => json_output::status(&status, &others, &full),
+        false => text_output::status(&status, &others, &full),
     })
 }
 

@@ -7,7 +7,11 @@ use batchkv_protocol::operator::{
 };
 
 /// The status as lines.
-pub(crate) fn status(status: &ClusterStatus, other_clusters: &[OtherCluster]) -> String {
+pub(crate) fn status(
+    status: &ClusterStatus,
+    other_clusters: &[OtherCluster],
+    full_servers: &[u64],
+) -> String {
     let other = |it: &OtherCluster| {
         format!(
             "\ntwo clusters: {} belongs to cluster {}; stop the unwanted one, and start its servers with --join and \
@@ -23,13 +27,14 @@ pub(crate) fn status(status: &ClusterStatus, other_clusters: &[OtherCluster]) ->
     let health = status.health();
     [
         format!(
-            "cluster {}: {} of each of {}, {}\nnow: {}{}{}",
+            "cluster {}: {} of each of {}, {}\nnow: {}{}{}{}",
             cluster_id(status.cluster),
             counted(status.replicas.into(), "replica"),
             counted(status.partitions.len() as u64, "partition"),
-            missing(&health, status.moves_paused),
+            missing(&health, full_servers.len(), status.moves_paused),
             under_way(&health),
             lost(status),
+            full(full_servers),
             other_clusters.iter().map(other).collect::<String>(),
         ),
         format!(
@@ -69,12 +74,13 @@ pub(crate) fn state(state: ServerState) -> &'static str {
 }
 
 /// Describes the faults that will not end by themselves soon.
-fn missing(health: &Health, moves_paused: bool) -> String {
+fn missing(health: &Health, full_servers: usize, moves_paused: bool) -> String {
     let faults = [
         (health.leaderless, "partition", "without a leader"),
         (health.missing, "replica", "missing"),
         (health.stopped, "replica", "stopped by a fault"),
         (health.silent, "server", "silent"),
+        (full_servers as u64, "server", "full"),
     ];
     let paused = moves_paused.then(|| "moves are paused".to_owned());
     let faults: Vec<_> = listed(faults).into_iter().chain(paused).collect();
@@ -101,6 +107,19 @@ fn lost(status: &ClusterStatus) -> String {
         "\nmajority lost: {names}. Restart or reconnect the missing servers; if their data is gone, `{order} \
          --accept-data-loss` continues with the data of the remaining servers"
     )
+}
+
+/// Names the servers whose memory is full, and the cures.
+fn full(servers: &[u64]) -> String {
+    let ids: Vec<_> = servers.iter().map(u64::to_string).collect();
+    match ids.is_empty() {
+        true => String::new(),
+        false => format!(
+            "\nmemory full: server {}. Their partitions refuse puts, and serve reads and deletes; delete records, add servers, \
+             or raise --max-memory",
+            ids.join(", ")
+        ),
+    }
 }
 
 /// Describes the background work of the cluster.

@@ -211,6 +211,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Number of records and memory in use.
     fn usage(&self) -> Usage;
 
+    /// The bytes that puts may still take, if the server's limit is `max_bytes`.
+    fn room_bytes(&self, max_bytes: u64) -> u64 {
+        max_bytes.saturating_sub(self.usage().memory_bytes)
+    }
+
     /// Decides when answers may be sent, if they have to wait.
     #[inline]
     fn commit_wait(&self) -> Option<&dyn CommitWait> {

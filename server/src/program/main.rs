@@ -262,10 +262,7 @@ impl ProbeState {
     }
 
     fn metrics(&self, access: &AccessControl) -> Vec<batchkv_telemetry::metrics::Metric> {
-        let metrics = self.observer.get().map(|observer| {
-            let cluster = observer.cluster().map(|status| status.health());
-            metrics(&observer.snapshot(), cluster, access)
-        });
+        let metrics = self.observer.get().map(|it| metrics(it, access));
         metrics.unwrap_or_default()
     }
 }

@@ -4,20 +4,32 @@ use std::time::Duration;
 
 use batchkv_protocol::health::Health;
 use batchkv_security::AccessControl;
+use batchkv_server::Observer;
 use batchkv_server::stats::{CloseReason, SERVICE_BUCKETS, ServiceTimes, Snapshot};
 use batchkv_telemetry::kernel_counters::process_memory_bytes;
 use batchkv_telemetry::metrics::{Durations, Metric, Value};
 
-/// All metrics at one moment. `cluster` is the health of the server's cluster, if it is in one.
-pub(crate) fn metrics(
-    now: &Snapshot,
-    cluster: Option<Health>,
-    access: &AccessControl,
-) -> Vec<Metric> {
+/// All metrics of a server at this moment.
+pub(crate) fn metrics(observer: &Observer, access: &AccessControl) -> Vec<Metric> {
+    let now = &observer.snapshot();
+    let cluster = observer.cluster().map(|status| status.health());
     let mut metrics = of_operations(now);
     metrics.extend(cluster.iter().flat_map(of_the_cluster));
+    metrics.extend(observer.full_servers().map(|full| {
+        let help = "Servers whose memory is full: their partitions refuse puts";
+        metric(
+            "batchkv_cluster_full_servers",
+            help,
+            Value::Gauge(full.len() as u64),
+        )
+    }));
     metrics.extend(of_connections(now));
     metrics.extend(of_the_store(now));
+    metrics.push(metric(
+        "batchkv_server_memory_full",
+        "1 while the server's memory is so full that it refuses puts, or at least the longest ones",
+        Value::Gauge(observer.is_memory_full().into()),
+    ));
     metrics.extend(of_access(access));
     metrics
 }

@@ -191,7 +191,9 @@ impl Report {
                 Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {}
             }
-            self.second(&observer.snapshot());
+            let now = observer.snapshot();
+            self.report_memory(observer, &now);
+            self.second(&now);
             // Periods that were missed are skipped; the next report keeps to the original schedule.
             while next <= Instant::now() {
                 next += PERIOD;
@@ -211,16 +213,30 @@ impl Report {
                 rate(done.executed())
             ));
         }
-        if now.out_of_memory() > 0 && !self.is_memory_short {
-            self.is_memory_short = true;
-            let bytes = now.usage.memory_bytes;
-            complain(format_args!(
-                "puts are refused: the store's memory is used up ({bytes} bytes, see --max-memory)"
-            ));
-        }
         self.last = *now;
         self.last_time = Instant::now();
         self.row(now);
+    }
+
+    /// Reports when the store becomes full, and when it has room again.
+    fn report_memory(&mut self, observer: &Observer, now: &Snapshot) {
+        let full_servers = observer.full_servers().unwrap_or_default();
+        let has_refused = now.out_of_memory() > self.last.out_of_memory();
+        let is_full = has_refused || observer.is_memory_full() || !full_servers.is_empty();
+        let which = match &full_servers[..] {
+            [] => format!("the store is full with {} bytes", now.usage.memory_bytes),
+            ids => format!("the memory of the servers {ids:?} is full"),
+        };
+        match (
+            std::mem::replace(&mut self.is_memory_short, is_full),
+            is_full,
+        ) {
+            (false, true) => complain(format_args!(
+                "{which}: puts are refused, reads and deletes continue; delete records, add servers, or raise --max-memory"
+            )),
+            (true, false) => complain("the store has room for puts again"),
+            _ => {}
+        }
     }
 
     /// Prints the totals and writes the last row.

@@ -288,6 +288,8 @@ impl Worker {
                 Outcome::Refused(Refusal::VersionMismatch { found }),
             ) if version != ANY_VERSION && found != version => {}
             (_, Outcome::Refused(reason)) if reason.passes() => {}
+            (Shared::Put { .. } | Shared::PutIf { .. }, Outcome::Refused(Refusal::OutOfMemory))
+                if world.has_memory_limits => {}
             // A full disk has room again later.
             (_, Outcome::Refused(Refusal::DiskFull)) if world.has_disks => {}
             _ => {

@@ -18,6 +18,8 @@
 //! newest writes, and nothing else. In the other seeds a majority of every group lives at all times and has never lost
 //! its state. The guarantees hold only then.
 //!
+//! In some seeds servers have memory limits, and a client of [`full_store`] fills them.
+//!
 //! [`partition_moves`] injects faults into each step of a partition's move.
 
 #![expect(
@@ -29,6 +31,7 @@ mod clients;
 mod fault_schedule;
 mod final_state;
 mod founding;
+mod full_store;
 mod large_values;
 mod membership;
 mod mutants;

@@ -101,6 +101,7 @@ mod tests {
         machines: Some(5),
         sync: None,
         replicas: 5,
+        has_memory_limits: false,
     };
 
     /// The old leader reaches only one of three servers that reach each other. The fifth server is cut off.

@@ -88,6 +88,7 @@ mod tests {
         machines: Some(3),
         sync: Some(SyncPolicy::None),
         replicas: 3,
+        has_memory_limits: false,
     };
     /// Number of seeds. Only some of them meet the conditions of a scenario.
     const SEEDS: u64 = 24;

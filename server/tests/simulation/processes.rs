@@ -131,8 +131,18 @@ impl SimCluster {
                 };
                 let durability = self.has_disks.then(|| durability(disk(number)));
                 let machine = number as u64;
-                let started =
-                    Server::start(reached, machine, entry.clone(), self.read_by, durability).await;
+                let limit = self
+                    .has_memory_limits
+                    .then(|| crate::full_store::limit_bytes(number));
+                let started = Server::start(
+                    reached,
+                    machine,
+                    entry.clone(),
+                    self.read_by,
+                    durability,
+                    limit,
+                )
+                .await;
                 if !started.as_ref().is_err_and(StartError::is_transient) {
                     return started;
                 }

@@ -22,6 +22,7 @@ use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_simulation::net::{Listener, Stream};
 use batchkv_simulation::{below, up_to};
 use batchkv_store::Dashmap;
+use batchkv_store::memory_limit::engine_limit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -84,6 +85,7 @@ impl Server {
         entry: JoinMode,
         read_by: LeaderCheck,
         durability: Option<Durability>,
+        max_memory_bytes: Option<u64>,
     ) -> Result<Self, StartError> {
         let settings = NodeSettings {
             address: reached.address,
@@ -101,12 +103,18 @@ impl Server {
             durability,
             notice: Arc::new(drop),
         };
-        let store = |partitions| Dashmap::new(partitions, None);
+        let store = move |partitions| Dashmap::new(partitions, engine_limit(max_memory_bytes));
         let member = Arc::new(Member::start(settings, store).await?);
         let (server_index, map) = member.first_map()?;
         let map = Arc::new(SharedMap::new(&map, member.servers()));
         member.set_ownership_listener(map.clone());
-        let executor = ReplicatedExecutor::new(&member, map.clone(), server_index, read_by, None);
+        let executor = ReplicatedExecutor::new(
+            &member,
+            map.clone(),
+            server_index,
+            read_by,
+            max_memory_bytes,
+        );
         let service = Rc::new(Service {
             executor,
             identity: Arc::new(ServerIdentity {

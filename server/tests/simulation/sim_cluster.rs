@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::operation_history::OperationHistory;
 use crate::server::Server;
-use crate::{clients, fault_schedule, final_state, processes};
+use crate::{clients, fault_schedule, final_state, full_store, processes};
 
 pub(crate) const PARTITIONS: u32 = 2;
 /// Replicas of the directory, and of each partition unless a world sets another number.
@@ -93,6 +93,7 @@ pub(crate) struct SimCluster {
     pub(crate) ended: Cell<bool>,
     /// Whether servers store their data on disks, and return as the same members.
     pub(crate) has_disks: bool,
+    pub(crate) has_memory_limits: bool,
     /// Number of replicas of each partition.
     pub(crate) replicas: Cell<u32>,
     pub(crate) read_by: LeaderCheck,
@@ -110,6 +111,7 @@ pub(crate) struct Setup {
     pub(crate) sync: Option<SyncPolicy>,
     /// Number of replicas of each partition.
     pub(crate) replicas: u32,
+    pub(crate) has_memory_limits: bool,
 }
 
 impl Setup {
@@ -132,6 +134,7 @@ impl Setup {
             machines,
             sync,
             replicas,
+            has_memory_limits: matches!(seed % 16, 2 | 13 | 14),
         }
     }
 }
@@ -153,6 +156,7 @@ pub(crate) fn run_as(
         machines,
         sync: has_disks.then_some(SyncPolicy::Always),
         replicas: REPLICAS,
+        has_memory_limits: false,
     };
     run_in(seed, mutant, setup, live)
 }
@@ -187,7 +191,10 @@ pub(crate) fn run_in(
 
 async fn live(world: &Rc<SimCluster>) -> Result<(), String> {
     world.found().await?;
-    let clients = clients::start(world);
+    let mut clients = clients::start(world);
+    if world.has_memory_limits {
+        clients.push(world.spawn(full_store::fill_and_empty));
+    }
     fault_schedule::play(world).await?;
     world.mend();
     world.ended.set(true);
@@ -227,6 +234,7 @@ impl SimCluster {
             book: RefCell::default(),
             ended: Cell::new(false),
             has_disks: setup.sync.is_some(),
+            has_memory_limits: setup.has_memory_limits,
             replicas: Cell::new(setup.replicas),
             read_by,
             outages: RefCell::default(),

@@ -13,6 +13,7 @@ mod dashmap;
 mod engine;
 #[cfg(feature = "lsm")]
 mod lsm;
+pub mod memory_limit;
 mod partitioned;
 #[cfg_attr(feature = "loom", path = "system_loom.rs")]
 mod system;

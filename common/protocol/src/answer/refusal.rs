@@ -11,7 +11,7 @@ pub(crate) const VERSION_MISMATCH: u8 = 9;
 /// [`Unsettled`](Self::Unsettled).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The put needs more memory than the server may use.
+    /// The put needs more memory than the server, or a replica of its partition, may use.
     #[error("the server's memory limit is reached")]
     OutOfMemory,
     /// The group has a flag that this server does not know.

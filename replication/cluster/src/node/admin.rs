@@ -36,6 +36,9 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
                 let other = |(address, cluster)| OtherCluster { address, cluster };
                 return OperatorAnswer::OtherClusters(others.map(other).collect());
             }
+            OperatorRequest::FullServers => {
+                return OperatorAnswer::FullServers(self.full_servers());
+            }
             OperatorRequest::Rebalance => {
                 self.shared.transferred.lock().clear();
                 return OperatorAnswer::Done;

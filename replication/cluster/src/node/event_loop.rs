@@ -5,6 +5,7 @@ use super::events::Events;
 use super::reconcile::{Action, DirectoryChange};
 use super::shared::{EndReason, NodeShared, REPLACED};
 use super::{directory_recovery, group_start};
+use crate::announcement::Announcement;
 use crate::controller::MembershipStep;
 use crate::directory::{Command, Directory, ServerRecord};
 use crate::gossip::{GossipMessage, LeaderReport, LocalReplica};
@@ -29,6 +30,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Interval between heartbeats, and between reconciliations.
 const HEARTBEAT_TIME: Duration = Duration::from_millis(100);
+/// Interval between announcements of a server without a memory limit. With a limit, each heartbeat has one.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(1);
 /// A server that was inactive for this long was suspended. It cannot tell which servers were silent meanwhile.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Timeout of one membership change.
@@ -40,6 +43,7 @@ const DIRECTORY: u32 = u32::MAX;
 pub(super) struct EventLoop<E: Exportable, P: ProposalContext> {
     shared: Arc<NodeShared<E, P>>,
     last_reconciled: Duration,
+    next_announcement: Duration,
     /// The version of the directory whose servers were last published.
     published_version: u64,
     /// Groups that an action is already running for.
@@ -57,6 +61,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         Self {
             shared,
             last_reconciled: Duration::ZERO,
+            next_announcement: Duration::ZERO,
             published_version: 0,
             busy: Arc::default(),
             bootstrapped,
@@ -124,6 +129,9 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
 
     fn receive(&self, from: u64, message: &[u8]) {
         let shared = &self.shared;
+        if let Some(announcement) = Announcement::decode(message) {
+            return shared.room.receive(from, announcement);
+        }
         let Ok(message) = GossipMessage::decode(message) else {
             // The sender runs another version of the program. It is alive, and still leads its groups.
             return shared.peers.lock().hear_noise(from, self.now());
@@ -189,6 +197,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let pause = now.saturating_sub(self.last_reconciled);
         self.last_reconciled = now;
         let local = shared.local_replicas();
+        shared.room.update(&directory, &local);
         let directory_group = shared.directory_group().status();
         let groups = local
             .iter()
@@ -261,7 +270,8 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     }
 
     /// Sends this server's state to all other servers.
-    fn send_heartbeats(&self) {
+    fn send_heartbeats(&mut self) {
+        let announcement = self.due_announcement();
         let shared = &self.shared;
         let directory = shared.directory();
         let local = shared.local_replicas();
@@ -291,8 +301,18 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             let _ended = shared
                 .consensus
                 .learn(other.id, &other.arrival.peer_address);
-            let _ended = shared.consensus.send_message(other.id, message.clone());
+            for message in std::iter::once(&message).chain(&announcement) {
+                let _ended = shared.consensus.send_message(other.id, message.clone());
+            }
         }
+    }
+
+    fn due_announcement(&mut self) -> Option<Bytes> {
+        let (announcement, now) = (self.shared.room.announcement(), self.now());
+        (announcement.memory.is_some() || now >= self.next_announcement).then(|| {
+            self.next_announcement = now + ANNOUNCEMENT_TIME;
+            announcement.encode().into()
+        })
     }
 
     /// Partitions whose leadership an operator transferred away from this server, unless a third server leads them now.

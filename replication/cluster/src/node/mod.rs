@@ -17,6 +17,7 @@
 //! | find and add other servers | `discovery`, `admission` |
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
+//! | admit puts | `room` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
 //! | stop | `drain`, `leader_transfer` |
 
@@ -44,6 +45,7 @@ pub mod peer_liveness;
 mod readiness;
 pub mod reconcile;
 mod restore;
+mod room;
 mod settings;
 mod shared;
 mod start;
@@ -55,6 +57,7 @@ mod unsafe_recovery;
 
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
+pub use self::room::Room;
 pub use self::settings::{JoinMode, NodeSettings};
 pub use self::shared::{EndReason, OwnershipListener};
 pub use self::start_error::StartError;
@@ -142,6 +145,18 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     #[must_use]
     pub fn disk_is_full(&self) -> &Arc<AtomicBool> {
         &self.shared.disk_is_full
+    }
+
+    /// The memory that puts may still take.
+    #[must_use]
+    pub fn room(&self) -> &Arc<Room<E>> {
+        &self.shared.room
+    }
+
+    /// The ids of the servers whose memory is full, as far as this server knows.
+    #[must_use]
+    pub fn full_servers(&self) -> Vec<u64> {
+        self.shared.room.full_servers(self.shared.id)
     }
 
     /// The groups that run here.

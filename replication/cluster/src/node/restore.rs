@@ -102,6 +102,12 @@ impl<E: Exportable, F: EngineFactory<E>> RestoredServer<E, F> {
         let path = durability.directory.clone();
         let journal = batchkv_consensus::restore(durability, &mut found);
         found.journal = Some(journal.map_err(|cause| StartError::Kept { path, cause })?);
+        // The journal may end within a copy.
+        let unfinished = found
+            .store
+            .iter_mut()
+            .flat_map(|store| std::mem::take(&mut store.imports));
+        unfinished.for_each(|(_, import)| import.abandon());
         let is_member = |it: &Identity| {
             it.partitions > 0 && !it.is_replaced && !found.directory.has_dropped(it.server)
         };
@@ -217,7 +223,9 @@ impl<E: Exportable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
                 self.directory = Directory::default();
             }
         } else if let Some(store) = &mut self.store {
-            store.imports.remove(&group);
+            if let Some(import) = store.imports.remove(&group) {
+                import.abandon();
+            }
             let (partition, slot) = store.place(group);
             // A later incarnation may have replaced it already.
             let is_there = |(there, _): &(u32, _)| *there == group;

@@ -6,6 +6,7 @@ use super::election_rate::ElectionRate;
 use super::identity::Identity;
 use super::local_groups::LocalGroups;
 use super::peer_liveness::PeerLiveness;
+use super::room::Room;
 use super::settings::Notice;
 use crate::directory::Directory;
 use crate::gossip::{Load, LocalReplica};
@@ -59,6 +60,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     /// As stored on disk, if the server is durable.
     pub(super) identity: Mutex<Identity>,
     pub(super) engine: Arc<E>,
+    pub(super) room: Arc<Room<E>>,
     pub(super) slots: Arc<PartitionSlots>,
     pub(super) workers: Arc<Workers>,
     pub(super) groups: Arc<LocalGroups<E, P>>,

@@ -6,6 +6,7 @@ use super::identity::Identity;
 use super::join::driver::Joiner;
 use super::local_groups::LocalGroups;
 use super::restore::{EngineFactory, RestoredServer, RestoredStore};
+use super::room::Room;
 use super::settings::NodeSettings;
 use super::shared::NodeShared;
 use super::start_error::StartError;
@@ -61,6 +62,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         directory,
         directory_receiver,
         identity: Mutex::new(identity),
+        room: Arc::new(Room::new(Arc::clone(&store.engine), partitions)),
         engine: store.engine,
         slots: store.slots,
         workers: Arc::new(Workers::start(settings.workers)?),

@@ -10,8 +10,8 @@ use batchkv_consensus::{
 use batchkv_store::Exportable;
 use bytes::Bytes;
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The context that a proposer attaches to its proposal. The partition's worker completes it when it applies the
 /// proposal, before it applies anything later in the log. So a connection's operations take effect in their order.
@@ -90,6 +90,8 @@ struct ReplicaMember<E> {
     import: AtomicU64,
     /// Number of imports in progress.
     imports: AtomicUsize,
+    /// The server's memory limit, if it has one.
+    max_bytes: OnceLock<Arc<OnceLock<u64>>>,
     /// Index of the newest entry whose effects the records may show. It is raised before the entry is applied.
     newest: AtomicU64,
 }
@@ -126,10 +128,19 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 replica: Mutex::new(replica),
                 import: AtomicU64::new(0),
                 imports: AtomicUsize::new(0),
+                max_bytes: OnceLock::new(),
                 newest: AtomicU64::new(newest),
             }),
             context: PhantomData,
         }
+    }
+
+    /// Makes a first copy of the partition fail if the server's records would exceed `max_bytes`. A copy that replaces records
+    /// may exceed it for a while: otherwise a full replica that lags could never learn of deletes.
+    #[must_use]
+    pub(crate) fn copying_within(self, max_bytes: Arc<OnceLock<u64>>) -> Self {
+        let _set_once = self.member.max_bytes.set(max_bytes);
+        self
     }
 
     /// A view of the replica for code outside its group.
@@ -446,7 +457,15 @@ fn take<E: Exportable>(
         replica::ReplicaImport::begin(Arc::clone(&member.engine), spare)
     };
     let mut import = import.unwrap_or_else(begin);
-    match import.take(chunk) {
+    let max_bytes = member.max_bytes.get().and_then(|max| max.get());
+    let is_first = || member.engine.records(member.slots.of(member.partition)) == 0;
+    let taken = import.take(chunk).and_then(|()| match max_bytes {
+        Some(&max) if member.engine.live_bytes() > max && is_first() => {
+            Err(replica::ImportError::OutOfMemory)
+        }
+        _ => Ok(()),
+    });
+    match taken {
         Ok(()) => Ok(import),
         Err(error) => {
             import.abandon();

@@ -23,7 +23,8 @@
 //!    unanswered then, and is appended and executed again with the rest of its window.
 //! 4. When the log fails, waiting answers are never sent. The server knows the keys whose last writes may not survive,
 //!    and refuses reads of them from then on. It serves all other reads.
-//! 5. A checkpoint (`checkpoint`) begins at a record that is executed, as are all earlier ones.
+//! 5. A put is admitted by [`memory_limit`] before it is appended, so the log has no refused put.
+//! 6. A checkpoint (`checkpoint`) begins at a record that is executed, as are all earlier ones.
 
 mod assignment;
 mod checkpoint;
@@ -42,6 +43,7 @@ use std::sync::Arc;
 pub use batchkv_journal::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, SyncPolicy};
 use batchkv_journal::{Directory, Disk};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Operation, Refusal, group_options};
+use batchkv_store::memory_limit::{self, Reservation, Reservations};
 use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation};
 
 pub use self::assignment::StoredAssignment;
@@ -51,9 +53,6 @@ pub use self::service::{DurableError, run_durable};
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::{Executor, Group, GroupDecision, owner_check};
-
-/// The store refuses puts from this share of its memory on, because the records of the log must fit into it.
-const MEMORY_SHARE_MAX: f64 = 0.9;
 
 /// Executes operations and appends their writes to the log.
 pub struct DurableExecutor<E: Exportable, D: Directory = Arc<Disk>> {
@@ -68,6 +67,7 @@ struct DurableShared<E: Exportable, D: Directory> {
     /// Length of the longest key that the engine accepts.
     key_bytes_max: usize,
     max_memory_bytes: Option<u64>,
+    reservations: Reservations,
     key_locks: KeyLocks,
     log: Log<D>,
 }
@@ -190,6 +190,10 @@ where
         self.shared.engine.usage()
     }
 
+    fn room_bytes(&self, max_bytes: u64) -> u64 {
+        memory_limit::room_bytes(&*self.shared.engine, max_bytes)
+    }
+
     #[inline]
     fn commit_wait(&self) -> Option<&dyn CommitWait> {
         Some(&self.shared.log)
@@ -210,13 +214,10 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         if writes.places == 0 {
             return self.engine.apply(window, answers, counters);
         }
-        if self.is_memory_short() {
-            return self.apply_each(window, answers, counters, |operation| match operation {
-                Operation::Put { .. } => Some(Refusal::OutOfMemory),
-                _ => None,
-            });
+        match self.reserve(writes) {
+            Ok(_memory) => self.apply_logged(writes, answers, counters),
+            Err(_) => self.apply_each(window, answers, counters, |_| None),
         }
-        self.apply_logged(writes, answers, counters)
     }
 
     /// The reason to refuse a group that writes a key too long for the engine. Such a key must not get into the log.
@@ -261,7 +262,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         })
     }
 
-    /// Applies a window's operations one by one, except those for which `refuse` gives a reason.
+    /// Applies a window's operations one by one, except those for which `refuse` gives a reason, and puts without room.
     #[cold]
     fn apply_each(
         &self,
@@ -270,25 +271,41 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         counters: &mut Counters,
         refuse: impl Fn(&Operation<'_>) -> Option<Refusal>,
     ) -> usize {
-        let mut one_by_one = |one: &WindowOperation<'_>| match refuse(&one.operation) {
-            Some(reason) => {
-                let fits = answers.answer(one.position, Answer::Refused(reason));
-                counters.refused += u64::from(fits);
-                fits
+        let mut one_by_one = |one: &WindowOperation<'_>| {
+            let writes = WindowWrites::of(slice::from_ref(one));
+            match refuse(&one.operation).map_or_else(|| self.reserve_in_turn(writes), Err) {
+                Err(reason) => {
+                    let fits = answers.answer(one.position, Answer::Refused(reason));
+                    counters.refused += u64::from(fits);
+                    fits
+                }
+                Ok(_memory) if writes.places != 0 => {
+                    self.apply_logged(writes, answers, counters) == 1
+                }
+                Ok(_) => self.engine.apply(writes.window, answers, counters) == 1,
             }
-            None if is_write(&one.operation) => {
-                let writes = WindowWrites::of(slice::from_ref(one));
-                self.apply_logged(writes, answers, counters) == 1
-            }
-            None => self.engine.apply(slice::from_ref(one), answers, counters) == 1,
         };
         window.iter().take_while(|one| one_by_one(one)).count()
     }
 
-    /// Whether the store is so full that records of the log might not fit into it.
-    fn is_memory_short(&self) -> bool {
-        self.max_memory_bytes.is_some_and(|max| {
-            self.engine.usage().memory_bytes as f64 > max as f64 * MEMORY_SHARE_MAX
-        })
+    /// Reserves the memory of the puts among `writes`, if it is limited.
+    fn reserve(&self, writes: WindowWrites<'_>) -> Result<Option<Reservation>, Refusal> {
+        let Some(max_bytes) = self.max_memory_bytes else {
+            return Ok(None);
+        };
+        let bytes = memory_limit::put_bytes(writes.map(|placed| placed.operation));
+        let room_bytes = || memory_limit::room_bytes(&*self.engine, max_bytes);
+        let reserve = || self.reservations.reserve(bytes, room_bytes(), 1);
+        (bytes > 0).then(reserve).transpose()
+    }
+
+    /// As [`reserve`](Self::reserve), but waits for the windows of other threads. They hold their reservations only while they execute.
+    fn reserve_in_turn(&self, writes: WindowWrites<'_>) -> Result<Option<Reservation>, Refusal> {
+        loop {
+            match self.reserve(writes) {
+                Err(Refusal::Busy) => std::thread::yield_now(),
+                reserved => return reserved,
+            }
+        }
     }
 }

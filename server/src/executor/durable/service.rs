@@ -13,6 +13,7 @@ use batchkv_journal::{
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_store::Exportable;
+use batchkv_store::memory_limit::Reservations;
 use tokio::sync::oneshot;
 
 use super::assignment::{self, StoreOwner};
@@ -199,6 +200,7 @@ fn start<E: Exportable>(
             .map_or(KEY_BYTES_MAX, |files| files.key_bytes_max()),
         engine: Arc::new(engine),
         max_memory_bytes: config.max_memory_bytes,
+        reservations: Reservations::default(),
         key_locks: KeyLocks::new(),
         log: Log::new(journal, sync, segment_bytes),
     });

@@ -119,6 +119,7 @@ fn start(policy: SyncPolicy) -> (Forgetful, DurableShared<Dashmap, Arc<Forgetful
         engine: Arc::new(Dashmap::new(1, None)),
         key_bytes_max: 100,
         max_memory_bytes: None,
+        reservations: batchkv_store::memory_limit::Reservations::default(),
         key_locks: KeyLocks::new(),
         log: Log::new(journal, policy, OPTIONS.segment_bytes),
     };

@@ -25,14 +25,14 @@ mod writes;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use batchkv_cluster::node::{LocalGroup, LocalGroups, Node};
+use batchkv_cluster::node::{LocalGroup, LocalGroups, Node, Room};
 use batchkv_cluster::state_machines::{PartitionSlots, PartitionView};
 use batchkv_cluster::versioned_values::Unversioned;
 use batchkv_consensus::LeaderCheck;
 use batchkv_protocol::group_options;
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
-use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation, memory_limit};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -75,7 +75,7 @@ struct ReplicatedShared<E: Exportable> {
     groups: Arc<LocalGroups<E, ProposedGroup<E>>>,
     map: Arc<SharedMap>,
     server_index: u32,
-    max_memory_bytes: Option<u64>,
+    room: Arc<Room<E>>,
     disk_is_full: Arc<AtomicBool>,
     /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
     runtime: Handle,
@@ -121,13 +121,16 @@ impl<E: Exportable> ReplicatedExecutor<E> {
         max_memory_bytes: Option<u64>,
     ) -> Self {
         let partitions = map.live().partitioning().partitions();
+        if let Some(max_bytes) = max_memory_bytes {
+            member.room().limit(max_bytes);
+        }
         let shared = Arc::new(ReplicatedShared {
             engine: Arc::clone(member.engine()),
             slots: Arc::clone(member.slots()),
             groups: Arc::clone(member.groups()),
             map,
             server_index,
-            max_memory_bytes,
+            room: Arc::clone(member.room()),
             disk_is_full: Arc::clone(member.disk_is_full()),
             runtime: Handle::current(),
         });
@@ -228,6 +231,10 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
 
     fn usage(&self) -> Usage {
         self.shared.engine.usage()
+    }
+
+    fn room_bytes(&self, max_bytes: u64) -> u64 {
+        memory_limit::room_bytes(&*self.shared.engine, max_bytes)
     }
 
     fn admin_api(&self) -> Option<&dyn AdminApi> {

@@ -158,6 +158,9 @@ async fn join_and_serve<E: Exportable>(
             let shown = Arc::downgrade(&member);
             let is_ready = move || shown.upgrade().is_some_and(|member| member.is_ready());
             handle.observer.is_ready = Some(Arc::new(is_ready));
+            let shown = Arc::downgrade(&member);
+            let full_servers = move || shown.upgrade().map_or(Vec::new(), |it| it.full_servers());
+            handle.observer.full_servers = Some(Arc::new(full_servers));
             let observer = handle.observer().clone();
             started(handle);
             publish_load(&member, &observer).await;

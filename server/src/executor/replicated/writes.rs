@@ -16,15 +16,12 @@ use batchkv_protocol::group_options::{ANY_VERSION, Ack, GroupOptions, RESTORED};
 use batchkv_protocol::{Answer, AnswerBuffer, Counters, Freshness, Operation, Position, Refusal};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
+use batchkv_store::memory_limit::Reservation;
 use batchkv_store::{Exportable, WindowOperation};
 use tokio::time::{Instant, timeout};
 
 use super::any_replica_reads::AnyReplica;
 use super::{PendingReplicated, QueueTurn, ReplicatedPartition};
-
-/// The store refuses puts from this share of its memory on. Committed writes must fit into it, and members do not fill
-/// up equally.
-const MEMORY_SHARE_MAX: f64 = 0.9;
 
 /// Upper bound on the entries of a partition that wait for a majority while this server's disk is full. Further groups
 /// are refused.
@@ -48,6 +45,8 @@ pub struct ProposedGroup<E: Exportable> {
     is_acked_by_leader: bool,
     /// Set when the group was acknowledged before it is applied.
     early: Option<EarlyAck<E>>,
+    /// The memory of its puts, until they are applied.
+    memory: Option<Reservation>,
     turn: QueueTurn<E>,
 }
 
@@ -77,9 +76,13 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     let Some(handle) = present.flatten() else {
         return shared.send_away(group);
     };
-    if is_memory_short(&turn) {
-        return group.refuse(Answer::Refused(Refusal::OutOfMemory));
-    }
+    let memory = match shared
+        .room
+        .admit(turn.partition.number, group.group().operations())
+    {
+        Ok(memory) => memory,
+        Err(reason) => return group.refuse(Answer::Refused(reason)),
+    };
     let options = group.group().options();
     // A session is opened even if the disk is full: it takes little room, and its client learns the state from its
     // first write.
@@ -107,6 +110,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
         options,
         is_acked_by_leader,
         early: None,
+        memory,
         turn,
     };
     // The group is answered through [`ProposedGroup`], so the result is not needed here.
@@ -187,14 +191,6 @@ fn needs_this_disk<S: StateMachine>(group: &GroupHandle<S>) -> bool {
     group.single_voter_term().is_some() || waiting() > WAITING_ENTRIES_MAX
 }
 
-/// Whether the store is so full that committed writes might not fit into it.
-fn is_memory_short<E: Exportable>(turn: &QueueTurn<E>) -> bool {
-    let shared = &turn.partition.shared;
-    shared.max_memory_bytes.is_some_and(|max| {
-        shared.engine.usage().memory_bytes as f64 > max as f64 * MEMORY_SHARE_MAX
-    })
-}
-
 impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
     type Done = ();
 
@@ -212,7 +208,9 @@ impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
         }
     }
 
-    fn applied(self, answer: Applied, place: AppliedPosition) {
+    fn applied(mut self, answer: Applied, place: AppliedPosition) {
+        // Before the answer leaves, so that the client's next put finds this memory counted only once.
+        self.memory = None;
         let Some(group) = &self.group else {
             return;
         };

@@ -1,0 +1,88 @@
+//! The announcement: a message beside [gossip](crate::gossip), with the features and the free memory of its sender.
+//!
+//! ```text
+//! announcement := 0x80 | features: u64 | memory limit: u64 | room: u64 | ...          little-endian
+//! ```
+//!
+//! To a server without announcements it is gossip of an unknown format, which shows only that the sender is alive. A receiver
+//! ignores bytes after the fields that it knows, so later versions can add fields.
+
+const FORMAT: u8 = 0x80;
+/// Stands for no memory limit.
+const UNLIMITED: u64 = u64::MAX;
+
+/// The sender refuses puts by the room of all replicas, and its own replicas apply every committed put.
+pub const FEATURE_ROOM: u64 = 1;
+
+/// One server's announcement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Announcement {
+    /// A bit for each feature that the sender has.
+    pub features: u64,
+    /// `None` if its memory has no limit.
+    pub memory: Option<MemoryRoom>,
+}
+
+/// A server's memory for records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryRoom {
+    /// Its limit.
+    pub max_bytes: u64,
+    /// The bytes that puts may still take.
+    pub room_bytes: u64,
+}
+
+impl Announcement {
+    /// Encodes the message.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let memory = { self.memory }.map_or([UNLIMITED; 2], |it| [it.max_bytes, it.room_bytes]);
+        let fields = [self.features, memory[0], memory[1]].map(u64::to_le_bytes);
+        [&[FORMAT], fields.as_flattened()].concat()
+    }
+
+    /// Decodes an [encoded](Self::encode) message; `None` if the bytes are no announcement.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (fields, _) = bytes.strip_prefix(&[FORMAT])?.as_chunks();
+        let [features, max_bytes, room_bytes] = fields.first_chunk()?.map(u64::from_le_bytes);
+        let memory = MemoryRoom {
+            max_bytes,
+            room_bytes,
+        };
+        Some(Self {
+            features,
+            memory: (max_bytes != UNLIMITED).then_some(memory),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::GossipMessage;
+
+    #[test]
+    fn an_announcement_may_grow_and_is_no_gossip() {
+        let limited = MemoryRoom {
+            max_bytes: 9,
+            room_bytes: 0,
+        };
+        for memory in [None, Some(limited)] {
+            let features = FEATURE_ROOM;
+            let sent = Announcement { features, memory };
+            let bytes = sent.encode();
+            assert_eq!(Announcement::decode(&bytes), Some(sent));
+            assert_eq!(
+                Announcement::decode(&[&bytes[..], b"later"].concat()),
+                Some(sent)
+            );
+            assert_eq!(Announcement::decode(&bytes[..bytes.len() - 1]), None);
+            assert!(GossipMessage::decode(&bytes).is_err());
+        }
+        assert_eq!(
+            Announcement::decode(&GossipMessage::default().encode()),
+            None
+        );
+    }
+}

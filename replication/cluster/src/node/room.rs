@@ -1,0 +1,151 @@
+//! The memory that puts may still take on the replicas of each partition. A leader admits a put only if every voter has room.
+//!
+//! Other servers' announcements are up to a heartbeat old, and those of a silent server much older. But this server holds about
+//! the same records as they do. So another server's room is the announced one, less what this server has gained since. Each
+//! announcement thus gives a *ceiling*: this server's live bytes at which the other one is full.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use batchkv_protocol::{Operation, Refusal};
+#[cfg(feature = "simulation")]
+use batchkv_simulation::mutant::{self, Mutant};
+use batchkv_store::Engine;
+use batchkv_store::memory_limit::{self, Reservation, Reservations};
+
+use crate::announcement::{Announcement, FEATURE_ROOM, MemoryRoom};
+use crate::directory::Directory;
+use crate::gossip::LocalReplica;
+use crate::mutex::Mutex;
+use crate::placement::ServerState;
+
+const NO_CEILING: u64 = u64::MAX;
+
+/// A member's knowledge of its own memory and of the others'.
+#[derive(Debug)]
+pub struct Room<E> {
+    engine: Arc<E>,
+    /// Empty if this server's memory has no limit.
+    pub(super) max_bytes: Arc<OnceLock<u64>>,
+    /// The servers with a limit: the limit, and the ceiling.
+    others: Mutex<BTreeMap<u64, (u64, u64)>>,
+    /// The lowest ceiling among each partition's voters.
+    ceilings: Box<[AtomicU64]>,
+    /// The number of servers that may lead partitions.
+    servers: AtomicU64,
+    reservations: Reservations,
+}
+
+impl<E: Engine> Room<E> {
+    pub(super) fn new(engine: Arc<E>, partitions: usize) -> Self {
+        Self {
+            engine,
+            max_bytes: Arc::default(),
+            others: Mutex::default(),
+            ceilings: (0..partitions).map(|_| NO_CEILING.into()).collect(),
+            servers: AtomicU64::new(1),
+            reservations: Reservations::default(),
+        }
+    }
+
+    /// Sets this server's limit. Only the first call counts.
+    pub fn limit(&self, max_bytes: u64) {
+        let _already_set = self.max_bytes.set(max_bytes);
+    }
+
+    /// This server's limit and room; `None` without a limit.
+    #[must_use]
+    pub fn own(&self) -> Option<MemoryRoom> {
+        self.max_bytes.get().map(|&max_bytes| MemoryRoom {
+            max_bytes,
+            room_bytes: memory_limit::room_bytes(&*self.engine, max_bytes),
+        })
+    }
+
+    /// Admits the puts among `operations`, which this server is about to propose. The caller keeps the reservation until they
+    /// are applied or refused. Other operations need none.
+    ///
+    /// # Errors
+    /// As [`Reservations::reserve`].
+    pub fn admit<'a>(
+        &self,
+        partition: u32,
+        operations: impl Iterator<Item = Operation<'a>>,
+    ) -> Result<Option<Reservation>, Refusal> {
+        let ceiling = self.ceilings[partition as usize].load(Ordering::Relaxed);
+        let others =
+            (ceiling != NO_CEILING).then(|| ceiling.saturating_sub(self.engine.live_bytes()));
+        let own = self.own().map(|own| own.room_bytes);
+        let Some(room_bytes) = own.into_iter().chain(others).min() else {
+            return Ok(None);
+        };
+        let bytes = memory_limit::put_bytes(operations);
+        #[cfg(feature = "simulation")]
+        if mutant::is(Mutant::PutsInFlightIgnored) && bytes <= room_bytes {
+            return Ok(None);
+        }
+        let servers = self.servers.load(Ordering::Relaxed);
+        let reserve = || self.reservations.reserve(bytes, room_bytes, servers);
+        (bytes > 0).then(reserve).transpose()
+    }
+
+    /// The servers that are full, as far as this one knows. `me` is its id.
+    pub(super) fn full_servers(&self, me: u64) -> Vec<u64> {
+        let live_bytes = self.engine.live_bytes();
+        let own = self.own().map(|own| (me, own.room_bytes, own.max_bytes));
+        let others = self.others.lock();
+        let others = { others.iter() }
+            .map(|(id, (max, ceiling))| (*id, ceiling.saturating_sub(live_bytes), *max));
+        let full = others
+            .chain(own)
+            .filter(|(_, room, max)| memory_limit::is_full(*room, *max));
+        let mut full: Vec<u64> = full.map(|(id, ..)| id).collect();
+        full.sort_unstable();
+        full
+    }
+
+    pub(super) fn announcement(&self) -> Announcement {
+        Announcement {
+            features: FEATURE_ROOM,
+            memory: self.own(),
+        }
+    }
+
+    pub(super) fn receive(&self, from: u64, announcement: Announcement) {
+        #[cfg(feature = "simulation")]
+        if mutant::is(Mutant::OthersRoomIgnored) {
+            return;
+        }
+        let ceiling = |it: MemoryRoom| it.room_bytes.saturating_add(self.engine.live_bytes());
+        match announcement.memory {
+            Some(memory) => self
+                .others
+                .lock()
+                .insert(from, (memory.max_bytes, ceiling(memory))),
+            None => self.others.lock().remove(&from),
+        };
+    }
+
+    /// Forgets servers that have left, and finds the ceiling of each partition that runs here.
+    pub(super) fn update(&self, directory: &Directory, local: &BTreeMap<u32, LocalReplica>) {
+        let is_there = |id: u64| {
+            directory
+                .server(id)
+                .is_some_and(|it| it.state != ServerState::Gone)
+        };
+        let mut others = self.others.lock();
+        others.retain(|id, _| is_there(*id));
+        let servers = directory.servers().iter().filter(|it| is_there(it.id));
+        self.servers
+            .store(servers.count().max(1) as u64, Ordering::Relaxed);
+        for (&partition, local) in local {
+            let ceilings = local
+                .status
+                .voters()
+                .filter_map(|id| Some(others.get(&id)?.1));
+            self.ceilings[partition as usize]
+                .store(ceilings.min().unwrap_or(NO_CEILING), Ordering::Relaxed);
+        }
+    }
+}

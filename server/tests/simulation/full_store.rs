@@ -1,0 +1,175 @@
+//! Servers with memory limits, which differ, and a client that fills them. Refused puts are never applied, deletes always work,
+//! and no replica stops.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use batchkv_client::{Batch, Client, Outcome};
+use batchkv_protocol::Refusal;
+use batchkv_simulation::mutant::Mutant;
+use batchkv_store::Engine as _;
+use tokio::time::sleep;
+
+use crate::chosen;
+use crate::clients::{connect, note, partition};
+use crate::operation_history::Span;
+use crate::sim_cluster::{REPLICAS, Setup, SimCluster, join_all, run_in};
+
+const VALUE: [u8; 2000] = [7; 2000];
+/// Together they put more than the smallest server holds, all at once.
+const WRITERS: u64 = 40;
+/// Time for announcements and commits to reach every server.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// The memory limit of a machine's server.
+pub(crate) fn limit_bytes(machine: usize) -> u64 {
+    [160 << 10, 48 << 10, 96 << 10][machine % 3]
+}
+
+/// What became of a put.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Put {
+    Stored,
+    Full,
+    /// Refused for another reason.
+    Refused,
+    Unknown,
+}
+
+/// Executes one write, and counts it for the history.
+async fn write(world: &SimCluster, client: &Client, key: &[u8], value: Option<&[u8]>) -> Put {
+    let mut batch = Batch::new();
+    match value {
+        Some(value) => batch.put(key, value).unwrap(),
+        None => batch.delete(key).unwrap(),
+    };
+    let sent = world.book.borrow_mut().moment();
+    let answers = client.execute(batch).await;
+    let answered = world.book.borrow_mut().moment();
+    let outcome = answers.get(0).unwrap_or(Outcome::NotSent);
+    note(world, partition(key), outcome, Span { sent, answered });
+    match outcome {
+        Outcome::Stored | Outcome::Deleted { .. } => Put::Stored,
+        Outcome::Refused(Refusal::OutOfMemory) => Put::Full,
+        Outcome::Unknown => Put::Unknown,
+        _ => Put::Refused,
+    }
+}
+
+/// Lets many clients put new records until each has been refused or has lost an answer.
+async fn fill(world: &Rc<SimCluster>, round: u64) -> Result<Vec<(Vec<u8>, Put)>, String> {
+    let writer = |writer: u64| {
+        world.spawn(async move |world| {
+            let (client, mut puts) = (connect(&world).await, Vec::new());
+            while puts.last().is_none_or(|(_, put)| *put == Put::Stored) {
+                let key = format!("filler {round} {writer} {}", puts.len()).into_bytes();
+                let put = write(&world, &client, &key, Some(&VALUE)).await;
+                puts.push((key, put));
+            }
+            puts
+        })
+    };
+    Ok(join_all((0..WRITERS).map(writer).collect()).await?.concat())
+}
+
+/// Checks that exactly the acknowledged puts have taken effect, and deletes their records.
+async fn empty(world: &SimCluster, puts: Vec<(Vec<u8>, Put)>) -> Result<(), String> {
+    let client = connect(world).await;
+    for (key, put) in puts {
+        let name = String::from_utf8_lossy(&key);
+        let is_there = loop {
+            let mut batch = Batch::new();
+            batch.get(&key).unwrap();
+            match client.execute(batch).await.get(0) {
+                Some(Outcome::Value(_)) => break true,
+                Some(Outcome::Missing) => break false,
+                _ => sleep(Duration::from_millis(100)).await,
+            }
+        };
+        if put != Put::Unknown && is_there != (put == Put::Stored) {
+            return Err(format!(
+                "the put of {name} was {put:?}, but is_there is {is_there}"
+            ));
+        }
+        while is_there || put == Put::Unknown {
+            match write(world, &client, &key, None).await {
+                Put::Stored => break,
+                Put::Full => return Err(format!("the delete of {name} was refused for memory")),
+                Put::Refused | Put::Unknown => sleep(Duration::from_millis(100)).await,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fills and empties the store until the world has ended.
+pub(crate) async fn fill_and_empty(world: Rc<SimCluster>) {
+    let mut round = 0;
+    while !world.ended.get() {
+        round += 1;
+        let cycle = async { empty(&world, fill(&world, round).await?).await };
+        if let Err(fault) = cycle.await {
+            return world.book.borrow_mut().fault(fault);
+        }
+    }
+}
+
+async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
+    let full_servers = async || {
+        sleep(SETTLE_TIME).await;
+        let servers = world.servers().into_iter();
+        servers
+            .map(|(_, server)| server.member.full_servers())
+            .collect::<Vec<_>>()
+    };
+    world.found().await?;
+    for round in 0..2 {
+        if full_servers().await.iter().any(|full| !full.is_empty()) {
+            return Err("an empty store is full".to_owned());
+        }
+        let puts = fill(world, round).await?;
+        let full = full_servers().await;
+        for (machine, server) in world.servers() {
+            let bytes = server.member.engine().usage().memory_bytes;
+            if bytes > limit_bytes(machine) {
+                return Err(format!(
+                    "machine {machine} exceeds its limit with {bytes} bytes"
+                ));
+            }
+        }
+        let smallest = world.servers()[1].1.member.id();
+        if full.iter().any(|full| *full != [smallest]) {
+            return Err(format!(
+                "server {smallest} is full, but the servers name {full:?}"
+            ));
+        }
+        empty(world, puts).await?;
+    }
+    Ok(())
+}
+
+fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
+    let setup = Setup {
+        machines: Some(3),
+        sync: None,
+        replicas: REPLICAS,
+        has_memory_limits: true,
+    };
+    run_in(seed, mutant, setup, stays_within_all_limits).outcome
+}
+
+#[test]
+fn the_smallest_server_limits_the_puts_of_many_writers() {
+    for seed in chosen(0..10) {
+        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_leader_that_ignores_other_servers_or_puts_in_flight_is_caught() {
+    for mutant in [Mutant::OthersRoomIgnored, Mutant::PutsInFlightIgnored] {
+        let is_caught =
+            |seed| run(seed, Some(mutant)).is_err_and(|it| it.contains("exceeds its limit"));
+        assert!((0..10).any(is_caught), "{mutant:?}");
+    }
+}

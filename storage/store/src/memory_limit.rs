@@ -1,0 +1,121 @@
+//! The memory limit of a server that logs or replicates its writes.
+//!
+//! Such a server cannot let its engine refuse a put: the put is already in a log, and every replica and every restart must apply
+//! it. So the server decides before it logs the put, and its engine gets a much higher limit of its own.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::{Operation, Refusal};
+
+use crate::Engine;
+
+/// One part in this many of the limit stays free, for memory that the engine has not reclaimed yet and for copies of partitions.
+const HEADROOM_PART: u64 = 10;
+/// Upper bound on a record's memory beside key and value: its slot, its version, and the rounding of a small block.
+const RECORD_BYTES: u64 = 96;
+/// A store with a small limit counts as full when less than one part in this many is free.
+const FULL_PART: u64 = 8;
+/// What an engine may exceed twice the limit by. Only writes that other servers have admitted can take it there.
+const ENGINE_EXCESS_BYTES: u64 = 256 << 20;
+
+/// The limit for the engine of a server with the limit `max_bytes`.
+#[must_use]
+pub fn engine_limit(max_bytes: Option<u64>) -> Option<u64> {
+    max_bytes.map(|max| max.saturating_mul(2).saturating_add(ENGINE_EXCESS_BYTES))
+}
+
+/// The bytes that puts may still take in `engine`.
+#[must_use]
+pub fn room_bytes(engine: &impl Engine, max_bytes: u64) -> u64 {
+    let for_records = (max_bytes - max_bytes / HEADROOM_PART).saturating_sub(engine.live_bytes());
+    for_records.min(max_bytes.saturating_sub(engine.usage().memory_bytes))
+}
+
+/// Whether a store with this room counts as full: it refuses the longest values, or is about to.
+#[must_use]
+pub fn is_full(room_bytes: u64, max_bytes: u64) -> bool {
+    room_bytes < block_bytes(VALUE_BYTES_MAX).min(max_bytes / FULL_PART)
+}
+
+/// Upper bound on the memory that these operations can take. Overwrites count like new records.
+pub fn put_bytes<'a>(operations: impl Iterator<Item = Operation<'a>>) -> u64 {
+    let bytes = |operation| match operation {
+        Operation::Put { key, value } => block_bytes(key.len() + value.len()),
+        Operation::Get { .. } | Operation::Delete { .. } => 0,
+    };
+    operations.map(bytes).sum()
+}
+
+/// Size classes round a block up by less than a quarter.
+fn block_bytes(bytes: usize) -> u64 {
+    (bytes + bytes / 4) as u64 + RECORD_BYTES
+}
+
+/// The memory of puts that a server has admitted and not applied yet.
+#[derive(Debug, Clone, Default)]
+pub struct Reservations(Arc<AtomicU64>);
+
+/// Memory that is reserved until this is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    all: Reservations,
+    bytes: u64,
+}
+
+impl Reservations {
+    /// Reserves `bytes` of `room_bytes`, which `servers` servers may be filling at the same time. Each of them uses only its
+    /// share, except for one reservation: so every put that fits is admitted in the end.
+    ///
+    /// # Errors
+    /// `OutOfMemory` if the bytes do not fit, and `Busy` if they may fit once the earlier puts are applied.
+    pub fn reserve(
+        &self,
+        bytes: u64,
+        room_bytes: u64,
+        servers: u64,
+    ) -> Result<Reservation, Refusal> {
+        if bytes > room_bytes {
+            return Err(Refusal::OutOfMemory);
+        }
+        let before = self.0.fetch_add(bytes, Ordering::Relaxed);
+        let reservation = Reservation {
+            all: self.clone(),
+            bytes,
+        };
+        match before == 0 || before + bytes <= room_bytes / servers {
+            true => Ok(reservation),
+            false => Err(Refusal::Busy),
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.all.0.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn puts_in_flight_count_until_they_are_applied() {
+        let all = Reservations::default();
+        let refusal = |bytes, servers| all.reserve(bytes, 900, servers).err();
+        assert_eq!(refusal(901, 1), Some(Refusal::OutOfMemory));
+        let first = all.reserve(200, 900, 3).unwrap();
+        assert_eq!(
+            [refusal(100, 3), refusal(101, 3)],
+            [None, Some(Refusal::Busy)]
+        );
+        assert_eq!(
+            [refusal(700, 1), refusal(701, 1)],
+            [None, Some(Refusal::Busy)]
+        );
+        drop(first);
+        assert_eq!(refusal(900, 3), None);
+    }
+}
