@@ -123,8 +123,13 @@ def study_in_turns(command: str, _tmp_path: Path) -> None:
 def program(command: str, _tmp_path: Path) -> None:
     """The program checks its flags and does nothing else."""
     words = shlex.split(command)
-    is_checked = {"--help", "--check"} & set(words)
-    run(PROGRAMS / words[0], *words[1:], *(() if is_checked else ("--check",)))
+    check_flags(PROGRAMS / words[0], *words[1:])
+
+
+def check_flags(*words: object) -> None:
+    """The flags are valid. The files that they name, such as certificates, need not be on this machine."""
+    done = subprocess.run([*map(str, words), "--check"], capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    assert done.returncode == 0 or (done.returncode == 1 and "No such file" in done.stderr), f"{words}: {done.stderr}"
 
 
 def subcommand(command: str, _tmp_path: Path) -> None:
@@ -181,7 +186,7 @@ KNOWN = {
         PROGRAMS / "batchkv-client", "verify-workload", "--records", "1000"
     ),
     "batchkv-admin": subcommand,
-    "batchkv-admin user": lambda *_: run(PROGRAMS / "batchkv-admin", "user", "add", "--help"),
+    "batchkv-admin user": lambda command, _: run(PROGRAMS / "batchkv-admin", *shlex.split(command)[1:3], "--help"),
     "batchkv-admin --help": lambda *_: run(PROGRAMS / "batchkv-admin", "--help"),
     "target/release/batchkv-bench counts": lambda command, tmp_path: subcommand(command.removeprefix("target/release/"), tmp_path),
     "target/release/batchkv-bench ceilings": lambda *_: run(PROGRAMS / "batchkv-bench", "--help"),
@@ -337,7 +342,7 @@ def test_configuration_files_are_valid(tmp_path: Path) -> None:
     for name, text in found.items():
         (tmp_path / name).write_text(text)
     # This machine may have a public address.
-    run(PROGRAMS / "batchkv-server", "--config", tmp_path / "server.toml", "--allow-public", "--check")
+    check_flags(PROGRAMS / "batchkv-server", "--config", tmp_path / "server.toml", "--allow-public")
     run("./run-cluster.sh", "--config", tmp_path / "run.toml", "--local", "--list-nodes")
 
 

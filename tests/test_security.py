@@ -27,7 +27,7 @@ class Keys:
     def __init__(self, directory: Path) -> None:
         self.path = directory
         run("batchkv-admin", "certificates", directory, "--hosts", "kv1")
-        for name, roles in (("root", "read,write,admin"), ("reader", "read")):
+        for name, roles in (("root", "read,write,admin"), ("reader", "read"), ("prometheus", "metrics")):
             token = run("batchkv-admin", "user", "add", name, roles, "--file", directory / "users")
             (directory / name).touch(mode=0o600)
             (directory / name).write_text(token)
@@ -93,6 +93,10 @@ def test_other_clients_get_in_by_tls_and_token(tmp_path: Path) -> None:
             assert "role write" in output(*curl, *reader, "-X", "DELETE", url)
             assert "use https" in output("curl", "--silent", url.replace("https", "http"))
             assert "batchkv_server_failed_logins_total 1" in output(*curl, *reader, metrics)
+            scraper = ("--oauth2-bearer", keys.token("prometheus"))
+            assert "batchkv_server" in output(*curl, *scraper, metrics)
+            assert "apple" not in output(*curl, *scraper, url)
+            assert output(*cli, said=f"AUTH {keys.token('prometheus')}\nINFO\n").startswith("OK\nNOAUTH")
             assert "batchkv_server" not in output(*curl, metrics)
             assert output(*curl, metrics.replace("metrics", "ready")) == "ready\n"
 
@@ -125,6 +129,27 @@ def test_clients_with_certificates_talk_to_each_other_by_tls(tmp_path: Path) -> 
             assert client.returncode == 0
         finally:
             server.terminate()
+
+
+def test_members_use_one_authority_for_clients_and_another_for_peers(tmp_path: Path) -> None:
+    keys, peers = Keys(tmp_path / "keys"), Keys(tmp_path / "peers").path
+    files = {"--tls-peer-cert": "kv1.pem", "--tls-peer-key": "kv1.key", "--tls-peer-ca": "ca.pem"}
+    cluster = Cluster(PROGRAMS, tmp_path, 3, [*keys.server, *(f"{flag}={peers / name}" for flag, name in files.items())])
+    cluster.access = keys.client("root")
+    config = tmp_path / "client.toml"
+    config.write_text(f"hosts = {cluster.hosts}\ntls-ca = '{keys.path}/ca.pem'\ntoken-file = '{keys.path}/root'")
+    try:
+        for number in range(cluster.servers):
+            cluster.start(number)
+        cluster.wait()
+        run("batchkv-client", "--config", config, "put", "fruit", "apple")
+        assert run("batchkv-client", "get", "fruit", "--config", config) == "apple"
+        status = ("batchkv-admin", "--config", config, "status")
+        run(*status, "--tls-cert", peers / "kv1.pem", "--tls-key", peers / "kv1.key")
+        run(*status, "--tls-cert", keys.path / "kv1.pem", "--tls-key", keys.path / "kv1.key", code=1)
+        assert "absent" in run("batchkv-client", "--config", config, "--token-file", tmp_path / "absent", "--check", code=1)
+    finally:
+        cluster.kill()
 
 
 def change(cluster: Cluster, flags: list[str], output: Path) -> str:

@@ -91,6 +91,9 @@ fn main() -> ExitCode {
 fn measure(typed: &RunArgs, credentials: &CredentialArgs) -> anyhow::Result<ExitCode> {
     let mut config = Config::new(typed)?;
     if typed.check {
+        // These errors exit with 1: the launcher checks flags whose files are on other machines.
+        credentials.load().map_err(anyhow::Error::msg)?;
+        credentials.access().map_err(anyhow::Error::msg)?;
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(request) = typed.deal {

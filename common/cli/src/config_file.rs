@@ -13,26 +13,28 @@ use std::path::Path;
 use clap::{Arg, Command, ValueHint};
 use toml::{Table, Value};
 
-use crate::flag_spelling::{find, is_switch, opposite};
+use crate::flag_spelling::{find, innermost, is_switch, opposite};
 use crate::{home, text_file};
 
 const FLAG: &str = "config";
 
-/// Adds the flag `--config`. Like every flag that no subcommand declares, it belongs to the program's main task.
+/// Adds the flag `--config`, for the program's main task and for all subcommands.
 pub(crate) fn extend(command: Command) -> Command {
     let flag = Arg::new(FLAG)
         .long(FLAG)
+        .global(true)
         .value_name("FILE")
         .value_hint(ValueHint::FilePath)
         .help("Takes flags from a TOML file whose keys are their names; flags given here win");
+    let has_main_task = !command.is_subcommand_required_set();
     command
         .arg(flag)
         .args_override_self(true)
-        .args_conflicts_with_subcommands(true)
+        .args_conflicts_with_subcommands(has_main_task)
         .mut_subcommands(|inner| inner.args_override_self(true))
 }
 
-/// Inserts the file's flags after the program's name and before the typed flags: if a flag is given twice, the last one counts.
+/// Inserts the file's flags after the name of the program or its subcommand. Typed switches follow, and so override them.
 pub(crate) fn insert(command: &Command, mut typed: Vec<OsString>) -> Result<Vec<OsString>, String> {
     let Some(path) = path(&typed) else {
         return Ok(typed);
@@ -40,9 +42,14 @@ pub(crate) fn insert(command: &Command, mut typed: Vec<OsString>) -> Result<Vec<
     let name = path.display();
     let text = home::expand(Path::new(&path))
         .and_then(|path| text_file::read(&path).map_err(|error| error.to_string()));
-    let words = text.and_then(|text| words(command, &text));
-    let words = words.map_err(|error| format!("--config {name}: {error}"))?;
-    let place = typed.len().min(1);
+    let (inner, place) = innermost(command, &typed);
+    let words = text.and_then(|text| words(command, &inner, &text));
+    let mut words = words.map_err(|error| format!("--config {name}: {error}"))?;
+    // clap would add a typed list to the file's, and prefer the value that is nearer to the last subcommand.
+    let flag_of = |word: &str| find(&inner, word.strip_prefix("--")?.split('=').next()?);
+    let flags = typed.iter().take_while(|word| *word != "--");
+    let flags: Vec<&Arg> = flags.filter_map(|word| flag_of(word.to_str()?)).collect();
+    words.retain(|word| flag_of(word).is_none_or(|flag| is_switch(flag) || !flags.contains(&flag)));
     typed.splice(place..place, words.into_iter().map(OsString::from));
     Ok(typed)
 }
@@ -64,17 +71,25 @@ fn path(typed: &[OsString]) -> Option<OsString> {
     found
 }
 
-/// Converts the file's flags to words of a command line.
-fn words(command: &Command, text: &str) -> Result<Vec<String>, String> {
+/// Converts the file's flags to words for `inner`, which is `program` or a subcommand. A subcommand skips the flags of the main
+/// task, so that one file serves both.
+fn words(program: &Command, inner: &Command, text: &str) -> Result<Vec<String>, String> {
     let table: Table = text.parse().map_err(|error| format!("{error}"))?;
-    let words = { table.iter() }.map(|(key, value)| word(command, key, value));
-    words.collect()
+    let applies = |key: &str| flag(inner, key).is_some() || flag(program, key).is_none();
+    let entries = table.iter().filter(|(key, _)| applies(key));
+    entries
+        .map(|(key, value)| word(inner, key, value))
+        .collect()
+}
+
+/// The flag that a key names, or the switch whose opposite it names.
+fn flag<'a>(command: &'a Command, key: &str) -> Option<&'a Arg> {
+    let known = |key: &str| find(command, key).filter(|flag| flag.get_id() != FLAG);
+    known(key).or_else(|| known(&opposite(key)).filter(|flag| is_switch(flag)))
 }
 
 fn word(command: &Command, key: &str, value: &Value) -> Result<String, String> {
-    let known = |key: &str| find(command, key).filter(|flag| flag.get_id() != FLAG);
-    let switch = known(key).or_else(|| known(&opposite(key)).filter(|flag| is_switch(flag)));
-    match (switch, value) {
+    match (flag(command, key), value) {
         (None, _) => Err(unknown(command, key)),
         (Some(flag), Value::Boolean(on)) if is_switch(flag) => Ok(match on {
             true => format!("--{key}"),
@@ -137,16 +152,16 @@ mod tests {
     #[test]
     fn keys_become_flags() {
         let text = "hosts = ['a:1', 'b:2']\ntheta = -0.5\nscatter = true";
-        let found = words(&example(), text).unwrap();
+        let found = words(&example(), &example(), text).unwrap();
         assert_eq!(found, ["--hosts=a:1,b:2", "--theta=-0.5", "--scatter"]);
     }
 
     #[test]
     fn false_says_no() {
         let text = "scatter = false\nno-verify = false";
-        let found = words(&example(), text).unwrap();
+        let found = words(&example(), &example(), text).unwrap();
         assert_eq!(found, ["--no-scatter", "--verify"]);
-        let found = words(&example(), "verify = false").unwrap();
+        let found = words(&example(), &example(), "verify = false").unwrap();
         assert_eq!(found, ["--no-verify"]);
     }
 
@@ -165,9 +180,34 @@ mod tests {
             ("theta = { a = 1 }", "allowed are a number"),
             ("theta 1", "line 1"),
         ] {
-            let error = words(&example(), text).unwrap_err();
+            let error = words(&example(), &example(), text).unwrap_err();
             assert!(error.contains(named), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn a_subcommand_takes_its_own_flags_and_typed_ones_win() {
+        let flag = |name: &'static str| Arg::new(name).long(name);
+        let user = Command::new("user").subcommand(Command::new("add").arg(flag("file")));
+        let command = example().arg(flag("ca").global(true)).subcommand(user);
+        let file = std::env::temp_dir().join(format!("batchkv-config-{}", std::process::id()));
+        std::fs::write(&file, "ca = 'a'\nfile = 'f'\ntheta = 1\nverify = false").unwrap();
+        let config = format!("--config={}", file.display());
+        let inserted = |line: &str| {
+            let typed = line.split(' ').chain([&*config]).map(OsString::from);
+            let words = insert(&command, typed.collect())?;
+            Ok::<_, String>(words[..words.len() - 1].join(" ".as_ref()))
+        };
+        let found = ["x user add n", "x user --ca b add n", "x"].map(inserted);
+        std::fs::remove_file(&file).unwrap();
+        assert_eq!(found[0], Ok("x user add --ca=a --file=f n".into()));
+        assert_eq!(found[1], Ok("x user --ca b add --file=f n".into()));
+        assert!(
+            found[2]
+                .as_ref()
+                .unwrap_err()
+                .contains("\"file\" is no flag of example")
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub struct CredentialArgs {
     /// Connect with TLS, and verify the servers' certificates against the CA in this file
     #[arg(long, global = true, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// This program's own certificate. A certificate from the cluster's CA grants all rights
+    /// This program's own certificate. A certificate from the servers' --tls-peer-ca, or else their --tls-ca, grants all rights
     #[arg(long, global = true, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// The key of --tls-cert

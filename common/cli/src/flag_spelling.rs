@@ -13,16 +13,12 @@ use clap::{Arg, ArgAction, Command};
 pub(crate) fn arranged(command: &Command, typed: Vec<OsString>) -> Vec<OsString> {
     let mut rest = VecDeque::from(typed);
     let mut done: Vec<OsString> = rest.pop_front().into_iter().collect();
-    let Some(place) = subcommand_place(command, &rest) else {
+    let Some(place) = subcommand_place(command, rest.make_contiguous()) else {
         done.extend(doubled(command, rest));
         return done;
     };
     let name = rest[place].clone();
-    let inner = command.find_subcommand(&name);
-    let inner = inner.expect("the place is that of a subcommand's name");
-    // clap declares flags that hold for all subcommands only when it reads the command line.
-    let for_all = command.get_arguments().filter(|arg| arg.is_global_set());
-    let inner = &inner.clone().args(for_all);
+    let inner = &subcommand(command, &name);
     let behind = rest.split_off(place + 1);
     rest.pop_back();
     let (stay, moved) = sorted(command, inner, rest);
@@ -33,8 +29,27 @@ pub(crate) fn arranged(command: &Command, typed: Vec<OsString>) -> Vec<OsString>
     done
 }
 
+/// The subcommand at a place that [`subcommand_place`] has found.
+fn subcommand(command: &Command, name: &OsString) -> Command {
+    let inner = command.find_subcommand(name);
+    let inner = inner.expect("the place is that of a subcommand's name");
+    // clap declares flags that hold for all subcommands only when it reads the command line.
+    let for_all = command.get_arguments().filter(|arg| arg.is_global_set());
+    inner.clone().args(for_all)
+}
+
+/// The last subcommand that is typed, or else the program, and the position after its name.
+pub(crate) fn innermost(command: &Command, typed: &[OsString]) -> (Command, usize) {
+    let (mut command, mut after) = (command.clone(), typed.len().min(1));
+    while let Some(place) = subcommand_place(&command, &typed[after..]) {
+        command = subcommand(&command, &typed[after + place]);
+        after += place + 1;
+    }
+    (command, after)
+}
+
 /// The position of the subcommand, if all words before it are flags of the command.
-fn subcommand_place(command: &Command, words: &VecDeque<OsString>) -> Option<usize> {
+fn subcommand_place(command: &Command, words: &[OsString]) -> Option<usize> {
     let mut place = 0;
     while let Some(word) = words.get(place) {
         match Flag::read(command, word) {

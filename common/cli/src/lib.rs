@@ -19,11 +19,11 @@ pub mod listen_address;
 pub mod open_file_limit;
 pub mod stop_signals;
 pub mod terminal;
-pub mod text_file;
 pub mod value_parsers;
 
 use std::ffi::OsString;
 
+pub use batchkv_security::text_file;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Error, FromArgMatches};
 

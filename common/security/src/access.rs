@@ -22,7 +22,7 @@ use crate::limits::{
     SESSION_BYTES, TOKEN_BYTES_MAX,
 };
 use crate::rights::Rights;
-use crate::server_settings::{ListenerKind, ServerFiles};
+use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 use crate::stream::SecureStream;
 use crate::tls::{ClientSide, ServerSide};
 
@@ -36,6 +36,7 @@ pub struct AccessControl(Option<Arc<Guard>>);
 
 struct Guard {
     files: ServerFiles,
+    peers: PeerSettings,
     /// The files as they were when all of them were last right.
     current: Mutex<Arc<ServerSide>>,
     failed_logins: AtomicU64,
@@ -85,9 +86,18 @@ impl AccessControl {
     /// # Errors
     /// When one of them is unusable, or two do not fit together.
     pub fn load(files: ServerFiles) -> Result<Self, FileError> {
-        let current = Mutex::new(Arc::new(ServerSide::load(&files)?));
+        Self::load_with_peers(files, PeerSettings::default())
+    }
+
+    /// As [`load`](Self::load), for a server that identifies other servers by files of their own.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load).
+    pub fn load_with_peers(files: ServerFiles, peers: PeerSettings) -> Result<Self, FileError> {
+        let current = Mutex::new(Arc::new(ServerSide::load(&files, &peers)?));
         Ok(Self(Some(Arc::new(Guard {
             files,
+            peers,
             current,
             failed_logins: AtomicU64::new(0),
         }))))
@@ -100,17 +110,18 @@ impl AccessControl {
     /// As [`load`](Self::load).
     pub fn reload(&self) -> Result<(), FileError> {
         if let Some(guard) = &self.0 {
-            let read = Arc::new(ServerSide::load(&guard.files)?);
+            let read = Arc::new(ServerSide::load(&guard.files, &guard.peers)?);
             *guard.current.lock().unwrap_or_else(PoisonError::into_inner) = read;
         }
         Ok(())
     }
 
-    /// Reads the files again and again, and reports each new reason why they cannot be used.
+    /// Reads the files again and again, and reports each new reason why they cannot be used, and each new warning.
     pub async fn keep_current(self, notice: impl Fn(String)) {
         let mut last: Option<FileError> = None;
         while self.0.is_some() {
             sleep(RELOAD_TIME).await;
+            let known = self.warnings();
             let error = self.reload().err();
             if let Some(error) = error.as_ref().filter(|error| Some(*error) != last.as_ref()) {
                 notice(format!(
@@ -118,7 +129,17 @@ impl AccessControl {
                 ));
             }
             last = error;
+            for warning in self.warnings().iter().filter(|it| !known.contains(it)) {
+                notice(warning.to_string());
+            }
         }
+    }
+
+    /// Faults of the present files that lock out some clients, and with which the server still runs.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<FileError> {
+        let warnings = |guard: &Arc<Guard>| guard.current().warnings.clone();
+        self.0.as_ref().map(warnings).unwrap_or_default()
     }
 
     /// Does the TLS handshake with a new connection, if there is to be one, and tells what the peer may do.
@@ -185,7 +206,8 @@ impl AccessControl {
         self.0.as_ref().map_or(0, |_| SESSION_BYTES)
     }
 
-    /// When the server's certificate ends, in seconds since 1970; `None` without TLS.
+    /// The earliest end of the server's certificates, their intermediates and authorities, in seconds since 1970;
+    /// `None` without TLS.
     #[must_use]
     pub fn certificate_end(&self) -> Option<u64> {
         Some(self.0.as_ref()?.current().certificate_end)
@@ -246,11 +268,17 @@ impl PeerAccess {
         }
     }
 
-    /// The peer's present rights.
+    /// The peer's present rights on the store. A user with only the role `metrics` has none, like a peer without a token.
     #[must_use]
     #[inline]
     pub fn rights(&self) -> Rights {
-        self.rights
+        self.rights.on_store()
+    }
+
+    /// Whether the peer has any role.
+    #[must_use]
+    pub fn may_read_metrics(&self) -> bool {
+        self.rights != Rights::NONE
     }
 
     /// Gives the peer the rights of the user with this token, and this name if one is given. On a server without users every

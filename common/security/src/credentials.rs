@@ -12,6 +12,7 @@ use crate::access::AccessControl;
 use crate::file_error::{FileError, SECRET, read};
 use crate::limits::TOKEN_BYTES_MAX;
 use crate::stream::SecureStream;
+use crate::text_file::{decode, decode_lossy};
 use crate::tls::{ClientSide, TlsSession, is_no_tls};
 
 /// The variable that names the file with a user's token, and the one that has the token itself.
@@ -210,12 +211,10 @@ fn token(file: Option<&Path>) -> Result<Option<Arc<str>>, FileError> {
     let named = env::var_os(TOKEN_FILE_VARIABLE).map(PathBuf::from);
     let Some(path) = file.map(Path::to_owned).or(named) else {
         let variable = env::var(TOKEN_VARIABLE).ok();
-        return Ok(variable.map(|token| token.trim().into()));
+        return Ok(variable.map(|token| decode_lossy(token.as_bytes()).trim().into()));
     };
-    let bytes = read(&path, SECRET)?;
-    let token = std::str::from_utf8(&bytes)
-        .map(str::trim)
-        .unwrap_or_default();
+    let text = decode(&read(&path, SECRET)?).unwrap_or_default();
+    let token = text.trim();
     if token.is_empty() || token.len() > TOKEN_BYTES_MAX || token.contains(char::is_whitespace) {
         let reason = format!(
             "this is no token: the file must have one word of up to {TOKEN_BYTES_MAX} bytes, as `batchkv-admin user add` prints it"

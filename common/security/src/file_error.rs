@@ -43,14 +43,20 @@ pub(crate) fn read(path: &Path, (forbidden, danger): (u32, &str)) -> Result<Vec<
         )));
     }
     let mut bytes = Vec::new();
-    let read = file.take(FILE_BYTES_MAX).read_to_end(&mut bytes);
+    let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
     read.map_err(|error| wrong(error.to_string()))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(wrong(format!(
+            "this file has more than {FILE_BYTES_MAX} bytes: name another one"
+        )));
+    }
     Ok(bytes)
 }
 
 /// Any mode is allowed.
 pub(crate) const PUBLIC: (u32, &str) = (0, "");
-/// Others must not read the file. A group may, because Kubernetes gives files to the pod's group.
+/// Others must not read the file. A group may, because Kubernetes gives files to the pod's group, and the access
+/// control list of a systemd credential shows as the group's bits.
 pub(crate) const SECRET: (u32, &str) = (0o027, "read or change");
 /// Others must not change the file.
 pub(crate) const TRUSTED: (u32, &str) = (0o022, "change");

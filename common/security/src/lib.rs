@@ -7,6 +7,7 @@
 //! ```
 //!
 //! - [`AccessControl`] is the one place where a server lets a connection in, whatever its protocol.
+//! - [`text_file`] is the one reader of files that people save.
 //! - Only the module `tls` knows rustls. `no_tls.rs` replaces it in a program that was built without the feature `tls`.
 
 #![forbid(unsafe_code)]
@@ -21,6 +22,7 @@ mod limits;
 mod rights;
 mod server_settings;
 mod stream;
+pub mod text_file;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 
@@ -30,7 +32,7 @@ pub use credentials::{CredentialFiles, Credentials};
 pub use file_error::FileError;
 pub use limits::{FAILED_LOGIN_TIME, HANDSHAKE_TIME_MAX, RELOAD_TIME, TOKEN_BYTES_MAX};
 pub use rights::Rights;
-pub use server_settings::{ListenerKind, ServerFiles};
+pub use server_settings::{ListenerKind, PeerSettings, ServerFiles};
 pub use stream::SecureStream;
 #[cfg(feature = "tls")]
 pub use tls::users;

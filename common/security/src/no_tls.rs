@@ -8,7 +8,7 @@ use tokio::io::ReadBuf;
 
 use crate::Rights;
 use crate::file_error::FileError;
-use crate::server_settings::{ListenerKind, ServerFiles};
+use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 
 fn absent(path: &Path) -> FileError {
     FileError::new(path, "this program was built without TLS")
@@ -75,6 +75,7 @@ impl ClientSide {
 pub(crate) struct ServerSide {
     pub(crate) to_servers: ClientSide,
     pub(crate) certificate_end: u64,
+    pub(crate) warnings: Vec<FileError>,
 }
 
 pub(crate) enum Users {}
@@ -86,7 +87,7 @@ impl Users {
 }
 
 impl ServerSide {
-    pub(crate) fn load(files: &ServerFiles) -> Result<Self, FileError> {
+    pub(crate) fn load(files: &ServerFiles, _: &PeerSettings) -> Result<Self, FileError> {
         Err(absent(&files.certificate))
     }
 

@@ -14,10 +14,11 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rights(u8);
 
-const ROLES: [(&str, Rights); 3] = [
+const ROLES: [(&str, Rights); 4] = [
     ("read", Rights::READ),
     ("write", Rights::WRITE),
     ("admin", Rights::ADMIN),
+    ("metrics", Rights::METRICS),
 ];
 
 impl Rights {
@@ -29,6 +30,8 @@ impl Rights {
     pub const WRITE: Self = Self(2);
     /// Requests of operators and joining servers.
     pub const ADMIN: Self = Self(4);
+    /// Only the metrics, which every other role may read as well.
+    pub const METRICS: Self = Self(8);
     /// Everything.
     pub const ALL: Self = Self(7);
 
@@ -44,6 +47,11 @@ impl Rights {
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
+
+    /// These rights without [`METRICS`](Self::METRICS).
+    pub(crate) const fn on_store(self) -> Self {
+        Self(self.0 & Self::ALL.0)
+    }
 }
 
 impl std::str::FromStr for Rights {
@@ -54,7 +62,7 @@ impl std::str::FromStr for Rights {
         text.split(',').try_fold(Self::NONE, |rights, name| {
             let role = ROLES.iter().find(|(role, _)| *role == name);
             let (_, role) = role.ok_or_else(|| {
-                format!("there is no role '{name}': name read, write or admin, separated by commas")
+                format!("there is no role '{name}': name read, write, admin or metrics, separated by commas")
             })?;
             Ok(rights.and(*role))
         })

@@ -9,12 +9,24 @@ pub struct ServerFiles {
     pub certificate: PathBuf,
     /// Its key.
     pub key: PathBuf,
-    /// The certificate of the cluster's own authority. Every certificate that it has signed gives all rights.
+    /// The authority that has signed `certificate`. Without [`PeerSettings::ca`], all its certificates give all rights.
     pub ca: PathBuf,
     /// The [users](crate::users); `None`: clients need no token.
     pub users: Option<PathBuf>,
     /// Whether plain connections and clients without a token are let in, too.
     pub is_optional: bool,
+}
+
+/// How the servers of a cluster identify each other. By default they use the [`ServerFiles`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerSettings {
+    /// The only authority whose certificates give all rights.
+    pub ca: Option<PathBuf>,
+    /// The certificate that the server shows to other servers and to itself, and its key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+    /// Whether the server connects to others or to itself, so that its certificate must be valid for a client, too.
+    pub connects: bool,
 }
 
 /// The peers that connect to a listener.

@@ -7,6 +7,8 @@
 
 #[path = "../../../server/admin/src/certificates.rs"]
 mod certificates;
+#[path = "../../../server/admin/src/file_replacement.rs"]
+mod file_replacement;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, ListenerKind, PeerAccess, Rights};
+use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, ListenerKind, PeerAccess};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
@@ -167,7 +167,7 @@ fn refused(request: &Request<Incoming>, mut peer: PeerAccess) -> Option<Response
         .headers()
         .get(AUTHORIZATION)
         .map(HeaderValue::as_bytes);
-    let is_user = peer.log_in_by_header(token).is_ok() && peer.rights() != Rights::NONE;
+    let is_user = peer.log_in_by_header(token).is_ok() && peer.may_read_metrics();
     if is_user || request.uri().path() != "/metrics" {
         return None;
     }

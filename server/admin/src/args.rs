@@ -107,7 +107,7 @@ pub(crate) enum Command {
         patience_secs: u64,
     },
     /// Writes a certificate authority into DIR, and a certificate for each of --hosts. If DIR has an authority already, it signs
-    /// the new certificates, so the same command renews them.
+    /// the new certificates, so the same command renews them. It replaces only certificates of that authority.
     Certificates {
         /// The directory; it is created if it does not exist.
         #[arg(value_name = "DIR")]
@@ -116,7 +116,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "N", default_value_t = 365, value_parser = value_parsers::count(1_u32, 3650))]
         days: u32,
     },
-    /// Changes the file of users that servers read with --auth-file.
+    /// Shows or changes the file of users that servers read with --auth-file.
     #[command(subcommand)]
     User(UserCommand),
     /// Reads a stopped server's data in DIR, or a backup there, and checks every checksum. Changes nothing.
@@ -156,9 +156,23 @@ pub(crate) enum UserCommand {
         /// The user's name.
         #[arg(value_parser = batchkv_security::users::name)]
         name: String,
-        /// The user's roles: read, write and admin, separated by commas.
+        /// The user's roles: read, write, admin and metrics, separated by commas.
         roles: Rights,
         /// The file of users; it is created if it does not exist.
+        #[arg(long, value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Removes a user. Servers refuse its token once they have read the file again; open connections stay.
+    Remove {
+        /// The user's name.
+        name: String,
+        /// The file of users.
+        #[arg(long, value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Prints each user's name and roles.
+    List {
+        /// The file of users.
         #[arg(long, value_name = "FILE")]
         file: PathBuf,
     },

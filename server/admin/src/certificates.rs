@@ -1,23 +1,24 @@
 //! Makes certificates for clusters that have none: an authority, and a certificate for each server.
 //!
-//! The authority always has the same name, so its key is all that is needed to sign further certificates later.
+//! The authority always has the same name, so its key signs further certificates later. The command never replaces an authority,
+//! and replaces a server's files only if that authority has signed them.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use batchkv_security::text_file::decode_pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
 
+use super::file_replacement::{NewFile, lock, replace};
+
 const AUTHORITY: &str = "batchkv cluster";
-const AUTHORITY_FILES: [&str; 2] = ["ca.pem", "ca.key"];
 const AUTHORITY_DAYS: u32 = 3650;
 /// Every server is reached by these names from its own machine.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -26,58 +27,154 @@ const PEM_LINE_BYTES: usize = 64;
 /// Writes a certificate and a key into `directory` for each of `hosts`, and before that an authority unless there is one. A host
 /// is a name or an address, or several joined by `+`, and may have a port.
 pub(crate) fn make(directory: &Path, hosts: &[String], days: u32) -> anyhow::Result<String> {
+    let servers = servers(hosts, days)?;
     fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
-    let [ca_path, ca_key_path] = AUTHORITY_FILES.map(|name| directory.join(name));
-    let is_new = !ca_key_path.exists();
-    let ca_key = match is_new {
-        true => new_key()?,
-        false => read_key(&ca_key_path)?,
+    let _lock = lock(directory);
+    let (mut files, mut lines) = (Vec::new(), Vec::new());
+    let (ca, ca_paths) = (authority()?, Paths::new(directory, "ca"));
+    let ca_key = match existing_authority(directory, &ca_paths)? {
+        Some(key) => key,
+        None => {
+            let key = new_key()?;
+            files.extend(ca_paths.contents(ca.self_signed(&key)?.der(), &key));
+            let path = ca_paths.certificate.display();
+            lines.push(format!(
+                "{path}: the authority; keep ca.key in a safe place"
+            ));
+            key
+        }
     };
-    let ca = authority()?;
-    if is_new {
-        write(&ca_key_path, "PRIVATE KEY", ca_key.serialized_der(), 0o600)?;
-        write(
-            &ca_path,
-            "CERTIFICATE",
-            ca.self_signed(&ca_key)?.der(),
-            0o644,
-        )?;
-    }
+    let ca_identifier = ca.key_identifier(&ca_key);
     let issuer = Issuer::new(ca, ca_key);
-    let mut text = match is_new {
-        true => format!(
-            "{}: the authority; keep {} in a safe place\n",
-            ca_path.display(),
-            AUTHORITY_FILES[1]
-        ),
-        false => String::new(),
-    };
+    for (file, names, parameters) in servers {
+        let paths = Paths::new(directory, &file);
+        paths.check_replaceable(&ca_identifier)?;
+        let key = new_key()?;
+        files.extend(paths.contents(parameters.signed_by(&key, &issuer)?.der(), &key));
+        let (path, names) = (paths.certificate.display(), names.join(", "));
+        lines.push(format!("{path}: for {names}, {days} days"));
+    }
+    replace(&files)?;
+    Ok(lines.join("\n"))
+}
+
+/// For each server the name of its files, its host names and its certificate.
+fn servers(
+    hosts: &[String],
+    days: u32,
+) -> anyhow::Result<Vec<(String, Vec<&str>, CertificateParams)>> {
+    let mut servers: Vec<(String, Vec<&str>, _)> = Vec::new();
     for host in hosts {
         let names: Vec<&str> = host.split('+').map(without_port).collect();
         let file = names[0].replace('*', "any").replace(':', "-");
         ensure!(
-            !file.is_empty() && !file.contains('/') && file != "ca",
+            !names.contains(&"") && !file.contains('/') && file != "ca",
             "--hosts {host}: name a host, as in kv1 or 10.0.0.1"
         );
-        let key = new_key()?;
-        let server = server(&names, days).with_context(|| format!("--hosts {host}"))?;
-        let certificate = server.signed_by(&key, &issuer)?;
-        let path = directory.join(format!("{file}.pem"));
-        write(
-            &path.with_extension("key"),
-            "PRIVATE KEY",
-            key.serialized_der(),
-            0o600,
-        )?;
-        write(&path, "CERTIFICATE", certificate.der(), 0o644)?;
-        text += &format!(
-            "{}: for {}, {days} days\n",
-            path.display(),
-            names.join(", ")
-        );
+        if let Some((_, earlier, _)) = servers.iter().find(|(other, ..)| *other == file) {
+            ensure!(
+                *earlier == names,
+                "--hosts {host}: an earlier host has the file {file}.pem, too; join all names of one server by +"
+            );
+            continue;
+        }
+        let parameters = server(&names, days).with_context(|| format!("--hosts {host}"))?;
+        servers.push((file, names, parameters));
     }
-    text.pop();
-    Ok(text)
+    Ok(servers)
+}
+
+/// The key of the directory's authority; `None` if it never had one.
+fn existing_authority(directory: &Path, ca: &Paths) -> anyhow::Result<Option<KeyPair>> {
+    let (certificate, key) = (ca.certificate.display(), ca.key.display());
+    let cure =
+        "or name another DIR for a new authority, which present clients and servers will refuse";
+    match (exists(&ca.certificate), exists(&ca.key)) {
+        (true, false) => {
+            bail!("{key} is missing, and only it can sign for {certificate}: copy it back, {cure}")
+        }
+        (false, true) => bail!("{certificate} is missing: copy it back from a server, {cure}"),
+        (true, true) => {
+            let found = read_key(&ca.key)?;
+            let is_pair = blocks(&ca.certificate)?.iter().any(|der| {
+                contains(der, AUTHORITY.as_bytes()) && contains(der, found.public_key_raw())
+            });
+            ensure!(
+                is_pair,
+                "{certificate} is no authority that this command made with {key}: copy the right files back, {cure}"
+            );
+            Ok(Some(found))
+        }
+        (false, false) => {
+            let entries =
+                fs::read_dir(directory).with_context(|| directory.display().to_string())?;
+            let paths = entries.flatten().map(|entry| entry.path());
+            let mut certificates = paths.filter(|path| path.extension() == Some("pem".as_ref()));
+            if let Some(signed) = certificates.find(|path| has(path, AUTHORITY.as_bytes())) {
+                let signed = signed.display();
+                bail!(
+                    "{certificate} and {key} are missing, but {signed} has an authority: copy them back, {cure}"
+                );
+            }
+            Ok(None)
+        }
+    }
+}
+
+/// The files of a certificate and its key.
+struct Paths {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+impl Paths {
+    fn new(directory: &Path, name: &str) -> Self {
+        Self {
+            certificate: directory.join(format!("{name}.pem")),
+            key: directory.join(format!("{name}.key")),
+        }
+    }
+
+    /// An existing certificate must name the authority's key, and an existing key must be that certificate's. This guards
+    /// against mistakes, not forgeries, so it checks no signature, and holds for expired certificates, too.
+    fn check_replaceable(&self, ca_identifier: &[u8]) -> anyhow::Result<()> {
+        let (certificate, key) = (self.certificate.display(), self.key.display());
+        ensure!(
+            !exists(&self.certificate) || has(&self.certificate, ca_identifier),
+            "{certificate} is not from this directory's authority: move it and its key away, or name another DIR"
+        );
+        ensure!(
+            !exists(&self.key) || has(&self.certificate, read_key(&self.key)?.public_key_raw()),
+            "{key} is not the key of {certificate}: move it away, or name another DIR"
+        );
+        Ok(())
+    }
+
+    fn contents(&self, certificate: &[u8], key: &KeyPair) -> [NewFile; 2] {
+        let file = |path: &Path, label, der, mode| NewFile {
+            path: path.to_owned(),
+            text: pem(label, der),
+            mode,
+        };
+        [
+            file(&self.key, "PRIVATE KEY", key.serialized_der(), 0o600),
+            file(&self.certificate, "CERTIFICATE", certificate, 0o644),
+        ]
+    }
+}
+
+/// A link to a file that is absent exists, too: its disk may not be mounted.
+fn exists(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}
+
+/// Whether the first block of a PEM file contains these bytes.
+fn has(path: &Path, part: &[u8]) -> bool {
+    blocks(path).is_ok_and(|blocks| blocks.first().is_some_and(|der| contains(der, part)))
+}
+
+fn contains(der: &[u8], part: &[u8]) -> bool {
+    der.windows(part.len()).any(|window| window == part)
 }
 
 fn without_port(host: &str) -> &str {
@@ -136,37 +233,30 @@ fn new_key() -> Result<KeyPair, rcgen::Error> {
 }
 
 fn read_key(path: &Path) -> anyhow::Result<KeyPair> {
-    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    let lines = text.lines().filter(|line| !line.starts_with("-----"));
-    let der = STANDARD.decode(lines.collect::<String>());
-    let key = der.ok().and_then(|der| KeyPair::try_from(der).ok());
+    let mut blocks = blocks(path)?.into_iter();
+    let key = blocks.find_map(|der| KeyPair::try_from(der).ok());
     key.with_context(|| {
         let path = path.display();
         format!("{path}: this is no key of `batchkv-admin certificates`; name another DIR, or move it away")
     })
 }
 
-fn write(path: &Path, label: &str, der: &[u8], mode: u32) -> anyhow::Result<()> {
-    let mut text = format!("-----BEGIN {label}-----\n");
-    let encoded = STANDARD.encode(der);
-    let mut rest = encoded.as_str();
-    while !rest.is_empty() {
-        let (line, later) = rest.split_at(rest.len().min(PEM_LINE_BYTES));
-        text += line;
-        text.push('\n');
-        rest = later;
-    }
-    text += &format!("-----END {label}-----\n");
-    write_file(path, &text, mode).with_context(|| path.display().to_string())
+/// The contents of a PEM file's blocks.
+fn blocks(path: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
+    let text = decode_pem(&fs::read(path).with_context(|| path.display().to_string())?);
+    let blocks = text.split("-----BEGIN ").skip(1).filter_map(|block| {
+        let lines = block
+            .lines()
+            .skip(1)
+            .take_while(|line| !line.starts_with("-----"));
+        STANDARD.decode(lines.collect::<String>()).ok()
+    });
+    Ok(blocks.collect())
 }
 
-/// Replaces the file as a whole: a server may read it at any time.
-fn write_file(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
-    let new = path.with_extension("new");
-    // A file that is left of an interrupted call could have another mode.
-    let _ = fs::remove_file(&new);
-    let mut options = OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(mode).open(&new);
-    file?.write_all(text.as_bytes())?;
-    fs::rename(new, path)
+fn pem(label: &str, der: &[u8]) -> String {
+    // Base64 has four characters for three bytes.
+    let lines = der.chunks(PEM_LINE_BYTES / 4 * 3);
+    let lines: String = lines.map(|bytes| STANDARD.encode(bytes) + "\n").collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

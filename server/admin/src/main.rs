@@ -8,7 +8,7 @@
 //!                         -> replica_comparison (whether replicas are the same)
 //!                         -> backup, restore (a cluster's records, to files and back)
 //!                         -> data_dir (checks or copies a directory)
-//!                         -> certificates, users (files for servers with TLS and users)
+//!                         -> certificates, users (files for servers with TLS and users) -> file_replacement
 //! ```
 //!
 //! The program can ask any server of the cluster. Where only one certain server can do something, the program asks that one.
@@ -20,6 +20,7 @@ mod backup;
 mod certificates;
 mod data_dir;
 mod drain;
+mod file_replacement;
 mod json_output;
 mod replica_comparison;
 mod restore;
@@ -53,7 +54,7 @@ const ELECTION_TIME: Duration = Duration::from_secs(10);
 const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 
 fn main() -> ExitCode {
-    let args: Args = match batchkv_cli::parse(std::env::args_os()) {
+    let args: Args = match batchkv_cli::parse_with_config(std::env::args_os()) {
         Ok(args) => args,
         Err(said) => return end(&said),
     };
@@ -71,7 +72,13 @@ fn main() -> ExitCode {
 
 /// Executes the command and returns the text to print.
 fn run(args: &Args) -> anyhow::Result<String> {
-    args.credentials.load().map_err(anyhow::Error::msg)?;
+    // A configuration file may name the very files that these commands create.
+    if !matches!(
+        args.command,
+        Command::Certificates { .. } | Command::User(_)
+    ) {
+        args.credentials.load().map_err(anyhow::Error::msg)?;
+    }
     let link = || admin_connection::to_any(&args.hosts);
     let named = |server: &str| named(&args.hosts, server);
     let order = |request, said: &str| done(link()?, request).map(|()| said.to_owned());
@@ -80,6 +87,8 @@ fn run(args: &Args) -> anyhow::Result<String> {
             certificates::make(directory, &args.hosts, *days)
         }
         Command::User(UserCommand::Add { name, roles, file }) => users::add(name, *roles, file),
+        Command::User(UserCommand::Remove { name, file }) => users::remove(name, file),
+        Command::User(UserCommand::List { file }) => users::list(file),
         Command::CheckData { directory } => data_dir::check(directory),
         Command::Backup { directory, to } => match directory {
             Some(directory) => data_dir::backup(directory, to),

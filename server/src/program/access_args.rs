@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use batchkv_security::ServerFiles;
+use batchkv_security::{PeerSettings, ServerFiles};
 use clap::ValueEnum;
 
 use crate::features;
@@ -17,9 +17,19 @@ pub(crate) struct AccessArgs {
     /// The key of --tls-cert
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// The CA that signed --tls-cert; use it for this cluster only. A certificate from this CA grants all rights
+    /// The CA that signed --tls-cert. Without --tls-peer-ca, every certificate from this CA grants all rights
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
+    /// The CA by which servers identify each other; use it for this cluster only. Only its certificates then grant all rights
+    /// [default: --tls-ca]
+    #[arg(long, value_name = "FILE")]
+    tls_peer_ca: Option<PathBuf>,
+    /// The certificate that this server shows to other servers, with serverAuth and clientAuth [default: --tls-cert]
+    #[arg(long, value_name = "FILE")]
+    tls_peer_cert: Option<PathBuf>,
+    /// The key of --tls-peer-cert
+    #[arg(long, value_name = "FILE")]
+    tls_peer_key: Option<PathBuf>,
     /// File of users, which `batchkv-admin user add` writes. Clients then need a user's token
     #[arg(long, value_name = "FILE")]
     auth_file: Option<PathBuf>,
@@ -37,8 +47,11 @@ enum TlsMode {
 }
 
 impl AccessArgs {
-    /// The server's files; `None` if everybody may connect.
-    pub(crate) fn validate(&self) -> Result<Option<ServerFiles>, String> {
+    /// The server's files; `None` if everybody may connect. `connects`: whether the server connects to others or to itself.
+    pub(crate) fn validate(
+        &self,
+        connects: bool,
+    ) -> Result<Option<(ServerFiles, PeerSettings)>, String> {
         let tls = [
             ("--tls-cert", &self.tls_cert),
             ("--tls-key", &self.tls_key),
@@ -48,6 +61,9 @@ impl AccessArgs {
         let given = given.map(|(flag, _)| *flag);
         let others = [
             ("--auth-file", self.auth_file.is_some()),
+            ("--tls-peer-ca", self.tls_peer_ca.is_some()),
+            ("--tls-peer-cert", self.tls_peer_cert.is_some()),
+            ("--tls-peer-key", self.tls_peer_key.is_some()),
             ("--tls-mode", self.tls_mode.is_some()),
         ];
         let other = others.iter().find(|(_, is_given)| *is_given);
@@ -63,13 +79,21 @@ impl AccessArgs {
                 missing.join(" and ")
             ));
         };
-        Ok(Some(ServerFiles {
+        if self.tls_peer_cert.is_some() != self.tls_peer_key.is_some() {
+            return Err("--tls-peer-cert and --tls-peer-key belong together: name both".to_owned());
+        }
+        let mut peers = PeerSettings::default();
+        peers.ca = self.tls_peer_ca.clone();
+        peers.identity = self.tls_peer_cert.clone().zip(self.tls_peer_key.clone());
+        peers.connects = connects;
+        let files = ServerFiles {
             certificate,
             key,
             ca,
             users: self.auth_file.clone(),
             is_optional: self.tls_mode == Some(TlsMode::Optional),
-        }))
+        };
+        Ok(Some((files, peers)))
     }
 
     /// What a server lacks that strangers may reach; `None` if it lacks nothing.

@@ -16,7 +16,7 @@ use batchkv_cli::listen_address::address_unless_public;
 use batchkv_cli::{parse_with_config, value_parsers};
 use batchkv_protocol::PartitionMap;
 use batchkv_protocol::limits::{BUFFER_BYTES_MAX, PARTITIONS_MAX, SERVERS_MAX};
-use batchkv_security::ServerFiles;
+use batchkv_security::{PeerSettings, ServerFiles};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::durable::{StoredAssignment, SyncPolicy};
 use batchkv_telemetry::container::Container;
@@ -102,7 +102,7 @@ pub(crate) struct Args {
     /// Write one CSV row per second to this file with the resources that the machine and the program use
     #[arg(long, value_name = "FILE")]
     resources_file: Option<PathBuf>,
-    /// Check the command line and do nothing else; exits 0, or 2 if it is wrong
+    /// Check the flags, read certificates and users, and start nothing; exits 2 for a wrong flag, 1 for an unusable file
     #[arg(long)]
     check: bool,
 }
@@ -167,7 +167,7 @@ impl DataSettings {
 #[derive(Debug)]
 pub(crate) struct ServerSettings {
     /// The files by which it decides who may connect; `None`: everybody may.
-    pub(crate) access: Option<ServerFiles>,
+    pub(crate) access: Option<(ServerFiles, PeerSettings)>,
     /// The flags that a server lacks whose addresses others can reach.
     pub(crate) missing_for_strangers: Option<String>,
     pub(crate) listen: SocketAddr,
@@ -176,7 +176,7 @@ pub(crate) struct ServerSettings {
     pub(crate) metrics_listen: Option<SocketAddr>,
     pub(crate) stats_file: Option<PathBuf>,
     pub(crate) resources_file: Option<PathBuf>,
-    /// Whether the program only checks its command line.
+    /// Whether the program only checks its flags and files.
     pub(crate) check: bool,
     /// Settings for a member of a cluster, if the server is to be one.
     pub(crate) cluster: Option<ClusterSettings>,
@@ -197,7 +197,8 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
     let has_resp = args.resp_listen.is_some();
     features::check("--cluster", args.cluster.cluster, cfg!(feature = "cluster"))?;
     features::check("--resp-listen", has_resp, cfg!(feature = "resp"))?;
-    let access = args.access.validate()?;
+    let has_gateway = args.gateway.http_listen.is_some() || args.gateway.grpc_listen.is_some();
+    let access = args.access.validate(args.cluster.cluster || has_gateway)?;
     let mut listen = args.address("--listen", &args.listen)?;
     if let Some(port) = args.port {
         listen.set_port(port);
@@ -517,6 +518,13 @@ mod tests {
             ("--tls-cert c --tls-ca a", "add --tls-key, too"),
             #[cfg(feature = "tls")]
             ("--auth-file u", "add --tls-cert and --tls-key and --tls-ca"),
+            #[cfg(feature = "tls")]
+            ("--tls-peer-ca p", "add --tls-cert"),
+            #[cfg(feature = "tls")]
+            (
+                "--tls-cert c --tls-key k --tls-ca a --tls-peer-cert p",
+                "name both",
+            ),
             ("--data-dir d --sync sometimes", "interval:100ms"),
             ("--data-dir d --sync interval:2h", "1ms to 3600s"),
             ("--cluster", "--data-dir"),

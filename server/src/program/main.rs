@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context as _, bail};
 use batchkv_cli::stop_signals::StopSignals;
 use batchkv_cli::terminal;
-use batchkv_security::{AccessControl, ServerFiles};
+use batchkv_security::{AccessControl, PeerSettings, ServerFiles};
 use batchkv_server::config::Config;
 use batchkv_server::durable::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, run_durable};
 use batchkv_server::listeners::Listeners;
@@ -51,9 +51,6 @@ fn main() -> ExitCode {
         Ok(settings) => settings,
         Err(said) => return terminal::end_in_log("batchkv-server", &said),
     };
-    if settings.check {
-        return ExitCode::SUCCESS;
-    }
     match serve(settings) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -70,8 +67,11 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     if settings.cluster.is_some() {
         memory_limit::check_member(Container::here().memory_limit_bytes())?;
     }
-    fit_open_files(&mut settings.config);
     let access = access(settings.access.take())?;
+    if settings.check {
+        return check_paths(&settings);
+    }
+    fit_open_files(&mut settings.config);
     let (listener, bound) = bind(settings.listen).context("cannot listen on --listen")?;
     warn_if_open(bound, settings.missing_for_strangers.as_deref());
     let metrics = bind_optional(settings.metrics_listen, "--metrics-listen")?;
@@ -138,6 +138,33 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     })
 }
 
+/// Finds the paths at which a start could create nothing. It tests no permissions, because the server may run as another user.
+fn check_paths(settings: &ServerSettings) -> anyhow::Result<()> {
+    if let Some(DataSettings { directory, .. }) = &settings.data
+        && let Some(existing) = directory.ancestors().find(|path| path.exists())
+        && !existing.is_dir()
+    {
+        bail!(
+            "--data-dir: {} is a file: name a directory",
+            existing.display()
+        );
+    }
+    for (flag, file) in [
+        ("--stats-file", &settings.stats_file),
+        ("--resources-file", &settings.resources_file),
+    ] {
+        if let Some(file) = file
+            && (file.is_dir() || !file.with_file_name(".").is_dir())
+        {
+            bail!(
+                "{flag} {}: name a file in a directory that exists",
+                file.display()
+            );
+        }
+    }
+    Ok(())
+}
+
 fn durability(data: DataSettings) -> Durability {
     Durability {
         directory: data.directory,
@@ -181,13 +208,15 @@ fn conclude(reporting: ReportThread, totals: &Snapshot) -> anyhow::Result<()> {
 }
 
 /// Reads the files that decide who may connect.
-fn access(files: Option<ServerFiles>) -> anyhow::Result<AccessControl> {
-    let Some(files) = files else {
+fn access(files: Option<(ServerFiles, PeerSettings)>) -> anyhow::Result<AccessControl> {
+    let Some((files, peers)) = files else {
         return Ok(AccessControl::default());
     };
     // A core dump would have the server's key. The kernel passes it to no program either if the limit is 1 byte.
     let _ = setrlimit(Resource::RLIMIT_CORE, 1, 1);
-    Ok(AccessControl::load(files)?)
+    let access = AccessControl::load_with_peers(files, peers)?;
+    access.warnings().into_iter().for_each(complain);
+    Ok(access)
 }
 
 /// Tells the operator that other machines can use the server as they like. `missing` are the flags that prevent it.

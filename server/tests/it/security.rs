@@ -20,6 +20,8 @@ use crate::in_process::with_server;
 
 #[path = "../../admin/src/certificates.rs"]
 mod certificates;
+#[path = "../../admin/src/file_replacement.rs"]
+mod file_replacement;
 
 /// A cluster's files, and a user for each set of roles.
 struct Files(PathBuf);
@@ -34,6 +36,7 @@ impl Files {
             ("reader", "read"),
             ("writer", "read,write"),
             ("root", "admin"),
+            ("prometheus", "metrics"),
         ] {
             let (token, line) = new_user(name, roles.parse::<Rights>().unwrap()).unwrap();
             users += &line;
@@ -159,6 +162,7 @@ fn peers_are_let_in_by_certificate_or_token_and_others_are_told_why_not() {
         ("kv1", user("reader"), None),
         ("kv1", showing(&files, "kv2"), None),
         ("kv1", trusting.clone(), Some("has users")),
+        ("kv1", user("prometheus"), Some("has users")),
         ("kv1", user("wrong"), Some("no user has this token")),
         ("kv1", user("open"), Some("mode is 0644")),
         ("kv1", user("missing"), Some("missing: No such file")),
@@ -203,6 +207,33 @@ fn operators_need_the_role_admin() {
     }
 }
 
+/// The exit code and the complaints of a server that does not keep running.
+fn ended(first: &str, flags: &[String]) -> (Option<i32>, String) {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_batchkv-server"));
+    let output = command.arg(first).args(flags).output().unwrap();
+    (
+        output.status.code(),
+        String::from_utf8(output.stderr).unwrap(),
+    )
+}
+
+#[test]
+fn a_check_knows_which_files_the_other_flags_need() {
+    let (files, foreign) = (Files::make("check"), Files::make("check_foreign"));
+    let peer_ca = format!("--tls-peer-ca={}", foreign.path("ca.pem"));
+    for (added, code) in [
+        (vec![peer_ca.clone()], 0),
+        (vec![peer_ca.clone(), "--http-listen=127.0.0.1:0".into()], 1),
+        (vec![peer_ca, "--cluster".into(), "--bootstrap".into()], 1),
+        (vec![format!("--data-dir={}", files.path("new/data"))], 0),
+        (vec![format!("--data-dir={}", files.path("users/data"))], 1),
+        (vec![format!("--stats-file={}", files.path("new/stats"))], 1),
+    ] {
+        let (found, complaint) = ended("--check", &[files.flags(("", "")), added].concat());
+        assert_eq!(found, Some(code), "{complaint}");
+    }
+}
+
 #[test]
 fn a_server_names_the_file_with_which_it_cannot_start() {
     let files = Files::make("start");
@@ -231,13 +262,11 @@ fn a_server_names_the_file_with_which_it_cannot_start() {
         ("--tls-key", "empty", "no private key"),
         ("--auth-file", "broken", "line 2: 1 words"),
     ] {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_batchkv-server"))
-            .args(["--listen", "127.0.0.1:0"])
-            .args(files.flags((flag, name)))
-            .output()
-            .unwrap();
-        let complaint = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{complaint}");
+        let flags = files.flags((flag, name));
+        let (code, complaint) = ended("--listen=127.0.0.1:0", &flags);
+        assert_eq!(code, Some(1), "{complaint}");
+        let (code, checked) = ended("--check", &flags);
+        assert!(code == Some(1) && checked.contains(reason), "{checked}");
         let is_one = complaint.lines().count() == 1;
         assert!(is_one && complaint.contains(reason), "{name}: {complaint}");
         let named = if reason.contains("the key") {

@@ -272,7 +272,7 @@ pub(crate) struct RunArgs {
     /// bytes [default partitions: as few as needed]
     #[arg(long, value_name = "SERVERS[:PARTITIONS]", value_parser = deal_request)]
     pub(crate) deal: Option<DealRequest>,
-    /// Only checks the other flags: exits 0 if they are valid, else 2 with a message
+    /// Only checks the other flags, and reads certificates and the token: exits 2 for a wrong flag, 1 for an unusable file
     #[arg(long)]
     pub(crate) check: bool,
 }

@@ -4,17 +4,18 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
+use super::identity::{Authority, Chain, check_signed};
 use super::session::{TlsSession, explained};
-use super::{Identity, provider, roots};
+use super::{PEER_PROTOCOL, provider};
 use crate::file_error::FileError;
 
 /// The settings of connections that a program opens.
@@ -24,40 +25,25 @@ pub(crate) struct ClientSide(Arc<ClientConfig>);
 impl ClientSide {
     /// Accepts servers with a certificate of the authority in `ca` for the name by which they are reached.
     pub(crate) fn load(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Self, FileError> {
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots(ca)?, provider()).build();
-        let verifier = verifier.map_err(|error| FileError::new(ca, error))?;
+        let authority = Authority::read(ca)?;
         let identity = identity.map(|(certificate, key)| {
-            let read = Identity::read(certificate, key)?;
-            Ok((read, certificate))
+            let chain = Chain::read(certificate)?;
+            chain.check_time_and_purpose(&authority)?;
+            chain.with_key(key)
         });
-        Self::new(verifier, identity.transpose()?)
+        let config = config(verifier(&authority)?, identity.transpose()?);
+        Ok(Self(Arc::new(config)))
     }
 
     /// Shows this server's certificate, and accepts any server with a certificate of the same authority: the servers of a
     /// cluster trust each other, and one may be reached by names that its certificate lacks.
     pub(super) fn of_server(
-        roots: Arc<RootCertStore>,
-        identity: (Identity, &Path),
+        authority: &Authority<'_>,
+        identity: Arc<CertifiedKey>,
     ) -> Result<Self, FileError> {
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider());
-        let signatures = { verifier.build() }.map_err(|error| FileError::new(identity.1, error))?;
-        Self::new(Arc::new(AnyName { roots, signatures }), Some(identity))
-    }
-
-    fn new(
-        verifier: Arc<dyn ServerCertVerifier>,
-        identity: Option<(Identity, &Path)>,
-    ) -> Result<Self, FileError> {
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&TLS13])
-            .expect("the provider has the ciphers of TLS 1.3")
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        let config = match identity {
-            None => builder.with_no_client_auth(),
-            Some((Identity { chain, key }, path)) => { builder.with_client_auth_cert(chain, key) }
-                .map_err(|error| FileError::new(path, explained(&error)))?,
-        };
+        let (roots, signatures) = (authority.roots.clone(), verifier(authority)?);
+        let mut config = config(Arc::new(AnyName { roots, signatures }), Some(identity));
+        config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         Ok(Self(Arc::new(config)))
     }
 
@@ -74,23 +60,31 @@ impl ClientSide {
     }
 }
 
+fn verifier(authority: &Authority<'_>) -> Result<Arc<WebPkiServerVerifier>, FileError> {
+    let builder = WebPkiServerVerifier::builder_with_provider(authority.roots.clone(), provider());
+    { builder.build() }.map_err(|error| FileError::new(authority.path, error))
+}
+
+fn config(
+    verifier: Arc<dyn ServerCertVerifier>,
+    identity: Option<Arc<CertifiedKey>>,
+) -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])
+        .expect("the provider has the ciphers of TLS 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    match identity {
+        None => builder.with_no_client_auth(),
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+    }
+}
+
 /// Accepts certificates of an authority, whatever their names.
 #[derive(Debug)]
 struct AnyName {
     roots: Arc<RootCertStore>,
     signatures: Arc<WebPkiServerVerifier>,
-}
-
-/// Checks the authority and the time of a server's certificate, and not its names.
-pub(super) fn check_signed(
-    roots: &RootCertStore,
-    certificate: &CertificateDer<'_>,
-    intermediates: &[CertificateDer<'_>],
-    now: UnixTime,
-) -> Result<(), Error> {
-    let parsed = ParsedCertificate::try_from(certificate)?;
-    let algorithms = provider().signature_verification_algorithms.all;
-    verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)
 }
 
 impl ServerCertVerifier for AnyName {

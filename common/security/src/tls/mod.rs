@@ -2,6 +2,7 @@
 
 mod certificate;
 mod client;
+mod identity;
 mod server;
 mod session;
 pub mod users;
@@ -10,15 +11,13 @@ pub(crate) use client::ClientSide;
 pub(crate) use server::ServerSide;
 pub(crate) use session::{TlsSession, is_no_tls};
 
-use std::path::Path;
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::file_error::{FileError, PUBLIC, SECRET, read};
+/// A server offers this protocol (ALPN) when it connects to a port for clients, and is then shown the certificate for peers.
+/// No server selects it, so one that does not know it connects as well.
+const PEER_PROTOCOL: &[u8] = b"batchkv-peer";
 
 #[expect(
     deprecated,
@@ -26,49 +25,4 @@ use crate::file_error::{FileError, PUBLIC, SECRET, read};
 )]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
-}
-
-/// A certificate with those that connect it to the authority, and its key.
-struct Identity {
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-}
-
-/// The certificates in a file, in PEM.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let bytes = read(path, PUBLIC)?;
-    let found = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
-    let found = found.map_err(|error| FileError::new(path, format!("this is no PEM: {error}")))?;
-    match found.is_empty() {
-        true => Err(FileError::new(
-            path,
-            "there is no certificate in this file: it needs one in PEM, which begins with -----BEGIN CERTIFICATE-----",
-        )),
-        false => Ok(found),
-    }
-}
-
-fn roots(path: &Path) -> Result<Arc<RootCertStore>, FileError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        let added = roots.add(certificate);
-        added.map_err(|error| {
-            let reason = session::explained(&error);
-            FileError::new(path, format!("this is no certificate authority: {reason}"))
-        })?;
-    }
-    Ok(Arc::new(roots))
-}
-
-impl Identity {
-    fn read(certificate: &Path, key: &Path) -> Result<Self, FileError> {
-        let chain = certificates(certificate)?;
-        let bytes = read(key, SECRET)?;
-        let found = PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| {
-            let reason =
-                "there is no private key in this file: it needs one in PEM, without a password";
-            FileError::new(key, reason)
-        })?;
-        Ok(Self { chain, key: found })
-    }
 }

@@ -1,19 +1,20 @@
-//! The side that accepts connections: its certificate, the authority of its cluster, and its users.
+//! The side that accepts connections: its certificates, the authority of its cluster, and its users.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use rustls::pki_types::UnixTime;
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
-use rustls::{RootCertStore, ServerConfig, ServerConnection};
+use rustls::{ServerConfig, ServerConnection};
 
-use super::client::{ClientSide, check_signed};
-use super::session::{TlsSession, explained};
+use super::client::ClientSide;
+use super::identity::{Authority, Chain};
+use super::session::{NAMELESS, TlsSession};
 use super::users::Users;
-use super::{Identity, certificate, provider, roots};
+use super::{PEER_PROTOCOL, provider};
 use crate::file_error::FileError;
-use crate::server_settings::{ListenerKind, ServerFiles};
+use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 
 /// The contents of a server's files.
 pub(crate) struct ServerSide {
@@ -24,28 +25,60 @@ pub(crate) struct ServerSide {
     /// For connections to other servers of the cluster.
     pub(crate) to_servers: ClientSide,
     users: Option<Users>,
-    /// When the server's certificate ends, in seconds since 1970.
+    /// When the first certificate of the server's chains ends, in seconds since 1970.
     pub(crate) certificate_end: u64,
+    /// Faults of the files that lock out only some clients.
+    pub(crate) warnings: Vec<FileError>,
 }
 
 impl ServerSide {
-    pub(crate) fn load(files: &ServerFiles) -> Result<Self, FileError> {
-        let roots = roots(&files.ca)?;
-        let identity = || Identity::read(&files.certificate, &files.key);
-        let certificate_end = check(&roots, &identity()?, files)?;
-        let clients = config(&roots, identity()?, false, files)?;
-        let speaking = |protocol: &[u8]| {
-            let mut config = clients.clone();
-            config.alpn_protocols = vec![protocol.to_vec()];
-            Arc::new(config)
+    pub(crate) fn load(files: &ServerFiles, peers: &PeerSettings) -> Result<Self, FileError> {
+        let authority = Authority::read(&files.ca)?;
+        let chain = Chain::read(&files.certificate)?;
+        let mut certificate_end = chain.check_as_server(&authority)?;
+        let for_clients = chain.with_key(&files.key)?;
+        let peer_authority = peers.ca.as_deref().map_or(Ok(authority), Authority::read)?;
+        let mut for_peers = for_clients.clone();
+        if let Some((certificate, key)) = &peers.identity {
+            let chain = Chain::read(certificate)?;
+            certificate_end = certificate_end.min(check_as_peer(&chain, &peer_authority)?);
+            for_peers = chain.with_key(key)?;
+        } else if peers.connects {
+            let end = check_as_peer(&chain, &peer_authority).map_err(|mut error| {
+                error.reason += ". This server connects to itself or to other servers with it: \
+                                 --tls-peer-cert, --tls-peer-key and --tls-peer-ca name other files for that";
+                error
+            })?;
+            certificate_end = certificate_end.min(end);
+        }
+        let config = |is_for_peers: bool, protocol: Option<&[u8]>| {
+            let identities = Identities {
+                for_clients: if is_for_peers {
+                    &for_peers
+                } else {
+                    &for_clients
+                }
+                .clone(),
+                for_peers: for_peers.clone(),
+            };
+            let mut config = ServerConfig::builder_with_provider(provider())
+                .with_protocol_versions(&[&TLS13])
+                .expect("the provider has the ciphers of TLS 1.3")
+                .with_client_cert_verifier(peer_authority.client_verifier(is_for_peers)?)
+                .with_cert_resolver(Arc::new(identities));
+            config.alpn_protocols.extend(protocol.map(<[u8]>::to_vec));
+            // Connections are long, so nothing is gained by resuming them.
+            config.send_tls13_tickets = 0;
+            Ok::<_, FileError>(Arc::new(config))
         };
         let users = files.users.as_deref().map(Users::load).transpose()?;
         Ok(Self {
-            http: speaking(b"http/1.1"),
-            grpc: speaking(b"h2"),
-            peers: Arc::new(config(&roots, identity()?, true, files)?),
-            clients: Arc::new(clients),
-            to_servers: ClientSide::of_server(roots, (identity()?, &files.certificate))?,
+            clients: config(false, None)?,
+            http: config(false, Some(b"http/1.1"))?,
+            grpc: config(false, Some(b"h2"))?,
+            peers: config(true, None)?,
+            to_servers: ClientSide::of_server(&peer_authority, for_peers.clone())?,
+            warnings: warnings(files, &chain, certificate_end, users.as_ref()),
             users,
             certificate_end,
         })
@@ -68,53 +101,46 @@ impl ServerSide {
     }
 }
 
-fn config(
-    roots: &Arc<RootCertStore>,
-    Identity { chain, key }: Identity,
-    is_for_peers: bool,
-    files: &ServerFiles,
-) -> Result<ServerConfig, FileError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-    let verifier = match is_for_peers {
-        true => verifier.build(),
-        false => verifier.allow_unauthenticated().build(),
-    };
-    let verifier = verifier.map_err(|error| FileError::new(&files.ca, error))?;
-    let config = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])
-        .expect("the provider has the ciphers of TLS 1.3")
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(chain, key);
-    let mut config = config.map_err(|error| mismatch(&files.certificate, &files.key, &error))?;
-    // Connections are long, so nothing is gained by resuming them.
-    config.send_tls13_tickets = 0;
-    Ok(config)
+/// Peers both accept connections and open them. Returns the chain's end.
+fn check_as_peer(chain: &Chain<'_>, authority: &Authority<'_>) -> Result<u64, FileError> {
+    chain.check_as_client(authority)?;
+    chain.check_as_server(authority)
 }
 
-fn mismatch(certificate: &Path, key: &Path, error: &rustls::Error) -> FileError {
-    match error {
-        rustls::Error::InconsistentKeys(_) => {
-            let certificate = certificate.display();
-            FileError::new(
-                key,
-                format!("this is not the key of the certificate in {certificate}"),
-            )
-        }
-        error => FileError::new(certificate, explained(error)),
+fn warnings(
+    files: &ServerFiles,
+    chain: &Chain<'_>,
+    certificate_end: u64,
+    users: Option<&Users>,
+) -> Vec<FileError> {
+    let expired = "a certificate in this file or its authority has expired, and some clients refuse that: renew it";
+    let no_users = "there is no user in this file, so every token is refused: `batchkv-admin user add` adds one";
+    let has_expired = certificate_end < UnixTime::now().as_secs();
+    let is_empty = users.is_some_and(|users| users.iter().next().is_none());
+    let found = [
+        (chain.is_nameless(), Some(&files.certificate), NAMELESS),
+        (has_expired, Some(&files.certificate), expired),
+        (is_empty, files.users.as_ref(), no_users),
+    ];
+    let found = found.into_iter().filter(|(applies, ..)| *applies);
+    let warnings = found.filter_map(|(_, path, reason)| Some(FileError::new(path?, reason)));
+    warnings.collect()
+}
+
+/// Servers also connect to the ports for clients, and must not trust all that the clients' authority signs. So the certificate
+/// depends on who connects.
+#[derive(Debug)]
+struct Identities {
+    for_clients: Arc<CertifiedKey>,
+    for_peers: Arc<CertifiedKey>,
+}
+
+impl ResolvesServerCert for Identities {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let mut protocols = hello.alpn().into_iter().flatten();
+        Some(match protocols.any(|protocol| protocol == PEER_PROTOCOL) {
+            true => self.for_peers.clone(),
+            false => self.for_clients.clone(),
+        })
     }
-}
-
-/// Checks that others will accept the server's certificate, and returns when it ends.
-fn check(
-    roots: &RootCertStore,
-    identity: &Identity,
-    files: &ServerFiles,
-) -> Result<u64, FileError> {
-    let wrong = |reason: String| FileError::new(&files.certificate, reason);
-    let (own, intermediates) = { identity.chain.split_first() }
-        .ok_or_else(|| wrong("there is no certificate in this file".to_owned()))?;
-    check_signed(roots, own, intermediates, UnixTime::now()).map_err(|error| {
-        wrong(explained(&error).replace("--tls-ca", &files.ca.display().to_string()))
-    })?;
-    certificate::end(own).ok_or_else(|| wrong("the certificate has no expiry date".to_owned()))
 }

@@ -2,7 +2,9 @@
 
 use std::io::{self, Read as _, Write as _};
 
-use rustls::{AlertDescription, CertificateError, Connection, Error, InvalidMessage};
+use rustls::{
+    AlertDescription, CertificateError, Connection, Error, ExtendedKeyPurpose, InvalidMessage,
+};
 use tokio::io::ReadBuf;
 
 use crate::limits::SESSION_BYTES;
@@ -132,6 +134,10 @@ fn as_io_error(error: Error) -> io::Error {
 
 /// rustls' word for a certificate that may sign others, as `openssl req -x509` makes them.
 const AUTHORITY: &str = "CaUsedAsEndEntity";
+/// The keys with which ring signs.
+pub(super) const KEY_KINDS: &str =
+    "allowed are ECDSA P-256 and P-384, Ed25519, and RSA of 2048 to 4096 bits";
+pub(super) const NAMELESS: &str = "its certificate has no subjectAltName, and clients ignore the common name: create one that lists the server's names";
 
 /// The error as a part of a sentence about the peer, or about a file.
 pub(super) fn explained(error: &Error) -> String {
@@ -151,8 +157,11 @@ pub(super) fn explained(error: &Error) -> String {
             | AlertDescription::BadCertificate
             | AlertDescription::CertificateUnknown
             | AlertDescription::DecryptError => {
-                "it refuses this program's certificate, which its --tls-ca has not signed"
+                "it refuses this program's certificate, which its --tls-peer-ca or --tls-ca has not signed"
                     .to_owned()
+            }
+            AlertDescription::UnsupportedCertificate => {
+                "it refuses this program's certificate, which needs the extended key usage clientAuth".to_owned()
             }
             AlertDescription::ProtocolVersion => "it has no TLS 1.3".to_owned(),
             alert => format!("it ends the connection with the TLS alert {alert:?}"),
@@ -178,6 +187,7 @@ fn explained_certificate(reason: &CertificateError) -> String {
             let wait = duration(seconds);
             format!("its certificate is valid only in {wait}: check the clocks of both machines")
         }
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => NAMELESS.to_owned(),
         CertificateError::NotValidForNameContext {
             expected,
             presented,
@@ -191,9 +201,19 @@ fn explained_certificate(reason: &CertificateError) -> String {
             let (expected, presented) = (expected.to_str(), presented.join(", "));
             format!("its certificate is for {presented}, and not for {expected}")
         }
-        CertificateError::InvalidPurposeContext { .. } | CertificateError::InvalidPurpose => {
-            "its certificate is made for another purpose: it needs serverAuth and clientAuth"
-                .to_owned()
+        CertificateError::InvalidPurposeContext { required, .. } => {
+            let usage = match required {
+                ExtendedKeyPurpose::ClientAuth => "clientAuth",
+                _ => "serverAuth",
+            };
+            format!("its certificate lacks the extended key usage {usage}: get one that has it")
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            format!("its certificate is signed with SHA-1 or with an unsupported kind of key: {KEY_KINDS}")
+        }
+        reason if reason.to_string().contains("UnsupportedCertVersion") => {
+            "its certificate has X.509 version 1: create one with extensions, such as subjectAltName".to_owned()
         }
         reason if reason.to_string().contains(AUTHORITY) => {
             "its certificate is a CA's or self-signed: `batchkv-admin certificates` creates one that its CA signs"

@@ -17,6 +17,7 @@ use subtle::ConstantTimeEq as _;
 
 use crate::Rights;
 use crate::file_error::{FileError, TRUSTED, read};
+use crate::text_file::decode_lossy;
 
 /// The beginning of each token, by which programs that search for leaked secrets can find it.
 const TOKEN_PREFIX: &str = "bkv_";
@@ -43,10 +44,8 @@ impl Users {
     /// # Errors
     /// When the file cannot be read, others may change it, or a line is malformed. The error names the line.
     pub fn load(path: &Path) -> Result<Self, FileError> {
-        let bytes = read(path, TRUSTED)?;
-        let text = std::str::from_utf8(&bytes);
-        let text = text.map_err(|_| FileError::new(path, "this is no text"))?;
-        Self::parse(text).map_err(|reason| FileError::new(path, reason))
+        let text = decode_lossy(&read(path, TRUSTED)?);
+        Self::parse(&text).map_err(|reason| FileError::new(path, reason))
     }
 
     fn parse(text: &str) -> Result<Self, String> {
@@ -72,6 +71,11 @@ impl Users {
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.0.iter().any(|user| user.name == name)
+    }
+
+    /// Each user's name and roles, in the order of the file.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, Rights)> {
+        self.0.iter().map(|user| (user.name.as_str(), user.rights))
     }
 
     /// The rights of the user with this token, and this name if one is given. It takes the same time whatever the token is.

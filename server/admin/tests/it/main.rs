@@ -5,6 +5,7 @@
     reason = "a test stops at the first thing that fails"
 )]
 
+mod access_files;
 mod autoscale;
 mod commands;
 mod fake_server;
