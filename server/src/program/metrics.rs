@@ -42,7 +42,7 @@ fn of_access(access: &AccessControl) -> Vec<Metric> {
     vec![
         metric(
             "batchkv_server_certificate_end_seconds",
-            "Expiry time of the server's certificate, in seconds since 1970",
+            "Earliest expiry of the server's certificates and their authorities, in seconds since 1970",
             Value::Gauge(end),
         ),
         metric(

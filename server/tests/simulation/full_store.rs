@@ -91,7 +91,10 @@ async fn empty(world: &SimCluster, puts: Vec<(Vec<u8>, Put)>) -> Result<(), Stri
                 "the put of {name} was {put:?}, but is_there is {is_there}"
             ));
         }
-        while is_there || put == Put::Unknown {
+        if !is_there && put != Put::Unknown {
+            continue;
+        }
+        loop {
             match write(world, &client, &key, None).await {
                 Put::Stored => break,
                 Put::Full => return Err(format!("the delete of {name} was refused for memory")),
