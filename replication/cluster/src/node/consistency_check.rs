@@ -9,6 +9,7 @@ use super::admin::refused;
 use super::local_groups::LocalGroup;
 use crate::proposal::Proposal;
 use crate::state_machines::ProposalContext;
+use batchkv_consensus::LeaderCheck;
 use batchkv_protocol::operator::{Digest, OperatorAnswer};
 use batchkv_store::Exportable;
 use std::time::Duration;
@@ -16,6 +17,10 @@ use tokio::time::timeout;
 
 /// How long a replica may take to reach a marker.
 const MARK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The entry with which a request for a digest asks the leader only for its number of records. That needs no marker and reads
+/// no record. No marker is at this entry, so servers of earlier releases refuse the request at once.
+pub const COUNT_ONLY: u64 = 0;
 
 impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Writes a consistency marker to the log of a partition that this server leads.
@@ -45,8 +50,30 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         replica.marked().await
     }
 
+    /// The number of records of a partition that this server leads, after all acknowledged writes.
+    async fn count(&self, partition: u32) -> OperatorAnswer {
+        let group = match self.group_as_leader(partition) {
+            Ok(group) => group,
+            Err(answer) => return *answer,
+        };
+        let applied = match group.read_point(LeaderCheck::Confirm).await {
+            Ok(point) => group.wait_applied(point).await,
+            Err(error) => Err(error),
+        };
+        match applied {
+            Ok(()) => OperatorAnswer::Digest(Digest {
+                records: self.engine().records(self.slots().of(partition)),
+                ..Digest::default()
+            }),
+            Err(error) => refused(error.to_string()),
+        }
+    }
+
     /// The digest of this server's replica at the marker `entry`, once the replica has applied it.
     pub(super) async fn digest_at(&self, partition: u32, entry: u64) -> OperatorAnswer {
+        if entry == COUNT_ONLY {
+            return self.count(partition).await;
+        }
         let Some(group) = self.shared.groups.of(partition) else {
             return refused(format!("partition {partition} is not on this server"));
         };

@@ -53,6 +53,7 @@ mod status;
 mod system;
 mod unsafe_recovery;
 
+pub use self::consistency_check::COUNT_ONLY;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
 pub use self::settings::{JoinMode, NodeSettings};
