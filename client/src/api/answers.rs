@@ -306,6 +306,23 @@ impl RequestOutcomes {
         }
     }
 
+    /// Adds refused operations between the request's own. `are_refused` has an item for each operation of both kinds.
+    pub(crate) fn insert_refused(
+        &mut self,
+        are_refused: impl Iterator<Item = bool>,
+        reason: Refusal,
+    ) {
+        let refused = OwnedOutcome::Refused(self.refusals.len() as u32);
+        self.refusals.push(reason);
+        let mut own = std::mem::take(&mut self.kept).into_iter();
+        let outcome = |is_refused| match is_refused {
+            true => refused,
+            false => own.next().unwrap_or(OwnedOutcome::NotSent),
+        };
+        self.kept = are_refused.map(outcome).collect();
+        self.operations = self.kept.len();
+    }
+
     #[inline]
     fn kept_from(&mut self, index: usize) -> &mut [OwnedOutcome] {
         if self.kept.is_empty() {

@@ -2,7 +2,7 @@
 
 use crate::api::readable_bytes::ReadableBytes;
 use crate::wire::operation_kind::OperationKind;
-use batchkv_protocol::group_options::VERSION_BYTES;
+use batchkv_protocol::group_options::{ANY_VERSION, RESTORED, VERSION_BYTES};
 use batchkv_protocol::limits::{KEY_BYTES_MAX, SCAN_RECORDS_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::{Key, Operation};
 use std::fmt;
@@ -168,6 +168,20 @@ impl Batch {
             entry.value_bytes += VERSION_BYTES as u32;
         }
         Ok(self.with_version())
+    }
+
+    /// Adds a put for tools that restore a backup: the record gets this `version`, unless it already has this or a later one.
+    /// The partition must [no longer assign](batchkv_protocol::OperatorRequest::RaiseVersions) the version itself.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put).
+    pub fn restore(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        version: u64,
+    ) -> Result<&mut Self, BatchError> {
+        self.put_if(key, value, RESTORED | version)
     }
 
     fn with_version(&mut self) -> &mut Self {
@@ -362,6 +376,15 @@ impl Batch {
     #[inline]
     pub(crate) fn kind(&self, index: usize) -> OperationKind {
         self.entries[index].kind
+    }
+}
+
+/// An expected version as it is sent. On the wire bit 63 asks for a restore. No record has such a version, so it becomes the
+/// highest version without that bit, which no partition reaches.
+pub(crate) fn expected_on_wire(version: u64) -> u64 {
+    match version {
+        ANY_VERSION => ANY_VERSION,
+        version => version.min(RESTORED - 1),
     }
 }
 

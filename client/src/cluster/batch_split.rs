@@ -1,4 +1,4 @@
-//! Splits a batch into parts. A part is never divided: it is sent, and resent, in one group.
+//! Splits a batch into parts. A part is sent, and resent, in one group.
 //!
 //! Operations on one key must keep the batch's order, however often a group is sent. So the parts of a lane are sent one after
 //! the other, each after the answers to the one before. Each partition has two lanes, which are sent side by side: gets of keys
@@ -8,7 +8,7 @@ use crate::api::answers::AnswerSlot;
 use crate::api::batch::Batch;
 use crate::wire::operation_kind::OperationKind;
 use batchkv_protocol::request::{EncodedOperations, GROUP_BYTES_MAX};
-use batchkv_protocol::{Partitioning, key_placement};
+use batchkv_protocol::{Operation, Partitioning, RequestCursor, key_placement};
 
 /// Bits in the table of written keys, for each operation of the batch. Keys that share a bit are taken for written ones.
 const BITS_PER_OPERATION: usize = 8;
@@ -100,11 +100,7 @@ fn push(
             next: None,
         });
     }
-    let (part, kind) = (&mut parts[last], batch.kind(index));
-    if kind != OperationKind::Get {
-        part.writes.push((part.operations.count() as u16, kind));
-    }
-    part.operations.push(operation);
+    parts[last].push(operation, batch.kind(index));
     last as u32
 }
 
@@ -115,6 +111,40 @@ pub(super) fn fits(bytes: usize) -> bool {
 }
 
 impl PartitionBatch {
+    #[inline]
+    fn push(&mut self, operation: Operation<'_>, kind: OperationKind) {
+        if kind != OperationKind::Get {
+            self.writes.push((self.operations.count() as u16, kind));
+        }
+        self.operations.push(operation);
+    }
+
+    /// Whether the part has a write of this kind.
+    pub(super) fn has_write(&self, kind: OperationKind) -> bool {
+        self.writes.iter().any(|(_, write)| *write == kind)
+    }
+
+    /// The part without its writes of this kind.
+    pub(super) fn without(&self, removed: OperationKind) -> Self {
+        let mut rest = Self {
+            operations: EncodedOperations::default(),
+            writes: Vec::new(),
+            ..*self
+        };
+        let bytes = self.operations.as_bytes();
+        let mut cursor = RequestCursor::of_group(self.operations.count() as u16, bytes.len());
+        let operations = std::iter::from_fn(|| {
+            let next = cursor.next_operation(bytes);
+            next.expect("the client has encoded these operations")
+        });
+        for (index, operation) in operations.enumerate() {
+            if self.kind(index) != removed {
+                rest.push(operation, self.kind(index));
+            }
+        }
+        rest
+    }
+
     pub(super) fn group_kind(&self) -> GroupKind {
         GroupKind {
             only_reads: self.writes.is_empty(),

@@ -4,7 +4,8 @@ use super::batch_split::{PartitionBatch, split};
 use crate::api::answers::{AnswerSlot, Answers, RequestOutcomes};
 use crate::api::batch::Batch;
 use crate::error::ConnectionError;
-use batchkv_protocol::Partitioning;
+use crate::wire::operation_kind::OperationKind;
+use batchkv_protocol::{Partitioning, Refusal};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -34,6 +35,8 @@ struct Progress {
 pub(super) struct DuePart {
     execution: Arc<Execution>,
     at: usize,
+    /// The operations that are left, once a server has refused the part's other writes for lack of memory.
+    remainder: Option<Box<PartitionBatch>>,
 }
 
 impl Execution {
@@ -61,6 +64,7 @@ impl Execution {
         firsts.map(|at| DuePart {
             execution: Arc::clone(self),
             at,
+            remainder: None,
         })
     }
 
@@ -114,9 +118,21 @@ impl Execution {
 }
 
 impl DuePart {
+    /// The operations to send.
     #[inline]
     pub(super) fn part(&self) -> &PartitionBatch {
-        &self.execution.parts[self.at]
+        let remainder = self.remainder.as_deref();
+        remainder.unwrap_or_else(|| &self.execution.parts[self.at])
+    }
+
+    /// Refuses the part's writes of this kind for lack of memory. Returns whether operations are left to send.
+    pub(super) fn refuse_writes(&mut self, kind: OperationKind) -> bool {
+        let remainder = self.part().without(kind);
+        let is_left = remainder.operations.count() > 0;
+        if is_left {
+            self.remainder = Some(Box::new(remainder));
+        }
+        is_left
     }
 
     /// Whether the caller still waits for the answers.
@@ -128,6 +144,16 @@ impl DuePart {
 
     /// Ends the part. Returns the next part of its lane, if that must be sent now.
     pub(super) fn end(mut self, mut outcomes: RequestOutcomes) -> Option<Self> {
+        if let Some(remainder) = self.remainder.take() {
+            let whole = self.part();
+            let kinds = (0..whole.operations.count()).map(|index| whole.kind(index));
+            let keeps_deletes = remainder.has_write(OperationKind::Delete);
+            let are_refused = kinds.map(|kind| match kind {
+                OperationKind::Delete => !keeps_deletes,
+                kind => kind == OperationKind::Put,
+            });
+            outcomes.insert_refused(are_refused, Refusal::OutOfMemory);
+        }
         loop {
             let cause = outcomes.lost().cloned();
             self.execution.end(self.at, outcomes);

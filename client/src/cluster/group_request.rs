@@ -7,7 +7,6 @@ use crate::backoff::Backoff;
 use crate::error::ConnectionError;
 use crate::wire::operation_kind::AnswerMismatch;
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
-use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, GroupOptions, Refusal, RequestWriter};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -158,6 +157,12 @@ impl<G: PartitionGroup> InFlightGroup<G> {
         sender.deliver_later(self);
     }
 
+    /// Ends a group for which the partition opens no session.
+    pub(super) fn refuse(mut self, reason: Refusal) {
+        self.refusal = Some(Answer::Refused(reason));
+        self.give_up();
+    }
+
     /// Ends a group that will not be sent again. If it may have taken effect, the outcome of what has no answer is unknown.
     pub(super) fn give_up(mut self) {
         let (operations, answered) = (self.group.operations(), self.answered);
@@ -295,8 +300,8 @@ pub(super) struct SessionOpening {
     done: oneshot::Sender<OpenedSession>,
 }
 
-/// The session's name, or the partition's leader if the server has named it.
-pub(super) type OpenedSession = Result<u64, Option<Ownership>>;
+/// The session's name, or the server's refusal if there was an answer.
+pub(super) type OpenedSession = Result<u64, Option<Answer<'static>>>;
 
 impl SessionOpening {
     pub(super) fn new(partition: u32, epoch: u64) -> (Self, oneshot::Receiver<OpenedSession>) {
@@ -313,8 +318,8 @@ impl SessionOpening {
     fn answer(&mut self, answer: &Answer<'_>) -> Result<(), AnswerMismatch> {
         self.opened = match *answer {
             Answer::Opened { stream } => Ok(stream),
-            Answer::WrongOwner(known) => Err(Some(known)),
-            Answer::Refused(_) => Err(None),
+            Answer::WrongOwner(known) => Err(Some(Answer::WrongOwner(known))),
+            Answer::Refused(reason) => Err(Some(Answer::Refused(reason))),
             _ => return Err(AnswerMismatch::of_opening(answer)),
         };
         Ok(())

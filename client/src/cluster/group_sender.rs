@@ -14,7 +14,7 @@
 use super::group_request::{GroupRequest, InFlightGroup, RequestKind, SessionOpening};
 use super::partition_group::{PartitionGroup, Sending};
 use super::partition_session::{NoNumber, PartitionSession};
-use super::retry_policy::RetryDecision;
+use super::retry_policy::{RetryDecision, RetryPolicy};
 use super::{Reads, Retries};
 use crate::backoff::Backoff;
 use crate::error::{ConnectionError, Loss};
@@ -22,7 +22,7 @@ use crate::net::connection::Connection;
 use crate::net::connection_pool::ConnectionPool;
 use crate::routing::routing_table::RoutingTable;
 use batchkv_protocol::partition_map::Ownership;
-use batchkv_protocol::{Ack, GroupOptions, Sequence};
+use batchkv_protocol::{Ack, Answer, GroupOptions, Refusal, Sequence};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroUsize;
@@ -401,7 +401,9 @@ impl<G: PartitionGroup> GroupSender<G> {
             };
             let deadline = group.deadline;
             tokio::select! {
-                () = self.wait_for(&missing, &mut group) => {}
+                waited = self.wait_for(&missing, &mut group) => if let Err(reason) = waited {
+                    return group.refuse(reason);
+                },
                 () = sleep_until(deadline) => return group.give_up(),
                 () = self.pool.closed() => return group.give_up(),
             }
@@ -439,8 +441,12 @@ impl<G: PartitionGroup> GroupSender<G> {
         true
     }
 
-    /// Waits until the group may have what it lacks.
-    async fn wait_for(&self, missing: &Missing, group: &mut InFlightGroup<G>) {
+    /// Waits until the group may have what it lacks, or returns the reason why it will get no session.
+    async fn wait_for(
+        &self,
+        missing: &Missing,
+        group: &mut InFlightGroup<G>,
+    ) -> Result<(), Refusal> {
         let (partition, deadline) = (group.needs.partition, group.deadline);
         let is_there = match missing {
             Missing::Number(NoNumber::Full) => {
@@ -448,7 +454,7 @@ impl<G: PartitionGroup> GroupSender<G> {
                 session.wait_for_number(&mut group.numbered).await;
                 true
             }
-            Missing::Number(NoNumber::NoSession) => self.open_session(partition, deadline).await,
+            Missing::Number(NoNumber::NoSession) => self.open_session(partition, deadline).await?,
             Missing::Connection(leader) => tokio::select! {
                 connection = self.pool.connection(leader.owner, deadline) => {
                     let is_there = connection.is_ok();
@@ -461,6 +467,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         if !is_there {
             self.pause(group.generation, &mut group.backoff).await;
         }
+        Ok(())
     }
 
     /// Waits for a time that grows, or until the client has learnt more about the cluster than `generation`.
@@ -482,12 +489,13 @@ impl<G: PartitionGroup> GroupSender<G> {
         }
     }
 
-    /// Opens a session in the partition, unless another group has done so meanwhile. Returns whether there is one.
-    async fn open_session(&self, partition: u32, deadline: Instant) -> bool {
+    /// Opens a session in the partition, unless another group has done so meanwhile. Returns whether there is one, or a
+    /// final refusal.
+    async fn open_session(&self, partition: u32, deadline: Instant) -> Result<bool, Refusal> {
         let session = self.session(partition);
         let _opening = session.opening().await;
         if session.is_open() {
-            return true;
+            return Ok(true);
         }
         let leader = self.leader(partition);
         let opened = async {
@@ -502,13 +510,18 @@ impl<G: PartitionGroup> GroupSender<G> {
         };
         match opened {
             Some(Ok(name)) => session.open(name),
-            Some(Err(Some(known))) => {
+            Some(Err(Some(Answer::WrongOwner(known)))) => {
                 self.redirected.fetch_add(1, Ordering::Relaxed);
                 self.routes().offer(partition, known);
             }
-            Some(Err(None)) | None => {}
+            Some(Err(Some(Answer::Refused(reason))))
+                if RetryPolicy::default().refused(reason).is_none() =>
+            {
+                return Err(reason);
+            }
+            _ => {}
         }
-        session.is_open()
+        Ok(session.is_open())
     }
 
     pub(super) fn count_settled(&self) {

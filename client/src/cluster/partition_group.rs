@@ -27,8 +27,8 @@ pub trait PartitionGroup: PipelinedRequest + Sized {
     /// The group is about to be sent.
     fn sent_over(&mut self, _sending: Sending) {}
 
-    /// The cluster has refused the operations from `first` on until the deadline, the last time with this refusal. They
-    /// certainly did not take effect.
+    /// The cluster has refused the operations from `first` on until the deadline, the last time with this refusal. Or it has
+    /// refused to open their session. They certainly did not take effect.
     fn refused(&mut self, first: usize, refusal: Answer<'static>);
 
     /// Whether anybody waits for the answers. If nobody does, a group that has not been sent is not sent.

@@ -3,6 +3,7 @@
 //! 1. A group that may have taken effect is resent with the same number only. A group that certainly did not may get another one.
 //! 2. A group is settled as soon as one of its sendings is answered. Refusals that pass, and other owners, are no answers.
 //! 3. At the deadline, a group that may have taken effect is unknown. For any other group the last refusal stands.
+//! 4. A server without room refuses a group before it looks up the number. That says nothing about an earlier sending.
 
 use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Answer, Refusal};
@@ -54,6 +55,9 @@ impl RetryPolicy {
                 true => RetryDecision::Unknown,
                 false => RetryDecision::NewSession,
             }),
+            Refusal::OutOfMemory | Refusal::DiskFull | Refusal::DiskFailed => {
+                self.may_be_applied.then_some(RetryDecision::Unknown)
+            }
             reason => reason.passes().then_some(RetryDecision::Again(None)),
         }
     }
@@ -117,6 +121,7 @@ mod tests {
                         let refusals = [Refusal::OutOfMemory, Refusal::VersionMismatch { found: 3 }];
                         let is_final = refusals.map(Answer::Refused).contains(&answer);
                         prop_assert!(is_final || answer == Answer::Stored);
+                        prop_assert!(!doubtful || answer != Answer::Refused(Refusal::OutOfMemory));
                     }
                 }
             }

@@ -1,4 +1,7 @@
 //! The groups that the library sends to a cluster. Each carries a part of one batch, or parts of several.
+//!
+//! A full server refuses a whole group because of its puts. The other operations are then sent again, in a new group with a new
+//! number, before the next parts of their lanes.
 
 use super::batch_split::{GroupKind, fits};
 use super::execution::DuePart;
@@ -11,7 +14,7 @@ use crate::net::connection_pool::ConnectionPool;
 use crate::wire::operation_kind::{AnswerMismatch, OperationKind};
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::group_options::VERSION_BYTES;
-use batchkv_protocol::{Answer, AnswerFrame, Freshness, RequestWriter};
+use batchkv_protocol::{Answer, AnswerFrame, Freshness, Refusal, RequestWriter};
 use std::iter::repeat_n;
 use std::ops::Range;
 use std::sync::Arc;
@@ -70,6 +73,8 @@ pub(crate) struct SharedGroup {
     members: Vec<GroupMember>,
     /// The member that was used last.
     current: usize,
+    /// Number of operations that were refused for lack of memory.
+    out_of_memory: usize,
 }
 
 struct GroupMember {
@@ -88,6 +93,7 @@ impl SharedGroup {
             bytes: 0,
             members: Vec::new(),
             current: 0,
+            out_of_memory: 0,
         };
         group.add(first);
         group
@@ -118,6 +124,27 @@ impl SharedGroup {
         let index = index - member.range.start;
         (member, index)
     }
+
+    /// Ends a group that was refused for lack of memory: its puts fail, and the rest is sent again. Full servers of earlier
+    /// releases also refuse a group without puts; its deletes fail then.
+    #[cold]
+    fn resend_remainders(self) {
+        let has_puts = |member: &GroupMember| member.due.part().has_write(OperationKind::Put);
+        let refused = match self.members.iter().any(has_puts) {
+            true => OperationKind::Put,
+            false => OperationKind::Delete,
+        };
+        let (mut remainders, mut next) = (Vec::new(), Vec::new());
+        for mut member in self.members {
+            match member.due.refuse_writes(refused) {
+                true => remainders.push(member.due),
+                false => next.extend(member.due.end(member.outcomes)),
+            }
+        }
+        // The next parts may have puts, so they share no group with the remainders.
+        self.sender.send(remainders);
+        self.sender.send(next);
+    }
 }
 
 impl PartitionGroup for SharedGroup {
@@ -141,6 +168,7 @@ impl PartitionGroup for SharedGroup {
         for index in first..self.operations() {
             let (member, index) = self.member(index);
             member.outcomes.take(index, refusal);
+            self.out_of_memory += usize::from(refusal == Answer::Refused(Refusal::OutOfMemory));
         }
     }
 
@@ -176,6 +204,10 @@ impl PipelinedRequest for SharedGroup {
                 let (value, version) = stored.split_at(stored.len() - VERSION_BYTES);
                 member.outcomes.take_version(index, value, version);
             }
+            Answer::Refused(Refusal::OutOfMemory) => {
+                member.outcomes.take(index, answer);
+                self.out_of_memory += 1;
+            }
             answer => member.outcomes.take(index, answer),
         }
         Ok(())
@@ -200,6 +232,9 @@ impl PipelinedRequest for SharedGroup {
     fn answered(&mut self, _operations: usize) {}
 
     fn ended(self, outcome: Result<(), LostRequest>) {
+        if self.out_of_memory == self.operations() && !self.kind.only_reads {
+            return self.resend_remainders();
+        }
         let end = |mut member: GroupMember| {
             let Range { start, end } = member.range;
             if let Err(lost) = &outcome

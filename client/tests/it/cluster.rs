@@ -4,7 +4,7 @@ use crate::common;
 use crate::fake_cluster::{Act, FakeCluster, PARTITIONS};
 use batchkv_client::protocol::Refusal;
 use batchkv_client::protocol::group_options::ANY_VERSION;
-use batchkv_client::{Answers, Batch, Client, Options, Outcome, Reads};
+use batchkv_client::{Answers, Batch, Client, OperationError, Options, Outcome, Reads};
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -15,10 +15,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::JoinSet;
 
 /// A random generator with a fixed seed (splitmix64).
-struct Random(u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut word = self.0;
         word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -27,7 +27,7 @@ impl Random {
     }
 }
 
-async fn connect(world: &FakeCluster) -> Client {
+pub(crate) async fn connect(world: &FakeCluster) -> Client {
     Client::connect(&world.addresses, patient()).await.unwrap()
 }
 
@@ -351,6 +351,24 @@ async fn versions_are_returned_and_a_conditional_put_checks_them() {
         Outcome::Deleted { existed: true },
     ];
     assert_eq!(answers.iter().collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn a_version_with_the_highest_bit_is_a_mismatch_and_restores_nothing() {
+    let world = FakeCluster::start(1, |_, _, _| Act::Serve);
+    let client = connect(&world).await;
+    // A restore needs a version that the partition has passed.
+    client.put("k", "v").await.unwrap();
+    client.delete("k").await.unwrap();
+    for version in [1 << 63, (1 << 63) + 1, ANY_VERSION - 1] {
+        let put = client.put_if("k", "v", version).await;
+        let is_mismatch = matches!(put, Err(OperationError::VersionMismatch { found: 0 }));
+        assert!(is_mismatch, "{put:?}");
+    }
+    let mut batch = Batch::new();
+    batch.restore(b"k", b"v", 1).unwrap();
+    let answers = client.execute(batch).await;
+    assert_eq!(answers.get(0), Some(Outcome::StoredAs { version: 1 }));
 }
 
 #[tokio::test]

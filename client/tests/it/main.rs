@@ -11,6 +11,7 @@ mod common;
 mod connect;
 mod connection;
 mod fake_cluster;
+mod full_cluster;
 mod ownership_changes;
 mod recording_request;
 mod released_programs;

@@ -3,7 +3,7 @@
 use crate::common::{self, Peer};
 use batchkv_client::protocol::control::{FEATURE_CLUSTER, FEATURE_MAP};
 use batchkv_client::protocol::frame::{self, Kind};
-use batchkv_client::protocol::group_options::VERSION_BYTES;
+use batchkv_client::protocol::group_options::{RESTORED, VERSION_BYTES};
 use batchkv_client::protocol::{
     Answer, AnswerWriter, Control, Counters, Freshness, GroupOptions, MapFrame, Operation,
     Ownership, PartitionMap, Position, Refusal, RequestFrame, SendBuffer, ServerAddress,
@@ -34,6 +34,8 @@ pub(crate) enum Act {
     CutAmid,
     /// Refuses the group.
     Refuse(Refusal),
+    /// Refuses the group for lack of memory if it has a put.
+    Full,
     /// Applies the group, and answers that its outcome is unknown.
     Unsettle,
     /// Transfers the partition to the next server, and names the new owner.
@@ -194,8 +196,12 @@ impl FakeCluster {
         }
         let act = (self.script.lock().unwrap())(server, header.partition, &options);
         let mut partition = self.partitions[header.partition as usize].lock().unwrap();
+        let is_put = |operation: &Operation<'_>| matches!(operation, Operation::Put { .. });
         let answers = match act {
             Act::CutBefore => return false,
+            Act::Full if operations.iter().any(is_put) => {
+                Err(Answer::Refused(Refusal::OutOfMemory))
+            }
             Act::Refuse(reason) => Err(Answer::Refused(reason)),
             Act::HandOver | Act::Hang => {
                 partition.owner.owner = (server + 1) % self.addresses.len() as u32;
@@ -330,6 +336,11 @@ fn write<'a>(operation: &Operation<'a>, options: &GroupOptions) -> Write<'a> {
             let version = u64::from_le_bytes(*version);
             match version {
                 u64::MAX => Write::Put { key, value },
+                RESTORED.. => Write::Restore {
+                    key,
+                    value,
+                    version: version - RESTORED,
+                },
                 version => Write::PutIf {
                     key,
                     value,
