@@ -149,6 +149,23 @@ def test_wrong_requests_have_their_own_codes(ours: Generated) -> None:
         assert store.RawGet(kv.RawGetRequest(key=b"k")).not_found
 
 
+def test_only_a_refusal_of_the_server_says_that_nothing_was_applied(ours: Generated) -> None:
+    kv, not_applied = ours.messages, ("batchkv-outcome", "not-applied")
+    with serving("--max-memory", "8MiB") as server, connect(server) as channel:
+        store = ours.services.RawKVStub(channel)
+        with pytest.raises(grpc.RpcError) as full:
+            for number in range(9):
+                store.RawPut(kv.RawPutRequest(key=b"%d" % number, value=b"v" * VALUE_BYTES_MAX))
+        assert full.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED and "memory" in full.value.details()
+        assert not_applied in full.value.trailing_metadata()
+        server.process.kill()
+        server.process.wait()
+        with pytest.raises(grpc.RpcError) as broken:
+            store.RawPut(kv.RawPutRequest(key=b"k"))
+        assert broken.value.code() == grpc.StatusCode.UNAVAILABLE
+        assert not_applied not in broken.value.trailing_metadata()
+
+
 def test_the_server_ends_a_call_at_the_deadline_of_its_client() -> None:
     """The client sets the header by itself, so its own timer does not run. It never sends its whole request."""
     is_over = Event()

@@ -99,6 +99,25 @@ def test_records_survive_a_restart(engine: str, tmp_path: Path) -> None:
         assert [ask(client, "GET", f"{n}/ü") for n in range(100)] == [(200, b"%d" % n) for n in range(100)]
 
 
+def test_a_tag_that_no_record_can_have_is_a_mismatch() -> None:
+    with serving("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 1) as server:
+        client = server.connect()
+        assert ask(client, "PUT", "k", b"first")[0] == 204
+        for key in ("k", "absent"):
+            for tag in (0, "01", "+1", "x", 2**63, 2**63 + 2, 2**64 - 1, 2**64 + 1):
+                assert ask(client, "PUT", key, b"second", If_Match=f'"{tag}"')[0] == 412, tag
+        assert ask(client, "GET", "absent")[0] == 404
+        assert ask(client, "GET", "k", If_Match='"7", "1"') == (200, b"first")
+        assert ask(client, "GET", "k", If_None_Match='W/"1"') == (304, b"")
+
+
+def test_a_full_server_names_its_memory() -> None:
+    with serving("--max-memory", "8MiB") as server:
+        client = server.connect()
+        status, reason = [ask(client, "PUT", str(n), b"v" * VALUE_BYTES_MAX) for n in range(9)][-1]
+        assert status == 507 and b"memory" in reason
+
+
 @pytest.mark.full
 def test_clients_that_never_read_cost_little_memory() -> None:
     """Each asks for 100 MiB. The server closes them after the time limit, and serves other clients meanwhile."""

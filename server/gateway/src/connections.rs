@@ -4,7 +4,7 @@ use std::any::Any;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -45,6 +45,13 @@ const PING_TIME: Duration = Duration::from_secs(20);
 /// Bytes that an HTTP/2 client may send ahead, for a request and for all of its requests.
 const REQUEST_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Most concurrent calls of an HTTP/2 connection.
+const STREAMS_MAX: u32 = 200;
+/// Most calls that a client may cancel before the gateway has accepted them; one more closes the connection. A cancelled call
+/// frees its stream, so a client whose calls time out can cancel all of its streams several times.
+const EARLY_RESETS_MAX: usize = 5 * STREAMS_MAX as usize;
+/// Time that an HTTP client has to finish sending a request that the gateway has refused.
+const LINGER_TIME: Duration = Duration::from_secs(5);
 /// For an HTTP client that speaks no TLS, where that is required.
 const NO_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
@@ -189,17 +196,28 @@ impl Gateway {
             Protocol::Http => {
                 let service = service_fn(move |request| served.clone().respond_http(request));
                 // hyper applies the time limit to connections without a request, too.
-                let served = http1::Builder::new()
+                let mut served = http1::Builder::new()
+                    .half_close(true)
                     .timer(TokioTimer::new())
                     .header_read_timeout(time_max)
                     .keep_alive(connection.admitted.is_ok())
                     .serve_connection(stream, service);
-                finish(served, refused, stopping).await;
+                finish(Pin::new(&mut served), refused, &mut stopping).await;
+                let time_max = match connection.admitted {
+                    Ok(_) => LINGER_TIME,
+                    Err(_) => REFUSAL_TIME,
+                };
+                tokio::select! {
+                    _ = timeout(time_max, linger(served.into_parts().io.into_inner())) => {}
+                    _ = stopping.wait_for(|stop| *stop) => {}
+                }
             }
             Protocol::Grpc => {
                 let service = service_fn(move |request| served.clone().respond_grpc(request));
                 let served = http2::Builder::new(TokioExecutor::new())
                     .timer(TokioTimer::new())
+                    .max_concurrent_streams(STREAMS_MAX)
+                    .max_pending_accept_reset_streams(EARLY_RESETS_MAX)
                     .keep_alive_interval(PING_PERIOD)
                     .keep_alive_timeout(PING_TIME)
                     .initial_stream_window_size(REQUEST_WINDOW_BYTES)
@@ -212,7 +230,7 @@ impl Gateway {
                         () = unused => DRAIN_TIME_MAX,
                     }
                 };
-                finish(served, ended, stopping).await;
+                finish(pin!(served), ended, &mut stopping).await;
             }
         }
     }
@@ -221,11 +239,10 @@ impl Gateway {
 /// Serves a connection until its peer closes it, `ended` is ready or the gateway stops. Requests that have arrived by then are
 /// answered in the time that `ended` returns, or within [`DRAIN_TIME_MAX`].
 async fn finish(
-    connection: impl GracefulConnection,
+    mut connection: Pin<&mut impl GracefulConnection>,
     ended: impl Future<Output = Duration>,
-    mut stopping: watch::Receiver<bool>,
+    stopping: &mut watch::Receiver<bool>,
 ) {
-    let mut connection = pin!(connection);
     // A connection that fails concerns only its peer.
     let time_left = tokio::select! {
         _ = connection.as_mut() => return,
@@ -234,6 +251,12 @@ async fn finish(
     };
     connection.as_mut().graceful_shutdown();
     let _ = timeout(time_left, connection).await;
+}
+
+/// Discards input until the peer closes. Closing with unread input would reset the connection and destroy the last response.
+async fn linger(mut stream: SecureStream<TcpStream>) -> io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }
 
 struct Connection {
@@ -273,7 +296,7 @@ impl Connection {
     ) -> Result<Response<Full<Bytes>>, Infallible> {
         let (memory, rights) = match self.begin(request.headers()).await {
             Ok(begun) => begun,
-            Err(fault) => return Ok(http::fault_response(&fault).map(Full::new)),
+            Err(fault) => return Ok(http::fault_response(&fault, request.body()).map(Full::new)),
         };
         let request = request.map(|incoming| self.body(incoming, &memory));
         let response = http::respond(request, &self.gateway.store);

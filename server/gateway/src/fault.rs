@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use batchkv_client::{BatchError, OperationError, Outcome, Refusal};
 use hyper::StatusCode;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 /// Why a request failed.
@@ -21,6 +22,8 @@ pub(crate) enum FaultKind {
     Invalid,
     /// The value is too long.
     TooLong,
+    /// The value has a content coding.
+    Encoded,
     /// There is no such record.
     Absent,
     /// The path has no such method.
@@ -56,6 +59,7 @@ impl Fault {
         match self.kind {
             FaultKind::Invalid => StatusCode::BAD_REQUEST,
             FaultKind::TooLong => StatusCode::PAYLOAD_TOO_LARGE,
+            FaultKind::Encoded => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             FaultKind::Absent => StatusCode::NOT_FOUND,
             FaultKind::Method => StatusCode::METHOD_NOT_ALLOWED,
             FaultKind::VersionMismatch => StatusCode::PRECONDITION_FAILED,
@@ -73,7 +77,7 @@ impl Fault {
     /// The status code of a gRPC response.
     pub(crate) fn grpc_code(&self) -> Code {
         match self.kind {
-            FaultKind::Invalid | FaultKind::TooLong => Code::InvalidArgument,
+            FaultKind::Invalid | FaultKind::TooLong | FaultKind::Encoded => Code::InvalidArgument,
             FaultKind::Absent => Code::NotFound,
             FaultKind::VersionMismatch => Code::FailedPrecondition,
             FaultKind::Full => Code::ResourceExhausted,
@@ -150,8 +154,14 @@ impl From<Outcome<'_>> for Fault {
     }
 }
 
+/// Client libraries make status codes themselves, too. Only the metadata tells that the server has changed nothing.
 impl From<Fault> for Status {
     fn from(fault: Fault) -> Self {
-        Self::new(fault.grpc_code(), fault.text)
+        let mut status = Self::new(fault.grpc_code(), fault.text);
+        if !matches!(fault.kind, FaultKind::Unknown | FaultKind::Broken) {
+            let outcome = MetadataValue::from_static("not-applied");
+            status.metadata_mut().insert("batchkv-outcome", outcome);
+        }
+        status
     }
 }

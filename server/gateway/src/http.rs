@@ -2,13 +2,15 @@
 
 use batchkv_client::protocol::limits::VALUE_BYTES_MAX;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::{Body as _, Bytes};
+use hyper::body::{Body, Bytes};
 use hyper::header::{
-    ALLOW, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH, WWW_AUTHENTICATE,
+    ACCEPT_ENCODING, ALLOW, CONNECTION, CONTENT_TYPE, ETAG, HeaderValue, WWW_AUTHENTICATE,
 };
+use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 
 use crate::fault::{Fault, FaultKind};
+use crate::http_headers::{check_write, expected_version, is_modified};
 use crate::memory::RequestBody;
 use crate::store::Store;
 
@@ -17,12 +19,13 @@ const METHODS: &str = "GET, HEAD, PUT, DELETE";
 
 /// Executes a request.
 pub(crate) async fn respond(request: Request<RequestBody>, store: &Store) -> Response<Bytes> {
-    let executed = execute(request, store).await;
-    executed.unwrap_or_else(|fault| fault_response(&fault))
+    let (head, mut body) = request.into_parts();
+    let executed = execute(head, &mut body, store).await;
+    executed.unwrap_or_else(|fault| fault_response(&fault, &body))
 }
 
 /// The response to a request that has failed: the reason as a line of text.
-pub(crate) fn fault_response(fault: &Fault) -> Response<Bytes> {
+pub(crate) fn fault_response(fault: &Fault, request: &impl Body) -> Response<Bytes> {
     let mut response = Response::new(format!("{fault}\n").into());
     *response.status_mut() = fault.http_status();
     let text = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -31,6 +34,15 @@ pub(crate) fn fault_response(fault: &Fault) -> Response<Bytes> {
         let methods = HeaderValue::from_static(METHODS);
         response.headers_mut().insert(ALLOW, methods);
     }
+    if fault.kind == FaultKind::Encoded {
+        let identity = HeaderValue::from_static("identity");
+        response.headers_mut().insert(ACCEPT_ENCODING, identity);
+    }
+    // No request can follow an unread body.
+    if !request.is_end_stream() {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
+    }
     if fault.kind == FaultKind::NoUser {
         let bearer = HeaderValue::from_static("Bearer");
         response.headers_mut().insert(WWW_AUTHENTICATE, bearer);
@@ -38,30 +50,44 @@ pub(crate) fn fault_response(fault: &Fault) -> Response<Bytes> {
     response
 }
 
-async fn execute(request: Request<RequestBody>, store: &Store) -> Result<Response<Bytes>, Fault> {
-    let (head, body) = request.into_parts();
+async fn execute(
+    head: Parts,
+    body: &mut RequestBody,
+    store: &Store,
+) -> Result<Response<Bytes>, Fault> {
     let key = key(&head.uri)?;
     match head.method {
         Method::GET | Method::HEAD => {
             let record = store.get(&key).await?.ok_or_else(absent)?;
+            if !is_modified(&head.headers, record.version)? {
+                return Ok(success(
+                    StatusCode::NOT_MODIFIED,
+                    Bytes::new(),
+                    record.version,
+                ));
+            }
             let mut response = success(StatusCode::OK, record.value, record.version);
             let bytes = HeaderValue::from_static("application/octet-stream");
             response.headers_mut().insert(CONTENT_TYPE, bytes);
             Ok(response)
         }
         Method::PUT => {
+            check_write(&head.headers)?;
             let expected = expected_version(&head.headers)?;
             let version = store.put(&key, &value(body).await?, expected).await?;
             Ok(success(StatusCode::NO_CONTENT, Bytes::new(), version))
         }
-        Method::DELETE if expected_version(&head.headers)?.is_some() => {
-            let text = "DELETE has no conditions: send it without If-Match and If-None-Match";
-            Err(Fault::new(FaultKind::Unsupported, text))
+        Method::DELETE => {
+            check_write(&head.headers)?;
+            if expected_version(&head.headers)?.is_some() {
+                let text = "DELETE has no conditions: send it without If-Match and If-None-Match";
+                return Err(Fault::new(FaultKind::Unsupported, text));
+            }
+            match store.delete(&key).await? {
+                true => Ok(success(StatusCode::NO_CONTENT, Bytes::new(), None)),
+                false => Err(absent()),
+            }
         }
-        Method::DELETE => match store.delete(&key).await? {
-            true => Ok(success(StatusCode::NO_CONTENT, Bytes::new(), None)),
-            false => Err(absent()),
-        },
         method => {
             let text = format!("a record has no method {method}: allowed are {METHODS}");
             Err(Fault::new(FaultKind::Method, text))
@@ -118,29 +144,8 @@ fn percent_decoded(mut encoded: &[u8]) -> Option<Vec<u8>> {
     Some(decoded)
 }
 
-/// The version that a put expects: `If-Match: "17"`, or 0 for `If-None-Match: *`, which asks for no record.
-fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Fault> {
-    let quoted = |value: &HeaderValue| {
-        let digits = value.to_str().ok()?.strip_prefix('"')?.strip_suffix('"')?;
-        digits
-            .parse()
-            .ok()
-            .filter(|version| (1..u64::MAX).contains(version))
-    };
-    let expected = match (headers.get(IF_MATCH), headers.get(IF_NONE_MATCH)) {
-        (None, None) => return Ok(None),
-        (Some(tag), None) => quoted(tag),
-        (None, Some(tag)) if tag == "*" => Some(0),
-        _ => None,
-    };
-    let text = "allowed conditions are If-Match with one ETag, and If-None-Match: *";
-    expected
-        .map(Some)
-        .ok_or_else(|| Fault::new(FaultKind::Invalid, text))
-}
-
 /// The value in a request's body.
-async fn value(body: RequestBody) -> Result<Bytes, Fault> {
+async fn value(body: &mut RequestBody) -> Result<Bytes, Fault> {
     let too_long = || {
         let text = format!("the value is too long: allowed are up to {VALUE_BYTES_MAX} bytes");
         Fault::new(FaultKind::TooLong, text)
@@ -171,24 +176,5 @@ mod tests {
             assert_eq!(key(wrong), Err(FaultKind::Invalid), "{wrong}");
         }
         assert_eq!(key("/v2/keys/a"), Err(FaultKind::Absent));
-    }
-
-    #[test]
-    fn conditions_are_versions() {
-        let expected = |name, value: &str| {
-            let headers = HeaderMap::from_iter([(name, value.parse().unwrap())]);
-            expected_version(&headers).ok()
-        };
-        assert_eq!(expected(IF_MATCH, "\"17\""), Some(Some(17)));
-        assert_eq!(expected(IF_NONE_MATCH, "*"), Some(Some(0)));
-        for (name, wrong) in [
-            (IF_MATCH, "*"),
-            (IF_MATCH, "17"),
-            (IF_MATCH, "\"0\""),
-            (IF_NONE_MATCH, "\"1\""),
-        ] {
-            assert_eq!(expected(name, wrong), None, "{wrong}");
-        }
-        assert_eq!(expected_version(&HeaderMap::new()).unwrap(), None);
     }
 }

@@ -14,6 +14,7 @@ mod connections;
 mod fault;
 mod grpc;
 mod http;
+mod http_headers;
 mod memory;
 mod store;
 

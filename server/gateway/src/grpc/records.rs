@@ -13,7 +13,7 @@ use super::generated::{
     RawPutResponse, RawScanRequest, RawScanResponse,
 };
 use super::messages::{BatchRequest, BatchResponse};
-use crate::fault::Fault;
+use crate::fault::{Fault, FaultKind};
 use crate::store::{Store, check_rights};
 
 /// Executes the calls on the store.
@@ -28,12 +28,13 @@ impl Records {
 }
 
 /// Clients of TiKV name a column family. There is only one.
-fn check_family(family: &str) -> Result<(), Status> {
+fn check_family(family: &str) -> Result<(), Fault> {
     match family {
         "" | "default" => Ok(()),
-        _ => Err(Status::invalid_argument(format!(
-            "there is no column family {family:?}: allowed are \"default\" and none"
-        ))),
+        _ => Err(Fault::new(
+            FaultKind::Invalid,
+            format!("there is no column family {family:?}: allowed are \"default\" and none"),
+        )),
     }
 }
 
@@ -65,7 +66,7 @@ impl RawKv for Records {
         check_family(&cf)?;
         if ttl > 0 {
             let text = format!("ttl is {ttl}, but records do not expire: leave it out");
-            return Err(Status::unimplemented(text));
+            return Err(Fault::new(FaultKind::Unsupported, text).into());
         }
         self.store.put(&key, &value, None).await?;
         Ok(Response::new(RawPutResponse {}))

@@ -1,7 +1,7 @@
 //! The HTTP interface, byte by byte.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use batchkv_client::protocol::limits::VALUE_BYTES_MAX;
@@ -24,8 +24,7 @@ fn rest(mut stream: TcpStream) -> String {
 /// The response to the bytes of one request, on a connection of its own.
 fn response(gateway: &Gateway, request: &[u8]) -> String {
     let mut stream = connect(gateway.http);
-    // The gateway may refuse the request, and close the connection, before it has read the end.
-    let _ = stream.write_all(request);
+    stream.write_all(request).unwrap();
     rest(stream)
 }
 
@@ -130,6 +129,62 @@ fn wrong_requests_are_refused_with_the_reason() {
     let head = b"PUT /v1/keys/a HTTP/1.1\r\nHost: kv\r\nTransfer-Encoding: chunked\r\n\r\n";
     let endless = [&head[..], &chunk.repeat(17)].concat();
     assert!(response(&gateway, &endless).starts_with("HTTP/1.1 413 "));
+}
+
+#[test]
+fn headers_that_change_the_meaning_are_honoured_or_refused() {
+    let gateway = Gateway::start(TIMEOUT, 100);
+    let path = "/v1/keys/a";
+    let plain = "Content-Encoding: identity\r\n";
+    assert_eq!(send(&gateway, "PUT", path, plain, b"apple").0, 204);
+    for (method, header, status) in [
+        ("PUT", "Content-Range: bytes 4-4/5", 400),
+        ("DELETE", "Content-Range: bytes 4-4/5", 400),
+        ("PUT", "Content-Encoding: gzip", 415),
+        (
+            "PUT",
+            "Content-Encoding: identity\r\nContent-Encoding: br",
+            415,
+        ),
+        (
+            "PUT",
+            "If-Unmodified-Since: Mon, 01 Jan 1990 00:00:00 GMT",
+            501,
+        ),
+        (
+            "DELETE",
+            "If-Unmodified-Since: Mon, 01 Jan 1990 00:00:00 GMT",
+            501,
+        ),
+        ("PUT", "If-Match: *", 400),
+        ("PUT", "If-Match: \"1\"\r\nIf-Match: \"2\"", 400),
+        ("PUT", "If-None-Match: \"1\"", 400),
+        ("GET", "If-Match: \"1\"", 412),
+        ("GET", "If-Match: *", 200),
+        ("GET", "If-None-Match: *", 304),
+        ("GET", "If-None-Match: \"1\"", 200),
+    ] {
+        let body: &[u8] = if method == "PUT" { b"y" } else { b"" };
+        let (found, text) = send(&gateway, method, path, &format!("{header}\r\n"), body);
+        assert_eq!(found, status, "{method} with {header}: {text}");
+    }
+    let zipped = b"PUT /v1/keys/a HTTP/1.1\r\nHost: kv\r\nTransfer-Encoding: gzip, chunked\r\n\r\n1\r\ny\r\n0\r\n\r\n";
+    assert!(response(&gateway, zipped).starts_with("HTTP/1.1 501 "));
+    assert_eq!(ask(&gateway, "GET", path).1, "apple");
+}
+
+#[test]
+fn a_client_that_reads_only_after_it_has_sent_all_gets_its_response() {
+    let gateway = Gateway::start(TIMEOUT, 10);
+    // More than the buffers of both sockets hold.
+    let long = vec![b'v'; 16 << 20];
+    assert_eq!(send(&gateway, "PUT", "/v1/keys/a", "", &long).0, 413);
+    assert_eq!(send(&gateway, "POST", "/v1/keys/a", "", &long).0, 405);
+    let mut half_closed = connect(gateway.http);
+    let request = b"PUT /v1/keys/a HTTP/1.1\r\nHost: kv\r\nContent-Length: 1\r\n\r\na";
+    half_closed.write_all(request).unwrap();
+    half_closed.shutdown(Shutdown::Write).unwrap();
+    assert!(rest(half_closed).starts_with("HTTP/1.1 204 "));
 }
 
 #[test]
