@@ -56,6 +56,9 @@ class Peer:
         self.send(encode([word if isinstance(word, bytes) else str(word).encode() for word in words]))
         return self.reply()
 
+    def end_sending(self) -> None:
+        self._socket.shutdown(socket.SHUT_WR)
+
     def close(self) -> None:
         self._replies.close()
         self._socket.close()
@@ -174,7 +177,10 @@ def compare(path: str, servers: list[Address], version: int, names: tuple[str, .
     for peer in (real, *peers):
         assert b"$5\r\nproto\r\n:%d\r\n" % version in peer.ask("HELLO", version)
     for number in range(rounds):
-        commands = [command(draw, names) for _ in range(COMMANDS_PER_ROUND)]
+        drawn = [command(draw, names) for _ in range(COMMANDS_PER_ROUND)]
+        # After a refused SELECT, Redis stays in its database, and batchkv waits for this one.
+        again = encode([b"SELECT", b"0"])
+        commands = [each for one in drawn for each in ([one, again] if b"select" in one[:16].lower() else [one])]
         peer = peers[number % len(peers)]
         for each in (real, peer):
             each.send(b"".join(commands))
@@ -284,6 +290,63 @@ def test_records_and_their_deletion_survive_a_restart(tmp_path: Path) -> None:
             peer = Peer(address)
             assert peer.ask("EXISTS", *keys, "k") == b":1\r\n"
             peer.close()
+
+
+def test_a_member_counts_without_its_log_and_tells_that_it_is_durable(tmp_path: Path) -> None:
+    member = ("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 4)
+    with serving(*member) as address:
+        peer = Peer(address)
+        assert peer.ask("CONFIG", "GET", "appendonly").endswith(b"\r\nno\r\n")
+        peer.close()
+    with serving(*member, "--data-dir", tmp_path) as address:
+        peer = Peer(address)
+        assert peer.ask("CONFIG", "GET", "appendonly").endswith(b"\r\nyes\r\n")
+        assert peer.ask("MSET", *range(200)) == b"+OK\r\n"
+
+        def stored_bytes() -> int:
+            return sum(len(path.read_bytes().rstrip(b"\0")) for path in tmp_path.rglob("*") if path.is_file())
+
+        before, counts = stored_bytes(), 100
+        assert {peer.ask("DBSIZE") for _ in range(counts)} == {b":100\r\n"}
+        # An entry in each partition would take more.
+        assert stored_bytes() - before < counts * 4 * 10
+        assert peer.ask("DEL", 0) == b":1\r\n" and peer.ask("DBSIZE") == b":99\r\n"
+        peer.close()
+
+
+def test_a_client_may_write_a_long_pipeline_and_close_its_side_before_it_reads() -> None:
+    values = [b"%1000d" % number for number in range(10_000)]
+    with serving() as address:
+        peer = Peer(address)
+        peer.send(b"".join(encode([b"SET", b"k", value]) + encode([b"GET", b"k"]) for value in values))
+        peer.end_sending()
+        assert list(iter(peer.reply, b"")) == [it for value in values for it in (b"+OK\r\n", b"$1000\r\n%s\r\n" % value)]
+        peer.close()
+
+
+@pytest.mark.full
+def test_a_pipeline_beyond_the_limit_ends_with_an_error() -> None:
+    with serving() as address:
+        peer = Peer(address)
+        peer.send(encode([b"ECHO", b"v" * 100_000]) * 1000)
+        *echoes, last = iter(peer.reply, b"")
+        assert set(echoes) == {b"$100000\r\n" + b"v" * 100_000 + b"\r\n"}
+        assert last.startswith(b"-ERR the pipeline was executed only in part: 67108864 bytes")
+        peer.close()
+
+
+def test_the_kernel_probes_quiet_connections() -> None:
+    with serving() as address:
+        peer = Peer(address)
+        assert peer.ask("PING") == b"+PONG\r\n"
+        # The columns have the local address, the state and the running timer: 01 is established, and 02 is keepalive.
+        expected, end = (f"0100007F:{address.port:04X}", "01", "02"), time.monotonic() + RUN_SECS_MAX
+        while True:
+            rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+            if expected in {(row[1], row[3], row[5][:2]) for row in rows}:
+                break
+            assert time.monotonic() < end
+        peer.close()
 
 
 def test_half_a_command_ends_its_connection_in_time() -> None:

@@ -48,7 +48,18 @@ def test_redis_py(address: Address, protocol: int) -> None:
         assert pipeline.execute() == [True, b"apple", 1, 0]
         with pytest.raises(redis.ResponseError, match="SET has no option 'EX'"):
             store.set("fruit", "apple", ex=10)
-        assert store.dbsize() == len(records)
+        with pytest.raises(redis.ResponseError, match="no transactions"):
+            store.pipeline().set("fruit", "apple").delete("key:1").execute()
+        assert store.dbsize() == len(records) and store.get("fruit") is None
+
+
+def test_redis_py_writes_a_long_pipeline_before_it_reads(address: Address) -> None:
+    values = [b"%10000d" % number for number in range(1000)]
+    with redis.Redis(*address, socket_timeout=RUN_SECS_MAX) as store:
+        pipeline = store.pipeline(transaction=False)
+        for value in values:
+            pipeline.set("fruit", value).get("fruit")
+        assert pipeline.execute()[1::2] == values
 
 
 @pytest.mark.skipif(

@@ -30,7 +30,7 @@ struct ConnectedClients {
 pub enum CloseReason {
     /// The peer broke the protocol, or the server could not tell the outcome of a request.
     Broken,
-    /// The buffers of all connections had reached their bound.
+    /// The buffers of all connections, or a pipeline whose client did not read, had reached their bound.
     Exhausted,
     /// A hello or a frame was not complete in time.
     Late,

@@ -13,7 +13,7 @@ use batchkv_protocol::SendBuffer;
 use batchkv_protocol::limits::{SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES};
 use batchkv_security::{AccessControl, ListenerKind};
 use nix::sys::resource::{Resource, getrlimit};
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -28,6 +28,13 @@ use crate::stats::{CloseReason, OpenConnection, Stats};
 const RETRY_TIME: Duration = Duration::from_millis(50);
 /// Time that a client gets to read the error when no file descriptor is left for the next client.
 const TURN_AWAY_TIME: Duration = Duration::from_millis(200);
+
+/// The kernel closes the connection of a vanished client after two minutes of silence. A client that is only quiet answers
+/// the probes.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(60))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(6);
 
 /// Length of the queue of connections to accept. The kernel may allow fewer (net.core.somaxconn).
 const CONNECTIONS_WAITING_MAX: i32 = 4096;
@@ -90,6 +97,7 @@ impl<'a> Acceptor<'a> {
         let socket = SockRef::from(&stream);
         let _ = socket.set_send_buffer_size(SOCKET_SEND_BYTES);
         let _ = socket.set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES);
+        let _ = socket.set_tcp_keepalive(&KEEPALIVE);
         let Ok(stream) = stream.into_std() else {
             return;
         };

@@ -36,6 +36,8 @@ pub(crate) const EXHAUSTED: &str =
 
 /// Pending groups may take one part in this many of all bytes.
 const PENDING_SHARE: u64 = 4;
+/// The same for input that is read ahead. Long pipelines thus leave memory for all other connections.
+const READ_AHEAD_SHARE: u64 = 2;
 
 /// The bytes that connections occupy, their upper bound, and the number of stalled peers.
 #[derive(Debug)]
@@ -44,6 +46,8 @@ pub struct Budget {
     bytes: AtomicU64,
     /// Bytes of pending groups and their answers, which are part of `bytes`.
     pending_bytes: AtomicU64,
+    /// Bytes of input that was read ahead, which are part of `bytes`.
+    read_ahead_bytes: AtomicU64,
     /// Wakes connections that wait until pending groups of others are answered.
     finished: Notify,
     stalled_peers: AtomicUsize,
@@ -68,6 +72,7 @@ impl Budget {
             bytes_max,
             bytes: AtomicU64::new(0),
             pending_bytes: AtomicU64::new(0),
+            read_ahead_bytes: AtomicU64::new(0),
             finished: Notify::new(),
             stalled_peers: AtomicUsize::new(0),
         }
@@ -94,6 +99,22 @@ impl Budget {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.pending_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.finished.notify_waiters();
+    }
+
+    /// Counts more input that is read ahead. Returns `false`, and counts nothing, if there is no room for it.
+    pub(crate) fn add_read_ahead(&self, bytes: u64) -> bool {
+        let ahead = self.read_ahead_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let all = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let fits = ahead <= self.bytes_max / READ_AHEAD_SHARE && all <= self.bytes_max;
+        if !fits {
+            self.remove_read_ahead(bytes);
+        }
+        fits
+    }
+
+    pub(crate) fn remove_read_ahead(&self, bytes: u64) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.read_ahead_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Ready when pending bytes were released after the call.

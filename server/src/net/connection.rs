@@ -3,6 +3,7 @@
 //! While the socket has no room for answers, the connection reads nothing and executes nothing. A peer that does not
 //! read thus gets back-pressure, and its answers are not buffered. It costs the request frame that is being answered,
 //! the socket's buffers, and the rest of one write. [`budget`](crate::budget) bounds them.
+//! Only for clients of Redis, which may write a whole pipeline first, the connection reads ahead meanwhile.
 //!
 //! A timeout applies only to a peer that is late with something already begun. A quiet connection stays open.
 //!
@@ -14,6 +15,7 @@
 
 mod delayed_responses;
 pub(crate) mod protocol;
+mod read_ahead;
 mod response_queue;
 
 use std::cell::Cell;
@@ -37,6 +39,7 @@ use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, OpenConnection, Stats};
 use protocol::{InputBuffer, OutputBuffer, OutputBuffers, Protocol};
+use read_ahead::ReadAhead;
 use response_queue::DelayedResponses;
 
 /// Capacity for requests: one full frame and the next.
@@ -96,6 +99,8 @@ struct Connection<'a, X: Executor, P: Protocol<X>> {
     /// Set if the client is sent partition maps.
     maps: Option<watch::Receiver<u64>>,
     input: P::Input,
+    /// Received bytes that follow those of `input`.
+    ahead: ReadAhead,
     /// Answers that the socket did not take at once.
     output: P::Output,
     /// Answers after those of `output` that may not be sent yet.
@@ -157,6 +162,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             client: None,
             maps: None,
             input: P::Input::default(),
+            ahead: ReadAhead::default(),
             output: P::Output::default(),
             held: DelayedResponses::new(context.budget.clone()),
             charge: context.budget.charge(),
@@ -175,7 +181,8 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     fn is_clean(&self) -> bool {
         let session = &self.session;
         let is_answered = !session.is_mid_frame() && !session.has_pending();
-        is_answered && self.input.is_empty() && self.output.is_empty() && self.held.is_empty()
+        let is_read = self.input.is_empty() && self.ahead.is_empty();
+        is_answered && is_read && self.output.is_empty() && self.held.is_empty()
     }
 
     async fn converse(&mut self) -> ConnectionEnd {
@@ -250,9 +257,10 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     async fn flush(&mut self) -> Result<(), ConnectionEnd> {
         let is_stalled = !self.output.is_empty() || !self.has_room();
         let stalled = is_stalled.then(|| self.context.budget.stalled());
-        self.write_rest().await?;
-        if is_stalled {
-            self.await_room().await?;
+        match is_stalled {
+            false => self.write_rest().await?,
+            true if self.session.may_read_ahead() => self.drain_reading_ahead().await?,
+            true => self.drain().await?,
         }
         drop(stalled);
         tokio::task::yield_now().await;
@@ -288,8 +296,10 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         !self.stream.has_unsent() && poll(&mut [socket], PollTimeout::ZERO) != Ok(0)
     }
 
+    /// Writes the rest of the output, and waits until the socket has room for more. Cancelling it loses nothing.
     #[cold]
-    async fn await_room(&mut self) -> Result<(), ConnectionEnd> {
+    async fn drain(&mut self) -> Result<(), ConnectionEnd> {
+        self.write_rest().await?;
         let room = self.stream.socket().async_io(Interest::WRITABLE, || {
             let has_room = self.has_room();
             has_room
@@ -355,7 +365,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             () = completed => return Ok(()),
             () = notified => return Ok(()),
             () = Self::map_changed(&mut self.maps) => return Ok(()),
-            received = self.stream.read(self.input.spare_within(INPUT_BYTES)) => received?,
+            received = self.ahead.read(&mut self.stream, self.input.spare_within(INPUT_BYTES)) => received?,
             () = sleep_until(deadline.into()) => return self.late().await,
         };
         self.take(received)

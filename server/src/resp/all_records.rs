@@ -3,7 +3,7 @@
 
 use batchkv_client::{Batch, Client, Outcome};
 #[cfg(feature = "cluster")]
-use batchkv_cluster::node::ask_members;
+use batchkv_cluster::node::{COUNT_ONLY, ask_members};
 use batchkv_protocol::snapshot::{self, Expected, Part};
 use batchkv_protocol::{OperatorAnswer, OperatorRequest};
 use batchkv_security::AccessControl;
@@ -15,6 +15,9 @@ pub(super) enum AllRecords {
     Delete,
 }
 
+#[cfg(not(feature = "cluster"))]
+const COUNT_ONLY: u64 = 0;
+
 /// No server of this program is a member.
 #[cfg(not(feature = "cluster"))]
 async fn ask_members(
@@ -25,7 +28,7 @@ async fn ask_members(
     Err("this program was built without clusters".to_owned())
 }
 
-/// The number of records of a partition. `member` is the address of any server of the cluster.
+/// The number of records of a partition, after all acknowledged writes. `member` is the address of any server of the cluster.
 ///
 /// # Errors
 /// Why the partition's leader did not answer.
@@ -34,13 +37,20 @@ pub(super) async fn count(
     partition: u32,
     access: &AccessControl,
 ) -> Result<u64, String> {
-    let mark = OperatorRequest::Mark { partition };
-    let (leader, marked) = ask_members(member, mark, access).await?;
-    let OperatorAnswer::Marked { entry } = marked else {
-        return Err(unexpected(&leader));
+    let digest_at = |entry| OperatorRequest::DigestAt { partition, entry };
+    let counted = match ask_members(member, digest_at(COUNT_ONLY), access).await {
+        // A leader of an earlier release counts only at a marker.
+        Err(reason) if reason.ends_with("a new marker, after entry 0") => {
+            match ask_members(member, OperatorRequest::Mark { partition }, access).await? {
+                (leader, OperatorAnswer::Marked { entry }) => {
+                    ask_members(&leader, digest_at(entry), access).await
+                }
+                (leader, _) => Err(unexpected(&leader)),
+            }
+        }
+        counted => counted,
     };
-    let digest = OperatorRequest::DigestAt { partition, entry };
-    match ask_members(&leader, digest, access).await? {
+    match counted? {
         (_, OperatorAnswer::Digest(digest)) => Ok(digest.records),
         (leader, _) => Err(unexpected(&leader)),
     }

@@ -28,7 +28,7 @@ use super::bytes::Bytes;
 use super::operations::Operations;
 use super::session::Session;
 use crate::executor::Executor;
-use crate::native::session::{Progress, WindowBuffer};
+use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::{OutputBuffers, Protocol};
 use crate::net::listeners::local_address;
@@ -127,6 +127,7 @@ impl Forwarder {
 /// The session of a connection to a member of a cluster.
 pub(crate) struct ClusterSession {
     session: Session,
+    identity: Arc<ServerIdentity>,
     forwarder: Option<Arc<Forwarder>>,
     answers: BatchAnswers,
     is_asking: bool,
@@ -222,6 +223,7 @@ struct ReplayExecutor<'a, X> {
     answers: &'a BatchAnswers,
     /// This server, for what it tells about itself.
     executor: &'a X,
+    identity: &'a ServerIdentity,
 }
 
 impl<X: Executor> Operations for ReplayExecutor<'_, X> {
@@ -272,8 +274,10 @@ impl<X: Executor> Operations for ReplayExecutor<'_, X> {
         result
     }
 
+    /// Only a server with a data directory has the setting `sync`.
     fn is_durable(&self) -> bool {
-        false
+        let status = self.identity.details.get().map(|details| details.0());
+        status.is_some_and(|status| status.settings.iter().any(|(name, _)| name == "sync"))
     }
 
     fn is_whole(&self) -> bool {
@@ -327,6 +331,7 @@ impl<X: Executor> Protocol<X> for ClusterSession {
     fn new(context: &ThreadContext<X>) -> Self {
         Self {
             session: <Session as Protocol<X>>::new(context),
+            identity: context.identity.clone(),
             forwarder: context.resp.forwarder.clone(),
             answers: BatchAnswers::none(FIRST_OPERATIONS),
             is_asking: false,
@@ -367,6 +372,7 @@ impl<X: Executor> Protocol<X> for ClusterSession {
         let answered = ReplayExecutor {
             answers: &self.answers,
             executor,
+            identity: &self.identity,
         };
         let progress = self.session.run(&answered, scratch, input, out, bytes);
         if let Some(work) = self.answers.wanted_all.take() {
@@ -410,6 +416,10 @@ impl<X: Executor> Protocol<X> for ClusterSession {
 
     fn has_quit(&self) -> bool {
         self.session.has_quit()
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        !self.session.is_stranger()
     }
 
     fn has_pending(&self) -> bool {

@@ -37,6 +37,9 @@ pub(super) enum Job {
     Quit,
     Reset,
     Select,
+    Multi,
+    Exec,
+    Discard,
 }
 
 /// A command as clients know it.
@@ -75,7 +78,7 @@ const fn command(
 }
 
 /// All commands.
-pub(super) static COMMANDS: [Command; 26] = [
+pub(super) static COMMANDS: [Command; 29] = [
     command("get", Job::Get, 2, FAST_READ, [1, 1, 1]),
     command("set", Job::Set, -3, BIG_WRITE, [1, 1, 1]),
     command("del", Job::Delete, -2, WRITE, [1, -1, 1]),
@@ -100,6 +103,9 @@ pub(super) static COMMANDS: [Command; 26] = [
     command("flushdb", Job::Flush, -1, WRITE, NO_KEYS),
     command("flushall", Job::Flush, -1, WRITE, NO_KEYS),
     command("function", Job::Function, -2, WRITE, NO_KEYS),
+    command("multi", Job::Multi, 1, FAST, NO_KEYS),
+    command("exec", Job::Exec, 1, FAST, NO_KEYS),
+    command("discard", Job::Discard, 1, FAST, NO_KEYS),
     command("quit", Job::Quit, -1, FAST, NO_KEYS),
     command("reset", Job::Reset, 1, FAST, NO_KEYS),
 ];

@@ -38,7 +38,7 @@ pub(super) struct ClientState {
 /// What the server tells about itself.
 pub(super) struct ServerFacts<'a> {
     pub(super) usage: &'a dyn Fn() -> Usage,
-    pub(super) is_durable: bool,
+    pub(super) is_durable: &'a dyn Fn() -> bool,
     /// Whether this server has all records.
     pub(super) is_whole: bool,
     pub(super) stats: &'a Stats,
@@ -67,6 +67,7 @@ impl ClientState {
             (Job::Auth, _) => return self.auth(arguments, replies),
             (Job::Ping, []) => replies.raw(b"+PONG\r\n"),
             (Job::Ping | Job::Echo, [text, ..]) => replies.text(text),
+            (Job::Multi | Job::Discard, _) => replies.ok(),
             (Job::Select, [number]) => select(number, replies),
             (Job::Client, [subcommand, rest @ ..]) => self.client(subcommand, rest, replies),
             (Job::Command, _) => command(arguments, replies),
@@ -294,7 +295,7 @@ fn config(subcommand: &[u8], names: &[&[u8]], facts: &ServerFacts<'_>, replies: 
     if names.is_empty() {
         return commands::refuse_count("config|get", replies);
     }
-    let appendonly = if facts.is_durable { "yes" } else { "no" };
+    let appendonly = if (facts.is_durable)() { "yes" } else { "no" };
     let settings = [("save", ""), ("appendonly", appendonly), ("databases", "1")];
     let is_asked = |(setting, _): &(&str, &str)| {
         let mut names = names.iter();
@@ -337,7 +338,7 @@ fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
             "Persistence",
             format!(
                 "loading:0\r\naof_enabled:{}\r\n",
-                u8::from(facts.is_durable)
+                u8::from((facts.is_durable)())
             ),
         ),
         (

@@ -21,6 +21,7 @@ mod bytes;
 mod cluster;
 mod commands;
 mod connection_commands;
+mod context;
 mod inline;
 mod operations;
 mod parse;
@@ -130,5 +131,9 @@ impl<X: Executor> Protocol<X> for Session {
 
     fn has_quit(&self) -> bool {
         self.has_quit()
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        !self.is_stranger()
     }
 }

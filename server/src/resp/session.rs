@@ -13,6 +13,7 @@ use super::arguments::{LongCommand, Next};
 use super::bytes::Bytes;
 use super::commands::{self, Command, Job, Words};
 use super::connection_commands::{ClientState, ServerFacts};
+use super::context::CommandContext;
 use super::inline;
 use super::operations::Operations;
 use super::parse::{self, Fault, LINE_BYTES_MAX};
@@ -33,6 +34,7 @@ pub struct Session {
     partitioning: Partitioning,
     stats: Arc<Stats>,
     client: ClientState,
+    context: CommandContext,
     counters: Counters,
     frames: u64,
     /// Bytes of an argument to skip, then arguments to skip, before the next step.
@@ -88,6 +90,7 @@ impl Session {
             partitioning,
             stats,
             client: ClientState::new(),
+            context: CommandContext::default(),
             counters: Counters::default(),
             frames: 0,
             skipped_bytes: 0,
@@ -206,14 +209,19 @@ impl Session {
 
     /// Whether a client that has not logged in has sent too much of a command.
     fn is_long_for_a_stranger(&self, input: &Bytes) -> bool {
-        input.len() > STRANGER_BYTES_MAX && self.client.peer.rights() == Rights::NONE
+        input.len() > STRANGER_BYTES_MAX && self.is_stranger()
+    }
+
+    /// Whether the client must log in first.
+    pub(super) fn is_stranger(&self) -> bool {
+        self.client.peer.rights() == Rights::NONE
     }
 
     /// Whether the client may run every command that reads or writes records.
     #[inline]
     fn may_run_all(&self) -> bool {
         let all = Rights::READ.and(Rights::WRITE);
-        self.client.peer.rights().include(all)
+        self.client.peer.rights().include(all) && self.context.is_default()
     }
 
     fn may_run(&self, command: &Command) -> bool {
@@ -394,7 +402,8 @@ impl Session {
         };
         let command = name.within(held).and_then(Command::named);
         let is_long = |command: &&Command| command.is_long() && command.takes(count);
-        if let Some(command) = { command.filter(is_long) }.filter(|it| self.may_run(it)) {
+        let may_run = |command: &&Command| self.may_run(command) && self.context.is_default();
+        if let Some(command) = command.filter(is_long).filter(may_run) {
             let left = count - 1;
             if command.job == Job::MultiGet {
                 context.replies.array(left);
@@ -464,6 +473,10 @@ impl Session {
             }
             return true;
         };
+        if let Err(refusal) = self.context.admit(command, words.arguments()) {
+            replies.error(refusal);
+            return true;
+        }
         if !command.takes(count) {
             commands::refuse_count(command.name, replies);
             return true;
@@ -503,7 +516,7 @@ impl Session {
             (job, _) => {
                 let facts = ServerFacts {
                     usage: &|| context.executor.usage(),
-                    is_durable: context.executor.is_durable(),
+                    is_durable: &|| context.executor.is_durable(),
                     is_whole: context.executor.is_whole(),
                     stats: &self.stats,
                 };

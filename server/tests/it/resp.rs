@@ -67,7 +67,7 @@ fn encode(words: &[Vec<u8>]) -> Vec<u8> {
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let names = [
         "GET", "get", "SET", "set", "MGET", "MSET", "DEL", "EXISTS", "STRLEN", "GETRANGE", "ECHO",
-        "FLUSHALL", "COMMAND", "HELLO", "RESET", "NONSENSE",
+        "FLUSHALL", "COMMAND", "HELLO", "RESET", "NONSENSE", "MULTI", "EXEC", "SELECT",
     ];
     let word = prop_oneof![
         8 => "[a-c]".prop_map(String::into_bytes),
@@ -163,5 +163,46 @@ fn replies_are_written_only_as_far_as_there_is_room() {
             }
         }
         assert!(replied > 10_000 * VALUE_BYTES && turns > replied / LIMIT);
+    }
+}
+
+#[test]
+fn nothing_runs_in_a_context_that_the_server_does_not_have() {
+    let commands = [
+        "SET k new",
+        "MSET k new",
+        "DEL k",
+        "FLUSHALL",
+        "GET k",
+        "MGET k",
+        "DBSIZE",
+    ];
+    for (enter, entered, leave, left) in [
+        ("MULTI", "+OK", "EXEC", "-EXECABORT"),
+        ("MULTI", "+OK", "DISCARD", "+OK"),
+        ("MULTI now", "-ERR wrong number", "RESET", "+RESET"),
+        ("SELECT 1", "-ERR DB index", "SELECT 0", "+OK"),
+        ("SELECT one", "-ERR value", "RESET", "+RESET"),
+    ] {
+        let lines = [
+            &["SET k old", enter],
+            &commands[..],
+            &[leave, "GET k", "EXEC"],
+        ]
+        .concat();
+        let encoded = |line: &str| encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>());
+        let mut bench = Bench::new();
+        bench.feed(
+            &lines.into_iter().flat_map(encoded).collect::<Vec<_>>(),
+            4000,
+        );
+        let refused = commands.map(|_| "-ERR not executed");
+        let last = [left, "$3", "old", "-ERR EXEC without MULTI"];
+        let expected = [&["+OK", entered], &refused[..], &last].concat();
+        let replied = String::from_utf8(bench.replied).unwrap();
+        assert_eq!(replied.lines().count(), expected.len(), "{replied}");
+        for (line, start) in replied.lines().zip(expected) {
+            assert!(line.starts_with(start), "after {enter}: {line}");
+        }
     }
 }

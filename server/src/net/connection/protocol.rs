@@ -116,6 +116,11 @@ pub(crate) trait Protocol<X: Executor>: Sized {
         false
     }
 
+    /// Whether the peer may write a long pipeline before it reads any answer.
+    fn may_read_ahead(&self) -> bool {
+        false
+    }
+
     /// The requests among [`frames`](Self::frames) that were answered at once.
     fn frames_answered_at_once(&self) -> u64 {
         self.frames()
