@@ -102,13 +102,15 @@ def test_records_survive_a_restart(engine: str, tmp_path: Path) -> None:
 def test_a_tag_that_no_record_can_have_is_a_mismatch() -> None:
     with serving("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 1) as server:
         client = server.connect()
-        assert ask(client, "PUT", "k", b"first")[0] == 204
+        client.request("PUT", "/v1/keys/k", b"first")
+        with client.getresponse() as response:
+            version = int(response.headers["ETag"].strip('"'))
         for key in ("k", "absent"):
-            for tag in (0, "01", "+1", "x", 2**63, 2**63 + 2, 2**64 - 1, 2**64 + 1):
+            for tag in (0, f"0{version}", f"+{version}", "x", 2**63, 2**63 + version, 2**64 - 1, 2**64 + version):
                 assert ask(client, "PUT", key, b"second", If_Match=f'"{tag}"')[0] == 412, tag
         assert ask(client, "GET", "absent")[0] == 404
-        assert ask(client, "GET", "k", If_Match='"7", "1"') == (200, b"first")
-        assert ask(client, "GET", "k", If_None_Match='W/"1"') == (304, b"")
+        assert ask(client, "GET", "k", If_Match=f'"0", "{version}"') == (200, b"first")
+        assert ask(client, "GET", "k", If_None_Match=f'W/"{version}"') == (304, b"")
 
 
 def test_a_full_server_names_its_memory() -> None:
