@@ -53,6 +53,7 @@ def test_one_of_each_by_default(fake: Launcher) -> None:
         "summary.json",
         "command.txt",
         "run.json",
+        "deployment.json",
         "kvsserver-node0.log",
         "server-node0.csv",
         "kvsclient-node1.log",

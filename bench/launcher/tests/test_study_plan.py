@@ -186,7 +186,7 @@ def test_the_large_cluster_is_as_large_as_the_nodes_allow(nodes: int, servers: i
     assert [point["servers"] for _, point in define("large-cluster", replace(LAPTOP, nodes=nodes)).points] == [servers] * 2
 
 
-@pytest.mark.parametrize(("line", "secs"), [("skew", 5), ("skew --quick", 1), ("skew --warmup-secs 0", 0)])
+@pytest.mark.parametrize(("line", "secs"), [("skew", 10), ("skew --quick", 1), ("skew --warmup-secs 0", 0)])
 def test_a_whole_study_waits_for_the_queues_of_a_testbed(line: str, secs: int) -> None:
     assert define(line, replace(LAPTOP, nodes=8, testbed_tasks=2)).flags["warmup-secs"] == secs
 
