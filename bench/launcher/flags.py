@@ -37,16 +37,17 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
     if config.testbed:
-        of_client += testbed_flags(config.testbed, of_client)
+        of_client += testbed_flags(config.testbed, config.colocate, of_client)
     if (config.colocate or config.testbed) and client_takes((*of_client, SHARES_MACHINE)):
         of_client.append(SHARES_MACHINE)
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
 
 
-def testbed_flags(testbed: Testbed, given: list[str]) -> list[str]:
+def testbed_flags(testbed: Testbed, is_colocated: bool, given: list[str]) -> list[str]:
     """The clients' flags that suit a testbed's slow links, as far as the given ones leave them open."""
     names = {"--" + word.lstrip("-").partition("=")[0] for word in given if word.startswith("-")}
-    tasks = testbed.dedup_tasks if "--dedup-answers" in names else testbed.tasks
+    tasks = testbed.colocated_tasks if is_colocated else testbed.tasks
+    tasks = testbed.dedup_tasks if "--dedup-answers" in names else tasks
     words = [] if names & {"--tasks", "--numClients"} else ["--tasks", str(tasks)]
     return words if "--warmup-secs" in names else [*words, "--warmup-secs", str(testbed.warmup_secs)]
 

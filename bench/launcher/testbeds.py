@@ -18,6 +18,7 @@ class Testbed:
     real_link_bits_per_sec: int  # in each direction
     scale: int
     tasks: int  # of each client: enough to keep the links full, and few enough for latencies of seconds
+    colocated_tasks: int  # the same with --colocate: a task waits for the slowest of twice as many servers
     dedup_tasks: int  # the same with --dedup-answers, whose answers are shorter and vary more in length
     warmup_secs: int  # longer than the latencies, so that the queues have filled
     slowdown: int  # the factor by which time limits grow, mostly for loading the records
@@ -27,4 +28,7 @@ class Testbed:
         return self.real_link_bits_per_sec // self.scale
 
 
-TESTBEDS = {"m510": Testbed("m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, dedup_tasks=6, warmup_secs=10, slowdown=4)}
+M510 = Testbed(
+    "m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, colocated_tasks=4, dedup_tasks=6, warmup_secs=10, slowdown=4
+)
+TESTBEDS = {M510.name: M510}

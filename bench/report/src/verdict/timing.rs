@@ -10,7 +10,7 @@ const GAP_PART: f64 = 0.1;
 /// With fewer operations in a usual second, gaps occur by chance.
 const USUAL_MIN: f64 = 20.0;
 /// A gap must last more than this many median latencies. A closed loop sends nothing to one server while it waits for another.
-const GAP_LATENCIES_MIN: f64 = 1.5;
+const GAP_LATENCIES_MIN: f64 = 3.0;
 /// Operations stalled if they waited for this long, and for this many median latencies. The median serves here because a stall
 /// raises the mean. If all operations wait long, none of them stalled.
 const LONG_WAIT_SECS: f64 = 1.0;
@@ -25,6 +25,8 @@ const STRAYED_SECS_MAX: f64 = 0.5;
 const APART_SECS_MAX: f64 = 0.01;
 /// Operations in progress may differ by this part from throughput times mean latency.
 const LITTLE_OFF_MAX: f64 = 0.05;
+/// The same on emulated links, where a latency is a large part of the window.
+const LITTLE_OFF_EMULATED_MAX: f64 = 0.2;
 /// Steadiness needs at least this many blocks of whole seconds.
 const BLOCKS_MIN: usize = 10;
 /// The halves' medians may differ by this part of the mean, or by this many standard errors of the block means.
@@ -73,7 +75,8 @@ fn runs(ops: &[u64]) -> Vec<(u64, u64)> {
 pub(super) fn stalled(facts: &Facts) -> Checked {
     let stalls = &facts.stalls;
     let usual_secs = facts.latency_us.map_or(0.0, |latency| latency.p50 / 1e6);
-    let is_long = |gap: &&Gap| gap.secs() as f64 > GAP_LATENCIES_MIN * usual_secs;
+    // A gap has only whole seconds, so it lasted about a second longer.
+    let is_long = |gap: &&Gap| (gap.secs() + 1) as f64 > GAP_LATENCIES_MIN * usual_secs;
     let mut seen: Vec<String> = stalls.gaps.iter().filter(is_long).map(in_words).collect();
     let longest_secs = stalls.longest_secs;
     if longest_secs > LONG_WAIT_SECS.max(LATENCIES_MIN * usual_secs) {
@@ -176,10 +179,15 @@ pub(super) fn latency_does_not_fit(facts: &RunFacts) -> Checked {
     let Some(ratio) = facts.littles_law_ratio else {
         return not_asked("nothing was measured");
     };
-    let problem = ((ratio - 1.0).abs() > LITTLE_OFF_MAX).then(|| {
+    let off_max = match facts.has_emulated_links {
+        true => LITTLE_OFF_EMULATED_MAX,
+        false => LITTLE_OFF_MAX,
+    };
+    let percent = 100.0 * off_max;
+    let problem = ((ratio - 1.0).abs() > off_max).then(|| {
         format!(
             "The operations in progress were {ratio:.3} times throughput (in an open loop the arrival rate) x mean latency; \
-             Little's law requires 1, within 5 %. Too many operations were unanswered at the start or the end of the window, \
+             Little's law requires 1, within {percent:.0} %. Too many operations were unanswered at the start or the end of the window, \
              so the latencies are incomplete. Measure longer (--secs), or look for a stall."
         )
     });

@@ -54,9 +54,9 @@ fn on_slow_links_a_gap_must_outlast_the_usual_latency() {
         facts.stalls.gaps = super::gaps(&[("a:1".into(), with_gap(seconds, 0))]);
     };
     let mut facts = good();
-    slow_links(&mut facts, 7..=8);
+    slow_links(&mut facts, 7..=10);
     assert_eq!(judge(&facts), []);
-    provoke("stalled", &["for 4 s"], |facts| slow_links(facts, 7..=10));
+    provoke("stalled", &["for 6 s"], |facts| slow_links(facts, 7..=12));
 }
 
 #[test]
