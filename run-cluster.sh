@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Builds batchkv and runs its benchmark on this machine or on a cluster: see --help.
 set -euo pipefail
+# Where relative paths of input files start; run-study.sh has set it already.
+export BATCHKV_CALLED_FROM=${BATCHKV_CALLED_FROM:-$PWD}
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
 if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then

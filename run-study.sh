@@ -8,5 +8,6 @@ if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; 
     exit 1
 fi
 # The words may name files: they count from where the user is.
+export BATCHKV_CALLED_FROM=$PWD
 exec python3 -c 'import sys; sys.path[0] = sys.argv.pop(1); from bench.launcher.study.main import main; sys.exit(main(sys.argv[1:]))' \
     "$checkout" "$@"

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
-from support import RUN_SECS_MAX, Launcher, wait_for_end
+from support import CHECKOUT, RUN_SECS_MAX, Launcher, wait_for_end
 
 LOCAL = ("--local", "--no-plots")
 
@@ -26,10 +28,28 @@ def test_nodes_are_listed_and_nothing_starts(fake: Launcher, tmp_path: Path) -> 
     hosts = tmp_path / "hosts"
     hosts.write_text("node0\nuser@node1:22 10.0.0.2\n")
     done = fake.run("--list-nodes", "--hosts-file", str(hosts))
-    assert (done.returncode, done.stdout) == (0, "node0\nuser@node1\n")
+    assert (done.returncode, done.stdout) == (0, "node0\nuser@node1:22\n")
     done = fake.run("--list-nodes", "--local")
     assert (done.returncode, done.stdout) == (0, "")
     assert not fake.logs.exists()
+
+
+def test_input_files_are_found_where_the_user_is_and_then_in_the_checkout(tmp_path: Path) -> None:
+    here = tmp_path / "a" / "deeper" / "directory" / "than" / "the" / "checkout"
+    here.mkdir(parents=True)
+
+    def typed(script: str, *words: str) -> str:
+        done = subprocess.run([CHECKOUT / script, *words], cwd=here, capture_output=True, text=True, check=False)
+        return done.stdout + done.stderr
+
+    # The checkout has a file of this name, too.
+    (here / "README.md").write_text("near\nnext\n")
+    (here / "run.toml").write_text('hosts-file = "README.md"\n')
+    (tmp_path / "hosts").write_text("far\n")
+    assert typed("run-cluster.sh", "--list-nodes", "--config", "run.toml") == "near\nnext\n"
+    assert typed("run-cluster.sh", "--list-nodes", "--hosts-file", os.path.relpath(tmp_path / "hosts", CHECKOUT)) == "far\n"
+    assert f"{here}/absent cannot be read" in typed("run-cluster.sh", "--list-nodes", "--hosts-file", "absent")
+    assert typed("run-study.sh", "--dry-run", "scaling", "--", "--config", "run.toml").startswith("./run-cluster.sh ")
 
 
 def test_flags_that_a_program_refuses_start_nothing(fake: Launcher) -> None:

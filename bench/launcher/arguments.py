@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections import deque
@@ -161,7 +162,7 @@ def parse(argv: list[str]) -> Config:
         passed_on=tuple(passed_on),
         events=tuple(event for text in values.get("--event", ()) for event in events.parse_all(text)),
         server_port=port,
-        hosts_file=_path("--hosts-file", values),
+        hosts_file=_input_path("--hosts-file", values),
         local="--local" in switches,
         tls="--tls" in switches,
         isolate="--isolate" in switches,
@@ -171,7 +172,7 @@ def parse(argv: list[str]) -> Config:
         ssh_options=tuple(values.get("--ssh-option", ())),
         kubernetes=_words("--kubernetes", values),
         tools_image=values.get("--tools-image", ["busybox"])[0],
-        bin_dir=_path("--bin-dir", values),
+        bin_dir=_input_path("--bin-dir", values),
         logs=_path("--logs", values) or Path("logs"),
         plots="--no-plots" not in switches,
         details="--details" in switches,
@@ -183,7 +184,7 @@ def parse(argv: list[str]) -> Config:
 def _read(argv: list[str]) -> tuple[dict[str, list[str]], dict[str, bool], list[tuple[str, ...]]]:
     """The command line, completed with the flags of --config FILE that it does not contain; in the form of `_split`."""
     values, switches, passed_on = _split(argv)
-    path = _path("--config", values)
+    path = _input_path("--config", values)
     if path is None:
         return values, switches, passed_on
     filed = _split(config_file.read(path, VALUE_FLAGS, REPEATABLE))
@@ -280,6 +281,15 @@ def _path(flag: str, values: dict[str, list[str]]) -> Path | None:
     if not values[flag][0]:
         raise UsageError(f"{flag} is empty, but must be a path: is a variable not set?")
     return Path(values[flag][0]).expanduser()
+
+
+def _input_path(flag: str, values: dict[str, list[str]]) -> Path | None:
+    """A path in the directory from which the user called the script, unless only the checkout has it. The launcher runs in the checkout."""
+    path = _path(flag, values)
+    if path is None:
+        return None
+    typed = os.environ.get("BATCHKV_CALLED_FROM", "") / path
+    return path if os.path.exists(path) and not os.path.exists(typed) else typed
 
 
 def _words(flag: str, values: dict[str, list[str]]) -> tuple[str, ...]:

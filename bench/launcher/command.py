@@ -19,7 +19,7 @@ def execute(argv: list[str]) -> int:
             return 0
         if config.list_nodes:
             for host in launch.find_hosts(config):
-                say(host.login)
+                say(host.login_and_port)
             return 0
         run = kubernetes.run if config.kubernetes else launch.run
         return run(config, shlex.join(["./run-cluster.sh", *argv]))

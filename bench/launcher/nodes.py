@@ -30,6 +30,14 @@ class Host:
     def login(self) -> str:
         return f"{self.user}@{self.name}" if self.user else self.name
 
+    @property
+    def login_and_port(self) -> str:
+        """As in a hosts file."""
+        if self.ssh_port is None:
+            return self.login
+        name = f"[{self.name}]" if ":" in self.name else self.name
+        return f"{self.login.removesuffix(self.name)}{name}:{self.ssh_port}"
+
 
 @dataclass(frozen=True)
 class Node:
@@ -61,7 +69,7 @@ class Node:
 
 
 def parse_hosts_file(path: Path) -> list[Host]:
-    """Parses lines of `[user@]name[:ssh_port] [data_address]`; `#` starts a comment."""
+    """Parses lines of `[user@]name[:ssh_port] [data_address]`; `#` starts a comment. An IPv6 address before a port is in brackets."""
     try:
         text = text_file.read(path)
     except (OSError, ValueError) as error:
@@ -76,11 +84,12 @@ def parse_hosts_file(path: Path) -> list[Host]:
     return hosts
 
 
+_IPV6 = r"(?:[0-9A-Fa-f]*:){2,7}[0-9A-Fa-f.]*"
 # The first letter keeps a name from being read as an ssh option.
 _LOGIN = re.compile(
-    r"(?:(?P<user>[A-Za-z0-9_][\w.-]*)@)?(?P<name>[A-Za-z0-9_][\w.-]*)(?::(?P<port>\d+))?"
+    rf"(?:(?P<user>[A-Za-z0-9_][\w.-]*)@)?(?P<name>[A-Za-z0-9_][\w.-]*|\[{_IPV6}\]|{_IPV6}$)(?::(?P<port>\d+))?"
 )
-_ADDRESS = re.compile(r"[A-Za-z0-9_:][\w.:-]*")
+_ADDRESS = re.compile(rf"[A-Za-z0-9_:][\w.:-]*|\[{_IPV6}\]")
 
 
 def _parse_host(words: list[str], place: str) -> Host:
@@ -94,7 +103,7 @@ def _parse_host(words: list[str], place: str) -> Host:
     data_address = words[1] if len(words) == 2 else None
     if data_address and not _ADDRESS.fullmatch(data_address):
         raise UsageError(f"{place}: {data_address!r} is not a host name or address")
-    return Host(match["name"], match["user"], port, data_address)
+    return Host(match["name"].strip("[]"), match["user"], port, data_address and data_address.strip("[]"))
 
 
 def discover_cloudlab(tmcc: Path = TMCC) -> list[Host]:

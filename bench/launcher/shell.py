@@ -68,12 +68,24 @@ class Shell:
 
     def _explain(self, code: int, complaint: str) -> str:
         if code == SSH_FAILED and self.node.host:
-            return (
-                f"{self.node.label}: ssh failed: {complaint or 'no reason given'}\n"
-                f"`ssh {self.node.host.login}` must work without a password. On CloudLab the usual "
-                "cause is a login without agent forwarding: log in again with `ssh -A`."
-            )
+            return f"{self.node.label}: ssh failed: {complaint or 'no reason given'}\n{_ssh_cure(self.node.host, complaint)}"
         return f"{self.node.label}: {complaint or f'a command ended with exit code {code}'}"
+
+
+def _ssh_cure(host: Host, complaint: str) -> str:
+    """What to do about this error output of ssh."""
+    command = f"`ssh {host.login}`" if host.ssh_port is None else f"`ssh -p {host.ssh_port} {host.login}`"
+    if "IDENTIFICATION HAS CHANGED" in complaint:
+        known = host.name if host.ssh_port in (None, 22) else f"'[{host.name}]:{host.ssh_port}'"
+        return f"The node's host key has changed. If the node was installed anew, remove the old key: `ssh-keygen -R {known}`."
+    if "Host key verification failed" in complaint:
+        return f"The node's host key is not known: check and accept it with {command}."
+    if "Permission denied" in complaint:
+        return (
+            f"{command} must work without a password. On CloudLab the usual cause is a login without agent forwarding: "
+            "log in again with `ssh -A`."
+        )
+    return f"{command} must work: check the node's name and ssh port, and that it is up."
 
 
 def shell_for(node: Node, ssh_options: tuple[str, ...]) -> Shell:

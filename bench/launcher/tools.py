@@ -31,6 +31,11 @@ FIRST_BUILD_CPU_SECS = {True: 250, False: 400}
 # What a server's version says if the server lacks its optional parts, and its error for a flag that needs one.
 MINIMAL = "(minimal)"
 PART_IS_MISSING = "was built without"
+# Fails in an environment whose Python is too old, or is no longer the version for which the packages were installed.
+VENV_CHECK = (
+    "import os, sys, sysconfig; "
+    "sys.exit(sys.version_info < (3, 10) or sys.prefix == sys.base_prefix or not os.path.isdir(sysconfig.get_path('purelib')))"
+)
 RUSTUP = "curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y"
 
 
@@ -162,12 +167,17 @@ def _complaint(program: Path, flags: tuple[str, ...]) -> str | None:
 
 
 def ensure_venv(requirements: Path, venv: Path = VENV) -> Path:
-    """The environment's Python, after installing the requirements; returns at once if they are installed."""
+    """The environment's Python, after installing the requirements if they are missing. A broken environment is made anew."""
     python = venv / "bin" / "python"
     stamp = venv / f"installed-{hashlib.sha256(requirements.read_bytes()).hexdigest()[:16]}"
-    if stamp.exists() and python.exists():
+    is_usable = not _run_quietly([str(python), "-I", "-c", VENV_CHECK])
+    if is_usable and stamp.exists():
         return python
-    made = _run_quietly([sys.executable, "-m", "venv", str(venv)])
+    if not is_usable and venv.exists():
+        note(f"{venv} belongs to a Python that is gone or too old: making it anew")
+    # A usable one may lack pip. Its own Python adds that, because another one would leave a mixture of both.
+    make = [str(python), "-m", "venv"] if is_usable else [sys.executable, "-m", "venv", "--clear"]
+    made = _run_quietly([*make, str(venv.resolve())])
     if made:
         raise LaunchError(
             "no virtual environment could be made (is python3-venv missing? "

@@ -37,7 +37,7 @@ def main(argv: list[str]) -> int:
         if argv and argv[0] in OWN_FLAGS:
             return OWN_FLAGS[argv[0]](argv[1:])
         typed = arguments.parse(argv)
-        # The launcher's own arguments name files as if they were typed in the checkout.
+        # The launcher looks for its input files in the caller's directory, and then here.
         os.chdir(tools.CHECKOUT)
         commands = {"help": show_help, "report": report_again, "durability": durability}
         return commands.get(typed.command, study)(typed)

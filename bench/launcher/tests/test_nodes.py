@@ -32,8 +32,23 @@ def test_hosts_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
+    ("line", "host", "listed"),
+    [
+        ("[::1]:2201", Host("::1", ssh_port=2201), "[::1]:2201"),
+        ("me@[fd00::2]:22 [fd00::3]", Host("fd00::2", "me", 22, "fd00::3"), "me@[fd00::2]:22"),
+        ("[fd00::2]", Host("fd00::2"), "fd00::2"),
+        ("me@fd00::2:22", Host("fd00::2:22", "me"), "me@fd00::2:22"),
+    ],
+)
+def test_a_host_may_be_an_ipv6_address(tmp_path: Path, line: str, host: Host, listed: str) -> None:
+    (tmp_path / "hosts").write_text(line)
+    assert (parse_hosts_file(tmp_path / "hosts"), host.login_and_port) == ([host], listed)
+
+
+@pytest.mark.parametrize(
     ("line", "complaint"),
     [
+        ("[::1:22", "line 2: '[::1:22' is not of the form"),
         ("a b c", "line 2: 'a b c' is not of the form"),
         ("-oProxyCommand=x", "line 2: '-oProxyCommand=x' is not of the form"),
         ("a:port", "line 2: 'a:port' is not of the form"),

@@ -127,12 +127,21 @@ def test_every_node_that_failed_is_named() -> None:
     assert str(error.value) == "node1 (server): no\nnode2 (server): no"
 
 
-def test_ssh_failure_mentions_agent_forwarding() -> None:
-    shell = Shell(Node(2, "client", Host("far")), ("bash", "-s"))
-    with pytest.raises(LaunchError, match=r"node2 \(client on far\): ssh failed: denied"):
-        shell.run("echo denied >&2; exit 255\n")
-    with pytest.raises(LaunchError, match="ssh -A"):
-        shell.run("exit 255\n")
+@pytest.mark.parametrize(
+    ("complaint", "cure"),
+    [
+        ("Permission denied (publickey).", "log in again with `ssh -A`"),
+        ("REMOTE HOST IDENTIFICATION HAS CHANGED! Host key verification failed.", "`ssh-keygen -R '[far]:2201'`"),
+        ("Host key verification failed.", "accept it with `ssh -p 2201 far`"),
+        ("Connection refused", "check the node's name and ssh port"),
+    ],
+)
+def test_an_ssh_failure_has_its_own_cure(complaint: str, cure: str) -> None:
+    shell = Shell(Node(2, "client", Host("far", ssh_port=2201)), ("bash", "-s"))
+    with pytest.raises(LaunchError) as error:
+        shell.run(f"echo '{complaint}' >&2; exit 255\n")
+    first, second = str(error.value).splitlines()
+    assert first == f"node2 (client on far): ssh failed: {complaint}" and cure in second
 
 
 def test_a_silent_node_times_out() -> None:

@@ -102,8 +102,36 @@ def test_the_environment_is_made_once(tmp_path: Path, monkeypatch: pytest.Monkey
     requirements.write_text("# nothing needed\n")
     python = tools.ensure_venv(requirements, tmp_path / "venv")
     assert python.exists()
-    monkeypatch.setattr(tools, "_run_quietly", lambda _: pytest.fail("set up again"))
+    run = tools._run_quietly
+    monkeypatch.setattr(tools, "_run_quietly", lambda command: pytest.fail("set up again") if "-m" in command else run(command))
     assert tools.ensure_venv(requirements, tmp_path / "venv") == python
+
+
+@pytest.mark.parametrize("change", ["none", "removed", "upgraded"])
+def test_an_environment_is_made_anew_only_if_its_python_has_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str) -> None:
+    run, installs = tools._run_quietly, []
+
+    def without_pip(command: list[str]) -> str:
+        if "pip" in command:
+            installs.append(command)
+            return ""
+        return run([*command, "--without-pip"])
+
+    monkeypatch.setattr(tools, "_run_quietly", without_pip)
+    requirements, venv = tmp_path / "requirements.txt", tmp_path / "venv"
+    requirements.touch()
+    python = tools.ensure_venv(requirements, venv)
+    (packages,) = (venv / "lib").iterdir()
+    (venv / "own").touch()
+    if change == "removed":
+        python.unlink()
+        python.symlink_to(tmp_path / "gone")
+    elif change == "upgraded":
+        packages.rename(packages.with_name("python3.9"))
+    else:
+        requirements.write_text("# other packages\n")
+    assert tools.ensure_venv(requirements, venv).exists() and packages.exists()
+    assert (len(installs), (venv / "own").exists()) == (2, change == "none")
 
 
 def test_a_failed_install_names_package_and_command(
