@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from support import CHECKOUT, RUN_SECS_MAX, SHORT, Launcher, wait_for_end
+from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, SHORT, Launcher, wait_for_end
 
 from bench.launcher.isolation import Isolation, isolated
 from bench.launcher.preflight import claim, local_ports
@@ -225,8 +225,52 @@ def test_a_node_that_cannot_be_reached_is_named_before_anything_starts(
     done = fake.run(*there.words())
     assert done.returncode == 1
     assert "node1 (client on " in done.stderr and "Connection refused" in done.stderr
-    assert "ssh -A" in done.stderr and "node0" not in done.stderr
+    assert f"`ssh -p {there.ports[1]} " in done.stderr and "node0" not in done.stderr
     assert not fake.logs.exists()
+
+
+def test_a_changed_host_key_is_named(fake: Launcher, nodes: Callable[[int], Nodes]) -> None:
+    there = nodes(2)
+    known = f"[localhost]:{there.ports[1]}"
+    (there.root / "known_hosts").write_text(f"{known} {(there.root / 'key.pub').read_text()}")
+    done = fake.run(*there.words())
+    assert done.returncode == 1 and f"`ssh-keygen -R '{known}'`" in done.stderr and "ssh -A" not in done.stderr
+
+
+def test_a_run_over_ipv6(real: Launcher, tmp_path: Path) -> None:
+    make_key(tmp_path / "key")
+    (port,) = local_ports(1)
+    (tmp_path / "hosts").write_text(f"[::1]:{port}\n" * 2)
+    words = ("--hosts-file", str(tmp_path / "hosts"), "--no-plots", "--server-args", f"-port {adjacent_ports()}")
+    with sshd(tmp_path / "node", port, tmp_path / "key.pub", "[::1]"):
+        done = real.run(*words, *Nodes(tmp_path, []).options(), *SHORT)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.skipif(not shutil.which("tcsh"), reason="tcsh is missing: apt-get install tcsh")
+def test_the_autoscaler_starts_a_server_where_the_login_shell_is_tcsh(tmp_path: Path) -> None:
+    # As sshd does it: the login shell gets the last argument.
+    script(tmp_path / "ssh", f'for last; do :; done; cd {tmp_path} && exec tcsh -f -c "$last"')
+    script(tmp_path / "server", 'printf "%s\\n" "$@" > flags.new && mv flags.new flags')
+    (tmp_path / "hosts").write_text("127.0.0.2\n")
+    first = [PROGRAMS / "batchkv-server", "--cluster", "--bootstrap", "--replicas=1", "--partitions=1", "--listen=127.0.0.1:0"]
+    with ExitStack() as running:
+
+        def start(*words: object) -> subprocess.Popen[str]:
+            variables = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+            process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=variables)
+            running.enter_context(process)
+            running.callback(process.kill)
+            return process
+
+        address = next(line.split()[1] for line in start(*first).stdout if line.startswith("ready "))
+        scale = (PROGRAMS / "batchkv-admin", "--hosts", address, "autoscale", "--min=2", "--max=2", "--ops-per-server=1M")
+        scale += (f"--executor=ssh:{tmp_path}/hosts", "--server-args=--data-dir 'a b!c'", "--server-program")
+        for program, expected in (("absent", "has failed"), ("server", "started a server")):
+            said = next(line for line in start(*scale, tmp_path / program).stdout if "ssh" in line)
+            assert expected in said
+        wait_until((tmp_path / "flags").exists)
+    assert (tmp_path / "flags").read_text().endswith("--data-dir\na b!c\n")
 
 
 def test_another_architecture_is_refused(fake: Launcher, nodes: Callable[[int], Nodes]) -> None:

@@ -9,9 +9,7 @@ use batchkv_protocol::ClusterStatus;
 
 use super::{Starter, time_limit, up};
 
-/// The time limit for the API server's answer.
-const REQUEST_TIMEOUT: &str = "--request-timeout=20s";
-/// The time limit for kubectl as a whole: it may ask another program for credentials first.
+/// The time limit for kubectl. It gets no `--request-timeout`: with that flag it ignores a pod's service account.
 const KUBECTL_TIME_MAX: Duration = Duration::from_secs(30);
 /// What to do if the API server refuses.
 const RIGHTS: &str = "give this user the role of deploy/kubernetes/autoscaler-rights.yaml";
@@ -41,7 +39,7 @@ impl StatefulSet {
     fn size(&self) -> anyhow::Result<Size> {
         let set = format!("statefulset/{}", self.name);
         let fields = "jsonpath={.spec.replicas} {.spec.ordinals.start}";
-        let told = kubectl(&["get", REQUEST_TIMEOUT, &set, "-o", fields])?;
+        let told = kubectl(&["get", &set, "-o", fields])?;
         Size::read(&told).with_context(|| format!("{set} has {told:?} replicas"))
     }
 
@@ -52,7 +50,7 @@ impl StatefulSet {
             format!("--current-replicas={}", from.replicas),
             format!("--replicas={replicas}"),
         );
-        kubectl(&["scale", REQUEST_TIMEOUT, &set, &from, &to]).map(drop)
+        kubectl(&["scale", &set, &from, &to]).map(drop)
     }
 }
 
@@ -81,7 +79,7 @@ impl Starter for StatefulSet {
         let name = format!("{}-{}", self.name, size.start + last);
         let pod = format!("pod/{name}");
         let fields = "jsonpath={.status.podIPs[*].ip}";
-        let ips = kubectl(&["get", REQUEST_TIMEOUT, &pod, "-o", fields])?;
+        let ips = kubectl(&["get", &pod, "-o", fields])?;
         let server = up(cluster).find(|server| is_at(&server.address, &name, &ips));
         let server =
             server.with_context(|| format!("no server that is up is at {ips}, where {pod} is"))?;

@@ -1,8 +1,9 @@
 //! Starts servers over ssh on the hosts that a file lists, one on each.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::io::Write;
+use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -54,20 +55,23 @@ impl Host {
     fn read(line: &str) -> anyhow::Result<Self> {
         let mut words = line.split_whitespace();
         let (login, address) = (words.next().unwrap_or_default(), words.next());
-        let (destination, ssh_port) = match login.rsplit_once(':') {
-            Some((destination, port)) => (destination, Some(port.parse().context("its ssh port")?)),
-            None => (login, None),
+        let (user, place) = login.split_at(login.rfind('@').map_or(0, |at| at + 1));
+        let (name, ssh_port) = match place.rsplit_once(':') {
+            Some(_) if place.ends_with(']') || place.parse::<Ipv6Addr>().is_ok() => (place, None),
+            Some((name, port)) => (name, Some(port.parse().context("its ssh port")?)),
+            None => (place, None),
         };
-        let name = destination.rsplit('@').next().unwrap_or_default();
+        let name = name.trim_matches(['[', ']']);
+        let destination = format!("{user}{name}");
         if name.is_empty() || destination.starts_with('-') || words.next().is_some() {
             bail!("allowed is [user@]name[:ssh_port] [address]");
         }
-        let reached = address.unwrap_or(name);
+        let reached = address.unwrap_or(name).trim_matches(['[', ']']);
         let mut addresses = (reached, PORT)
             .to_socket_addrs()
             .context(reached.to_owned())?;
         Ok(Self {
-            destination: destination.to_owned(),
+            destination,
             ssh_port,
             address: addresses.next().context("it has no address")?,
         })
@@ -93,26 +97,26 @@ impl Starter for Ssh {
             .program
             .as_deref()
             .unwrap_or(Path::new("batchkv-server"));
-        let program = program
-            .to_str()
-            .context("--server-program is no text")?
-            .to_owned();
+        let program = program.to_str().context("--server-program is no text")?;
+        let program = shlex::try_quote(program)?;
         let flags = self.words.flags(&host.address.to_string(), cluster);
-        let words: Vec<_> = std::iter::once(program).chain(flags).collect();
-        let words = shlex::try_join(words.iter().map(String::as_str))?;
+        let flags = shlex::try_join(flags.iter().map(String::as_str))?;
+        // `type` fails if the program is missing. The server must neither end with the connection nor keep it open.
+        let script = format!(
+            "type {program} >/dev/null || exit\nnohup {program} {flags} </dev/null >batchkv-server.log 2>&1 &\n"
+        );
         let mut ssh = Command::new("ssh");
         ssh.args(["-o", "BatchMode=yes"]);
         if let Some(port) = host.ssh_port {
             ssh.args(["-p", &port.to_string()]);
         }
-        ssh.arg(&host.destination);
-        // The server must neither end with the connection nor keep it open.
-        let started = ssh
-            .arg(format!(
-                "nohup {words} </dev/null >batchkv-server.log 2>&1 &"
-            ))
-            .spawn();
-        let ended = started.and_then(|mut ssh| time_limit::wait(&mut ssh, SSH_TIME_MAX));
+        // The login shell may be tcsh or fish, so bash reads the script from its input.
+        ssh.args([&host.destination, "bash -s"]);
+        let ended = ssh.stdin(Stdio::piped()).spawn().and_then(|mut ssh| {
+            // A write fails only if ssh has ended, and its exit code then says so.
+            let _ = { ssh.stdin.take() }.map(|mut input| input.write_all(script.as_bytes()));
+            time_limit::wait(&mut ssh, SSH_TIME_MAX)
+        });
         match ended.context("ssh")?.success() {
             true => Ok(format!("a server at {} over ssh", host.address)),
             false => bail!("ssh to {} has failed", host.destination),
@@ -125,5 +129,27 @@ impl Starter for Ssh {
         let ours = up(cluster).filter(|server| is_ours(&server.address));
         let newest = ours.map(|server| server.id).max();
         newest.context("no server that is up is on a host of the file")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_may_have_an_ipv6_address() {
+        for (line, destination, ssh_port) in [
+            ("me@[::1]:2201", "me@::1", Some(2201)),
+            ("[::1]", "::1", None),
+            ("::1", "::1", None),
+            ("far:22 [::1]", "far", Some(22)),
+        ] {
+            let expected = Host {
+                destination: destination.to_owned(),
+                ssh_port,
+                address: (Ipv6Addr::LOCALHOST, PORT).into(),
+            };
+            assert_eq!(Host::read(line).unwrap(), expected);
+        }
     }
 }

@@ -22,7 +22,7 @@ case "$*" in
 *podIP*) echo 127.0.0.2 ;;
 get*) cat servers ;;
 *--replicas=*) echo "${*##*=}" >servers ;;
-*) echo 2 >servers ;;
+*) cat >>calls && echo 2 >servers ;;
 esac
 "#;
 
@@ -183,11 +183,11 @@ fn a_stateful_set_grows_and_loses_its_highest_ordinal_when_that_is_empty() {
     // The autoscaler reduces the set to one pod before it decides again.
     scaler.says("1 server, 2000000 ops/s");
     let expected = "\
-kubectl get --request-timeout=20s statefulset/kv -o jsonpath={.spec.replicas} {.spec.ordinals.start}
-kubectl scale --request-timeout=20s statefulset/kv --current-replicas=1 --replicas=2
-kubectl get --request-timeout=20s statefulset/kv -o jsonpath={.spec.replicas} {.spec.ordinals.start}
-kubectl get --request-timeout=20s pod/kv-1 -o jsonpath={.status.podIPs[*].ip}
-kubectl scale --request-timeout=20s statefulset/kv --current-replicas=2 --replicas=1
+kubectl get statefulset/kv -o jsonpath={.spec.replicas} {.spec.ordinals.start}
+kubectl scale statefulset/kv --current-replicas=1 --replicas=2
+kubectl get statefulset/kv -o jsonpath={.spec.replicas} {.spec.ordinals.start}
+kubectl get pod/kv-1 -o jsonpath={.status.podIPs[*].ip}
+kubectl scale statefulset/kv --current-replicas=2 --replicas=1
 ";
     assert!(stage.calls().starts_with(expected), "{}", stage.calls());
 }
@@ -203,7 +203,8 @@ fn a_server_is_started_on_the_first_free_host_of_a_file() {
     scaler.says("started a server at 127.0.0.2:8080 over ssh");
     scaler.says("server 2 is empty, and ends");
     let expected = format!(
-        "ssh -o BatchMode=yes -p 2222 me@127.0.0.2 nohup batchkv-server --cluster --listen 127.0.0.2:8080 --join {} \
+        "ssh -o BatchMode=yes -p 2222 me@127.0.0.2 bash -s\ntype batchkv-server >/dev/null || exit\n\
+         nohup batchkv-server --cluster --listen 127.0.0.2:8080 --join {} \
          --threads 2 </dev/null >batchkv-server.log 2>&1 &\n",
         stage.address
     );
