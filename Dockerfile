@@ -24,4 +24,4 @@ USER 65532:65532
 EXPOSE 8080 6379 8088 50051 9180
 HEALTHCHECK --interval=5s --timeout=5s CMD ["batchkv-admin", "status"]
 ENTRYPOINT ["batchkv-server"]
-CMD ["--listen", "0.0.0.0:8080", "--resp-listen", "0.0.0.0:6379", "--http-listen", "0.0.0.0:8088", "--grpc-listen", "0.0.0.0:50051", "--metrics-listen", "0.0.0.0:9180", "--data-dir", "/data"]
+CMD ["--listen", ":8080", "--resp-listen", ":6379", "--http-listen", ":8088", "--grpc-listen", ":50051", "--metrics-listen", ":9180", "--data-dir", "/data"]

@@ -6,7 +6,8 @@
 #   redis-cli set fruit apple                           # Redis clients connect to port 6379 of this machine
 #   curl localhost:8088/v1/keys/fruit                   # the same for HTTP, and port 50051 for gRPC
 #   docker compose exec kv1 batchkv-admin status
-x-image: &image {image: batchkv, build: .}
+# Only kv1 builds the image: Docker fails if several services build one tag at once.
+x-image: &image {image: batchkv, pull_policy: never}
 x-server: &server
   <<: *image
   restart: unless-stopped
@@ -16,6 +17,7 @@ x-healthy: &healthy {condition: service_healthy}
 services:
   kv1:
     <<: *server
+    build: .
     command: --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv1:8080 --listen 0.0.0.0:8080 --resp-listen 0.0.0.0:6379 --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051 --data-dir /data
     volumes: ["kv1:/data"]
     ports: ["127.0.0.1:6379:6379", "127.0.0.1:8088:8088", "127.0.0.1:50051:50051"]

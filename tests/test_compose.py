@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 from collections.abc import Iterator
@@ -87,6 +88,8 @@ def compose(tmp_path: Path) -> Iterator[Compose]:
 
 
 def test_compose_keeps_its_data(compose: Compose, tmp_path: Path) -> None:
+    services = json.loads(compose("--profile", "client", "config", "--format", "json"))["services"]
+    assert [name for name, service in services.items() if "build" in service] == ["kv1"]
     compose("up", "--detach")
     compose.wait_for_health()
     compose("run", "--rm", "client", "put", "fruit", "apple")

@@ -6,6 +6,8 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,7 +18,7 @@ import pytest
 from container_image import PATH, PODMAN, build, podman_variables
 from kubernetes_node import NEEDED, Kubernetes
 from misconfigured_pods import MisconfiguredPods
-from own_machine import OwnMachine
+from own_machine import OwnMachine, until
 from restarts import LOAD, judge
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
@@ -143,23 +145,25 @@ def scale_by_hand(kubernetes: Kubernetes, servers: int) -> None:
 
 @contextmanager
 def autoscaler(kubernetes: Kubernetes, servers: int) -> Iterator[Iterator[str]]:
-    """The lines of an autoscaler that wants this many servers, and has only the rights of its service account."""
-    configuration = json.loads(kubernetes("config", "view", "--raw", "--output", "json"))
-    configuration["users"][0]["user"]["as"] = "system:serviceaccount:default:batchkv-autoscaler"
-    file = kubernetes.directory / "autoscaler.conf"
-    file.write_text(json.dumps(configuration))
-    variables = kubernetes.variables | {"KUBECONFIG": file}
+    """The lines of an autoscaler that wants this many servers. It runs in a pod, and has only the pod's service account."""
     limits = ("--min", servers, "--max", servers, "--ops-per-server", "1M", "--cooldown-secs", 1)
-    words = ("--hosts", SERVERS, "autoscale", *limits, "--executor", "kubernetes:batchkv")
-    # `nsenter`, which runs it, does not take it along when it is killed.
-    mortal = ("setpriv", "--pdeathsig", "KILL", "timeout", RUN_SECS_MAX, "setpriv", "--pdeathsig", "KILL", "env")
-    command = kubernetes.machine.command(*mortal, *(f"{name}={value}" for name, value in variables.items()))
-    command += [str(word) for word in (PROGRAMS / "batchkv-admin", *words)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as scaler:
+    words = ("batchkv-admin", "--hosts", SERVERS, "autoscale", *limits, "--executor", "kubernetes:batchkv")
+    mounts = [{"name": "kubectl", "mountPath": "/usr/local/bin/kubectl", "readOnly": True}]
+    volumes = [{"name": "kubectl", "hostPath": {"path": shutil.which("kubectl", path=PATH)}}]
+    container = {"name": "autoscaler", "image": "batchkv", "imagePullPolicy": "Never", "command": [*map(str, words)], "volumeMounts": mounts}
+    spec = {"serviceAccountName": "batchkv-autoscaler", "containers": [container], "volumes": volumes}
+    # Ends the log, so that a line that never comes fails the test.
+    spec |= {"activeDeadlineSeconds": RUN_SECS_MAX, "restartPolicy": "Never", "terminationGracePeriodSeconds": 1}
+    file = kubernetes.directory / "autoscaler.json"
+    file.write_text(json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "autoscaler"}, "spec": spec}))
+    kubernetes("create", "--filename", file)
+    kubernetes("wait", "--for=condition=Ready", "pod/autoscaler", "--timeout", "300s")
+    command = kubernetes.machine.command("kubectl", "logs", "--follow", "autoscaler")
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=os.environ | kubernetes.variables) as log:
         try:
-            yield scaler.stdout
+            yield log.stdout
         finally:
-            scaler.kill()
+            kubernetes("delete", "--filename", file)
 
 
 def read_until(lines: Iterator[str], text: str) -> None:
@@ -173,6 +177,7 @@ def read_until(lines: Iterator[str], text: str) -> None:
 
 def scale_by_autoscaler(kubernetes: Kubernetes, servers: int) -> None:
     """The same by the autoscaler, which at first lacks its rights and says so."""
+    kubernetes("create", "serviceaccount", "batchkv-autoscaler")
     with autoscaler(kubernetes, servers) as lines:
         read_until(lines, "give this user the role of deploy/kubernetes/autoscaler-rights.yaml")
         kubernetes("apply", "--filename", DEPLOY / "autoscaler-rights.yaml")
@@ -181,6 +186,22 @@ def scale_by_autoscaler(kubernetes: Kubernetes, servers: int) -> None:
     with autoscaler(kubernetes, 3):
         kubernetes("wait", "--for=jsonpath={.spec.replicas}=3", SET, "--timeout", "300s")
     kubernetes("wait", "--for=delete", "pod/batchkv-3", "--timeout", "300s")
+
+
+def test_the_flags_of_a_pod_serve_a_network_without_ipv4(tmp_path: Path) -> None:
+    """The node of the other test has IPv4 only, so a network namespace stands in for the pod."""
+    flags = re.findall(r"- (--[a-z-]*listen=.*)", (DEPLOY / "batchkv.yaml").read_text())
+    assert len(flags) == 5
+    with OwnMachine("ipv6") as machine:
+        machine.run("ip", "address", "add", "fd00::7/64", "dev", "lo", "nodad")
+        member = ("--cluster", "--bootstrap", "--replicas=1", "--partitions=1", "--advertise=[fd00::7]:8080")
+        server = machine.start(tmp_path / "log", PROGRAMS / "batchkv-server", *member, *flags)
+        until(lambda: server.poll() is not None or "ready " in (tmp_path / "log").read_text(), "the server")
+        assert machine.redis("fd00::7", "SET fruit apple") == "+OK"
+        for port in (8080, 8088, 50051, 9180, 18080):
+            machine.run("bash", "-c", f"exec 3<>/dev/tcp/fd00::7/{port}")
+        # Commands in the pod use 127.0.0.1.
+        machine.run(PROGRAMS / "batchkv-admin", "status")
 
 
 def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: Path) -> None:

@@ -62,11 +62,12 @@ spec:
             # The servers that found the cluster; those that are added later join it.
             - --join=batchkv-0.$(DOMAIN):8080,batchkv-1.$(DOMAIN):8080,batchkv-2.$(DOMAIN):8080
             - --advertise=$(POD).$(DOMAIN):8080
-            - --listen=0.0.0.0:8080
-            - --resp-listen=0.0.0.0:6379
-            - --http-listen=0.0.0.0:8088
-            - --grpc-listen=0.0.0.0:50051
-            - --metrics-listen=0.0.0.0:9180
+            # A port alone listens on IPv4 or IPv6, whichever the pod has.
+            - --listen=:8080
+            - --resp-listen=:6379
+            - --http-listen=:8088
+            - --grpc-listen=:50051
+            - --metrics-listen=:9180
             - --data-dir=/data
           ports:
             - {name: kv, containerPort: 8080}
