@@ -12,8 +12,9 @@ It needs no root and no other server.
                               A test that lacks root or a program is skipped, and named at the end
   --all-seeds                 --full with 200 seeds of the simulation
   --install-system-packages   --full, after installing what its tests need: sshd, ssh, ss, iptables, chromium, redis,
-                              memcached, etcd, npm and containerd with apt-get, as root or by sudo; podman and Kubernetes
-                              into .cache/ with micromamba. A skipped test then counts as a failure
+                              memcached, etcd, npm, tcsh, systemd, containerd, and Prometheus with its services masked, with
+                              apt-get, as root or by sudo; podman and Kubernetes into .cache/ with micromamba. A skipped
+                              test then counts as a failure
   --audit                     only check licences, sources and known faults of all crates with cargo-deny, which
                               fetches its database from the network
   -- COMMAND...               only run this command, with the compiler flags of the tier, so that both share one build'
@@ -55,11 +56,13 @@ if [ $# != 0 ]; then
     exit
 fi
 
-# install_package COMMAND PACKAGE: installs the package where the command is missing.
+# install_package COMMAND PACKAGE [SERVICE]: installs the package where the command is missing. SERVICE is masked first: it would
+# listen on all addresses, now and after each boot.
 install_package() {
     PATH=$PATH:/usr/sbin command -v "$1" >/dev/null && return
     local as_root=()
     if [ "$(id -u)" != 0 ]; then as_root=(sudo); fi
+    if [ $# = 3 ]; then "${as_root[@]}" systemctl mask "$3"; fi
     "${as_root[@]}" apt-get update -qq
     "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
         apt-get install -y -qq --no-install-recommends "$2"
@@ -79,6 +82,10 @@ install_system_packages() {
     install_package npm npm
     install_package strip binutils
     install_package systemd-analyze systemd
+    install_package prometheus prometheus prometheus.service
+    install_package promtool promtool # older Debians have it in the package above
+    install_package prometheus-node-exporter prometheus-node-exporter prometheus-node-exporter.service
+    install_package tcsh tcsh
     install_package containerd containerd
     install_package /usr/lib/cni/bridge containernetworking-plugins
     # sshd run as root wants this directory, which a boot would make.
