@@ -73,8 +73,12 @@ class Compose:
         command = self.machine.command(*self.words(*words, *LOAD.split()))
         variables = os.environ | self.variables
         client = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=variables)
-        assert any(line.startswith("measuring") for line in client.stdout), client.wait()
-        return client
+        said = ""
+        for line in client.stdout:
+            if line.startswith("measuring"):
+                return client
+            said += line
+        pytest.fail(f"exit code {client.wait()}: {said}")
 
 
 @pytest.fixture
