@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 from collections.abc import Iterator
@@ -72,8 +73,12 @@ class Compose:
         command = self.machine.command(*self.words(*words, *LOAD.split()))
         variables = os.environ | self.variables
         client = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=variables)
-        assert any(line.startswith("measuring") for line in client.stdout), client.wait()
-        return client
+        said = ""
+        for line in client.stdout:
+            if line.startswith("measuring"):
+                return client
+            said += line
+        pytest.fail(f"exit code {client.wait()}: {said}")
 
 
 @pytest.fixture
@@ -87,6 +92,8 @@ def compose(tmp_path: Path) -> Iterator[Compose]:
 
 
 def test_compose_keeps_its_data(compose: Compose, tmp_path: Path) -> None:
+    services = json.loads(compose("--profile", "client", "config", "--format", "json"))["services"]
+    assert [name for name, service in services.items() if "build" in service] == ["kv1"]
     compose("up", "--detach")
     compose.wait_for_health()
     compose("run", "--rm", "client", "put", "fruit", "apple")
