@@ -1,8 +1,9 @@
 //! Real server programs as a cluster with data directories. Each server returns as the same member, even if all
 //! processes end at once.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::common::cluster::{check_all, connect, is_whole, kill, put_all, until};
@@ -121,4 +122,53 @@ fn a_data_directory_belongs_to_one_server() {
     std::fs::write(&log, &bytes).unwrap();
     let (status, _, complaints) = again(Path::new(&one), address.parse().unwrap()).stop();
     assert!(status.success(), "{status}: {complaints}");
+}
+
+/// The names and lengths of a directory's entries.
+fn listing(directory: &Path) -> BTreeSet<(PathBuf, u64)> {
+    let entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+    entries
+        .map(|it| (it.path(), it.metadata().unwrap().len()))
+        .collect()
+}
+
+#[test]
+fn the_wrong_kind_of_directory_is_refused_with_the_cure_and_stays_as_it_is() {
+    let root = directory("wrong-kinds");
+    let [member, single, backup, cut] =
+        ["member", "single", "backup", "cut"].map(|it| root.join(it));
+    kill(start(&member, &["--bootstrap", "--replicas", "1"]));
+    kill(Server::start(&["--data-dir", single.to_str().unwrap()]));
+    // A start removes the file of an unfinished checkpoint.
+    let unfinished = batchkv_journal::format::UNFINISHED_CHECKPOINT;
+    for (place, file) in [
+        (&member, unfinished),
+        (&single, unfinished),
+        (&backup, "backup.json"),
+        (&cut, "partition-0.snapshot"),
+    ] {
+        std::fs::create_dir_all(place).unwrap();
+        std::fs::write(place.join(file), "x").unwrap();
+    }
+    let restore = "batchkv-admin --hosts HOST:PORT restore";
+    for (place, flags, cure) in [
+        (&member, "", "add --cluster"),
+        (&member, "--engine lsm", "add --cluster"),
+        (&single, "--cluster --bootstrap", restore),
+        (&backup, "--cluster --bootstrap", restore),
+        (&backup, "--engine lsm", restore),
+        (&cut, "", restore),
+    ] {
+        let before = listing(place);
+        let mut words = vec![
+            "--listen",
+            "127.0.0.1:0",
+            "--data-dir",
+            place.to_str().unwrap(),
+        ];
+        words.extend(flags.split_whitespace());
+        let said = refusal(&words);
+        assert!(said.contains(cure), "{words:?}: {said}");
+        assert_eq!(listing(place), before, "{words:?}");
+    }
 }

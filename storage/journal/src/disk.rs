@@ -2,6 +2,7 @@
 
 use crate::directory;
 use nix::fcntl::posix_fallocate;
+use nix::sys::stat::{Mode, umask};
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -9,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// The lock file, locked by the process that uses the directory.
 const LOCK: &str = "LOCK";
+/// The file that completes a cluster's backup.
+pub const CLUSTER_BACKUP_LIST: &str = "backup.json";
 
 /// A directory. This process has exclusive use of it as long as this value lives, unless it only reads there.
 #[derive(Debug)]
@@ -35,8 +38,18 @@ impl Disk {
     /// Locks the directory, and creates it if it is missing.
     ///
     /// # Errors
-    /// When another process uses it ([`io::ErrorKind::WouldBlock`]); the system's error.
+    /// When another process uses it ([`io::ErrorKind::WouldBlock`]), or it is a cluster's backup
+    /// ([`io::ErrorKind::InvalidInput`]); the system's error.
     pub fn take(path: &Path) -> io::Result<Self> {
+        // An older program may have started a journal beside a backup. That journal has records, and stays usable.
+        if is_cluster_backup(path) && !path.join(LOCK).exists() {
+            let reason = format!(
+                "it is a cluster's backup, and no data directory. Nothing was changed: start a cluster with empty directories, \
+                 then run `batchkv-admin --hosts HOST:PORT restore {}`",
+                path.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+        }
         let open = || {
             OpenOptions::new()
                 .create(true)
@@ -88,6 +101,18 @@ impl Disk {
     pub fn path(&self) -> &Path {
         &self.path
     }
+}
+
+/// Whether a directory has a cluster's backup, complete or not.
+#[must_use]
+pub fn is_cluster_backup(path: &Path) -> bool {
+    let names = [CLUSTER_BACKUP_LIST, "partition-0.snapshot"];
+    names.iter().any(|name| path.join(name).exists())
+}
+
+/// Gives only their owner access to the files and directories that this process creates from now on.
+pub fn make_new_files_private() {
+    umask(Mode::S_IRWXG | Mode::S_IRWXO);
 }
 
 /// Adds what to do about a directory that cannot be written: in a container it is often a volume of another user, or none.

@@ -31,6 +31,7 @@ mod error;
 pub mod format;
 mod group_commit;
 mod last_segment;
+mod log_row;
 mod old_names;
 mod recovery;
 mod recovery_progress;
@@ -42,7 +43,9 @@ pub use self::backup::{BackupFiles, open_for_backup};
 pub use self::checkpoint::CheckpointWriter;
 pub use self::commit_schedule::{CheckpointTrigger, CommitSchedule, DiskNotices};
 pub use self::directory::{Directory, File};
-pub use self::disk::{Disk, make_directory};
+pub use self::disk::{
+    CLUSTER_BACKUP_LIST, Disk, is_cluster_backup, make_directory, make_new_files_private,
+};
 pub use self::durability::{
     ASSIGNMENT_FILE, CHECKPOINT_AFTER_BYTES, Durability, IN_FILES, MEMBER, SEGMENT_BYTES,
     SyncPolicy,
@@ -51,6 +54,7 @@ pub use self::error::{Damage, JournalFault, OpenError, is_no_room};
 pub use self::group_commit::{
     CommitRules, CommitSignals, GroupCommit, LogMark, LogProgress, ReleaseDecision,
 };
+pub use self::log_row::LogRow;
 pub use self::recovery::{check, open};
 pub use self::recovery_progress::Progress;
 pub use self::replay::{RecoveryReport, Replay};

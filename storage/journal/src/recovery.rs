@@ -27,15 +27,15 @@ struct LogEnd {
 /// its id, see [`Journal::store`]. Only a new store gets the id in `options`.
 ///
 /// # Errors
-/// See [`OpenError`]. No data that matters was changed then.
+/// See [`OpenError`]. A directory whose content is refused stays unchanged.
 pub fn open<D: Directory>(
     directory: D,
     options: Options,
     replay: &mut impl Replay,
 ) -> Result<(Journal<D>, RecoveryReport), OpenError> {
     let files = JournalFiles::of(&directory)?;
-    files.remove_superfluous(&directory)?;
     let found = files.read(&directory, options.store, replay)?;
+    files.remove_superfluous(&directory)?;
     if let Some(end) = &found.end {
         let durable = end.make_durable();
         durable.map_err(|cause| OpenError::system(&end.name, cause))?;

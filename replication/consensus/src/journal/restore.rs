@@ -110,6 +110,9 @@ pub fn restore(
         io::ErrorKind::WouldBlock => OpenError::Another {
             reason: "another process uses it".to_owned(),
         },
+        io::ErrorKind::InvalidInput => OpenError::Another {
+            reason: cause.to_string(),
+        },
         _ => OpenError::System {
             file: "the directory".to_owned(),
             cause,
@@ -168,7 +171,8 @@ impl<R: Restore> Replay for JournalReplay<'_, R> {
         self.progress.begin(bytes);
         match store.ends_with(&MEMBER) {
             true => Ok(()),
-            false => Err("it belongs to a server outside a cluster: omit --cluster".to_owned()),
+            false => Err("it belongs to a server outside a cluster: omit --cluster, or start with an empty --data-dir and load \
+                          this one with `batchkv-admin --hosts HOST:PORT restore DIR`".to_owned()),
         }
     }
 
