@@ -15,7 +15,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
 use std::{fs, io};
 
-use batchkv_journal::{ASSIGNMENT_FILE, Directory as _, Disk, File as _, MEMBER, open_for_backup};
+use batchkv_journal::{
+    ASSIGNMENT_FILE, Directory as _, Disk, File as _, MEMBER, OpenError, open_for_backup,
+};
 use batchkv_protocol::{PartitionMap, key_placement};
 
 const UNFINISHED_FILE: &str = "assignment.new";
@@ -86,6 +88,13 @@ impl StoreOwner {
             id[at..at + 2].copy_from_slice(&field.to_le_bytes());
         }
         id
+    }
+
+    /// [Checks](Self::check) the store in a directory, if it has one.
+    pub(super) fn check_directory(self, disk: &Disk) -> Result<(), OpenError> {
+        let (files, ()) = open_for_backup(disk, || Ok(()))?;
+        let checked = files.store().map_or(Ok(()), |id| self.check(id));
+        checked.map_err(|reason| OpenError::Another { reason })
     }
 
     /// Checks that the store with this id is this server's. A store without a mark fits any map, because programs that embed

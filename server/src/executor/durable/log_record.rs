@@ -1,49 +1,10 @@
-//! The format of a log record, which has a window's writes, and of a checkpoint block, which has records of the store.
-//!
-//! ```text
-//! record, block := row .. row
-//! row           := 0: u8 | key length: u16 | value length: u32 | key | value     the key has the value
-//!                | 1: u8 | key length: u16 | key                                 the key is absent
-//! ```
-//!
-//! Integers are little-endian. A row does not name its partition, which follows from the key. No row begins like the
-//! block [`IN_FILES`](batchkv_journal::IN_FILES).
+//! Converts between operations and the [rows](LogRow) of log records and checkpoint blocks.
 
+pub(super) use batchkv_journal::LogRow;
 use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::{Key, Operation};
 
-const PRESENT: u8 = 0;
-const ABSENT: u8 = 1;
-
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize && VALUE_BYTES_MAX <= u32::MAX as usize);
-
-/// A key and its state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct LogRow<'a> {
-    pub(super) key: &'a [u8],
-    /// `None` if the key is absent.
-    pub(super) value: Option<&'a [u8]>,
-}
-
-impl LogRow<'_> {
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let key_bytes = (self.key.len() as u16).to_le_bytes();
-        match self.value {
-            Some(value) => {
-                out.push(PRESENT);
-                out.extend_from_slice(&key_bytes);
-                out.extend_from_slice(&(value.len() as u32).to_le_bytes());
-                out.extend_from_slice(self.key);
-                out.extend_from_slice(value);
-            }
-            None => {
-                out.push(ABSENT);
-                out.extend_from_slice(&key_bytes);
-                out.extend_from_slice(self.key);
-            }
-        }
-    }
-}
 
 /// Appends the rows of the operations that write.
 #[inline]
@@ -71,28 +32,10 @@ pub(super) fn keys(mut rows: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Removes the first row from `bytes` and returns it. `None` if they do not begin with a complete row within the
 /// limits.
 pub(super) fn next<'a>(bytes: &mut &'a [u8]) -> Option<LogRow<'a>> {
-    let kind = take(bytes, 1)?[0];
-    let key_bytes = u16::from_le_bytes(*take(bytes, 2)?.first_chunk()?) as usize;
-    let value_bytes = match kind {
-        PRESENT => Some(u32::from_le_bytes(*take(bytes, 4)?.first_chunk()?) as usize),
-        ABSENT => None,
-        _ => return None,
-    };
-    if key_bytes == 0 || key_bytes > KEY_BYTES_MAX || value_bytes > Some(VALUE_BYTES_MAX) {
-        return None;
-    }
-    let key = take(bytes, key_bytes)?;
-    let value = match value_bytes {
-        Some(length) => Some(take(bytes, length)?),
-        None => None,
-    };
-    Some(LogRow { key, value })
-}
-
-fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, left) = bytes.split_at_checked(length)?;
-    *bytes = left;
-    Some(taken)
+    LogRow::read(bytes).filter(|row| {
+        (1..=KEY_BYTES_MAX).contains(&row.key.len())
+            && row.value.map(<[u8]>::len) <= Some(VALUE_BYTES_MAX)
+    })
 }
 
 /// The row as an operation.

@@ -181,6 +181,14 @@ fn start<E: Exportable>(
     };
     let disk = Arc::new(Disk::take(directory).map_err(refused)?);
     let partitions = config.map.partitioning().partitions();
+    // An engine creates its files at once, so another server's directory is refused first.
+    let owner = StoreOwner::new(config.server_index, &config.map);
+    owner
+        .check_directory(&disk)
+        .map_err(|cause| DurableError::Open {
+            directory: directory.clone(),
+            cause,
+        })?;
     let engine = engine(&directory.join(ENGINE_FILES), partitions).map_err(refused)?;
     let (journal, recovered) = read(config, &durability, &disk, &engine)?;
     check_files(&engine, recovered.checkpoint).map_err(refused)?;
