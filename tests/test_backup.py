@@ -1,16 +1,19 @@
-"""Copies of a server's data, made while it serves."""
+"""Copies of a server's data, made while it serves, and their way back into a cluster."""
 
 from __future__ import annotations
 
 import json
+import os
 import subprocess
+import tarfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from support import PROGRAMS, PROGRAMS_ABSENT, SHORT, programs_absent, run
+from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, SHORT, programs_absent, run
 from test_cluster import server as member
+from test_cluster import until
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 
@@ -111,3 +114,110 @@ def test_a_cluster_that_is_lost_as_a_whole_comes_back_from_its_backup(tmp_path: 
     assert "all checksums match" in run("batchkv-admin", "check-data", backup)
     (backup / "backup.json").unlink()
     assert "cut short" in run("batchkv-admin", "restore", backup, code=1)
+
+
+def put(key: str, value: str, address: str) -> int:
+    """Puts a record, and returns its version."""
+    run("batchkv-client", "put", key, value, "--hosts", address)
+    return version(key, address)
+
+
+def test_a_version_never_returns_whichever_backup_is_restored(tmp_path: Path) -> None:
+    alone, given = ("--bootstrap", "--replicas", "1", "--partitions", "2"), []
+    with member(*alone) as address:
+        given.append(put("key", "first", address))
+        run("batchkv-admin", "--hosts", address, "backup", tmp_path / "0")
+        given.append(put("key", "lost", address))
+    # The same backup twice, the backup of a restored cluster twice, and then the oldest again.
+    for number, backup in enumerate("00110", start=1):
+        with member(*alone) as address:
+            run("batchkv-admin", "--hosts", address, "restore", tmp_path / backup)
+            given.append(put("key", "new", address))
+            run("batchkv-admin", "--hosts", address, "backup", tmp_path / str(number))
+            given.append(put("key", "lost", address))
+    assert given == sorted(set(given))
+
+
+def is_spread(status: dict) -> bool:
+    """Whether each of three servers votes in the directory, and is the only member of some partitions."""
+    votes = [member["voter"] for member in status["directory"]["members"]]
+    are_settled = all(len(partition["members"]) == 1 for partition in status["partitions"])
+    return votes == [True] * 3 and are_settled and all(server["leads"] for server in status["servers"])
+
+
+def test_a_partition_that_is_reset_without_data_continues_above_its_restored_versions(tmp_path: Path) -> None:
+    alone = ("--bootstrap", "--replicas", "1", "--partitions", "4")
+    keys = [f"key {number}" for number in range(12)]
+    with member(*alone) as first, member("--join", first), ExitStack() as doomed:
+        third = doomed.enter_context(member("--join", first))
+        admin = ("batchkv-admin", "--hosts", first)
+        run(*admin, "backup", tmp_path / "empty")
+        run(*admin, "restore", tmp_path / "empty")
+        before = max(put(key, "lost", first) for key in keys)
+        status = until(first, "partitions on all servers", is_spread)
+        dead = next(server["id"] for server in status["servers"] if server["address"] == third)
+        lost = [number for number, partition in enumerate(status["partitions"]) if partition["leader"] == dead]
+        doomed.close()
+        reset = [
+            PROGRAMS / admin[0],
+            *admin[1:],
+            "reset-partition",
+            *map(str, lost),
+            "--from",
+            first,
+            "--accept-data-loss",
+        ]
+        until(first, "a reset", lambda _: subprocess.run(reset, capture_output=True, check=False).returncode == 0)
+        assert max(put(key, "new", first) for key in keys) > before + 10**6
+
+
+@pytest.mark.parametrize("name", ["static-killed", "lsm"])
+def test_a_single_servers_backup_is_restored_into_a_cluster(name: str, tmp_path: Path) -> None:
+    """server/tests/it/old_directories.rs describes the directories: they have a checkpoint, and later puts and deletes."""
+    data, backup = tmp_path / "data", tmp_path / "backup"
+    with tarfile.open(CHECKOUT / f"server/tests/data/f114f96-{name}.tar.gz") as archive:
+        archive.extractall(data, filter="data")
+    run("batchkv-admin", "backup", data, backup)
+    files = {path: path.stat().st_mtime_ns for path in backup.rglob("*")}
+    with cluster(tmp_path / "new", 1, "--replicas", "1") as address:
+        admin, get = ("batchkv-admin", "--hosts", address), ("batchkv-client", "get", "--hosts", address)
+        assert run(*admin, "restore", backup).startswith(f"{27 if name == 'lsm' else 26} records restored")
+        assert [run(*get, key) for key in ("key 2", "key 3", "large")] == ["first 2", "second 3", "a" * 120_000]
+        run(*get, "key 1", code=1)
+        put("key 3", "newer", address)
+        assert run(*admin, "restore", backup, "--resume").startswith("0 records restored")
+        assert run(*get, "key 3") == "newer"
+    assert files == {path: path.stat().st_mtime_ns for path in backup.rglob("*")}
+    assert "member's directory" in run(*admin, "restore", tmp_path / "new" / "0", code=1)
+
+
+@contextmanager
+def source(kind: str, root: Path) -> Iterator[list[str | Path]]:
+    """The words of batchkv-admin that back up a server with 200 KB of records, without the target."""
+    with server(root / "data", "lsm") if kind == "single" else member("--bootstrap", "--replicas", "1") as address:
+        for key in "ab":
+            run("batchkv-client", "put", key, "x" * 100_000, "--hosts", address)
+        yield ["backup", root / "data"] if kind == "single" else ["--hosts", address, "backup"]
+
+
+@pytest.mark.parametrize("kind", ["single", "cluster"])
+def test_a_backup_is_private_and_may_go_to_a_new_file_system(kind: str, tmp_path: Path) -> None:
+    new, mounted = tmp_path / "new", tmp_path / "mounted"
+    (mounted / "lost+found").mkdir(parents=True, mode=0o700)
+    with source(kind, tmp_path) as backup:
+        for target in (new, mounted):
+            subprocess.run([PROGRAMS / "batchkv-admin", *backup, target], check=True, umask=0o022)
+    assert [path for path in (new, *new.rglob("*"), *mounted.rglob("*")) if path.stat().st_mode & 0o077] == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="a disk of its own needs root")
+@pytest.mark.parametrize("kind", ["single", "cluster"])
+def test_a_backup_that_fills_its_disk_names_it_and_removes_only_its_own_files(kind: str, tmp_path: Path) -> None:
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    script = 'mount -t tmpfs -o size=128k none "$0" && mkdir "$0/lost+found" && ! "$@" "$0" && ls -A "$0"'
+    with source(kind, tmp_path) as backup:
+        command = ["unshare", "--mount", "sh", "-c", script, disk, PROGRAMS / "batchkv-admin", *backup]
+        done = subprocess.run(list(map(str, command)), capture_output=True, text=True, check=True)
+    assert str(disk) in done.stderr and "No space left" in done.stderr
+    assert done.stdout == "lost+found\n"

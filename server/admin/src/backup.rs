@@ -7,6 +7,7 @@
 //!
 //! Each snapshot shows its partition at one log entry. The snapshots of two partitions may be moments apart.
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use batchkv_journal::is_no_room;
+use batchkv_journal::CLUSTER_BACKUP_LIST as LIST;
 use batchkv_protocol::{OperatorAnswer, OperatorRequest};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,6 @@ use crate::snapshot_file::{self, Summary};
 use crate::target::TargetDirectory;
 use crate::text_output::{cluster_id, counted, mebibytes};
 
-const LIST: &str = "backup.json";
 /// The format version of the list and of the snapshots.
 const FORMAT: u32 = 1;
 /// How long failed steps are retried: leaders may change and servers may restart meanwhile.
@@ -41,17 +41,22 @@ pub(crate) struct Backup {
     pub(crate) partitions: Vec<Summary>,
 }
 
+/// The context of an error while a file is written. Such an error is not retried.
+#[derive(Debug)]
+struct CannotWrite(PathBuf);
+
+impl fmt::Display for CannotWrite {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "cannot write {}", self.0.display())
+    }
+}
+
 /// The path of a partition's snapshot.
 pub(crate) fn snapshot_path(directory: &Path, partition: usize) -> PathBuf {
     directory.join(format!("partition-{partition}.snapshot"))
 }
 
 impl Backup {
-    /// Whether the directory contains a cluster's backup.
-    pub(crate) fn is_in(directory: &Path) -> bool {
-        directory.join(LIST).exists()
-    }
-
     /// Reads the list in `directory`, and all snapshots that it names.
     ///
     /// # Errors
@@ -60,7 +65,7 @@ impl Backup {
         let path = directory.join(LIST);
         let list = fs::read(&path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => {
-                anyhow::anyhow!("no backup of a cluster, or one that was cut short")
+                anyhow::anyhow!("it is missing, so the backup was cut short: make another")
             }
             _ => error.into(),
         });
@@ -120,7 +125,7 @@ pub(crate) fn take(hosts: &[String], to: &Path) -> anyhow::Result<String> {
             cluster: cluster_id(status.cluster),
             partitions: partitions.collect::<Result<_, _>>()?,
         };
-        backup.write(to)?;
+        backup.write(to).context(CannotWrite(to.join(LIST)))?;
         Ok(backup.description(to))
     };
     copied().inspect_err(|_| target.clear())
@@ -133,7 +138,8 @@ fn copy(hosts: &[String], partition: u32, path: &Path) -> anyhow::Result<Summary
     let OperatorAnswer::Snapshot { snapshot } = begun else {
         bail!("{}", crate::refusal(&link, begun));
     };
-    let (mut file, mut sent) = (File::create(path)?, 0);
+    let unwritten = || CannotWrite(path.to_owned());
+    let (mut file, mut sent) = (File::create(path).with_context(unwritten)?, 0);
     loop {
         match link.ask(OperatorRequest::NextChunk { snapshot })? {
             OperatorAnswer::Chunk { crc, bytes } if crc32c::crc32c(&bytes) != crc => {
@@ -141,13 +147,13 @@ fn copy(hosts: &[String], partition: u32, path: &Path) -> anyhow::Result<Summary
             }
             OperatorAnswer::Chunk { bytes, .. } if bytes.is_empty() => break,
             OperatorAnswer::Chunk { bytes, .. } => {
-                file.write_all(&bytes)?;
+                file.write_all(&bytes).with_context(unwritten)?;
                 sent = crc32c::crc32c_append(sent, &bytes);
             }
             refused => bail!("{}", crate::refusal(&link, refused)),
         }
     }
-    file.sync_all()?;
+    file.sync_all().with_context(unwritten)?;
     let written = snapshot_file::summary(path)?;
     match written.crc32c == sent {
         true => Ok(written),
@@ -163,11 +169,8 @@ pub(crate) fn persist<T>(attempt: impl Fn() -> anyhow::Result<T>) -> anyhow::Res
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
-        let is_full = |cause: &(dyn std::error::Error + 'static)| {
-            cause.downcast_ref::<io::Error>().is_some_and(is_no_room)
-        };
         let until = *until.get_or_insert_with(|| Instant::now() + TIMEOUT);
-        if Instant::now() >= until || error.chain().any(is_full) {
+        if Instant::now() >= until || error.is::<CannotWrite>() {
             return Err(error);
         }
         sleep(TRY_TIME);

@@ -4,24 +4,28 @@ use std::path::Path;
 use std::{env, fs, io, process};
 
 use anyhow::{Context, anyhow, bail};
-use batchkv_journal::{ASSIGNMENT_FILE, Disk, IN_FILES, MEMBER, Replay, open_for_backup};
+use batchkv_journal::{
+    ASSIGNMENT_FILE, Disk, IN_FILES, MEMBER, Replay, is_cluster_backup, open_for_backup,
+};
 use batchkv_store::{LsmFiles, check_lsm};
 
 use crate::backup::Backup;
 use crate::target::TargetDirectory;
 
 /// The directory of the engine `lsm`, below a data directory.
-const ENGINE_FILES: &str = "lsm";
+pub(crate) const ENGINE_FILES: &str = "lsm";
 
 /// Reads a stopped server's directory without writing there. Returns a description of its content.
 pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
-    if Backup::is_in(path) {
+    if is_cluster_backup(path) {
         return Ok(Backup::read(path)?.description(path));
     }
     let disk = Disk::read(path).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => anyhow!("no server keeps its records there"),
+        io::ErrorKind::NotFound => {
+            anyhow!("no server keeps its records there, and it is no backup")
+        }
         io::ErrorKind::WouldBlock => {
-            anyhow!("a server uses it: stop it first, or check a copy with `backup`")
+            anyhow!("a server uses it: stop it first, or use a copy that `backup` makes")
         }
         _ => error.into(),
     });
@@ -70,6 +74,9 @@ pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
 /// Copies a server's directory, which may be in use, and checks the copy. Returns a description of its content.
 pub(crate) fn backup(path: &Path, to: &Path) -> anyhow::Result<String> {
     let disk = Disk::beside(path).map_err(|error| match error.kind() {
+        _ if is_cluster_backup(path) => {
+            anyhow!("it is a cluster's backup, and no data directory: copy it with `cp -a`")
+        }
         io::ErrorKind::NotFound => anyhow!("no server keeps its records there"),
         _ => error.into(),
     });
@@ -90,12 +97,14 @@ pub(crate) fn backup(path: &Path, to: &Path) -> anyhow::Result<String> {
     }
     let target = TargetDirectory::take(to)?;
     let copied = || -> anyhow::Result<String> {
-        journal.copy(&Disk::take(to)?, || {
+        let beside = || {
             copy_assignment(path, to)?;
             engine.map_or(Ok(()), |engine| {
                 engine.copy(&to.join(ENGINE_FILES)).map(drop)
             })
-        })?;
+        };
+        let copied = Disk::take(to).and_then(|disk| journal.copy(&disk, beside));
+        copied.with_context(|| format!("cannot copy {} to {}", path.display(), to.display()))?;
         check(to)
     };
     copied().inspect_err(|_| target.clear())

@@ -1,15 +1,18 @@
-//! Restores a cluster's backup into another cluster, which may have other numbers of servers and partitions.
+//! Restores a backup into a cluster, which may have any numbers of servers and partitions.
 //!
-//! Records keep their versions. No partition assigns a version again that the lost cluster may have assigned, so a put that
-//! depends on a version keeps its meaning. A record that already has a later version stays. A restore may therefore be repeated,
-//! and clients may write meanwhile. Clients' sessions are not restored: the outcome of operations that the lost cluster did not
-//! answer stays unknown.
+//! 1. The records of a cluster's backup keep their versions. Those of a single server's backup have none, and get new ones.
+//! 2. No partition assigns a version again that a lost cluster may have assigned, so a conditional put keeps its meaning.
+//! 3. A record that already has a later version stays. A restore may therefore be repeated, and clients may write meanwhile.
+//! 4. Clients' sessions are not restored: the outcome of operations that the lost cluster did not answer stays unknown.
+
+mod single_server;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
 use batchkv_client::{Batch, BatchError, Client, Options, Outcome};
+use batchkv_journal::is_cluster_backup;
 use batchkv_protocol::group_options::{RESTORED, VERSION_BYTES};
 use batchkv_protocol::snapshot::Part;
 use batchkv_protocol::{OperatorRequest, Refusal};
@@ -27,10 +30,17 @@ const FILES_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two attempts.
 const TRY_TIME: Duration = Duration::from_millis(500);
+/// More versions than a partition assigns in its life.
+const VERSIONS_SKIPPED: u64 = 1 << 48;
 
 /// Puts the records of the backup in `from` into the cluster. Returns a closing message.
 pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::Result<String> {
-    let backup = Backup::read(from)?;
+    let backup = is_cluster_backup(from)
+        .then(|| Backup::read(from))
+        .transpose()?;
+    if backup.is_none() {
+        single_server::check(from)?;
+    }
     let status = crate::status(&mut admin_connection::to_any(hosts)?)?;
     let records = status.servers.iter().map(|server| server.records).max();
     if records.unwrap_or(0) > 0 && !resumes {
@@ -39,17 +49,26 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
              that are newer than the backup's"
         );
     }
-    let versions = backup.partitions.iter().map(|partition| partition.version);
-    let version = versions.max().unwrap_or(0);
+    let partitions = backup.iter().flat_map(|backup| &backup.partitions);
+    let known = partitions.map(|partition| partition.version).max();
+    let version = unused_versions(known.unwrap_or(0), UNIX_EPOCH.elapsed()?.as_nanos() as u64);
     for partition in 0..status.partitions.len() as u32 {
         let raise = OperatorRequest::RaiseVersions { partition, version };
         persist(|| crate::done(admin_connection::to_any(hosts)?, raise))?;
     }
-    let files = (0..backup.partitions.len()).map(|partition| snapshot_path(from, partition));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let restored = runtime.block_on(put_all(files, hosts))?;
+    let mut options = Options::default();
+    options.connect.credentials = batchkv_cli::credentials::credentials();
+    let client = runtime.block_on(Client::connect(hosts, options))?;
+    let restored = match backup {
+        Some(backup) => {
+            let files = (0..backup.partitions.len()).map(|number| snapshot_path(from, number));
+            runtime.block_on(put_all(files, &client))?
+        }
+        None => single_server::restore(from, |batch| runtime.block_on(put(&client, batch)))?,
+    };
     Ok(format!(
         "{} restored into cluster {}",
         counted(restored, "record"),
@@ -57,11 +76,18 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
     ))
 }
 
+/// The version from which all partitions continue; `known` is the backup's last one. The backup cannot tell which versions were
+/// assigned after it, or after earlier restores. The time can: each restore continues from it, and no partition assigns more than
+/// one version per nanosecond. If the clock is behind `known`, it still keeps two restores apart.
+fn unused_versions(known: u64, unix_nanos: u64) -> u64 {
+    match unix_nanos > known {
+        true => unix_nanos,
+        false => known + VERSIONS_SKIPPED + unix_nanos % VERSIONS_SKIPPED,
+    }
+}
+
 /// Puts the records of all files. Returns the number of records that were put.
-async fn put_all(files: impl Iterator<Item = PathBuf>, hosts: &[String]) -> anyhow::Result<u64> {
-    let mut options = Options::default();
-    options.connect.credentials = batchkv_cli::credentials::credentials();
-    let client = Client::connect(hosts, options).await?;
+async fn put_all(files: impl Iterator<Item = PathBuf>, client: &Client) -> anyhow::Result<u64> {
     let (mut putting, mut restored) = (JoinSet::new(), 0);
     for path in files {
         if putting.len() >= FILES_MAX
@@ -135,6 +161,21 @@ async fn put(client: &Client, batch: Batch) -> anyhow::Result<u64> {
                 bail!("{problem}; `restore --resume` goes on")
             }
             Some(_) => sleep(TRY_TIME).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::unused_versions;
+
+    #[test]
+    fn each_restore_skips_the_versions_of_the_one_before_even_with_a_wrong_clock() {
+        let (known, second, lost_writes) = (1_800_000_000_000_000_000, 1_000_000_000, 100_000_000);
+        for clock in [0, known] {
+            let first = unused_versions(known, clock + second);
+            assert!(first > known + lost_writes);
+            assert!(unused_versions(known, clock + 2 * second) > first + lost_writes);
         }
     }
 }
