@@ -214,7 +214,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             directory_group: &directory_group,
             bootstrapped: &self.bootstrapped,
         };
-        let owners = owners(&cluster_view);
+        let (owners, may_serve) = (owners(&cluster_view), cluster_view.may_serve());
         let (actions, is_replaced) = (cluster_view.actions(), cluster_view.is_replaced());
         let has_joined = *self.has_joined.get_or_insert_with(|| {
             let me = directory.server(shared.id);
@@ -226,7 +226,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let events = self.events.look(&cluster_view);
         drop(peers);
         events.into_iter().for_each(|event| (shared.notice)(event));
-        self.publish_ownership(&directory, &owners);
+        self.publish_ownership(&directory, &owners, may_serve);
         if shared.is_leaving.load(Ordering::Relaxed) {
             return;
         }
@@ -239,7 +239,12 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     }
 
     /// Publishes the owners of partitions, and the servers' addresses if they have changed.
-    fn publish_ownership(&mut self, directory: &Directory, owners: &[(u32, Ownership)]) {
+    fn publish_ownership(
+        &mut self,
+        directory: &Directory,
+        owners: &[(u32, Ownership)],
+        may_serve: bool,
+    ) {
         let Some(listener) = self.shared.owners.get() else {
             return;
         };
@@ -251,7 +256,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let known: BTreeSet<u32> = owners.iter().map(|(partition, _)| *partition).collect();
         let server = directory.server(self.shared.id);
         let is_up = server.is_some_and(|server| server.state == ServerState::Up);
-        let is_led = is_up && known.len() == directory.partitions().len();
+        let is_led = is_up && may_serve && known.len() == directory.partitions().len();
         // If the other servers are not running yet, their operator may wait for this one before starting them.
         if is_led || self.shared.is_ready.load(Ordering::Relaxed) {
             self.shared
@@ -407,7 +412,10 @@ async fn execute<E: Exportable, P: ProposalContext>(
         Action::ForceNewGroup(partition) => {
             group_start::force_new_group(shared, partition, present(partition)).await
         }
-        Action::Bootstrap(partition) => bootstrap(shared, partition).await,
+        Action::Bootstrap(partition) => report(
+            shared,
+            group_start::bootstrap(shared, directory, partition).await,
+        ),
         Action::Stop(partition) => stop(shared, partition).await,
         Action::ChangeMembers(step) => {
             if let Some(group) = shared.groups.of(step.partition()) {
@@ -444,16 +452,6 @@ fn report<E: Exportable, P: ProposalContext>(
         (shared.notice)(format!(
             "a change of a group's members is not allowed: {reason}"
         ));
-    }
-}
-
-async fn bootstrap<E: Exportable, P: ProposalContext>(
-    shared: &Arc<NodeShared<E, P>>,
-    partition: u32,
-) {
-    if let Some(group) = shared.groups.of(partition) {
-        let voters = BTreeMap::from([(shared.id, shared.peer_address.clone())]);
-        report(shared, group.bootstrap(voters).await);
     }
 }
 

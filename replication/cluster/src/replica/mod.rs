@@ -136,14 +136,14 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Returns the first replica of the partition's next `incarnation`, which starts with these records. This replica
-    /// stops.
+    /// stops. The time decides the [versions](incarnation::unused_versions).
     #[must_use]
-    pub fn reincarnate(&mut self, incarnation: u64) -> Self {
+    pub fn reincarnate(&mut self, incarnation: u64, unix_nanos: u64) -> Self {
         self.fault = Some(ReplicaFault::Superseded);
         let state = ReplicaState {
             applied: incarnation::before_entries(incarnation),
             version: incarnation::before_versions(incarnation)
-                .max(incarnation::above_versions(self.state.version)),
+                .max(incarnation::unused_versions(self.state.version, unix_nanos)),
             sessions: ClientSessions::default(),
         };
         Self::with_state(Arc::clone(&self.engine), self.partition, state)
