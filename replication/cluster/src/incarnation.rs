@@ -72,6 +72,19 @@ pub fn above_versions(version: u64) -> u64 {
     ((version >> VERSION_BITS) + 1) << VERSION_BITS
 }
 
+/// The version from which a partition continues after a loss. `known` is the last version in the remaining data.
+///
+/// That data cannot tell which versions lost replicas, or earlier recoveries from the same data, have assigned. The time
+/// can: each recovery continues from it, and no partition assigns more than one version per nanosecond. If the clock is
+/// behind `known`, it still keeps two recoveries apart.
+#[must_use]
+pub fn unused_versions(known: u64, unix_nanos: u64) -> u64 {
+    match unix_nanos > known {
+        true => unix_nanos,
+        false => above_versions(known) + unix_nanos % (1 << VERSION_BITS),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -33,7 +33,7 @@ impl<E: Exportable> Replica<E> {
     /// Earlier name of [`reincarnate`](Self::reincarnate).
     #[doc(hidden)]
     pub fn begin_anew(&mut self, incarnation: u64) -> Self {
-        self.reincarnate(incarnation)
+        self.reincarnate(incarnation, 0)
     }
 }
 

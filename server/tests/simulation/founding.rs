@@ -4,8 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use batchkv_cluster::node::JoinMode;
+use batchkv_protocol::operator::{ClusterStatus, MemberRole};
 use batchkv_simulation::{net, up_to};
-use tokio::time::sleep;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 
 use crate::chosen;
 use crate::sim_cluster::{PARTITIONS, REPLICAS, SimCluster, join_all, run_as};
@@ -57,6 +59,66 @@ fn one_name_that_leads_to_all_servers_gives_one_cluster() {
         let started = join_all((0..4).map(start).collect()).await?;
         started.into_iter().collect::<Result<(), String>>()?;
         world.until("one whole cluster", SimCluster::is_whole).await
+    });
+}
+
+/// Starts all servers at once.
+fn start_all(world: &Rc<SimCluster>) -> Vec<JoinHandle<Result<(), String>>> {
+    world.publish();
+    let start = |number| world.spawn(async move |world| world.join(number).await);
+    (0..world.machines.len()).map(start).collect()
+}
+
+#[test]
+fn servers_that_all_answered_begin_with_all_voters_and_survive_the_founders_death() {
+    for machines in [3, 5] {
+        all(10, machines, None, async |world| {
+            let _starting = start_all(world);
+            let deadline = Instant::now() + Duration::from_secs(5);
+            loop {
+                let leaders = (0..PARTITIONS).filter_map(|partition| world.leader(partition));
+                let groups: Vec<_> = leaders.map(|(_, status)| status).collect();
+                for status in &groups {
+                    assert!(status.voters().count() >= REPLICAS as usize, "{status:?}");
+                }
+                if groups.iter().filter(|it| it.applied > 0).count() == PARTITIONS as usize {
+                    break;
+                }
+                assert!(Instant::now() < deadline, "the founder waits for nobody");
+                sleep(Duration::from_millis(1)).await;
+            }
+            let (founder, _) = world.server(1).ok_or("the founder runs")?;
+            world.kill(founder).await;
+            let is_led = async |world: &SimCluster| {
+                (0..PARTITIONS).all(|partition| world.leader(partition).is_some())
+                    && world.directory().await.is_some()
+            };
+            world.until("leaders without the founder", is_led).await
+        });
+    }
+}
+
+#[test]
+fn a_founder_continues_without_a_server_that_answered_and_died() {
+    all(20, 4, None, async |world| {
+        let _starting = start_all(world);
+        while world.server(2).is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        sleep(up_to(Duration::from_millis(600))).await;
+        let (cofounder, _) = world.server(2).ok_or("it runs")?;
+        // A directory of two voters needs both.
+        let has_three = |status: ClusterStatus| {
+            let members = status.directory.members.iter();
+            members.filter(|it| it.role == MemberRole::Voter).count() == 3
+        };
+        while !world.directory().await.is_some_and(has_three) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        world.kill(cofounder).await;
+        let is_whole =
+            async |world: &SimCluster| world.servers().len() == 3 && world.is_whole().await;
+        world.until("a whole cluster of three", is_whole).await
     });
 }
 

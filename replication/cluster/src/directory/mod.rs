@@ -50,8 +50,8 @@ pub struct ServerRecord {
 pub struct PartitionTarget {
     /// Ids of the servers that should hold it, each once.
     pub replicas: Vec<u64>,
-    /// The one server that ever creates the partition's group, alone, from its first placement; 0 before that. All
-    /// other servers join the group. So the group cannot be created twice, even by a server with a stale directory.
+    /// The one server that ever creates the partition's group, from its first placement; 0 before that. All other
+    /// servers start the group empty. So the group cannot be created twice, even by a server with a stale directory.
     pub bootstrap_server: u64,
     /// Rises when the partition is recreated after a loss. Entries, versions and sessions belong to one incarnation.
     pub incarnation: u64,

@@ -7,8 +7,8 @@
 //!    members.
 //! 3. A snapshot that is no longer read ends after a timeout: its operator is presumed gone.
 
-use super::Node;
 use super::admin::refused;
+use super::{Node, system};
 use crate::proposal::Proposal;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::LeaderCheck;
@@ -62,12 +62,14 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         }
     }
 
-    /// Makes a partition that this server leads assign only versions above `version`.
+    /// Makes a partition that this server leads assign only versions above `version`, and above the time: see
+    /// [`unused_versions`](crate::incarnation::unused_versions). Older operators' programs do not consider the time.
     pub(super) async fn raise_versions(&self, partition: u32, version: u64) -> OperatorAnswer {
         let group = match self.group_as_leader(partition) {
             Ok(group) => group,
             Err(answer) => return *answer,
         };
+        let version = version.max(system::unix_nanos());
         let raise = match (Proposal::RaiseVersions { version }).encode() {
             Ok(raise) => raise,
             Err(error) => return refused(error.to_string()),

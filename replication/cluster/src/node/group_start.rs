@@ -3,10 +3,11 @@
 use super::local_groups::LocalGroup;
 use super::shared::NodeShared;
 use super::system;
+use crate::directory::Directory;
 use crate::incarnation;
 use crate::replica::Replica;
 use crate::state_machines::{PartitionMachine, ProposalContext};
-use batchkv_consensus::{ForcedGroup, Status};
+use batchkv_consensus::{ChangeError, ForcedGroup, Status};
 use batchkv_store::Exportable;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,23 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     start_with(shared, replica, (partition, incarnation), None).await;
 }
 
+/// Creates the group of a partition, which already runs here, with its first voters.
+pub(super) async fn bootstrap<E: Exportable, P: ProposalContext>(
+    shared: &NodeShared<E, P>,
+    directory: &Directory,
+    partition: u32,
+) -> Result<(), ChangeError> {
+    let Some(group) = shared.groups.of(partition) else {
+        return Ok(());
+    };
+    let wanted = &directory.partitions()[partition as usize].replicas;
+    let voters = shared.with_view(|cluster_view| cluster_view.first_voters(wanted));
+    let others = voters.into_iter().filter_map(|id| directory.server(id));
+    let others = others.map(|it| (it.id, it.arrival.peer_address.clone()));
+    let me = (shared.id, shared.peer_address.clone());
+    group.bootstrap(others.chain([me]).collect()).await
+}
+
 /// Recreates a partition from this server's data, with this server as the only member.
 pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
     shared: &Arc<NodeShared<E, P>>,
@@ -33,6 +51,7 @@ pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
     let old = shared
         .groups
         .with(partition, |old| (old.replica.clone(), old.incarnation));
+    let now = system::unix_nanos();
     let replica = match &old {
         Some((replica, old)) => {
             let last = (shared.consensus)
@@ -40,11 +59,11 @@ pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
                 .await;
             // If consensus has ended, the server ends too.
             let last = last.unwrap_or_default();
-            replica.reincarnate(incarnation, last).await
+            replica.reincarnate(incarnation, now, last).await
         }
         None => {
             let (engine, slot) = (Arc::clone(&shared.engine), shared.slots.of(partition));
-            Some(Replica::new(engine, slot).reincarnate(incarnation))
+            Some(Replica::new(engine, slot).reincarnate(incarnation, now))
         }
     };
     let Some(replica) = replica else {

@@ -5,12 +5,18 @@ pub use crate::gossip::SUSPECT_AFTER;
 use crate::directory::Directory;
 use crate::gossip::{GossipMessage, LeaderReport};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// The last gossip message of each server in the directory. Times are those of this server's monotonic clock.
 #[derive(Debug, Clone, Default)]
 pub struct PeerLiveness {
     servers: BTreeMap<u64, PeerContact>,
+    /// The number of other servers that waited for this one to found the cluster; 0 unless it did so at this start.
+    pub cofounders: usize,
+    /// Set by the transport once a peer has turned out to have another version of the protocol between servers.
+    pub has_met_other_version: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Clone)]

@@ -6,16 +6,21 @@
 //!    them still counts towards the majority. This wait has a time limit.
 //! 3. No server waits forever: the wait for a partition without a majority of its voters has a time limit, too. So
 //!    servers can be started one after the other, each when the previous one is ready.
+//! 4. The exception is a server whose peers have another version of the protocol: it is not ready without a majority of
+//!    the servers. A rolling upgrade therefore stops at its first server, while the others still serve.
 
 use super::cluster_view::{ClusterView, KnownLeader};
 use crate::controller::placements;
 use crate::directory::{Command, PartitionTarget};
 use crate::limits::CAUGHT_UP_ENTRIES;
 use crate::placement::ServerState;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long after its start a server waits for a partition without a majority.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after its start a server that hears no other one waits for the results of its first handshakes.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum wait for the replacement of dead servers, which are presumed dead only after `dead_after`.
 const REPLACEMENT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
@@ -36,10 +41,20 @@ impl ClusterView<'_> {
         partitions.all(|(number, wanted, known)| {
             self.has_replica(number, wanted, known) || self.lacks_majority(number)
         }) && (self.has_directory_leader() || self.now > MAJORITY_TIMEOUT)
+            && self.may_serve()
             && !self.has_pending_placements(&known)
             && (!has_joined
                 || self.is_replacement_complete()
                 || self.now > self.replacement_timeout())
+    }
+
+    /// Whether the server hears a majority of the servers, or else has no sign that they refuse its version.
+    pub(super) fn may_serve(&self) -> bool {
+        let servers = self.directory.servers().iter().map(|server| server.id);
+        let servers: Vec<u64> = servers.filter(|id| !self.is_gone(*id)).collect();
+        let alive = servers.iter().filter(|id| self.is_alive(**id)).count();
+        let is_refused = self.peers.has_met_other_version.load(Ordering::Relaxed);
+        2 * alive > servers.len() || !is_refused && self.now >= CONTACT_TIMEOUT
     }
 
     /// Whether the directory has a live leader: without one no server can join.
@@ -113,7 +128,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether the directory has as many voters as wanted.
-    fn has_voters(&self) -> bool {
+    pub(super) fn has_voters(&self) -> bool {
         let voters = self.directory_group.voters();
         voters.filter(|id| self.stays(*id)).count() >= self.wanted_voters()
     }

@@ -95,7 +95,9 @@ impl ClusterView<'_> {
                 None if bootstraps || wanted.replicas.contains(&self.me) => {
                     Some(Action::Start(partition))
                 }
-                Some(_) if bootstraps => Some(Action::Bootstrap(partition)),
+                Some(_) if bootstraps && !self.awaits_voters(&wanted.replicas) => {
+                    Some(Action::Bootstrap(partition))
+                }
                 _ => None,
             }
         };
@@ -217,7 +219,7 @@ impl ClusterView<'_> {
             return Some(Command::Drop { server: over.id });
         }
         let command = placements(self.directory, groups).into_iter().next();
-        command.map(|command| self.bootstrapped_here(command))
+        command.and_then(|command| self.placement(command))
     }
 
     /// The command that removes a server. The directory knows only the wanted servers of a partition. A partition that
@@ -281,21 +283,6 @@ impl ClusterView<'_> {
             |known: &KnownLeader| self.is_alive(known.leader) && known.led.is_without(server);
         let mut known = known_leaders.iter().map(Option::as_ref);
         known.all(|known| known.is_some_and(is_out))
-    }
-
-    /// Places a new partition on the directory's leader, which certainly lives; the partition spreads from there. If
-    /// another server were named and died before it created the group, the group would never exist.
-    fn bootstrapped_here(&self, command: Command) -> Command {
-        match command {
-            Command::Place {
-                partition, before, ..
-            } if before.is_empty() => Command::Place {
-                partition,
-                before,
-                after: vec![self.me],
-            },
-            other => other,
-        }
     }
 
     /// Whether a server that was declared gone still lives, and was not drained.

@@ -5,6 +5,7 @@ use super::event_loop::EventLoop;
 use super::identity::Identity;
 use super::join::driver::Joiner;
 use super::local_groups::LocalGroups;
+use super::peer_liveness::PeerLiveness;
 use super::restore::{EngineFactory, RestoredServer, RestoredStore};
 use super::settings::NodeSettings;
 use super::shared::NodeShared;
@@ -33,7 +34,10 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     let has_returned = restored.identity.is_some();
     let mut identity = joiner.identity(restored.identity);
     let (access, notice) = (&settings.access, &settings.notice);
-    let consensus = system::start_consensus(&identity, settings.peers, access, notice)?;
+    let mut peers = PeerLiveness::default();
+    peers.cofounders = joiner.cofounders;
+    let has_met = Arc::clone(&peers.has_met_other_version);
+    let consensus = system::start_consensus(&identity, settings.peers, access, notice, has_met)?;
     for (server, address) in &joiner.peers {
         consensus.learn(*server, address)?;
     }
@@ -65,7 +69,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         slots: store.slots,
         workers: Arc::new(Workers::start(settings.workers)?),
         groups: Arc::new(LocalGroups::new(partitions)),
-        peers: Mutex::default(),
+        peers: Mutex::new(peers),
         started: Instant::now(),
         load: Mutex::default(),
         elections: Mutex::default(),

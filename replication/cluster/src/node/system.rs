@@ -1,5 +1,5 @@
-//! The node's access to the operating system: sockets, the consensus thread, and random numbers. With the feature
-//! `simulation`, the module `system_simulation` replaces this one.
+//! The node's access to the operating system: sockets, the consensus thread, the date and random numbers. With the
+//! feature `simulation`, the module `system_simulation` replaces this one.
 
 use super::identity::Identity;
 use super::restore::{EngineFactory, RestoredServer};
@@ -16,7 +16,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Builder;
+use std::time::UNIX_EPOCH;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
@@ -43,6 +45,11 @@ pub(super) async fn admit(
 /// A random word.
 pub(super) fn random() -> u64 {
     RandomState::new().hash_one("random")
+}
+
+/// Nanoseconds since 1970.
+pub(super) fn unix_nanos() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64
 }
 
 /// The settings of each group.
@@ -87,12 +94,14 @@ pub(super) async fn read<E: Exportable, F: EngineFactory<E>>(
 /// Maximum number of strangers that are reported to the operator.
 const STRANGERS_MAX: usize = 16;
 
-/// Starts the server's consensus node, which its peers reach over TCP.
+/// Starts the server's consensus node, which its peers reach over TCP. `has_met_other_version` is set when a
+/// handshake fails because of the version.
 pub(super) fn start_consensus(
     identity: &Identity,
     peers: TcpListener,
     access: &AccessControl,
     notice: &Notice,
+    has_met_other_version: Arc<AtomicBool>,
 ) -> Result<Consensus, StartError> {
     let notice = Arc::clone(notice);
     let strangers = Mutex::new(BTreeSet::new());
@@ -101,6 +110,7 @@ pub(super) fn start_consensus(
         node: identity.server,
         // A closed connection is reopened by a member, and by a stranger, too. So a stranger is reported only once.
         on_closed: Arc::new(move |closed: ClosedConnection| {
+            has_met_other_version.fetch_or(closed.is_other_version(), Ordering::Relaxed);
             let ClosedConnection {
                 address,
                 reason,

@@ -12,6 +12,8 @@ use batchkv_simulation::net;
 use batchkv_store::Exportable;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 pub(super) use batchkv_simulation::net::{Stream, Stream as Socket};
 pub(super) use batchkv_simulation::random;
@@ -22,6 +24,11 @@ pub(super) async fn connect(address: SocketAddr, _: &AccessControl) -> io::Resul
 
 pub(super) async fn admit(socket: Socket, _: &AccessControl) -> io::Result<(Stream, PeerAccess)> {
     Ok((socket, PeerAccess::full()))
+}
+
+/// A run depends only on its seed, so there is no date.
+pub(super) fn unix_nanos() -> u64 {
+    0
 }
 
 /// Logs are so short that a new or returning member needs a snapshot.
@@ -67,6 +74,7 @@ pub(super) fn start_consensus(
     _: TcpListener,
     _: &AccessControl,
     _: &Notice,
+    _: Arc<AtomicBool>,
 ) -> Result<Consensus, StartError> {
     let id = identity.server;
     let places = net::places(&identity.peer_address)?;

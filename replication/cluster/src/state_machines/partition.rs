@@ -190,6 +190,7 @@ impl<E: Exportable> PartitionView<E> {
     pub(crate) async fn reincarnate(
         &self,
         incarnation: u64,
+        unix_nanos: u64,
         last: Vec<CommittedEntry<()>>,
     ) -> Option<Replica<E>> {
         let begin = move |replica: &mut Replica<E>| {
@@ -198,7 +199,7 @@ impl<E: Exportable> PartitionView<E> {
                 // A replica that has stopped by a fault keeps the state that it has.
                 let _fault = replica.apply(entry.index, entry.time_millis, proposals, |_| {});
             }
-            replica.reincarnate(incarnation)
+            replica.reincarnate(incarnation, unix_nanos)
         };
         self.0.work(begin).await
     }

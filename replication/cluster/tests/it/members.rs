@@ -6,10 +6,11 @@ use batchkv_cluster::gossip::{GossipMessage, LeaderReport, MemberProgress};
 use batchkv_cluster::node::LocalReplica;
 use batchkv_cluster::node::events::Events;
 use batchkv_cluster::node::peer_liveness::PeerLiveness;
-use batchkv_cluster::node::reconcile::ClusterView;
+use batchkv_cluster::node::reconcile::{Action, ClusterView};
 use batchkv_cluster::placement::ServerState;
 use batchkv_consensus::{MemberStatus, Role, Status};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const LAST: u64 = 1000;
@@ -25,6 +26,17 @@ struct Sight {
 
 impl Sight {
     fn new() -> Self {
+        let mut sight = Self::unplaced();
+        let place = Command::Place {
+            partition: 0,
+            before: vec![],
+            after: vec![1, 2, 3],
+        };
+        sight.directory.apply(place).unwrap();
+        sight
+    }
+
+    fn unplaced() -> Self {
         let arrival = |id: u64| ServerDescription {
             token: id.into(),
             address: format!("a:{id}"),
@@ -49,11 +61,6 @@ impl Sight {
             let state = ServerState::Up;
             apply(Command::SetState { server, state });
         }
-        apply(Command::Place {
-            partition: 0,
-            before: vec![],
-            after: vec![1, 2, 3],
-        });
         let member = |id| MemberStatus {
             id,
             address: "a:1".into(),
@@ -133,6 +140,15 @@ fn a_server_that_nobody_else_has_joined_yet_is_ready_after_a_while() {
 }
 
 #[test]
+fn a_server_that_meets_another_version_is_ready_only_with_a_majority() {
+    let mut sight = Sight::new();
+    (sight.peers.has_met_other_version).store(true, Ordering::Relaxed);
+    assert!(!sight.is_ready(1000, false));
+    sight.hear(1, false, 1000);
+    assert!(sight.is_ready(1000, false));
+}
+
+#[test]
 fn a_server_that_joined_waits_until_the_dead_are_replaced() {
     let mut sight = Sight::new();
     sight.hear(1, false, 1);
@@ -155,6 +171,28 @@ fn a_server_waits_with_its_end_for_one_that_may_come_back() {
     assert_eq!(needed(&sight).as_deref(), Some("partition 0"));
     sight.hear(1, true, 1);
     assert_eq!(needed(&sight), None, "the whole cluster ends");
+}
+
+#[test]
+fn a_founder_places_a_partition_on_all_that_answered_or_waits_for_them() {
+    let placed = |cofounders, now| {
+        let mut sight = Sight::unplaced();
+        sight.peers.cofounders = cofounders;
+        (sight.directory_group.role, sight.directory_group.leader) = (Role::Leader, Some(ME));
+        for other in [1, 2] {
+            let (message, now) = (GossipMessage::default(), Duration::from_secs(now));
+            sight.peers.receive(other, message, now);
+        }
+        let actions = sight.look(now, |cluster_view| cluster_view.actions());
+        actions.into_iter().find_map(|action| match action {
+            Action::Propose(Command::Place { after, .. }) => Some((after[0], after.len())),
+            _ => None,
+        })
+    };
+    assert_eq!(placed(0, 1), Some((ME, 1)));
+    assert_eq!(placed(2, 1), Some((ME, 3)));
+    assert_eq!(placed(3, 1), None, "a fourth server has answered, too");
+    assert_eq!(placed(3, 11), Some((ME, 3)), "it has died");
 }
 
 #[test]

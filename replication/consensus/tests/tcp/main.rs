@@ -329,3 +329,30 @@ async fn a_stalled_member_delays_no_other() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn another_version_is_reported_by_the_node_that_dials_and_the_one_that_listens() {
+    let server = Server::start(1, Config::default()).await;
+    let reported = |peer| {
+        let closed = server.closed.lock().expect("no panic");
+        closed
+            .iter()
+            .any(|it| it.peer == peer && it.is_other_version())
+    };
+    let mut old_hello = hello(CLUSTER, 2, 1);
+    old_hello[8] = 1;
+    raw(&server).write_all(&old_hello).expect("it listens");
+    until("a refused hello", || reported(None)).await;
+
+    let old = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = old.local_addr().expect("an address").to_string();
+    server.node.learn(2, &address).expect("it runs");
+    server.node.send_message(2, Bytes::new()).expect("it runs");
+    let (mut dialed, _) = old.accept().expect("it dials");
+    dialed.read_exact(&mut old_hello).expect("a hello");
+    // The words of f114f96.
+    let reason = b"version 3 of the peers' protocol, where 1 is spoken";
+    let refusal = [&[1, reason.len() as u8, 0], &reason[..]].concat();
+    dialed.write_all(&refusal).expect("it waits");
+    until("a refusal", || reported(Some(2))).await;
+}

@@ -14,7 +14,7 @@
 //!    promise this to another server. So two servers that ask different sets of servers create only one cluster, if the
 //!    sets overlap. The sets differ, for example, while the servers' names appear one after the other.
 
-use super::round::{JoinedCluster, Round, knows_no_cluster};
+use super::round::{JoinedCluster, Round, cofounders, knows_no_cluster};
 use crate::directory::Directory;
 use crate::node::start_error::StartError;
 use batchkv_protocol::join::{Intent, Membership, PROMISE_TIME};
@@ -67,8 +67,8 @@ pub(super) enum Decision {
     Retry(Vec<String>),
     /// Start as this member.
     Join(JoinedCluster),
-    /// Create a cluster.
-    Found,
+    /// Create a cluster, together with the servers that have promised.
+    Found { cofounders: usize },
 }
 
 impl Candidate {
@@ -89,7 +89,7 @@ impl Candidate {
     pub(super) fn search(&mut self, seeds: &[String], may_bootstrap: bool) -> Decision {
         if may_bootstrap && seeds.is_empty() {
             self.stage = Stage::Decided;
-            return Decision::Found;
+            return Decision::Found { cofounders: 0 };
         }
         self.stage = Stage::Searching(Search {
             may_bootstrap,
@@ -107,7 +107,7 @@ impl Candidate {
             unreachable!("only a search asks for rounds");
         };
         let decision = search.decide(round, now)?;
-        if matches!(decision, Decision::Join(_) | Decision::Found) {
+        if matches!(decision, Decision::Join(_) | Decision::Found { .. }) {
             self.stage = Stage::Decided;
         }
         Ok(decision)
@@ -181,7 +181,8 @@ impl Search {
             };
             let has_promised = self.promise.as_ref().is_some_and(|(_, until)| now < *until);
             if !has_promised && now < since + PROMISE_TIME {
-                return Ok(Decision::Found);
+                let cofounders = cofounders(&seeds);
+                return Ok(Decision::Found { cofounders });
             }
         }
         let mut messages = Vec::new();
@@ -237,7 +238,7 @@ mod tests {
     fn founds(candidate: &mut Candidate, began: Instant, now: Instant) -> bool {
         let first = decide(candidate, JoinAnswer::NoCluster, began);
         assert_eq!(first, Decision::Ask(Intent::Found));
-        decide(candidate, JoinAnswer::NoCluster, now) == Decision::Found
+        decide(candidate, JoinAnswer::NoCluster, now) == Decision::Found { cofounders: 1 }
     }
 
     fn is_left_to(candidate: &mut Candidate, other: u128, intent: Intent, now: Instant) -> bool {
@@ -342,7 +343,7 @@ mod tests {
     #[test]
     fn a_server_without_seeds_founds_at_once_and_promises_nothing() {
         let mut two = Candidate::new(server(2, Intent::Join));
-        assert_eq!(two.search(&[], true), Decision::Found);
+        assert_eq!(two.search(&[], true), Decision::Found { cofounders: 0 });
         assert!(!is_left_to(&mut two, 1, Intent::Found, Instant::now()));
     }
 }

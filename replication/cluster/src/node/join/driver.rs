@@ -40,6 +40,8 @@ pub(in crate::node) struct Joiner {
     pub(in crate::node) peers: BTreeMap<u64, String>,
     /// Names that resolve to other servers.
     pub(in crate::node) seeds: Vec<String>,
+    /// The number of other servers that wait for this one to found the cluster.
+    pub(in crate::node) cofounders: usize,
     arrival: ServerDescription,
     /// The cluster that this server creates, if any.
     new_cluster: Option<NewCluster>,
@@ -74,6 +76,7 @@ impl Joiner {
             joined: JoinedCluster::default(),
             peers: BTreeMap::new(),
             seeds: settings.entry.seeds().to_vec(),
+            cofounders: 0,
             arrival,
             new_cluster: None,
             access: settings.access.clone(),
@@ -158,8 +161,8 @@ impl Joiner {
                     Intent::Join
                 }
                 Decision::Join(joined) => return Ok(joined),
-                Decision::Found => {
-                    self.new_cluster = new_cluster;
+                Decision::Found { cofounders } => {
+                    (self.new_cluster, self.cofounders) = (new_cluster, cofounders);
                     return Ok(JoinedCluster {
                         cluster: random_id(),
                         server: FIRST_SERVER,

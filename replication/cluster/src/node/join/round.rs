@@ -2,6 +2,8 @@
 
 use crate::node::start_error::StartError;
 use batchkv_protocol::JoinAnswer;
+use std::cmp::max_by_key;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 
@@ -64,6 +66,17 @@ impl JoinedCluster {
 /// Whether all other servers have answered that they know no cluster.
 pub(super) fn knows_no_cluster(seeds: &[SeedAnswers]) -> bool {
     is_unanimous(seeds, |answer| *answer == JoinAnswer::NoCluster)
+}
+
+/// The number of other servers that know no cluster. A name's addresses of two families lead to the same servers.
+pub(super) fn cofounders(seeds: &[SeedAnswers]) -> usize {
+    let addresses = seeds.iter().flat_map(|seed| {
+        let all = seed.answers.iter().flatten();
+        let all = all.filter(|(_, answer)| matches!(answer, Ok(JoinAnswer::NoCluster)));
+        let (ipv4, ipv6): (Vec<_>, Vec<_>) = all.map(|(at, _)| *at).partition(SocketAddr::is_ipv4);
+        max_by_key(ipv6, ipv4, Vec::len)
+    });
+    addresses.collect::<BTreeSet<_>>().len()
 }
 
 /// Whether every seed has answered, at least one is another server, and the answers of all others satisfy `agrees`.
@@ -203,6 +216,18 @@ mod tests {
         });
         let both = [("[::1]:1", cluster), ("127.0.0.1:1", none)];
         assert!(!knows_no_cluster(&[seed(&both)]));
+    }
+
+    #[test]
+    fn each_server_that_answered_is_one_cofounder() {
+        let none = || Some(JoinAnswer::NoCluster);
+        let me = ("10.0.0.1:1", Some(JoinAnswer::Yourself));
+        let seeds = [
+            seed(&[me, ("10.0.0.2:1", none()), ("10.0.0.3:1", none())]),
+            seed(&[("[fd00::2]:1", none()), ("10.0.0.2:1", none())]),
+            seed(&[("[fd00::4]:1", none()), ("10.0.0.4:1", None)]),
+        ];
+        assert_eq!(cofounders(&seeds), 3);
     }
 
     #[test]

@@ -164,7 +164,30 @@ fn restored_records_keep_their_versions_and_none_is_given_twice() {
         7,
         &(Proposal::RaiseVersions { version }).encode().unwrap(),
     );
-    assert!(replica.reincarnate(1).version() > version);
+    assert!(replica.reincarnate(1, 0).version() > version);
+}
+
+#[test]
+fn a_recovery_skips_the_versions_of_lost_replicas_and_of_earlier_recoveries() {
+    const RESTORED_AT: u64 = 1_800_000_000_000_000_000;
+    const SECOND: u64 = 1_000_000_000;
+    const LOST_WRITES: u64 = 100_000_000;
+    let recovered = |version: u64, now: u64| {
+        let mut replica = replica();
+        let raise = (Proposal::RaiseVersions { version }).encode().unwrap();
+        apply(&mut replica, 1, &raise);
+        replica.reincarnate(1, now).version()
+    };
+    // No copy is left, or the remaining one is stale.
+    for known in [0, RESTORED_AT] {
+        let first = recovered(known, RESTORED_AT + SECOND);
+        assert!(first > RESTORED_AT + LOST_WRITES);
+        assert!(recovered(known, RESTORED_AT + 2 * SECOND) > first + LOST_WRITES);
+    }
+    // The clock is wrong.
+    let first = recovered(RESTORED_AT, SECOND);
+    assert!(first > RESTORED_AT + LOST_WRITES);
+    assert!(recovered(RESTORED_AT, 2 * SECOND) > first + LOST_WRITES);
 }
 
 #[test]

@@ -23,6 +23,9 @@ pub(crate) const HELLO_BYTES: usize = 8 + 2 + 16 + 8 + 8;
 /// Longest reason of a refusal, in bytes.
 pub(crate) const REASON_BYTES_MAX: usize = 256;
 
+/// The words by which a refusal because of the version is recognised. Programs of all versions send them.
+pub(crate) const ABOUT_VERSION: &str = "s' protocol";
+
 /// The first message of the connecting node, with both node ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NodeHello {

@@ -66,6 +66,14 @@ pub struct ClosedConnection {
     pub is_strange: bool,
 }
 
+impl ClosedConnection {
+    /// Whether the other end has another version of the protocol between servers.
+    #[must_use]
+    pub fn is_other_version(&self) -> bool {
+        self.is_strange && self.reason.contains(handshake::ABOUT_VERSION)
+    }
+}
+
 /// Called for every connection that ends, on the consensus thread. It must not block.
 pub type OnClosed = Arc<dyn Fn(ClosedConnection) + Send + Sync>;
 

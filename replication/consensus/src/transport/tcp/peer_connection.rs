@@ -17,7 +17,9 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::frames::Inbox;
-use super::handshake::{HELLO_BYTES, HandshakeError, NodeHello, REASON_BYTES_MAX, refusal};
+use super::handshake::{
+    ABOUT_VERSION, HELLO_BYTES, HandshakeError, NodeHello, REASON_BYTES_MAX, VERSION, refusal,
+};
 use super::{Peer, SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES, STALL_MAX, TcpConfig};
 use crate::limits::FRAME_BYTES;
 use crate::transport::race::first_to_succeed;
@@ -35,6 +37,11 @@ pub(super) enum PeerConnectError {
     Stranger(#[from] HandshakeError),
     #[error("refused: {0}")]
     Refused(String),
+    #[error(
+        "it refuses version {VERSION} of the servers' protocol, which this server has, and says \"{0}\": stop all servers, and \
+         start them with one program"
+    )]
+    OtherVersion(String),
     #[error("it does not answer as a peer")]
     NoPeer,
     #[error("its name has no address")]
@@ -47,6 +54,7 @@ impl PeerConnectError {
     pub(super) fn is_strange(&self) -> bool {
         match self {
             Self::Stranger(stranger) => !matches!(stranger, HandshakeError::Target(_)),
+            Self::OtherVersion(_) => true,
             Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
             _ => false,
         }
@@ -108,9 +116,11 @@ async fn dial_at(
             let length = usize::from(stream.read_u16_le().await?);
             let mut reason = vec![0; length.min(REASON_BYTES_MAX)];
             stream.read_exact(&mut reason).await?;
-            Err(PeerConnectError::Refused(
-                String::from_utf8_lossy(&reason).into_owned(),
-            ))
+            let reason = String::from_utf8_lossy(&reason).into_owned();
+            Err(match reason.contains(ABOUT_VERSION) {
+                true => PeerConnectError::OtherVersion(reason),
+                false => PeerConnectError::Refused(reason),
+            })
         }
         _ => Err(PeerConnectError::NoPeer),
     }
