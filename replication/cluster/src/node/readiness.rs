@@ -101,7 +101,7 @@ impl ClusterView<'_> {
     fn lacks_majority(&self, partition: u32) -> bool {
         let voters = self.voters_of(partition);
         let contact = voters.iter().filter(|id| self.is_alive(**id)).count();
-        2 * contact <= voters.len() && self.now > MAJORITY_TIMEOUT
+        !voters.is_empty() && 2 * contact <= voters.len() && self.now > MAJORITY_TIMEOUT
     }
 
     /// Whether placement has further partitions for this server.

@@ -179,9 +179,10 @@ fn a_founder_places_a_partition_on_all_that_answered_or_waits_for_them() {
         let mut sight = Sight::unplaced();
         sight.peers.cofounders = cofounders;
         (sight.directory_group.role, sight.directory_group.leader) = (Role::Leader, Some(ME));
+        // The others have been silent for two seconds, as on a busy machine.
         for other in [1, 2] {
-            let (message, now) = (GossipMessage::default(), Duration::from_secs(now));
-            sight.peers.receive(other, message, now);
+            let at = Duration::from_secs(now - 2);
+            sight.peers.receive(other, GossipMessage::default(), at);
         }
         let actions = sight.look(now, |cluster_view| cluster_view.actions());
         actions.into_iter().find_map(|action| match action {
@@ -189,10 +190,10 @@ fn a_founder_places_a_partition_on_all_that_answered_or_waits_for_them() {
             _ => None,
         })
     };
-    assert_eq!(placed(0, 1), Some((ME, 1)));
-    assert_eq!(placed(2, 1), Some((ME, 3)));
-    assert_eq!(placed(3, 1), None, "a fourth server has answered, too");
-    assert_eq!(placed(3, 11), Some((ME, 3)), "it has died");
+    assert_eq!(placed(0, 2), Some((ME, 1)));
+    assert_eq!(placed(2, 2), Some((ME, 3)));
+    assert_eq!(placed(3, 2), None, "a fourth server has answered, too");
+    assert_eq!(placed(3, 31), Some((ME, 3)), "it has died");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::iter::once;
 use std::time::Duration;
 
 /// How long after its start a founder waits for its cofounders.
-const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ClusterView<'_> {
     /// The command with which the directory's leader carries out a placement; `None` while it waits for its cofounders.
@@ -30,8 +30,9 @@ impl ClusterView<'_> {
     }
 
     /// The voters with which this server creates a group that is `wanted` on these servers. The first is this server.
+    /// A silent server counts, too: on a busy machine it is only slow.
     pub(in crate::node) fn first_voters(&self, wanted: &[u64]) -> Vec<u64> {
-        let is_other = |id: &u64| self.peers.cofounders > 0 && *id != self.me && self.is_alive(*id);
+        let is_other = |id: &u64| self.peers.cofounders > 0 && *id != self.me;
         let others = wanted.iter().copied().filter(is_other);
         once(self.me)
             .chain(others)
@@ -42,6 +43,7 @@ impl ClusterView<'_> {
     /// Whether a voter does not know of its new group yet. It would not answer, and the first election would time out.
     pub(in crate::node) fn awaits_voters(&self, wanted: &[u64]) -> bool {
         let voters = self.first_voters(wanted).into_iter();
+        let voters = voters.filter(|id| self.is_alive(*id));
         let mut messages = voters.filter_map(|id| self.peers.message(id));
         self.is_founding() && messages.any(|it| it.directory < self.directory.version())
     }
@@ -51,7 +53,7 @@ impl ClusterView<'_> {
     }
 
     fn have_cofounders_joined(&self) -> bool {
-        let is_up = |it: &&ServerRecord| it.state == ServerState::Up && self.is_alive(it.id);
+        let is_up = |it: &&ServerRecord| it.state == ServerState::Up;
         let up = self.directory.servers().iter().filter(is_up).count();
         up > self.peers.cofounders && self.has_voters() && !self.directory_group.changing
     }
