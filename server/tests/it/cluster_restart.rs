@@ -140,7 +140,7 @@ fn the_wrong_kind_of_directory_is_refused_with_the_cure_and_stays_as_it_is() {
     kill(start(&member, &["--bootstrap", "--replicas", "1"]));
     kill(Server::start(&["--data-dir", single.to_str().unwrap()]));
     // A start removes the file of an unfinished checkpoint.
-    let unfinished = batchkv_journal::format::UNFINISHED_CHECKPOINT;
+    let unfinished = "image.new";
     for (place, file) in [
         (&member, unfinished),
         (&single, unfinished),
