@@ -160,7 +160,8 @@ def _complaint(program: Path, flags: tuple[str, ...]) -> str | None:
         done = subprocess.run([program, *flags, "--check"], capture_output=True, text=True, check=False)
     except OSError as error:
         raise LaunchError(f"{program} does not run: {error}") from None
-    if done.returncode == 0:
+    # Exit code 1 says that the flags are valid and a file is not. The file may be on another node.
+    if done.returncode in (0, 1):
         return None
     # Some messages already begin with the program's name.
     return done.stderr.strip().removeprefix(f"{program.name}: ")

@@ -162,6 +162,15 @@ impl Batch {
         value: &[u8],
         version: u64,
     ) -> Result<&mut Self, BatchError> {
+        self.put_with_version(key, value, expected_on_wire(version))
+    }
+
+    fn put_with_version(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        version: u64,
+    ) -> Result<&mut Self, BatchError> {
         self.push(OperationKind::Put, key, value)?;
         self.bytes.extend_from_slice(&version.to_le_bytes());
         if let Some(entry) = self.entries.last_mut() {
@@ -181,7 +190,7 @@ impl Batch {
         value: &[u8],
         version: u64,
     ) -> Result<&mut Self, BatchError> {
-        self.put_if(key, value, RESTORED | version)
+        self.put_with_version(key, value, RESTORED | version)
     }
 
     fn with_version(&mut self) -> &mut Self {
@@ -381,7 +390,7 @@ impl Batch {
 
 /// An expected version as it is sent. On the wire bit 63 asks for a restore. No record has such a version, so it becomes the
 /// highest version without that bit, which no partition reaches.
-pub(crate) fn expected_on_wire(version: u64) -> u64 {
+fn expected_on_wire(version: u64) -> u64 {
     match version {
         ANY_VERSION => ANY_VERSION,
         version => version.min(RESTORED - 1),

@@ -4,7 +4,7 @@
 //! [`operation_queue`](crate::api::operation_queue) has the rules; this module executes the batches.
 
 use crate::api::answers::{Answers, Outcome};
-use crate::api::batch::{Batch, BatchError, expected_on_wire};
+use crate::api::batch::{Batch, BatchError};
 use crate::api::client::{Client, ClientShared};
 use crate::api::operation_error::{OperationError, ServerFailures};
 use crate::api::operation_queue::{Admission, BatchSender, LoneOperation, PendingOperation};
@@ -157,11 +157,7 @@ impl Client {
             Kind::PutIf,
             key.as_ref(),
             value.as_ref(),
-            |batch, key, value| {
-                batch
-                    .put_if(key, value, expected_on_wire(version))
-                    .map(drop)
-            },
+            |batch, key, value| batch.put_if(key, value, version).map(drop),
         )?;
         (&mut operation).await;
         self.read(&operation, Kind::PutIf, |outcome| match outcome {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use batchkv_cli::terminal;
 use batchkv_server::Observer;
-use batchkv_server::stats::Snapshot;
+use batchkv_server::stats::{CloseReason, Snapshot};
 use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{Sampler, Series, csv_table};
 
@@ -211,6 +211,13 @@ impl Report {
                 rate(done.gets),
                 rate(done.puts),
                 rate(done.executed())
+            ));
+        }
+        let exhausted = |of: &Snapshot| of.closed[CloseReason::Exhausted as usize];
+        let closed = exhausted(now) - exhausted(&self.last);
+        if closed > 0 {
+            complain(format_args!(
+                "connections closed for lack of buffers: {closed}; their clients send too much before they read"
             ));
         }
         self.last = *now;

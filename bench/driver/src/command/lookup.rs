@@ -8,7 +8,6 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Read, Write};
 
 use anyhow::{Context, anyhow, ensure};
-use batchkv_client::protocol::group_options::RESTORED;
 use batchkv_client::{Answers, Batch, Client, Credentials, Options, Outcome};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
@@ -81,10 +80,7 @@ fn operation(command: &KeyCommand) -> anyhow::Result<(Batch, &OsStr, &HostsArgs)
         } => {
             let value = value(typed)?;
             match if_version {
-                // No record has a version from `RESTORED` on, and the server would take it for a restore.
-                Some(version) => {
-                    batch.put_if(key.as_encoded_bytes(), &value, (*version).min(RESTORED - 1))?
-                }
+                Some(version) => batch.put_if(key.as_encoded_bytes(), &value, *version)?,
                 None => batch.put(key.as_encoded_bytes(), &value)?,
             };
             (key, hosts)

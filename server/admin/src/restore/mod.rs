@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{Context, bail};
 use batchkv_client::{Batch, BatchError, Client, Options, Outcome};
 use batchkv_journal::is_cluster_backup;
-use batchkv_protocol::group_options::{RESTORED, VERSION_BYTES};
+use batchkv_protocol::group_options::VERSION_BYTES;
 use batchkv_protocol::snapshot::Part;
 use batchkv_protocol::{OperatorRequest, Refusal};
 use tokio::task::JoinSet;
@@ -128,7 +128,7 @@ fn add(batch: &mut Batch, part: Part<'_>) -> Result<(), BatchError> {
     match part {
         Part::Stored { key, stored } => {
             if let Some((value, version)) = stored.split_last_chunk::<VERSION_BYTES>() {
-                batch.put_if(key, value, RESTORED | u64::from_le_bytes(*version))?;
+                batch.restore(key, value, u64::from_le_bytes(*version))?;
             }
         }
         Part::Removed { key } => {
