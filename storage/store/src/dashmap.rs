@@ -201,6 +201,7 @@ impl Exportable for Dashmap {
                 .fetch_sub(record_bytes(key, value), Relaxed);
             false
         });
+        self.map(partition).shrink_to_fit();
     }
 }
 

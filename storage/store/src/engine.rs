@@ -23,7 +23,8 @@ pub struct Usage {
     /// The number of records. An engine [on disk](DiskEngine) also counts overwritten and deleted records until compaction
     /// removes them.
     pub records: u64,
-    /// Bytes of the slabs and tables that are in use or kept for reuse; for an engine on disk, only those in memory.
+    /// Bytes of the slabs and tables, with the free blocks between records; for an engine on disk, only those in memory. An
+    /// engine's memory limit applies to this number.
     pub memory_bytes: u64,
 }
 
@@ -51,8 +52,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Counts the records and the memory; exact while no operation is being applied.
     fn usage(&self) -> Usage;
 
-    /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records. It
-    /// falls with every delete. The call is cheap enough for every window that writes.
+    /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records.
+    /// The call is cheap enough for every window that writes.
     fn live_bytes(&self) -> u64 {
         self.usage().memory_bytes
     }
@@ -86,7 +87,7 @@ pub trait Exportable: Engine {
     fn records(&self, partition: u32) -> u64;
 
     /// Removes all records of `partition` that exist at the time of the call. Records that are written meanwhile may be removed
-    /// or stay. The engine keeps their memory for other records.
+    /// or stay. Their memory becomes free.
     fn clear(&self, partition: u32);
 
     /// The engine's own files, if it has any. Such an engine is saved by a [flush](DiskEngine::flush), not by an export.

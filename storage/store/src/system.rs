@@ -2,7 +2,7 @@
 //!
 //! With the feature `loom`, the module `system_loom` replaces this one and provides loom's types instead.
 //!
-//! All unsafe code of this crate is here: it views zeroed pages as words, prefetches lines and copies them.
+//! All unsafe code of this crate is here: it views zeroed pages as words, returns them to the system, prefetches lines and copies them.
 #![allow(unsafe_code)]
 
 pub(crate) use std::hash::RandomState;
@@ -12,16 +12,24 @@ pub(crate) use std::sync::atomic::{AtomicU64, fence};
 pub(crate) use std::thread::yield_now;
 
 #[cfg(target_os = "linux")]
-use memmap2::Advice;
+use memmap2::{Advice, UncheckedAdvice};
 use memmap2::{MmapMut, MmapOptions};
 #[cfg(target_arch = "x86_64")]
 use std::arch::asm;
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::slice;
 
-/// The fewest tables that a store has, even with fewer partitions: each table has its own lock for growth, and an arena.
+/// The fewest tables that a store has, even with fewer partitions: each table has its own lock for resizing.
 pub(crate) const TABLES_MIN: u32 = 16;
+/// A multiple of the system's page size. Other processors have pages of up to 64 KiB.
+pub(crate) const PAGE_BYTES: usize = if cfg!(target_arch = "x86_64") {
+    4 << 10
+} else {
+    64 << 10
+};
+/// So much freed memory may stay resident. It exceeds the largest block, so that overwriting one needs no system call.
+pub(crate) const IDLE_BYTES_MIN: usize = 2 << 20;
 #[cfg(target_arch = "x86_64")]
 const CACHE_LINE_BYTES: usize = 64;
 
@@ -40,6 +48,19 @@ impl Words {
         #[cfg(target_os = "linux")]
         let _ = memory.advise(Advice::HugePage);
         Ok(Self(memory))
+    }
+
+    /// Returns the memory of `words`, which are whole pages, to the system. Each word then is zero or keeps its value.
+    pub(crate) fn discard(&self, words: Range<usize>) {
+        let (offset, bytes) = (words.start * size_of::<u64>(), size_of_val(&self[words]));
+        assert!(offset.is_multiple_of(PAGE_BYTES) && bytes.is_multiple_of(PAGE_BYTES));
+        // SAFETY: the pages lie in the mapping and stay mapped. All references to them are to atomic words, for which the call is
+        // like a store of zero by another thread.
+        #[cfg(target_os = "linux")]
+        let _ = unsafe {
+            self.0
+                .unchecked_advise_range(UncheckedAdvice::DontNeed, offset, bytes)
+        };
     }
 }
 

@@ -10,13 +10,16 @@ pub(crate) use loom::thread::yield_now;
 
 use std::hash::{BuildHasher, Hasher};
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The most words in a model: each of loom's words is expensive, and models need few.
 const WORDS_MAX: usize = 768;
 /// Models cover a single table.
 pub(crate) const TABLES_MIN: u32 = 1;
+/// Models return freed memory to the system early, and in small pages.
+pub(crate) const PAGE_BYTES: usize = 128;
+pub(crate) const IDLE_BYTES_MIN: usize = 0;
 
 #[derive(Debug)]
 pub(crate) struct Words(Box<[AtomicU64]>);
@@ -25,6 +28,10 @@ impl Words {
     pub(crate) fn zeroed(count: usize) -> io::Result<Self> {
         let words = (0..count.min(WORDS_MAX)).map(|_| AtomicU64::new(0));
         Ok(Self(words.collect()))
+    }
+
+    pub(crate) fn discard(&self, words: Range<usize>) {
+        self[words].iter().for_each(|word| word.store(0, Relaxed));
     }
 }
 

@@ -331,3 +331,98 @@ fn an_export_beside_a_split_has_every_record_once() {
         },
     );
 }
+
+/// The key whose block the compaction after [`prepare_compaction`] moves, and its value.
+const MOVED: u8 = 11;
+const LONG_VALUE: [u8; 128] = [7; 128];
+
+/// Fills six spans of two blocks, and leaves so many holes that the next delete compacts them.
+fn prepare_compaction(store: &Store) {
+    for key in 0..MOVED {
+        store.0.import(0, &[key], &[key + 100; 128]).unwrap();
+    }
+    store.0.import(0, &[MOVED], &LONG_VALUE).unwrap();
+    [0, 2, 4, 6].into_iter().for_each(|key| store.delete(key));
+}
+
+/// Moves the highest blocks down, which returns their pages to the system.
+fn compact(store: &Store) {
+    let before = store.0.usage().memory_bytes;
+    store.delete(8);
+    assert!(store.0.usage().memory_bytes <= before - 512);
+}
+
+#[test]
+fn a_reader_finds_a_value_that_compaction_moves() {
+    check_reader(2, prepare_compaction, compact, MOVED, |answer| {
+        answer == Some(LONG_VALUE.to_vec())
+    });
+}
+
+#[test]
+fn compaction_loses_no_overwrite() {
+    check(1, || {
+        let store = Arc::new(Store::new());
+        prepare_compaction(&store);
+        let writer = thread::spawn({
+            let store = store.clone();
+            move || store.put(MOVED, &[8; 128])
+        });
+        compact(&store);
+        writer.join().unwrap();
+        assert_eq!(store.get(MOVED), Some(vec![8; 128]));
+    });
+}
+
+#[test]
+fn an_export_has_a_value_that_compaction_moves() {
+    check_export(1, prepare_compaction, compact, |records| {
+        let moved = records.into_iter().filter(|(key, _)| *key == MOVED);
+        moved.eq([(MOVED, LONG_VALUE.to_vec())])
+    });
+}
+
+/// Leaves the keys 0 to 16 in 17 buckets. The next delete merges the bucket of key 16 into the first, and retires its segment.
+fn prepare_merge(store: &Store) {
+    prepare_split(store);
+    store.0.import(0, &[RECORDS_BEFORE_SPLIT], b"").unwrap();
+    (17..=RECORDS_BEFORE_SPLIT).for_each(|key| store.delete(key));
+}
+
+fn merge(store: &Store) {
+    let before = store.0.live_bytes();
+    store.delete(ELSEWHERE);
+    assert!(store.0.live_bytes() < before);
+}
+
+#[test]
+fn a_reader_finds_a_key_that_a_merge_moves() {
+    check_reader(2, prepare_merge, merge, 16, |answer| answer == Some(vec![]));
+}
+
+#[test]
+fn a_put_finds_the_bucket_that_a_merge_moves_its_key_to() {
+    check(2, || {
+        let store = Arc::new(Store::new());
+        prepare_merge(&store);
+        let writer = thread::spawn({
+            let store = store.clone();
+            move || store.put(16, b"new")
+        });
+        merge(&store);
+        writer.join().unwrap();
+        assert_eq!(store.get(16), Some(b"new".to_vec()));
+        assert_eq!(store.0.usage().records, 16);
+    });
+}
+
+#[test]
+fn an_export_beside_a_merge_has_every_record_once() {
+    check_export(1, prepare_merge, merge, |records| {
+        let mut keys: Vec<_> = records.into_iter().map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        keys.retain(|key| *key != ELSEWHERE);
+        keys.into_iter()
+            .eq((0..=16).filter(|key| *key != ELSEWHERE))
+    });
+}

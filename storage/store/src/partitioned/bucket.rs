@@ -5,18 +5,19 @@
 
 use super::key::Key;
 use super::locator::Locator;
-use super::slab::Slab;
-use super::words::{LINE_WORDS, Line, hold};
+use super::slab::{Block, Slab};
+use super::words::{LINE_BYTES, LINE_WORDS, Line, hold};
 use crate::engine::OutOfMemory;
 use crate::system::{fence, spin_loop, yield_now};
 use std::hint::select_unpredictable;
+use std::mem;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::thread::panicking;
 
 /// The slots of a line; each has two words, key and locator.
 pub(super) const SLOTS: usize = 3;
 
-/// In a bucket's first line: twice the number of its changes, plus one while a change is under way.
+/// In a bucket's first line: a number that rises with each change. It is odd while the bucket may be read.
 const VERSION: usize = 0;
 /// The unit of the next line in the slab; 0 if there is none.
 const OVERFLOW: usize = 1;
@@ -36,7 +37,19 @@ pub(super) fn wait(rounds: &mut u32) {
     }
 }
 
-/// The bucket's version; odd while a thread changes the bucket.
+/// Whether a bucket with this version is in use, and no thread is changing it.
+#[inline(always)]
+pub(super) fn is_stable(version: u64) -> bool {
+    !version.is_multiple_of(2)
+}
+
+/// Makes a line an empty bucket. No other thread knows the line yet.
+pub(super) fn initialize(head: &Line) {
+    head.iter().for_each(|word| word.store(0, Relaxed));
+    head[VERSION].store(1, Relaxed);
+}
+
+/// The bucket's version, see [`is_stable`].
 #[inline]
 pub(super) fn version(head: &Line) -> u64 {
     head[VERSION].load(Acquire)
@@ -49,36 +62,43 @@ pub(super) fn is_unchanged(head: &Line, version: u64) -> bool {
     head[VERSION].load(Relaxed) == version
 }
 
-/// The version of a bucket whose change was interrupted by a panic. It is odd, so that no thread reads the bucket, and it never
-/// changes again, because the content may be wrong.
-const BROKEN: u64 = u64::MAX;
+/// The version of a bucket whose change was interrupted by a panic. It is even, so that no thread reads the bucket, and it
+/// never changes again, because the content may be wrong.
+const BROKEN: u64 = u64::MAX - 1;
+/// The version of a bucket that its table does not use. A page that the system has taken back also reads as this.
+const RETIRED: u64 = 0;
 
 /// The exclusive right to change a bucket. Dropping it publishes the change. If that happens during a panic, the change may be
 /// incomplete, and the bucket becomes [`BROKEN`].
 #[derive(Debug)]
 pub(super) struct Guard<'s> {
     head: &'s Line,
-    /// The bucket's version during the change, which is odd.
+    /// The bucket's version during the change, which is even.
     pub(super) version: u64,
 }
 
 impl<'s> Guard<'s> {
+    /// Waits for the lock; returns `None` if the bucket is retired.
+    ///
     /// # Panics
     /// When the bucket is broken: its records are lost, and an answer about one would be a guess.
     #[inline]
-    pub(super) fn lock(head: &'s Line) -> Self {
+    pub(super) fn lock(head: &'s Line) -> Option<Self> {
         let mut rounds = 0;
         loop {
             let version = head[VERSION].load(Relaxed);
-            if version.is_multiple_of(2)
+            if is_stable(version)
                 && head[VERSION]
                     .compare_exchange_weak(version, version + 1, Acquire, Relaxed)
                     .is_ok()
             {
-                // A thread that sees a word written after this fence also sees the odd version.
+                // A thread that sees a word written after this fence also sees the even version.
                 fence(Release);
                 let version = version + 1;
-                return Self { head, version };
+                return Some(Self { head, version });
+            }
+            if version == RETIRED {
+                return None;
             }
             assert!(
                 version != BROKEN,
@@ -86,6 +106,21 @@ impl<'s> Guard<'s> {
             );
             wait(&mut rounds);
         }
+    }
+
+    /// Locks the retired bucket that this one splits into. It continues with this bucket's version.
+    pub(super) fn split_into(&self, head: &'s Line) -> Self {
+        let version = self.version;
+        head[VERSION].store(version, Relaxed);
+        Self { head, version }
+    }
+
+    /// Retires the bucket that was merged into this one. This bucket keeps the higher version for the next split, so that the
+    /// other never has a stable version twice.
+    pub(super) fn retire(&mut self, merged: Self) {
+        self.version = self.version.max(merged.version);
+        merged.head[VERSION].store(RETIRED, Release);
+        mem::forget(merged);
     }
 }
 
@@ -191,7 +226,7 @@ fn first(line: &Line, slots: u32) -> Option<Slot<'_>> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ConcurrentChange;
 
-/// Searches the chain of the bucket at `head`, starting at `line`. `version` is the bucket's version: an even one for a reader,
+/// Searches the chain of the bucket at `head`, starting at `line`. `version` is the bucket's version: a stable one for a reader,
 /// the guard's for the owner of the lock, whom no other thread can disturb.
 #[inline]
 pub(super) fn find<'s>(
@@ -252,7 +287,7 @@ fn occupied(line: &Line) -> impl Iterator<Item = Content> {
 }
 
 /// Fills the first empty slot, and adds a line if there is none. The caller has locked the bucket.
-pub(super) fn push(slab: &Slab, arena: u32, head: &Line, new: Content) -> Result<(), OutOfMemory> {
+pub(super) fn push(slab: &Slab, head: &Line, new: Content) -> Result<(), OutOfMemory> {
     let mut line = head;
     while overflow(line) != 0 {
         line = locked_line(slab, overflow(line));
@@ -262,7 +297,7 @@ pub(super) fn push(slab: &Slab, arena: u32, head: &Line, new: Content) -> Result
         set_content(line, slot, new);
         return Ok(());
     }
-    let unit = slab.allocate_line(arena)?.unit;
+    let unit = slab.allocate(LINE_BYTES)?.unit;
     let next = locked_line(slab, unit);
     next.iter().for_each(|word| word.store(0, Relaxed));
     set_content(next, 0, new);
@@ -271,7 +306,7 @@ pub(super) fn push(slab: &Slab, arena: u32, head: &Line, new: Content) -> Result
 }
 
 /// Empties `slot` by moving the content of the last slot into it. The caller has locked the bucket.
-pub(super) fn remove(slab: &Slab, arena: u32, head: &Line, slot: &Slot<'_>) {
+pub(super) fn remove(slab: &Slab, head: &Line, slot: &Slot<'_>) {
     let (mut line, mut before) = (head, None);
     while overflow(line) != 0 {
         before = Some(line);
@@ -286,7 +321,7 @@ pub(super) fn remove(slab: &Slab, arena: u32, head: &Line, slot: &Slot<'_>) {
     if let (0, Some(before)) = (last, before) {
         let unit = overflow(before);
         before[OVERFLOW].store(0, Relaxed);
-        slab.free_line(arena, unit);
+        slab.free(Block::line(unit));
     }
 }
 
@@ -317,7 +352,7 @@ pub(super) fn refill(
     let mut filled = 0;
     for content in contents {
         if filled == SLOTS {
-            let next = lines.pop().expect("two chains need no more than one did");
+            let next = lines.pop().expect("the caller provides enough lines");
             line[OVERFLOW].store(next.into(), Relaxed);
             (line, filled) = (locked_line(slab, next), 0);
         }
@@ -326,6 +361,30 @@ pub(super) fn refill(
     }
     (filled..SLOTS).for_each(|slot| set_content(line, slot, (0, Locator::EMPTY)));
     line[OVERFLOW].store(0, Relaxed);
+}
+
+/// Moves the blocks and overflow lines of a bucket that compaction wants moved. Skips a broken bucket, so that its panic does not
+/// spread to operations on other keys.
+pub(super) fn compact(slab: &Slab, head: &Line) {
+    let guard = (version(head) != BROKEN).then(|| Guard::lock(head));
+    let Some(_guard) = guard.flatten() else {
+        return;
+    };
+    let mut line = head;
+    loop {
+        for (slot, (word, locator)) in occupied(line).enumerate() {
+            if let Some(block) = locator.block().and_then(|block| slab.relocate(block)) {
+                set_content(line, slot, (word, locator.moved_to(block)));
+            }
+        }
+        if overflow(line) == 0 {
+            return;
+        }
+        if let Some(block) = slab.relocate(Block::line(overflow(line))) {
+            line[OVERFLOW].store(block.unit.into(), Relaxed);
+        }
+        line = locked_line(slab, overflow(line));
+    }
 }
 
 /// A line of a locked bucket's chain.

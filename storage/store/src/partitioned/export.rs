@@ -1,12 +1,12 @@
-//! Exports a partition's records in an order that splits do not change.
+//! Exports a partition's records in an order that splits and merges do not change.
 //!
 //! The order is that of the keys' hashes with their bits reversed. The hashes of one bucket have their lowest bits in common,
-//! so in this order a bucket is one range, and a split cuts that range in two. Whatever the table's size, the bucket of a hash
-//! therefore holds the next records from that hash on.
+//! so in this order a bucket is one range, which a split cuts in two and a merge joins again. Whatever the table's size, the
+//! bucket of a hash therefore holds the next records from that hash on.
 //!
 //! Invariant: take a cursor `c` and any record that has existed since the export began. The export has returned the record
-//! if its reversed hash is below `c`, and has not returned it otherwise. Splits, and removals that fill holes, move records
-//! between slots and buckets, but never change their place in this order. So no record is skipped, and none is returned twice.
+//! if its reversed hash is below `c`, and has not returned it otherwise. Splits, merges, removals and compaction move
+//! records, but never change their place in this order. So no record is skipped, and none is returned twice.
 //!
 //! An export reads a bucket as a get does: it copies the bucket without a lock, and copies it again if it changed meanwhile.
 //! The sink receives records only after a call has copied everything that it returns.
@@ -76,13 +76,15 @@ impl Partitioned {
         loop {
             let extent = table.extent(from.reverse_bits());
             let head = table.head(&self.slab, extent);
-            let guard = (disturbed >= DISTURBED_MAX).then(|| Guard::lock(head));
+            let guard = (disturbed >= DISTURBED_MAX)
+                .then(|| Guard::lock(head))
+                .flatten();
             let version = match &guard {
                 Some(guard) => guard.version,
                 None => bucket::version(head),
             };
-            let is_readable = guard.is_some() || version.is_multiple_of(2);
-            // With this version, the extent is still that of the bucket: a split would have changed the version first.
+            let is_readable = guard.is_some() || bucket::is_stable(version);
+            // With this version, the extent is still that of the bucket: a split or merge changes the version first.
             if is_readable && table.extent(from.reverse_bits()) == extent {
                 match copies.add(&self.slab, &self.secrets, head, version, from) {
                     CopyExtent::All => return (extent.end_reversed(), false),

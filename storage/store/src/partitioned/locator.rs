@@ -36,6 +36,11 @@ impl Locator {
         (unit != 0).then_some(Block { unit, class })
     }
 
+    /// The locator of the same record in another block of its class.
+    pub(super) fn moved_to(self, block: Block) -> Self {
+        Self(self.0 >> 32 << 32 | u64::from(block.unit))
+    }
+
     /// The block's first unit; 0 if there is no block.
     #[inline]
     pub(super) fn unit(self) -> u32 {

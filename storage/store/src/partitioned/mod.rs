@@ -24,37 +24,42 @@
 //! All shared memory consists of `AtomicU64`. These invariants keep it consistent:
 //!
 //! 1. A bucket's version guards its whole chain: the slots, the overflow references, and the blocks that its locators name.
-//!    Only the thread that made the version odd (a `Guard`) writes them, except before it writes the locator that names them.
-//! 2. A writer makes the version odd, passes a release fence, writes, and ends with a release store of the next even version.
-//!    A reader loads an even version with acquire, reads the data, passes an acquire fence and loads the version again. If the
+//!    Only the thread that made the version even (a `Guard`) writes them, except before it writes the locator that names them.
+//! 2. A writer makes the version even, passes a release fence, writes, and ends with a release store of a higher odd version.
+//!    A reader loads an odd version with acquire, reads the data, passes an acquire fence and loads the version again. If the
 //!    version is the same, no write to the guarded data came between, and the data was true at one moment. Otherwise the reader
 //!    discards the data: it takes the answer back and repeats the lookup.
-//! 3. A lookup that is under way may read freed blocks and lines: memory never moves and is never returned to the system, and
-//!    every word is a valid word. Such a lookup is always repeated. The thread that frees a block has already changed the
-//!    version and passed a release fence. `allocate` passes another fence before any thread writes into the block again. So a
+//! 3. A lookup that is under way may read freed blocks and lines: they stay mapped, a page that the system took back reads as
+//!    zeros, and every word is a valid word. Such a lookup is always repeated. The thread that frees or moves a block has already
+//!    changed the version. Another release fence comes before any thread writes into the block again or returns its page. So a
 //!    reader that sees the new content also sees the new version.
 //! 4. A reader concludes nothing from an overflow line until it has checked the version again: neither that a key is absent,
 //!    nor a locator's length, nor the next line. The slots of a bucket's first line always hold genuine locators.
-//! 5. A split locks both its buckets, and publishes the number of buckets before it unlocks them. A reader that does not find
-//!    its key loads that number again after the version. With an unchanged version the bucket is then the key's. A reader that
-//!    finds its key needs no such check.
-//! 6. A reader that was disturbed often locks the bucket itself, so that reads of large hot values make progress.
-//! 7. Locks are taken in this order: growth of a table, buckets (old before new), one arena, the slab's end. A thread that
-//!    holds an arena only tries to lock other arenas.
-//! 8. A bucket or an arena whose change was interrupted by a panic is not used again. The version of such a bucket stays odd,
-//!    and every thread that waits for it panics too. Such an arena refuses puts, and memory that is freed into it is lost.
+//! 5. A split or merge locks both its buckets, and publishes the number of buckets before it unlocks them. A reader that does not
+//!    find its key loads that number again after the version. With an unchanged version the bucket is then the key's. A reader
+//!    that finds its key needs no such check.
+//! 6. The address of a bucket's first line never serves anything else. A merge retires the bucket with version 0, which no thread
+//!    can read or lock. A later split continues above the bucket's earlier versions.
+//! 7. A reader that was disturbed often locks the bucket itself, so that reads of large hot values make progress.
+//! 8. Locks are taken in this order: resizing of a table, buckets (lower index first), one size class, the address space. The
+//!    cursor of compaction comes before a size class, and is never held together with a table or a bucket.
+//! 9. A bucket or a size class whose change was interrupted by a panic is not used again. The version of such a bucket stays even,
+//!    and every thread that waits for it panics too. Such a class refuses puts, and memory that is freed into it is lost.
 //!
-//! `tests/loom.rs` runs these files under loom, which tries the orders that would break 2 to 5.
+//! `tests/loom.rs` runs these files under loom, which tries the orders that would break 2 to 6.
 //!
-//! Tables and slab grow and never shrink: the memory of deleted records is kept for reuse.
+//! Deletes shrink the tables, and the operations that free blocks also compact the slab: see compaction.rs.
 
+mod address_space;
 mod bucket;
+mod compaction;
 mod export;
 mod get;
 mod key;
 mod locator;
 mod put;
 mod slab;
+mod spans;
 mod table;
 mod window;
 mod words;
@@ -64,6 +69,7 @@ use crate::engine::{
 };
 use crate::system::TABLES_MIN;
 use batchkv_protocol::{AnswerSink, Counters};
+use compaction::Compaction;
 use key::{Key, Secrets};
 use slab::Slab;
 use table::{Lookup, Table};
@@ -80,24 +86,27 @@ pub struct Partitioned {
     table_bits: u32,
     slab: Slab,
     secrets: Secrets,
+    compaction: Compaction,
 }
 
 impl Partitioned {
     /// Creates an empty store of `partitions` that uses up to `memory_bytes_max` bytes, `None` = no limit. The blocks never take
     /// more than 64 GiB.
     ///
-    /// A put that needs more memory is refused. Gets, deletes, and puts of about the size that they replace continue to work.
+    /// A put that needs more memory is refused. Gets, deletes, and puts that are no larger than the value that they replace
+    /// continue to work.
     #[must_use]
     pub fn new(partitions: u32, memory_bytes_max: Option<u64>) -> Self {
         let slab = Slab::new(memory_bytes_max);
         let table_bits = TABLES_MIN.div_ceil(partitions).next_power_of_two().ilog2();
         Self {
             tables: (0..partitions << table_bits)
-                .map(|arena| Table::new(&slab, arena))
+                .map(|_| Table::new(&slab))
                 .collect(),
             table_bits,
             slab,
             secrets: Secrets::random(),
+            compaction: Compaction::default(),
         }
     }
 
@@ -143,8 +152,12 @@ impl Engine for Partitioned {
     fn usage(&self) -> Usage {
         Usage {
             records: self.tables.iter().map(Table::records).sum(),
-            memory_bytes: self.slab.memory.used_bytes(),
+            memory_bytes: self.slab.memory_bytes(),
         }
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.slab.live_bytes()
     }
 }
 
@@ -177,9 +190,8 @@ impl Exportable for Partitioned {
     }
 
     fn clear(&self, partition: u32) {
-        for table in self.tables_of(partition) {
-            table.clear(&self.slab);
-        }
+        let tables = self.tables_of(partition).iter();
+        self.compact(tables.map(|table| table.clear(&self.slab)).sum(), u64::MAX);
     }
 }
 

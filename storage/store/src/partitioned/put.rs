@@ -5,7 +5,7 @@ use super::bucket::{self, Slot};
 use super::key::Key;
 use super::locator::Locator;
 use super::slab::Block;
-use super::table::{Finding, Lookup, Table};
+use super::table::{Finding, Lookup};
 use super::words::copy_in;
 use crate::engine::OutOfMemory;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,42 +23,46 @@ impl Partitioned {
         let is_long = key.block_bytes(value.len()) >= LONG_BLOCK_BYTES_MIN;
         // Without memory for a new block, the value may still fit into the old one.
         let written = if is_long {
-            self.write_block(table, &key, value).unwrap_or(None)
+            self.write_block(&key, value).unwrap_or(None)
         } else {
             None
         };
         let guard = lookup.lock(&self.slab);
         if let Finding::Present(slot) = lookup.finding {
-            return self.replace(lookup, &slot, value, written);
+            let old = self.replace(&key, &slot, value, written)?;
+            drop(guard);
+            if old.is_some() {
+                self.reclaim(old);
+            }
+            return Ok(());
         }
         let block = match written {
             Some(block) => Some(block),
-            None => self.write_block(table, &key, value)?,
+            None => self.write_block(&key, value)?,
         };
         let content = (key.word, Locator::new(block, value.len(), &key));
-        let pushed = bucket::push(&self.slab, table.arena, lookup.head, content);
+        let pushed = bucket::push(&self.slab, lookup.head, content);
         if pushed.is_ok() {
             table.record_added();
         }
         drop(guard);
         match (pushed, block) {
             (Ok(()), _) => table.grow(&self.slab, &self.secrets),
-            (Err(OutOfMemory), Some(block)) => self.slab.free(table.arena, block),
-            (Err(OutOfMemory), None) => {}
+            (Err(OutOfMemory), block) => self.reclaim(block),
         }
         pushed
     }
 
-    /// Replaces the value in `slot`, by the block `written` if there is one. The caller has locked the bucket.
+    /// Replaces the value in `slot`, by the block `written` if there is one. Returns the block that the record no longer
+    /// uses. The caller has locked the bucket.
     #[inline]
     fn replace(
         &self,
-        lookup: &Lookup<'_, '_>,
+        key: &Key<'_>,
         slot: &Slot<'_>,
         value: &[u8],
         written: Option<Block>,
-    ) -> Result<(), OutOfMemory> {
-        let key = &lookup.key;
+    ) -> Result<Option<Block>, OutOfMemory> {
         let bytes = key.block_bytes(value.len());
         let old = slot.locator.block();
         if let (None, Some(old)) = (written, old)
@@ -66,25 +70,22 @@ impl Partitioned {
             && old.suits(bytes)
         {
             self.overwrite(key, slot, old, value);
-            return Ok(());
+            return Ok(None);
         }
         let new = match (written, old) {
             (Some(block), _) => Some(block),
-            (None, old) => match (self.write_block(lookup.table, key, value), old) {
+            (None, old) => match (self.write_block(key, value), old) {
                 (Ok(block), _) => block,
                 // Without memory for a new block, an old one that is too large is acceptable.
                 (Err(OutOfMemory), Some(old)) if old.holds(bytes) => {
                     self.overwrite(key, slot, old, value);
-                    return Ok(());
+                    return Ok(None);
                 }
                 (Err(OutOfMemory), _) => return Err(OutOfMemory),
             },
         };
         slot.set_locator(Locator::new(new, value.len(), key));
-        if let Some(old) = old {
-            self.slab.free(lookup.table.arena, old);
-        }
-        Ok(())
+        Ok(old)
     }
 
     /// Writes a value into the record's present block. The caller has locked the bucket.
@@ -95,17 +96,12 @@ impl Partitioned {
     }
 
     /// Allocates and writes a block for the value, and for the key if it is long; returns none if both need no block.
-    fn write_block(
-        &self,
-        table: &Table,
-        key: &Key<'_>,
-        value: &[u8],
-    ) -> Result<Option<Block>, OutOfMemory> {
+    fn write_block(&self, key: &Key<'_>, value: &[u8]) -> Result<Option<Block>, OutOfMemory> {
         let bytes = key.block_bytes(value.len());
         if bytes == 0 {
             return Ok(None);
         }
-        let block = self.slab.allocate(table.arena, bytes)?;
+        let block = self.slab.allocate(bytes)?;
         let (key_words, value_words) = self.slab.words(block.unit).split_at(key.block_words());
         if let [length, key_words @ ..] = key_words {
             length.store(key.bytes.len() as u64, Relaxed);
@@ -121,12 +117,11 @@ impl Partitioned {
         let Finding::Present(slot) = lookup.finding else {
             return false;
         };
-        bucket::remove(&self.slab, table.arena, lookup.head, &slot);
+        bucket::remove(&self.slab, lookup.head, &slot);
         drop(guard);
-        if let Some(block) = slot.locator.block() {
-            self.slab.free(table.arena, block);
-        }
         table.records_removed(1);
+        self.reclaim(slot.locator.block());
+        table.shrink(&self.slab);
         true
     }
 }

@@ -1,21 +1,19 @@
-//! Memory blocks in size classes, allocated from one address range that never moves and is never returned to the system.
+//! Memory blocks in size classes, and the segments of tables, allocated from one address range that never moves.
 //!
-//! A block's name is the number of its first unit of 16 bytes. For each class, every arena has a list of free blocks and a
-//! run of memory that it cuts new blocks from. An arena that runs out takes free blocks from other arenas before memory grows.
+//! A block's name is the number of its first unit of 16 bytes. Each class cuts its blocks from spans (`spans.rs`), and takes the
+//! spans from the address space (`address_space.rs`). This file locks both and counts the memory.
 //!
-//! The first word of a free block links to the next one in the free list; the arena's lock guards it. Lookups that are under
-//! way may still read the block: see the invariants in the parent module.
+//! Lookups that are under way may still read a freed block: see the invariants in the parent module.
 
-use super::words::{LINE_BYTES, LINE_WORDS, Line, WORD_BYTES};
+use super::address_space::AddressSpace;
+use super::spans::Spans;
+use super::words::{LINE_BYTES, LINE_UNITS, Line, UNIT_BYTES, UNIT_WORDS, WORD_BYTES};
 use crate::engine::OutOfMemory;
-use crate::system::{AtomicU64, Mutex, Words, fence, prefetch};
+use crate::system::{AtomicU64, IDLE_BYTES_MIN, Mutex, Words, fence, prefetch};
 use std::iter;
-use std::mem;
-use std::sync::atomic::Ordering;
-
-const UNIT_BYTES: usize = 16;
-const UNIT_WORDS: usize = UNIT_BYTES / WORD_BYTES;
-const LINE_UNITS: usize = LINE_BYTES / UNIT_BYTES;
+use std::ops::Range;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 
 /// The most units that 32 bits can number: 64 GiB of address space. The system provides memory only for written pages.
 const UNITS_MAX: usize = 1 << 32;
@@ -24,25 +22,17 @@ const UNITS_MIN: usize = 1 << 22;
 
 /// Enough classes for the longest key and value, see [`class_of`].
 const CLASSES: usize = 113;
-/// A block may be this many classes larger than needed, if reusing a free one avoids taking new memory.
-const CLASS_SLACK: usize = 2;
 const LINE_CLASS: usize = class_of(LINE_BYTES);
 
-/// The number of arenas; each has its own lock.
-const ARENAS: usize = 16;
-/// The size of a run depends on the memory that its class already has in its arena, within these bounds. It is an eighth of that
-/// while the class only grows. Once blocks of the class have been freed, it is as much again, a sixteenth over all arenas. The
-/// number of records of a size then goes up and down, and memory should not follow each peak.
-const GROWING_SHARE: u64 = 8;
-const RUN_UNITS_MIN: usize = (4 << 10) / UNIT_BYTES;
-const RUN_UNITS_MAX: usize = (256 << 10) / UNIT_BYTES;
+/// Freed spans stay resident up to this share of the memory in use, between [`IDLE_BYTES_MIN`] and the maximum below.
+const IDLE_SHARE: usize = 32;
+const IDLE_BYTES_MAX: usize = 32 << 20;
 
 const _: () = {
     use batchkv_protocol::limits::{KEY_BYTES_MAX, VERSIONED_VALUE_BYTES_MAX};
     let block_bytes_max =
         VERSIONED_VALUE_BYTES_MAX + KEY_BYTES_MAX.next_multiple_of(8) + WORD_BYTES;
     assert!(class_of(block_bytes_max) < CLASSES);
-    assert!(ARENAS.is_power_of_two() && LINE_WORDS.is_multiple_of(UNIT_WORDS));
 };
 
 /// The class of the smallest blocks that hold `bytes` >= 1. Classes differ by one unit up to 256 bytes; above that there are
@@ -69,6 +59,16 @@ pub(super) struct Block {
 }
 
 impl Block {
+    /// The overflow line at `unit`.
+    pub(super) fn line(unit: u32) -> Self {
+        let class = LINE_CLASS as u8;
+        Self { unit, class }
+    }
+
+    fn bytes(self) -> usize {
+        class_units(self.class.into()) * UNIT_BYTES
+    }
+
     /// Whether the block has the class for `bytes` >= 1.
     #[inline]
     pub(super) fn suits(self, bytes: usize) -> bool {
@@ -81,88 +81,63 @@ impl Block {
     }
 }
 
-/// The memory in use, and its limit.
-#[derive(Debug)]
-pub(super) struct MemoryLimit {
-    used_bytes: AtomicU64,
-    max_bytes: u64,
-}
-
-impl MemoryLimit {
-    pub(super) fn used_bytes(&self) -> u64 {
-        self.used_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Adds bytes in use, regardless of the limit.
-    pub(super) fn add(&self, bytes: usize) {
-        self.used_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    /// Subtracts bytes that were added.
-    fn give(&self, bytes: usize) {
-        self.used_bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
-    }
-
-    /// Adds bytes if the limit allows them.
-    pub(super) fn take(&self, bytes: usize) -> Result<(), OutOfMemory> {
-        let used = self.used_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        if used + bytes as u64 > self.max_bytes {
-            self.give(bytes);
-            return Err(OutOfMemory);
-        }
-        Ok(())
-    }
-}
-
 /// The store's blocks.
 #[derive(Debug)]
 pub(super) struct Slab {
     words: Words,
-    /// The number of units in the words.
-    units: usize,
-    /// The first unit that belongs to no run.
-    next_unit: Mutex<usize>,
-    arenas: Box<[Mutex<Arena>]>,
-    pub(super) memory: MemoryLimit,
+    classes: Box<[SizeClass]>,
+    /// For each class, the unit from which compaction moves blocks down. Any value is correct; a stale one wastes a move.
+    boundaries: Box<[AtomicUsize]>,
+    space: Mutex<AddressSpace>,
+    bytes: ByteCounts,
+    memory_bytes_max: usize,
 }
 
+/// Aligned, so that threads that allocate different sizes share no cache line.
 #[derive(Debug)]
-struct Arena {
-    classes: [Class; CLASSES],
-}
+#[repr(align(64))]
+struct SizeClass(Mutex<Spans>);
 
-/// The memory of one class in an arena.
-#[derive(Debug, Clone, Copy, Default)]
-struct Class {
-    /// The first free block, by its unit; 0 if there is none. A free block's first word is the unit of the next one.
-    free: u32,
-    /// The next block of the run, and the number of blocks left in it.
-    run_unit: u32,
-    run_blocks: u32,
-    /// The units of all runs so far.
-    taken_units: u64,
-    /// Whether a block was ever freed.
-    was_freed: bool,
+/// Aligned, so that a change does not evict the fields that lookups read.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct ByteCounts {
+    /// Spans and tables. The owner of the address space's lock changes it.
+    memory: AtomicUsize,
+    /// Blocks in use, and tables.
+    live: AtomicUsize,
+    /// The segments of tables.
+    segments: AtomicUsize,
 }
 
 impl Slab {
     pub(super) fn new(memory_bytes_max: Option<u64>) -> Self {
-        let arena = || {
-            Mutex::new(Arena {
-                classes: [Class::default(); CLASSES],
-            })
-        };
-        let (words, units) = address_space();
+        let words = reserve_words();
+        let class = |class| SizeClass(Mutex::new(Spans::new(class_units(class))));
         Self {
+            classes: (0..CLASSES).map(class).collect(),
+            boundaries: (0..CLASSES).map(|_| usize::MAX.into()).collect(),
+            // Unit 0 means no block.
+            space: Mutex::new(AddressSpace::new(LINE_UNITS..words.len() / UNIT_WORDS)),
+            bytes: ByteCounts::default(),
+            memory_bytes_max: memory_bytes_max.map_or(usize::MAX, |bytes| bytes as usize),
             words,
-            units,
-            next_unit: Mutex::new(LINE_UNITS),
-            arenas: (0..ARENAS).map(|_| arena()).collect(),
-            memory: MemoryLimit {
-                used_bytes: AtomicU64::new(0),
-                max_bytes: memory_bytes_max.unwrap_or(u64::MAX),
-            },
         }
+    }
+
+    /// The bytes of spans and tables, which the limit applies to.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.bytes.memory.load(Relaxed) as u64
+    }
+
+    /// The bytes of blocks in use and of tables.
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.bytes.live.load(Relaxed) as u64
+    }
+
+    /// The lines of all tables' segments.
+    pub(super) fn table_lines(&self) -> usize {
+        self.bytes.segments.load(Relaxed) / LINE_BYTES
     }
 
     /// The words from `unit` on. There are none after the last unit; only a lookup that will be repeated can name such a unit.
@@ -205,162 +180,129 @@ impl Slab {
         self.line(unit + (lines * LINE_UNITS) as u32)
     }
 
-    /// A block for `bytes` >= 1, with arbitrary content.
-    pub(super) fn allocate(&self, arena: u32, bytes: usize) -> Result<Block, OutOfMemory> {
-        self.allocate_class(arena, class_of(bytes), CLASS_SLACK)
+    /// A block for `bytes` >= 1, with arbitrary content. A block for a line's bytes is exactly one cache line.
+    pub(super) fn allocate(&self, bytes: usize) -> Result<Block, OutOfMemory> {
+        let class = class_of(bytes);
+        let mut spans = self.classes[class].0.lock().map_err(|_| OutOfMemory)?;
+        loop {
+            if let Some(unit) = spans.take(usize::MAX) {
+                return Ok(self.count_block(unit, class as u8));
+            }
+            // Near the limit a span leaves half of the room to other classes.
+            let units = spans.next_span_units(self.room_bytes() / UNIT_BYTES / 2);
+            spans.add(self.take_units(units, |space| space.take(units))?, units);
+        }
     }
 
-    /// A block that is exactly one cache line, with arbitrary content.
-    pub(super) fn allocate_line(&self, arena: u32) -> Result<Block, OutOfMemory> {
-        self.allocate_class(arena, LINE_CLASS, 0)
-    }
-
-    /// Frees a block that no slot names any more. A thread that sees the free list's link in the block also sees that the bucket
-    /// has changed: the freeing thread itself has locked that bucket, and a lock passes a release fence.
-    pub(super) fn free(&self, arena: u32, block: Block) {
-        // An interrupted change may have damaged the arena, so the block is not used again.
-        let Ok(mut arena) = self.arena(arena).lock() else {
-            return;
-        };
-        let class = &mut arena.classes[usize::from(block.class)];
-        self.words(block.unit)[0].store(class.free.into(), Ordering::Relaxed);
-        class.free = block.unit;
-        class.was_freed = true;
-    }
-
-    pub(super) fn free_line(&self, arena: u32, unit: u32) {
-        let class = LINE_CLASS as u8;
-        self.free(arena, Block { unit, class });
-    }
-
-    fn allocate_class(&self, arena: u32, class: usize, slack: usize) -> Result<Block, OutOfMemory> {
-        let mut own = self.arena(arena).lock().map_err(|_| OutOfMemory)?;
-        let mut larger = class + 1..=(class + slack).min(CLASSES - 1);
-        let block = own
-            .pop_free(self, class)
-            .or_else(|| own.carve(class))
-            .or_else(|| {
-                self.take_free(&mut own, class);
-                own.pop_free(self, class)
-            })
-            .or_else(|| {
-                self.take_run_left(&mut own, class);
-                own.carve(class)
-            })
-            .or_else(|| {
-                larger.find_map(|class| {
-                    if own.classes[class].free == 0 {
-                        self.take_free(&mut own, class);
-                    }
-                    own.pop_free(self, class)
-                })
-            });
-        let block = match block {
-            Some(block) => block,
-            None => own.take_run(self, class)?,
-        };
+    fn count_block(&self, unit: usize, class: u8) -> Block {
+        let unit = unit as u32;
+        let block = Block { unit, class };
+        self.bytes.live.fetch_add(block.bytes(), Relaxed);
         // Orders the bucket change that freed this block before all later writes into the block.
-        fence(Ordering::Release);
-        Ok(block)
+        fence(Release);
+        block
     }
 
-    /// Moves another arena's free blocks of `class` to `own`, which has none.
-    fn take_free(&self, own: &mut Arena, class: usize) {
-        let free = |other: &mut Arena| {
-            let free = mem::take(&mut other.classes[class].free);
-            (free != 0).then_some(free)
-        };
-        own.classes[class].free = self.find_elsewhere(free).unwrap_or(0);
+    /// Frees a block that no lookup can accept any more, because the caller has locked its bucket. Returns the block's bytes.
+    pub(super) fn free(&self, block: Block) -> usize {
+        self.bytes.live.fetch_sub(block.bytes(), Relaxed);
+        // An interrupted change may have damaged the class, so the block is not used again.
+        if let Ok(mut spans) = self.classes[usize::from(block.class)].0.lock() {
+            self.give_units(spans.give(block.unit as usize));
+        }
+        block.bytes()
     }
 
-    /// Moves the rest of another arena's run of `class` to `own`, whose run is used up.
-    fn take_run_left(&self, own: &mut Arena, class: usize) {
-        let left = self.find_elsewhere(|other| {
-            let other = &mut other.classes[class];
-            let blocks = mem::take(&mut other.run_blocks);
-            (blocks != 0).then_some((other.run_unit, blocks))
-        });
-        if let Some((unit, blocks)) = left {
-            own.classes[class].run_unit = unit;
-            own.classes[class].run_blocks = blocks;
+    /// Sets the boundary of each class for a pass of compaction.
+    pub(super) fn plan_compaction(&self) {
+        for (class, boundary) in self.classes.iter().zip(&self.boundaries) {
+            if let Ok(mut spans) = class.0.lock() {
+                let (unit, unneeded) = spans.plan_compaction();
+                boundary.store(unit, Relaxed);
+                self.give_units(unneeded);
+            }
         }
     }
 
-    /// Searches the arenas that no thread has locked, until one provides the wanted memory.
-    fn find_elsewhere<T>(&self, mut want: impl FnMut(&mut Arena) -> Option<T>) -> Option<T> {
-        let mut arenas = self.arenas.iter();
-        arenas.find_map(|arena| want(&mut *arena.try_lock().ok()?))
-    }
-
-    fn arena(&self, arena: u32) -> &Mutex<Arena> {
-        &self.arenas[arena as usize % ARENAS]
-    }
-
-    /// Allocates this many lines regardless of the limit, and returns the first unit. The lines are zero and never move.
-    pub(super) fn new_lines(&self, lines: usize) -> Result<u32, OutOfMemory> {
-        Ok(self.new_units(lines * LINE_UNITS)? as u32)
-    }
-
-    /// As [`new_lines`](Self::new_lines), but within the limit.
-    pub(super) fn take_lines(&self, lines: usize) -> Result<u32, OutOfMemory> {
-        Ok(self.take_units(lines * LINE_UNITS)? as u32)
-    }
-
-    /// As [`new_units`](Self::new_units), but within the limit.
-    fn take_units(&self, units: usize) -> Result<usize, OutOfMemory> {
-        self.memory.take(units * UNIT_BYTES)?;
-        let unit = self.new_units(units);
-        if unit.is_err() {
-            self.memory.give(units * UNIT_BYTES);
-        }
-        unit
-    }
-
-    /// Allocates units that were never used before.
-    fn new_units(&self, units: usize) -> Result<usize, OutOfMemory> {
-        let mut next_unit = self.next_unit.lock().map_err(|_| OutOfMemory)?;
-        let first = *next_unit;
-        if first + units > self.units {
-            return Err(OutOfMemory);
-        }
-        *next_unit = first + units;
-        Ok(first)
-    }
-}
-
-impl Arena {
-    fn pop_free(&mut self, slab: &Slab, class: usize) -> Option<Block> {
-        let unit = self.classes[class].free;
-        if unit == 0 {
+    /// Moves a block from above its class's boundary to a free block below, if there is one. Frees the old block and returns the
+    /// new one. The caller has locked the bucket.
+    #[inline]
+    pub(super) fn relocate(&self, old: Block) -> Option<Block> {
+        let class = usize::from(old.class);
+        let boundary = self.boundaries[class].load(Relaxed);
+        if (old.unit as usize) < boundary {
             return None;
         }
-        let next = slab.words(unit)[0].load(Ordering::Relaxed);
-        self.classes[class].free = next as u32;
-        let class = class as u8;
-        Some(Block { unit, class })
+        let unit = self.classes[class].0.lock().ok()?.take(boundary)?;
+        let new = self.count_block(unit, old.class);
+        let old_words = &self.words(old.unit)[..old.bytes() / WORD_BYTES];
+        for (from, to) in old_words.iter().zip(self.words(new.unit)) {
+            to.store(from.load(Relaxed), Relaxed);
+        }
+        self.free(old);
+        Some(new)
     }
 
-    fn carve(&mut self, class: usize) -> Option<Block> {
-        let state = &mut self.classes[class];
-        state.run_blocks = state.run_blocks.checked_sub(1)?;
-        let unit = state.run_unit;
-        state.run_unit = unit.wrapping_add(class_units(class) as u32);
-        let class = class as u8;
-        Some(Block { unit, class })
+    /// Allocates a table's first segment, with arbitrary content, and counts `other_bytes` for the table. Ignores the limit.
+    pub(super) fn first_segment(&self, lines: usize, other_bytes: usize) -> Option<u32> {
+        let mut space = self.space.lock().ok()?;
+        let first = space.take(lines * LINE_UNITS)?;
+        let bytes = lines * LINE_BYTES;
+        self.bytes.memory.fetch_add(bytes + other_bytes, Relaxed);
+        self.bytes.live.fetch_add(bytes + other_bytes, Relaxed);
+        self.bytes.segments.fetch_add(bytes, Relaxed);
+        Some(first as u32)
     }
 
-    /// Takes memory for a run and cuts its first block. The old run is used up.
-    fn take_run(&mut self, slab: &Slab, class: usize) -> Result<Block, OutOfMemory> {
-        let state = &mut self.classes[class];
-        let share = if state.was_freed { 1 } else { GROWING_SHARE };
-        let units_wanted =
-            ((state.taken_units / share) as usize).clamp(RUN_UNITS_MIN, RUN_UNITS_MAX);
-        let blocks = (units_wanted / class_units(class)).max(1);
-        let units = (blocks * class_units(class)).next_multiple_of(LINE_UNITS);
-        state.run_unit = slab.take_units(units)? as u32;
-        state.run_blocks = blocks as u32;
-        state.taken_units += units as u64;
-        Ok(self.carve(class).expect("a run has a block"))
+    /// Allocates a later segment, whose versions are zero: the retired one at `first`, or a new one if `first` is 0.
+    pub(super) fn take_segment(&self, first: u32, lines: usize) -> Result<u32, OutOfMemory> {
+        let units = lines * LINE_UNITS;
+        let first = self.take_units(units, |space| space.take_segment(first as usize, units))?;
+        self.bytes.live.fetch_add(lines * LINE_BYTES, Relaxed);
+        self.bytes.segments.fetch_add(lines * LINE_BYTES, Relaxed);
+        Ok(first as u32)
+    }
+
+    /// Frees the memory of a segment whose buckets are all retired. Its addresses stay with its table.
+    pub(super) fn retire_segment(&self, first: u32, lines: usize) {
+        if let Ok(mut space) = self.space.lock() {
+            let first = first as usize;
+            space.retire_segment(&self.words, first..first + lines * LINE_UNITS);
+            for count in [&self.bytes.segments, &self.bytes.live, &self.bytes.memory] {
+                count.fetch_sub(lines * LINE_BYTES, Relaxed);
+            }
+        }
+    }
+
+    fn room_bytes(&self) -> usize {
+        let memory_bytes = self.bytes.memory.load(Relaxed);
+        self.memory_bytes_max.saturating_sub(memory_bytes)
+    }
+
+    /// Calls `take` for `units` of the address space, if the limit allows them.
+    fn take_units(
+        &self,
+        units: usize,
+        take: impl FnOnce(&mut AddressSpace) -> Option<usize>,
+    ) -> Result<usize, OutOfMemory> {
+        let mut space = self.space.lock().map_err(|_| OutOfMemory)?;
+        if units * UNIT_BYTES > self.room_bytes() {
+            return Err(OutOfMemory);
+        }
+        let first = take(&mut space).ok_or(OutOfMemory)?;
+        self.bytes.memory.fetch_add(units * UNIT_BYTES, Relaxed);
+        Ok(first)
+    }
+
+    fn give_units(&self, range: Range<usize>) {
+        if !range.is_empty()
+            && let Ok(mut space) = self.space.lock()
+        {
+            let bytes = range.len() * UNIT_BYTES;
+            let memory_bytes = self.bytes.memory.fetch_sub(bytes, Relaxed) - bytes;
+            let idle_bytes = (memory_bytes / IDLE_SHARE).clamp(IDLE_BYTES_MIN, IDLE_BYTES_MAX);
+            space.give(&self.words, range, idle_bytes / UNIT_BYTES);
+        }
     }
 }
 
@@ -368,10 +310,10 @@ impl Arena {
 ///
 /// # Panics
 /// When the system provides almost none.
-fn address_space() -> (Words, usize) {
+fn reserve_words() -> Words {
     let halves = iter::successors(Some(UNITS_MAX), |units| Some(units / 2));
     let mut sizes = halves.take_while(|units| *units >= UNITS_MIN);
-    let words = sizes.find_map(|units| Some((Words::zeroed(units * UNIT_WORDS).ok()?, units)));
+    let words = sizes.find_map(|units| Words::zeroed(units * UNIT_WORDS).ok());
     words.expect("the system has no 64 MiB of address space left for a store")
 }
 
@@ -391,32 +333,21 @@ mod tests {
     }
 
     #[test]
-    fn blocks_do_not_overlap_and_are_used_again() {
+    fn blocks_do_not_overlap_and_other_sizes_use_their_addresses_again() {
         let slab = Slab::new(None);
-        let sizes = (0..3000).map(|number: usize| 1 + number * 37 % 5000);
-        let blocks: Vec<_> = (0..)
-            .zip(sizes)
-            .map(|(arena, bytes)| (arena, slab.allocate(arena, bytes).unwrap()))
-            .collect();
-        let mut ranges: Vec<_> = blocks
-            .iter()
-            .map(|(_, block)| {
-                let first = block.unit as usize;
-                (first, first + class_units(block.class.into()))
-            })
-            .collect();
-        ranges.sort_unstable();
-        assert!(ranges.is_sorted_by(|before, after| before.1 <= after.0));
-
-        let used_bytes = slab.memory.used_bytes();
-        for (arena, block) in &blocks {
-            slab.free(*arena, *block);
+        let mut ends = Vec::new();
+        for step in [37, 0, 41] {
+            let sizes = (0..3000).map(|number: usize| 1 + (1000 + number * step) % 5000);
+            let mut blocks: Vec<_> = sizes.map(|bytes| slab.allocate(bytes).unwrap()).collect();
+            let end = |block: &Block| block.unit as usize + block.bytes() / UNIT_BYTES;
+            blocks.sort_unstable_by_key(|block| block.unit);
+            assert!(blocks.is_sorted_by(|before, after| end(before) <= after.unit as usize));
+            ends.extend(blocks.last().map(end));
+            let live_bytes = slab.live_bytes();
+            let freed_bytes: usize = blocks.into_iter().map(|block| slab.free(block)).sum();
+            assert_eq!(freed_bytes as u64, live_bytes);
+            assert_eq!((slab.live_bytes(), slab.memory_bytes()), (0, 0));
         }
-        // A single arena allocates them all again: from its own free blocks and from those of the others.
-        for (_, block) in &blocks {
-            let bytes = class_units(block.class.into()) * UNIT_BYTES;
-            slab.allocate(3, bytes).unwrap();
-        }
-        assert_eq!(slab.memory.used_bytes(), used_bytes);
+        assert!(ends.iter().all(|end| *end < ends[0] * 11 / 10), "{ends:?}");
     }
 }

@@ -2,16 +2,17 @@
 //!
 //! With `n` buckets, a key's bucket is its hash modulo the smallest power of two that is `>= n`. Where no such bucket exists
 //! yet, it is the hash modulo half of that power. The table grows by one bucket at a time: bucket `n` takes over a part of
-//! bucket `n - 2^k`, and of no other.
+//! bucket `n - 2^k`, and of no other. It shrinks by merging its last bucket back.
 
-use super::bucket::{self, Content, Guard, Slot};
+use super::bucket::{self, Content, Guard, SLOTS, Slot};
 use super::key::{Key, Secrets};
 use super::locator::Locator;
-use super::slab::Slab;
+use super::slab::{Block, Slab};
 use super::words::{LINE_BYTES, Line};
 use crate::engine::OutOfMemory;
 use crate::system::{AtomicU64, Mutex};
 use std::iter;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The number of buckets in each of the first four segments. The next four have twice as many, and so on, so that at most a fifth
@@ -24,48 +25,59 @@ const SMALLEST_BUCKETS: usize = SEGMENT_BUCKETS * SEGMENTS_PER_SIZE;
 const SEGMENTS: usize = 20 * SEGMENTS_PER_SIZE;
 /// The table grows when it has more records than this many times its buckets.
 const RECORDS_PER_BUCKET: u64 = 2;
+/// The table shrinks when it has fewer records than buckets, by up to this many buckets for each delete. One keeps pace; the others
+/// make up for merges that found no memory.
+const MERGES_MAX: usize = 4;
 
-/// A table. Its first fields are those that lookups read, its last those that only growth uses.
+/// A table. Its first fields are those that lookups read, its last those that only splits and merges use.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct Table {
-    /// The number of buckets in use. The owner of `growth` changes it while both buckets of a split are locked.
+    /// The number of buckets in use. The owner of `resizing` changes it while both buckets of a split or merge are locked.
     buckets: AtomicU64,
-    /// The first unit of each segment in the slab, 0 for none. The owner of `growth` creates a segment before its first bucket is
-    /// in use: a thread that sees the bucket in `buckets` also sees the segment.
+    /// The first unit of each segment in the slab, 0 for none. The owner of `resizing` creates a segment before its first bucket is
+    /// in use: a thread that sees the bucket in `buckets` also sees the segment. A retired segment keeps its entry.
     segments: [AtomicU32; SEGMENTS],
-    /// The arena of the slab for this table's keys.
-    pub(super) arena: u32,
     records: AtomicU64,
-    growth: Mutex<Scratch>,
+    resizing: Mutex<Scratch>,
 }
 
-/// The buffers of a split, kept so that it does not allocate.
+/// The buffers of splits and merges, kept so that they do not allocate.
 #[derive(Debug, Default)]
 struct Scratch {
     contents: Vec<Content>,
     lines: Vec<u32>,
 }
 
+impl Scratch {
+    /// Empties the buffers, and frees the lines that no chain has taken. Returns their bytes.
+    fn finish(&mut self, slab: &Slab) -> usize {
+        self.contents.clear();
+        let lines = self.lines.drain(..);
+        lines.map(|unit| slab.free(Block::line(unit))).sum()
+    }
+}
+
 impl Table {
     /// An empty table. Its first buckets are in `slab`, regardless of the slab's limit.
-    pub(super) fn new(slab: &Slab, arena: u32) -> Self {
-        slab.memory.add(Self::EMPTY_BYTES);
-        let first = slab.new_lines(SEGMENT_BUCKETS);
+    pub(super) fn new(slab: &Slab) -> Self {
+        let first = slab.first_segment(SEGMENT_BUCKETS, size_of::<Self>());
         let first = first.expect("a new slab has room for every partition");
+        let heads = (0..SEGMENT_BUCKETS).filter_map(|bucket| slab.line_after(first, bucket));
+        heads.for_each(bucket::initialize);
         let segments = [const { AtomicU32::new(0) }; SEGMENTS];
         segments[0].store(first, Ordering::Relaxed);
         Self {
             buckets: AtomicU64::new(SEGMENT_BUCKETS as u64),
             segments,
-            arena,
             records: AtomicU64::new(0),
-            growth: Mutex::default(),
+            resizing: Mutex::default(),
         }
     }
 
-    /// The memory of a table without records, in bytes.
-    const EMPTY_BYTES: usize = size_of::<Self>() + SEGMENT_BUCKETS * LINE_BYTES;
+    pub(super) fn buckets(&self) -> u64 {
+        self.buckets.load(Ordering::Acquire)
+    }
 
     pub(super) fn records(&self) -> u64 {
         self.records.load(Ordering::Relaxed)
@@ -93,40 +105,59 @@ impl Table {
         if self.records() <= RECORDS_PER_BUCKET * self.buckets.load(Ordering::Relaxed) {
             return;
         }
-        // If the table is already growing, this thread does nothing: every later new record checks again.
-        if let Ok(mut scratch) = self.growth.try_lock() {
+        // If the table is already being resized, this thread does nothing: every later new record checks again.
+        if let Ok(mut scratch) = self.resizing.try_lock() {
             // A table without memory for more buckets gets longer chains.
             let _ = self.add_bucket(slab, secrets, &mut scratch);
         }
     }
 
-    /// Removes the records of every bucket. A split that runs meanwhile moves records to a new last bucket, which this loop has
-    /// not reached yet.
-    pub(super) fn clear(&self, slab: &Slab) {
-        let mut scratch = Scratch::default();
-        let mut cleared = 0;
-        while cleared < self.buckets.load(Ordering::Acquire) {
-            self.clear_bucket(slab, self.bucket(slab, cleared), &mut scratch);
-            cleared += 1;
+    /// Removes a few buckets if the table has too many for its records. The caller must not have locked a bucket.
+    pub(super) fn shrink(&self, slab: &Slab) {
+        // Unlike `grow`, this waits for the lock, because no later delete may come.
+        if self.is_sparse()
+            && let Ok(mut scratch) = self.resizing.lock()
+        {
+            self.merge_buckets(slab, &mut scratch, MERGES_MAX);
         }
     }
 
-    fn clear_bucket(&self, slab: &Slab, head: &Line, scratch: &mut Scratch) {
-        let Scratch { contents, lines } = scratch;
-        let guard = Guard::lock(head);
-        bucket::collect(slab, head, contents, lines);
-        bucket::refill(slab, head, iter::empty(), lines);
-        drop(guard);
-        self.records_removed(contents.len() as u64);
-        for block in contents
-            .drain(..)
-            .filter_map(|(_, locator)| locator.block())
-        {
-            slab.free(self.arena, block);
+    fn is_sparse(&self) -> bool {
+        self.buckets() > self.records().max(SEGMENT_BUCKETS as u64)
+    }
+
+    /// Removes the records of every bucket, and then the buckets. Returns the bytes of the freed blocks. No split or merge moves a
+    /// record meanwhile.
+    pub(super) fn clear(&self, slab: &Slab) -> usize {
+        let scratch = self.resizing.lock();
+        let scratch = &mut *scratch.expect("a panic interrupted a change of this table");
+        let mut freed_bytes = 0;
+        for index in 0..self.buckets() {
+            let Scratch { contents, lines } = scratch;
+            let (head, guard) = self.lock(slab, index);
+            bucket::collect(slab, head, contents, lines);
+            bucket::refill(slab, head, iter::empty(), lines);
+            drop(guard);
+            self.records_removed(contents.len() as u64);
+            let blocks = contents.iter().filter_map(|(_, locator)| locator.block());
+            freed_bytes += blocks.map(|block| slab.free(block)).sum::<usize>();
+            freed_bytes += scratch.finish(slab);
         }
-        for unit in lines.drain(..) {
-            slab.free_line(self.arena, unit);
+        self.merge_buckets(slab, scratch, usize::MAX);
+        freed_bytes
+    }
+
+    /// Moves the blocks of these buckets that compaction wants moved. The buckets may have been retired meanwhile.
+    pub(super) fn compact(&self, slab: &Slab, buckets: Range<u64>) {
+        for index in buckets.rev() {
+            bucket::compact(slab, self.bucket(slab, index));
         }
+    }
+
+    /// Locks a bucket in use, and returns its first line. The caller owns `resizing`.
+    fn lock<'s>(&self, slab: &'s Slab, index: u64) -> (&'s Line, Guard<'s>) {
+        let head = self.bucket(slab, index);
+        (head, Guard::lock(head).expect("only a merge retires it"))
     }
 
     /// The extent of the bucket for keys with `hash`, as the table is now.
@@ -154,10 +185,10 @@ impl Table {
         scratch: &mut Scratch,
     ) -> Result<(), OutOfMemory> {
         let new_index = self.buckets.load(Ordering::Relaxed);
-        let old_index = new_index ^ (1 << new_index.ilog2());
         self.make_segment(slab, new_index)?;
-        let (old, new) = (self.bucket(slab, old_index), self.bucket(slab, new_index));
-        let (_old_guard, _new_guard) = (Guard::lock(old), Guard::lock(new));
+        let (old, old_guard) = self.lock(slab, parent(new_index));
+        let new = self.bucket(slab, new_index);
+        let _new_guard = old_guard.split_into(new);
         let Scratch { contents, lines } = scratch;
         bucket::collect(slab, old, contents, lines);
         let new_mask = (new_index + 1).next_power_of_two() - 1;
@@ -167,21 +198,61 @@ impl Table {
         bucket::refill(slab, old, staying, lines);
         bucket::refill(slab, new, contents.iter().copied().filter(moves), lines);
         self.buckets.store(new_index + 1, Ordering::Release);
-        contents.clear();
-        for unit in lines.drain(..) {
-            slab.free_line(self.arena, unit);
+        scratch.finish(slab);
+        Ok(())
+    }
+
+    /// Allocates the segment if the bucket is its first.
+    fn make_segment(&self, slab: &Slab, index: u64) -> Result<(), OutOfMemory> {
+        if let (segment, lines, 0) = locate(index as usize) {
+            let segment = self.segments.get(segment).ok_or(OutOfMemory)?;
+            let first = slab.take_segment(segment.load(Ordering::Relaxed), lines)?;
+            segment.store(first, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    fn make_segment(&self, slab: &Slab, index: u64) -> Result<(), OutOfMemory> {
-        let (segment, segment_buckets, _) = locate(index as usize);
-        let segment = self.segments.get(segment).ok_or(OutOfMemory)?;
-        if segment.load(Ordering::Relaxed) == 0 {
-            segment.store(slab.take_lines(segment_buckets)?, Ordering::Relaxed);
+    /// Removes up to `count` buckets while the table is sparse. A table without memory for a merge keeps its buckets.
+    fn merge_buckets(&self, slab: &Slab, scratch: &mut Scratch, count: usize) {
+        for _ in 0..count {
+            if !self.is_sparse() || self.remove_bucket(slab, scratch).is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Merges the last bucket into the one that it was split from.
+    fn remove_bucket(&self, slab: &Slab, scratch: &mut Scratch) -> Result<(), OutOfMemory> {
+        let last_index = self.buckets() - 1;
+        let (kept, mut kept_guard) = self.lock(slab, parent(last_index));
+        let (last, last_guard) = self.lock(slab, last_index);
+        let Scratch { contents, lines } = scratch;
+        bucket::collect(slab, kept, contents, lines);
+        bucket::collect(slab, last, contents, lines);
+        // The merged chain may need an overflow line in place of the last bucket's first line.
+        if contents.len() > (1 + lines.len()) * SLOTS {
+            let Ok(line) = slab.allocate(LINE_BYTES) else {
+                *scratch = Scratch::default();
+                return Err(OutOfMemory);
+            };
+            lines.push(line.unit);
+        }
+        bucket::refill(slab, kept, contents.iter().copied(), lines);
+        bucket::refill(slab, last, iter::empty(), lines);
+        self.buckets.store(last_index, Ordering::Release);
+        kept_guard.retire(last_guard);
+        drop(kept_guard);
+        scratch.finish(slab);
+        if let (segment, lines, 0) = locate(last_index as usize) {
+            slab.retire_segment(self.segments[segment].load(Ordering::Relaxed), lines);
         }
         Ok(())
     }
+}
+
+/// The bucket that the bucket `index` is split from and merged into.
+fn parent(index: u64) -> u64 {
+    index ^ (1 << index.ilog2())
 }
 
 /// A bucket, and the number of lowest bits that its hashes have in common; these bits are its index.
@@ -280,27 +351,26 @@ impl<'s, 'k> Lookup<'s, 'k> {
     pub(super) fn search(&mut self, slab: &'s Slab) {
         self.finding = Finding::Unknown;
         self.version = bucket::version(self.head);
-        if self.was_split() {
+        if self.has_moved() {
             *self = Self::new(slab, self.table, self.key);
-        } else if self.version.is_multiple_of(2) {
+        } else if bucket::is_stable(self.version) {
             self.find(slab);
         }
     }
 
-    /// Whether a split has moved the key to another bucket: the index depends only on the number of buckets, and never returns to
-    /// an earlier value.
+    /// Whether the key belongs to another bucket now, after a split or a merge.
     #[inline]
-    fn was_split(&mut self) -> bool {
+    fn has_moved(&mut self) -> bool {
         let buckets = self.table.buckets.load(Ordering::Acquire);
         if buckets == self.buckets {
             return false;
         }
         let hash = self.key.hash;
-        let was_split = index(self.buckets, hash) != index(buckets, hash);
-        if !was_split {
+        let has_moved = index(self.buckets, hash) != index(buckets, hash);
+        if !has_moved {
             self.buckets = buckets;
         }
-        was_split
+        has_moved
     }
 
     /// Whether the finding, and all data that was read because of it, is still true.
@@ -322,14 +392,16 @@ impl<'s, 'k> Lookup<'s, 'k> {
     /// Locks the key's bucket and searches it. The finding stays true while the guard exists.
     #[inline]
     pub(super) fn lock(&mut self, slab: &'s Slab) -> Guard<'s> {
+        let mut rounds = 0;
         loop {
-            let guard = Guard::lock(self.head);
-            if !self.was_split() {
+            if let Some(guard) = Guard::lock(self.head)
+                && !self.has_moved()
+            {
                 self.version = guard.version;
                 self.find(slab);
                 return guard;
             }
-            drop(guard);
+            bucket::wait(&mut rounds);
             *self = Self::new(slab, self.table, self.key);
         }
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 #[test]
 fn a_long_key_whose_hash_is_0_is_found_only_where_it_is() {
     let slab = Slab::new(None);
-    let table = Table::new(&slab, 0);
+    let table = Table::new(&slab);
     let bytes = &b"longer than a word"[..];
     let key = Key {
         bytes,
@@ -23,7 +23,7 @@ fn a_long_key_whose_hash_is_0_is_found_only_where_it_is() {
     let mut lookup = Lookup::new(&slab, &table, key);
     lookup.search(&slab);
     assert!(matches!(lookup.finding, Finding::Absent));
-    let block = slab.allocate(0, key.block_bytes(0)).unwrap();
+    let block = slab.allocate(key.block_bytes(0)).unwrap();
     let [length, words @ ..] = slab.words(block.unit) else {
         panic!("a block has words");
     };
@@ -31,7 +31,7 @@ fn a_long_key_whose_hash_is_0_is_found_only_where_it_is() {
     copy_in(bytes, words);
     let guard = lookup.lock(&slab);
     let content = (key.word, Locator::new(Some(block), 0, &key));
-    bucket::push(&slab, 0, lookup.head, content).unwrap();
+    bucket::push(&slab, lookup.head, content).unwrap();
     drop(guard);
     lookup.search(&slab);
     assert!(matches!(lookup.finding, Finding::Present(_)));
@@ -58,7 +58,7 @@ fn a_locator_that_leads_nowhere_is_no_harm() {
             class: 0,
         };
         let content = (key.word, Locator::new(Some(block), 1000, &key));
-        bucket::push(&store.slab, 0, lookup.head, content).unwrap();
+        bucket::push(&store.slab, lookup.head, content).unwrap();
         drop(guard);
         store.stage([placed].iter(), &mut [None; WINDOW_OPERATIONS]);
     }
@@ -108,4 +108,24 @@ fn a_bucket_whose_change_a_panic_interrupted_is_read_by_nobody() {
     get(1);
     store.import(1, b"key", b"new").unwrap();
     assert_eq!(export(1), 1);
+}
+
+/// A page that the system has taken back reads as zeros.
+#[cfg(target_os = "linux")]
+#[test]
+fn freed_pages_go_back_to_the_system() {
+    use crate::system::IDLE_BYTES_MIN;
+    let store = Partitioned::new(1, None);
+    for number in 0..8000_u32 {
+        store
+            .import(0, &number.to_le_bytes(), &[0xFF; 2048])
+            .unwrap();
+    }
+    let written_bytes = || {
+        let words = store.slab.words(0).iter().take((20 << 20) / 8);
+        8 * words.filter(|word| word.load(Relaxed) == u64::MAX).count()
+    };
+    assert_eq!(written_bytes(), 8000 * 2048);
+    store.clear(0);
+    assert!(written_bytes() < 2 * IDLE_BYTES_MIN, "{}", written_bytes());
 }

@@ -17,8 +17,8 @@ use batchkv_protocol::{AnswerSink, Counters, Operation};
 /// The most bytes of a block that are prefetched; for longer blocks, the processor prefetches the rest by itself.
 /// Prefetching only a value's first line makes a get a third slower.
 const PREFETCH_BYTES_MAX: usize = 4 * LINE_BYTES;
-/// A version that no bucket has: even, and too large to be reached by counting.
-const NO_VERSION: u64 = u64::MAX - 1;
+/// A version that no bucket has: stable, and too large to be reached by counting.
+const NO_VERSION: u64 = u64::MAX;
 
 impl Hint<'_, '_> {
     /// Whether the record is still there, and all data that was read from it is still true.
@@ -40,8 +40,7 @@ impl Hint<'_, '_> {
     fn look(&mut self) -> u32 {
         self.version = NO_VERSION;
         let version = bucket::version(self.head);
-        // An odd version: another thread is changing the bucket.
-        if !version.is_multiple_of(2) {
+        if !bucket::is_stable(version) {
             return 0;
         }
         let locator = bucket::glance(self.head, self.key.word);
@@ -166,7 +165,7 @@ impl Partitioned {
     /// Searches for a record about which the bucket's first line gave no result.
     fn follow(&self, hint: &mut Hint<'_, '_>) {
         let version = bucket::version(hint.head);
-        if !version.is_multiple_of(2) {
+        if !bucket::is_stable(version) {
             return;
         }
         // If a short key has appeared since the first look, the last stage finds it.

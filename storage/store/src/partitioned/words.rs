@@ -7,6 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 pub(super) const LINE_WORDS: usize = 8;
 pub(super) const WORD_BYTES: usize = size_of::<u64>();
 pub(super) const LINE_BYTES: usize = LINE_WORDS * WORD_BYTES;
+/// The slab numbers its memory in units of this size.
+pub(super) const UNIT_BYTES: usize = 16;
+pub(super) const UNIT_WORDS: usize = UNIT_BYTES / WORD_BYTES;
+pub(super) const LINE_UNITS: usize = LINE_BYTES / UNIT_BYTES;
 
 /// A cache line of words.
 pub(super) type Line = [AtomicU64; LINE_WORDS];

@@ -2,7 +2,7 @@
 
 use crate::harness::{Answered, PARTITIONS, Session, Stream, delete, get, put};
 use batchkv_protocol::Operation;
-use batchkv_store::{Dashmap, Engine, Partitioned};
+use batchkv_store::{Dashmap, Engine, ExportCursor, Exportable, Partitioned};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
@@ -173,4 +173,62 @@ fn a_growing_table_never_misses_a_record() {
         }
     });
     assert_eq!(engine.usage().records, 2 * KEYS as u64);
+}
+
+/// Threads add and delete waves of records, so tables grow and shrink and blocks move. Each leaves a few records of every
+/// wave, and reads and exports them during the waves of the others.
+#[test]
+fn records_survive_compaction_and_shrinking_tables() {
+    const WAVE: usize = 4000;
+    let engine = &Partitioned::new(PARTITIONS, None);
+    let empty = engine.usage();
+    let waves = move |owner: usize| {
+        let (mut session, mut kept) = (Session::new(engine), Vec::new());
+        for wave in 0..12 {
+            let key = |number| {
+                format!(
+                    "{owner}{:0width$}",
+                    wave * WAVE + number,
+                    width = 7 + wave % 2
+                )
+            };
+            let keys: Vec<_> = (0..WAVE).map(|number| key(number).into_bytes()).collect();
+            let value = |key: &[u8]| key.repeat(usize::from(key[4] % 4) * 8);
+            for key in &keys {
+                session.one(put(key, &value(key)));
+            }
+            for (number, key) in keys.into_iter().enumerate() {
+                if number % 50 == 0 {
+                    kept.push(key);
+                    continue;
+                }
+                assert_eq!(
+                    session.one(delete(&key)),
+                    Answered::Deleted { existed: true }
+                );
+                let key = &kept[number % kept.len()];
+                assert_eq!(session.one(get(key)), Answered::Value(value(key)));
+            }
+            let mut exported = 0;
+            for partition in 0..PARTITIONS {
+                let mut next = Some(ExportCursor::default());
+                while let Some(cursor) = next {
+                    next = engine.export(partition, &cursor, 100, &mut |key, content| {
+                        assert_eq!(content, value(key));
+                        exported += usize::from(key[0] == kept[0][0]);
+                    });
+                }
+            }
+            assert_eq!(exported, kept.len());
+        }
+        for key in &kept {
+            session.one(delete(key));
+        }
+    };
+    thread::scope(|scope| {
+        for owner in 0..3 {
+            scope.spawn(move || waves(owner));
+        }
+    });
+    assert_eq!(engine.usage(), empty);
 }

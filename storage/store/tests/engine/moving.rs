@@ -96,6 +96,8 @@ fn between() -> impl Strategy<Value = Between> {
     prop_oneof![
         2 => (keys(), bytes).prop_map(|(keys, bytes)| Between::Puts(keys, bytes)),
         1 => keys().prop_map(Between::Deletes),
+        // So many that the table shrinks, and compaction moves the remaining records.
+        1 => (0..100_u64).prop_map(|first| Between::Deletes(first..2200)),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! Tests of how tables grow, and how long their chains become.
+//! Tests of how tables grow and shrink, and how long their chains become.
 
 use super::super::bucket::SLOTS;
 use super::super::locator::Locator;
@@ -15,14 +15,14 @@ impl Fixture {
     fn new(memory_bytes_max: Option<u64>) -> Self {
         let slab = Slab::new(memory_bytes_max);
         Self {
-            table: Table::new(&slab, 0),
+            table: Table::new(&slab),
             slab,
             secrets: Secrets::random(),
         }
     }
 
     fn buckets(&self) -> u64 {
-        self.table.buckets.load(Ordering::Relaxed)
+        self.table.buckets()
     }
 
     /// Adds a record; one with a short key has no value.
@@ -33,7 +33,7 @@ impl Fixture {
         assert!(matches!(lookup.finding, Finding::Absent));
         // The length keeps the locator of a long key from being 0; chains never read blocks.
         let locator = Locator::new(None, 1, &key);
-        let pushed = bucket::push(&self.slab, 0, lookup.head, (key.word, locator));
+        let pushed = bucket::push(&self.slab, lookup.head, (key.word, locator));
         if pushed.is_ok() {
             self.table.record_added();
         }
@@ -45,7 +45,7 @@ impl Fixture {
     /// Adds a record, and returns the number of records that this moved, all of them in the bucket that it split.
     fn add_and_count_moved(&self, key: &[u8]) -> usize {
         let before = self.buckets();
-        let (in_next_split, _) = self.chain(before ^ (1 << before.ilog2()));
+        let (in_next_split, _) = self.chain(parent(before));
         self.add(key).unwrap();
         let splits = (self.buckets() - before) as usize;
         assert!(splits <= 1);
@@ -146,7 +146,24 @@ fn a_table_without_memory_for_buckets_refuses_or_chains() {
     let added = (0..100_000u32)
         .take_while(|key| fixture.add(&key.to_le_bytes()).is_ok())
         .count();
-    assert!(fixture.slab.memory.used_bytes() <= 64 << 10);
+    assert!(fixture.slab.memory_bytes() <= 64 << 10);
     assert!(added >= (64 << 10) / LINE_BYTES, "{added} records");
     assert_eq!(sum_and_longest(&fixture.chains()).0, added);
+}
+
+/// A reader may have loaded a version of the bucket before the merge, and check it after the next split.
+#[test]
+fn a_bucket_that_is_merged_and_split_again_repeats_no_version() {
+    let fixture = Fixture::new(None);
+    let (table, slab, scratch) = (&fixture.table, &fixture.slab, &mut Scratch::default());
+    let (index, mut highest) = (SEGMENT_BUCKETS as u64, 0);
+    for _ in 0..3 {
+        table.add_bucket(slab, &fixture.secrets, scratch).unwrap();
+        let head = table.bucket(slab, index);
+        assert!(bucket::version(head) > highest);
+        (0..10).for_each(|_| drop(table.lock(slab, index)));
+        highest = bucket::version(head);
+        table.shrink(slab);
+        assert!(Guard::lock(head).is_none());
+    }
 }

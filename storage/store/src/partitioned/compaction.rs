@@ -1,0 +1,91 @@
+//! Moves records out of sparse spans, so that the spans' memory can serve another size class or go back to the system.
+//!
+//! A block does not name its record: that would cost a word for each. So a pass sweeps all buckets. At its start each size class
+//! sets a boundary, and the pass moves the blocks above the boundary into the free blocks below it.
+//!
+//! The operations that free memory do the work, in proportion to the bytes that they free. A block that a pass misses, because a
+//! split has moved its record, waits for the next pass.
+
+use super::Partitioned;
+use super::slab::Block;
+use super::table::Table;
+use crate::system::Mutex;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// A pass begins when the free blocks exceed this share of the live bytes, and ends before as much again is freed.
+const FREE_SHARE: u64 = 32;
+/// Fewer free bytes are not worth a pass.
+const FREE_BYTES_MIN: u64 = 512;
+/// The most buckets that one put or delete sweeps.
+const STEP_BUCKETS_MAX: u64 = 4096;
+/// A record's share of its table, in bytes. Deleting a record without a block can still free an overflow line.
+const SLOT_BYTES: usize = 32;
+
+/// The progress of the present pass.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+pub(super) struct Compaction {
+    /// Whether a pass is under way. The owner of `cursor` changes it.
+    is_running: AtomicBool,
+    cursor: Mutex<Cursor>,
+}
+
+/// The buckets that no thread has claimed yet: all of the tables before `table`, and the first `buckets` of that one. A pass runs
+/// backwards, so that a merge moves no record from an unswept bucket to a swept one.
+#[derive(Debug, Default)]
+struct Cursor {
+    table: usize,
+    buckets: u64,
+}
+
+impl Partitioned {
+    /// Frees the block of a record that was deleted or replaced, and does a step of compaction. The caller has locked no bucket.
+    pub(super) fn reclaim(&self, block: Option<Block>) {
+        let freed_bytes = block.map_or(0, |block| self.slab.free(block));
+        self.compact(freed_bytes + SLOT_BYTES, STEP_BUCKETS_MAX);
+    }
+
+    /// Sweeps the number of buckets that is due for `freed_bytes`, up to `buckets_max`. The caller has locked no bucket.
+    pub(super) fn compact(&self, freed_bytes: usize, buckets_max: u64) {
+        if !self.compaction.is_running.load(Relaxed) && !self.is_fragmented() {
+            return;
+        }
+        let passes = (freed_bytes as u64 * FREE_SHARE) as f64 / self.slab.live_bytes() as f64;
+        // Two passes are enough: the rest of the present one, and one with new boundaries.
+        let due = (passes.min(2.0) * self.slab.table_lines() as f64).ceil() as u64;
+        let mut left = due.min(buckets_max);
+        while left > 0
+            && let Some((table, buckets)) = self.claim(left)
+        {
+            left -= buckets.end - buckets.start;
+            table.compact(&self.slab, buckets);
+        }
+    }
+
+    fn is_fragmented(&self) -> bool {
+        let live_bytes = self.slab.live_bytes();
+        self.slab.memory_bytes() > live_bytes + live_bytes / FREE_SHARE + FREE_BYTES_MIN
+    }
+
+    /// Claims the next 1 to `count` buckets, and begins a pass if one is due. Threads sweep their claims in parallel.
+    fn claim(&self, count: u64) -> Option<(&Table, Range<u64>)> {
+        let mut cursor = self.compaction.cursor.lock().ok()?;
+        if cursor.buckets == 0 {
+            if cursor.table == 0 {
+                let is_due = self.is_fragmented();
+                self.compaction.is_running.store(is_due, Relaxed);
+                if !is_due {
+                    return None;
+                }
+                self.slab.plan_compaction();
+                cursor.table = self.tables.len();
+            }
+            cursor.table -= 1;
+            cursor.buckets = self.tables[cursor.table].buckets();
+        }
+        let end = cursor.buckets;
+        cursor.buckets = end.saturating_sub(count);
+        Some((&self.tables[cursor.table], cursor.buckets..end))
+    }
+}
