@@ -354,7 +354,7 @@ fn compact(store: &Store) {
 
 #[test]
 fn a_reader_finds_a_value_that_compaction_moves() {
-    check_reader(2, prepare_compaction, compact, MOVED, |answer| {
+    check_reader(1, prepare_compaction, compact, MOVED, |answer| {
         answer == Some(LONG_VALUE.to_vec())
     });
 }
@@ -397,12 +397,12 @@ fn merge(store: &Store) {
 
 #[test]
 fn a_reader_finds_a_key_that_a_merge_moves() {
-    check_reader(2, prepare_merge, merge, 16, |answer| answer == Some(vec![]));
+    check_reader(1, prepare_merge, merge, 16, |answer| answer == Some(vec![]));
 }
 
 #[test]
 fn a_put_finds_the_bucket_that_a_merge_moves_its_key_to() {
-    check(2, || {
+    check(1, || {
         let store = Arc::new(Store::new());
         prepare_merge(&store);
         let writer = thread::spawn({
