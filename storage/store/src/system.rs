@@ -2,7 +2,7 @@
 //!
 //! With the feature `loom`, the module `system_loom` replaces this one and provides loom's types instead.
 //!
-//! All unsafe code of this crate is here: it views zeroed pages as words, returns them to the system, prefetches lines and copies them.
+//! All unsafe code of this crate is here: it views zeroed pages as words and returns them, prefetches lines and copies them.
 #![allow(unsafe_code)]
 
 pub(crate) use std::hash::RandomState;

@@ -18,7 +18,7 @@ const WORDS_MAX: usize = 768;
 /// Models cover a single table.
 pub(crate) const TABLES_MIN: u32 = 1;
 /// Models return freed memory to the system early, and in small pages.
-pub(crate) const PAGE_BYTES: usize = 128;
+pub(crate) const PAGE_BYTES: usize = 64;
 pub(crate) const IDLE_BYTES_MIN: usize = 0;
 
 #[derive(Debug)]
@@ -31,7 +31,9 @@ impl Words {
     }
 
     pub(crate) fn discard(&self, words: Range<usize>) {
-        self[words].iter().for_each(|word| word.store(0, Relaxed));
+        // Storing zero over zero would only multiply the executions.
+        let written = self[words].iter().filter(|word| word.load(Relaxed) != 0);
+        written.for_each(|word| word.store(0, Relaxed));
     }
 }
 

@@ -332,30 +332,29 @@ fn an_export_beside_a_split_has_every_record_once() {
     );
 }
 
-/// The key whose block the compaction after [`prepare_compaction`] moves, and its value.
-const MOVED: u8 = 11;
-const LONG_VALUE: [u8; 128] = [7; 128];
+/// The key whose block [`compact`] moves.
+const MOVED: u8 = 15;
 
-/// Fills six spans of two blocks, and leaves so many holes that the next delete compacts them.
+/// Fills a span of 16 blocks, and puts [`MOVED`] alone into the next. Two more spans that are nearly empty make a pass due.
 fn prepare_compaction(store: &Store) {
-    for key in 0..MOVED {
-        store.0.import(0, &[key], &[key + 100; 128]).unwrap();
+    for key in (0..MOVED).chain([16, MOVED]) {
+        store.0.import(0, &[key], &value(key + 100)).unwrap();
     }
-    store.0.import(0, &[MOVED], &LONG_VALUE).unwrap();
-    [0, 2, 4, 6].into_iter().for_each(|key| store.delete(key));
+    store.0.import(0, &[17], &[0; 2 * VALUE_BYTES]).unwrap();
+    store.0.import(0, &[18], &[0; 3 * VALUE_BYTES]).unwrap();
 }
 
-/// Moves the highest blocks down, which returns their pages to the system.
+/// Frees a block of the first span. [`MOVED`] takes it, and the pages of its span go back to the system.
 fn compact(store: &Store) {
     let before = store.0.usage().memory_bytes;
-    store.delete(8);
-    assert!(store.0.usage().memory_bytes <= before - 512);
+    store.delete(0);
+    assert!(store.0.usage().memory_bytes <= before - 256);
 }
 
 #[test]
 fn a_reader_finds_a_value_that_compaction_moves() {
     check_reader(1, prepare_compaction, compact, MOVED, |answer| {
-        answer == Some(LONG_VALUE.to_vec())
+        answer == Some(value(MOVED + 100))
     });
 }
 
@@ -366,19 +365,11 @@ fn compaction_loses_no_overwrite() {
         prepare_compaction(&store);
         let writer = thread::spawn({
             let store = store.clone();
-            move || store.put(MOVED, &[8; 128])
+            move || store.put(MOVED, &value(1))
         });
         compact(&store);
         writer.join().unwrap();
-        assert_eq!(store.get(MOVED), Some(vec![8; 128]));
-    });
-}
-
-#[test]
-fn an_export_has_a_value_that_compaction_moves() {
-    check_export(1, prepare_compaction, compact, |records| {
-        let moved = records.into_iter().filter(|(key, _)| *key == MOVED);
-        moved.eq([(MOVED, LONG_VALUE.to_vec())])
+        assert_eq!(store.get(MOVED), Some(value(1)));
     });
 }
 

@@ -238,7 +238,6 @@ impl Table {
             lines.push(line.unit);
         }
         bucket::refill(slab, kept, contents.iter().copied(), lines);
-        bucket::refill(slab, last, iter::empty(), lines);
         self.buckets.store(last_index, Ordering::Release);
         kept_guard.retire(last_guard);
         drop(kept_guard);
