@@ -331,3 +331,89 @@ fn an_export_beside_a_split_has_every_record_once() {
         },
     );
 }
+
+/// The key whose block [`compact`] moves.
+const MOVED: u8 = 15;
+
+/// Fills a span of 16 blocks, and puts [`MOVED`] alone into the next. Two more spans that are nearly empty make a pass due.
+fn prepare_compaction(store: &Store) {
+    for key in (0..MOVED).chain([16, MOVED]) {
+        store.0.import(0, &[key], &value(key + 100)).unwrap();
+    }
+    store.0.import(0, &[17], &[0; 2 * VALUE_BYTES]).unwrap();
+    store.0.import(0, &[18], &[0; 3 * VALUE_BYTES]).unwrap();
+}
+
+/// Frees a block of the first span. [`MOVED`] takes it, and the pages of its span go back to the system.
+fn compact(store: &Store) {
+    let before = store.0.usage().memory_bytes;
+    store.delete(0);
+    assert!(store.0.usage().memory_bytes <= before - 256);
+}
+
+#[test]
+fn a_reader_finds_a_value_that_compaction_moves() {
+    check_reader(1, prepare_compaction, compact, MOVED, |answer| {
+        answer == Some(value(MOVED + 100))
+    });
+}
+
+#[test]
+fn compaction_loses_no_overwrite() {
+    check(1, || {
+        let store = Arc::new(Store::new());
+        prepare_compaction(&store);
+        let writer = thread::spawn({
+            let store = store.clone();
+            move || store.put(MOVED, &value(1))
+        });
+        compact(&store);
+        writer.join().unwrap();
+        assert_eq!(store.get(MOVED), Some(value(1)));
+    });
+}
+
+/// Leaves the keys 0 to 16 in 17 buckets. The next delete merges the bucket of key 16 into the first, and retires its segment.
+fn prepare_merge(store: &Store) {
+    prepare_split(store);
+    store.0.import(0, &[RECORDS_BEFORE_SPLIT], b"").unwrap();
+    (17..=RECORDS_BEFORE_SPLIT).for_each(|key| store.delete(key));
+}
+
+fn merge(store: &Store) {
+    let before = store.0.live_bytes();
+    store.delete(ELSEWHERE);
+    assert!(store.0.live_bytes() < before);
+}
+
+#[test]
+fn a_reader_finds_a_key_that_a_merge_moves() {
+    check_reader(1, prepare_merge, merge, 16, |answer| answer == Some(vec![]));
+}
+
+#[test]
+fn a_put_finds_the_bucket_that_a_merge_moves_its_key_to() {
+    check(1, || {
+        let store = Arc::new(Store::new());
+        prepare_merge(&store);
+        let writer = thread::spawn({
+            let store = store.clone();
+            move || store.put(16, b"new")
+        });
+        merge(&store);
+        writer.join().unwrap();
+        assert_eq!(store.get(16), Some(b"new".to_vec()));
+        assert_eq!(store.0.usage().records, 16);
+    });
+}
+
+#[test]
+fn an_export_beside_a_merge_has_every_record_once() {
+    check_export(1, prepare_merge, merge, |records| {
+        let mut keys: Vec<_> = records.into_iter().map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        keys.retain(|key| *key != ELSEWHERE);
+        keys.into_iter()
+            .eq((0..=16).filter(|key| *key != ELSEWHERE))
+    });
+}
