@@ -107,7 +107,7 @@ fn a_founder_continues_without_a_server_that_answered_and_died() {
         }
         sleep(up_to(Duration::from_millis(600))).await;
         let (cofounder, _) = world.server(2).ok_or("it runs")?;
-        // A directory of two voters needs both.
+        // The change to three voters may still be under way.
         let has_three = |status: ClusterStatus| {
             let members = status.directory.members.iter();
             members.filter(|it| it.role == MemberRole::Voter).count() == 3

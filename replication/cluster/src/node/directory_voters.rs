@@ -72,6 +72,10 @@ impl ClusterView<'_> {
         let newcomer = learners.find(|member| is_fit(member.id))?;
         leaving.map(|leaving| voters.remove(&leaving));
         voters.insert(newcomer.id);
+        // A new cluster goes from one voter to three: with two, the death of either would end it.
+        if voters.len() == 2 && self.is_founding() && self.peers.cofounders >= 2 {
+            voters.insert(learners.find(|member| is_fit(member.id))?.id);
+        }
         Some(voters)
     }
 

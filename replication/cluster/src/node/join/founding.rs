@@ -48,7 +48,7 @@ impl ClusterView<'_> {
         self.is_founding() && messages.any(|it| it.directory < self.directory.version())
     }
 
-    fn is_founding(&self) -> bool {
+    pub(in crate::node) fn is_founding(&self) -> bool {
         self.peers.cofounders > 0 && self.now < FOUNDING_TIMEOUT
     }
 
