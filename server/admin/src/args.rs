@@ -137,8 +137,8 @@ pub(crate) enum Command {
         #[arg(value_name = "TO")]
         to: PathBuf,
     },
-    /// Puts the records of a cluster's backup into the new cluster of --hosts, which may have other numbers of servers and
-    /// partitions. Records keep their versions.
+    /// Puts the records of a backup, a cluster's or a single server's, into the new cluster of --hosts, which may have other
+    /// numbers of servers and partitions. A cluster's records keep their versions.
     Restore {
         /// The backup.
         #[arg(value_name = "DIR")]
