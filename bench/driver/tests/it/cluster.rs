@@ -234,6 +234,6 @@ fn levels_are_a_clusters_alone() {
 #[test]
 fn a_full_cluster_ends_the_load_in_words_that_name_memory() {
     let world = FakeCluster::start(2, |_, _, _| Act::Full);
-    let (code, _, complaints) = client(&format!("--hosts {} {SMALL}", world.addresses[0]));
-    assert!(code != 0 && complaints.contains("memory"), "{complaints}");
+    let (code, text, _) = client(&format!("--hosts {} {SMALL}", world.addresses[0]));
+    assert!(code != 0 && text.contains("--max-memory"), "{text}");
 }
