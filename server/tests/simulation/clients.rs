@@ -143,6 +143,8 @@ impl Worker {
             {
                 return;
             }
+            let name = String::from_utf8_lossy(&owned.key);
+            world.log(format!("{name}, after a loss: {found:?}"));
             let since = lost_since.unwrap_or_else(Instant::now);
             if let Err(fault) = owned.find(found, since) {
                 world.book.borrow_mut().fault(fault);
@@ -219,6 +221,8 @@ impl Worker {
                     self.own(world, (place, ask), outcome, span);
                 }
                 Ask::Owned(place, ask) => {
+                    let name = String::from_utf8_lossy(&self.owned[place].key);
+                    world.log(format!("{name}, not judged: {ask:?} -> {outcome:?}"));
                     note(world, partition(&self.owned[place].key), outcome, span);
                     self.owned[place].note(ask, outcome);
                 }

@@ -366,7 +366,14 @@ impl SimCluster {
                         .all(|it| live.contains(&it.id) && is_near(it.matched, status.last))
             })
         });
-        groups_are && self.is_directory_whole(&live).await
+        // The leader of a short log counts a diverged replica as near.
+        let has_stopped = self.servers().iter().any(|(_, server)| {
+            let groups = (0..PARTITIONS).filter_map(|it| server.member.groups().of(it));
+            groups
+                .map(|it| it.status().role)
+                .any(|role| role == Role::Stopped)
+        });
+        groups_are && !has_stopped && self.is_directory_whole(&live).await
     }
 
     async fn is_directory_whole(&self, live: &[u64]) -> bool {

@@ -53,9 +53,12 @@ impl SingleWriterKeys {
     pub(crate) fn find(&mut self, found: Outcome<'_>, lost_since: Instant) -> Result<(), String> {
         let next = self.acknowledged.iter().skip(1).map(|(_, at)| *at);
         let next = next.chain([Instant::now()]);
-        let mut states = self.acknowledged.iter().zip(next);
+        let states = self.acknowledged.iter().zip(next).enumerate();
         // A state that was replaced before `lost_since` cannot come back.
-        let known = states.position(|((state, _), until)| is(*state, found) && until >= lost_since);
+        let fitting =
+            states.filter(|(_, ((state, _), until))| is(*state, found) && *until >= lost_since);
+        // A key is absent many times. Up to the last of them all writes may have survived, and may come back after the next loss.
+        let known = fitting.map(|(place, _)| place).last();
         let Some(known) = known else {
             return Err(format!(
                 "{found:?} behind a loss since {lost_since:?}: {self:?}"
