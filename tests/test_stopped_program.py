@@ -13,7 +13,8 @@ from support import RUN_SECS_MAX, Launcher
 
 STOPPED_SECS = 2.5
 FLAGS = ("--local", "--no-plots", "--warmup-secs", "1", "--secs", "8")
-FLAGS += ("--records", "20000", "--batch-size", "256")
+# A stall is judged by the usual latency. Few tasks keep that far below the stop, on a slow host too.
+FLAGS += ("--records", "20000", "--batch-size", "256", "--tasks", "2")
 
 
 def of_run(launcher: Launcher, program: str) -> int:
