@@ -25,6 +25,7 @@ use crate::command::offered_load::Arrivals;
 use crate::placement::{DealRequest, deal_request};
 
 const TASKS_MAX: u32 = 1 << 16;
+const IN_FLIGHT_MAX: usize = 1 << 30;
 const THREADS_MAX: usize = 1024;
 const CONNECTIONS_MAX: usize = 1 << 16;
 const MEASURED_SECS_MAX: u64 = 86_400;
@@ -190,6 +191,10 @@ pub(crate) struct RunArgs {
     /// Requests that a task may have in flight to each server
     #[arg(long, value_name = "COUNT", default_value_t = 1, allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX))]
     pub(crate) window: usize,
+    /// Operations that this client may have generated and unanswered, for all tasks, servers and partitions together. Requests
+    /// are sent before they are full to keep this bound [default: only --tasks, --batch-size and --window bound them]
+    #[arg(long, value_name = "OPERATIONS", allow_negative_numbers = true, value_parser = count(1, IN_FLIGHT_MAX))]
+    pub(crate) in_flight: Option<usize>,
     /// Offers this many operations per second, over all tasks, as an open loop [default: a closed loop]
     #[arg(long, value_name = "OPS_PER_SEC", allow_negative_numbers = true, value_parser = number(RATE_MIN, RATE_MAX))]
     pub(crate) rate: Option<f64>,

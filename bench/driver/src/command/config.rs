@@ -55,11 +55,14 @@ pub(crate) struct Config {
     pub(crate) spec: Spec,
     /// The seed of the random streams.
     pub(crate) seed: u64,
+    /// At most `in_flight`, so that each task has a share.
     pub(crate) tasks: u32,
     /// Operations per request on the wire, where a read-modify-write counts as two.
     pub(crate) batch_size: usize,
     /// The requests that a task may have in flight to each server.
     pub(crate) window: usize,
+    /// The operations that all tasks together may have generated and unanswered.
+    pub(crate) in_flight: Option<usize>,
     /// Present in an open loop.
     pub(crate) offer: Option<OfferedLoad>,
     /// The number of connections to each server, not fewer than workers. `None`: one per thread of the server, and at least one
@@ -123,9 +126,10 @@ impl Config {
             target,
             spec,
             seed: args.seed,
-            tasks: args.tasks,
+            tasks: tasks(args),
             batch_size: args.batch_size,
             window: args.window,
+            in_flight: args.in_flight,
             offer: args.rate.map(|ops_per_sec| OfferedLoad {
                 ops_per_sec,
                 arrivals: args.arrivals,
@@ -182,6 +186,9 @@ impl Config {
             ("seed", self.seed.to_string()),
             ("client", self.member.to_string()),
         ];
+        if let Some(operations) = self.in_flight {
+            flags.push(("in-flight", operations.to_string()));
+        }
         if let Some(offer) = &self.offer {
             flags.push(("rate", offer.ops_per_sec.to_string()));
             flags.push(("arrivals", offer.arrivals.to_string()));
@@ -208,8 +215,11 @@ impl Config {
     pub(crate) fn pacing(&self) -> String {
         let (window, tasks, batch_size) = (self.window, self.tasks, self.batch_size);
         let tasks = counted(tasks as usize, "task");
+        let bound =
+            |operations| format!(", at most {} in flight", counted(operations, "operation"));
+        let bound = self.in_flight.map(bound).unwrap_or_default();
         let sizes = format!(
-            "window {window} (unanswered batches of a task at a server), {tasks}, batch size {batch_size}"
+            "window {window} (unanswered batches of a task at a server), {tasks}, batch size {batch_size}{bound}"
         );
         let Some(offer) = &self.offer else {
             return format!("closed loop, {sizes}");
@@ -357,12 +367,19 @@ fn barrier(args: &RunArgs) -> Result<Option<String>, ConfigError> {
     Ok(args.barrier.clone().filter(|_| has_others))
 }
 
+fn tasks(args: &RunArgs) -> u32 {
+    let bound = args
+        .in_flight
+        .map_or(u32::MAX, |operations| operations as u32);
+    args.tasks.min(bound)
+}
+
 /// The number of workers. Each needs a task and a connection.
 fn threads(args: &RunArgs) -> Result<usize, ConfigError> {
     let connections = args.connections.unwrap_or(usize::MAX);
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let threads = args.threads.unwrap_or(cores.min(connections));
-    let threads = threads.min(args.tasks as usize);
+    let threads = threads.min(tasks(args) as usize);
     if connections < threads {
         let reason = format!(
             "each of the {threads} workers needs a connection; allowed are {threads} and more"

@@ -31,6 +31,8 @@ pub(crate) enum FillOutcome {
     Full(usize),
     /// The next operation has not arrived.
     AllDue,
+    /// The task has generated as many operations as it was allowed to.
+    Limited,
     /// There are no more.
     Ended,
 }

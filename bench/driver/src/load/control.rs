@@ -211,7 +211,7 @@ fn obey(
     let numbers = (index as u32..config.tasks).step_by(config.threads);
     let mut spawn = |number, source, pacing| {
         let (worker, links) = (Rc::clone(worker), Rc::clone(links));
-        tasks.spawn_local(Task::new(worker, links, number, source, pacing).run());
+        tasks.spawn_local(Task::new(config, worker, links, number, source, pacing).run());
     };
     match command {
         Command::Load => {

@@ -2,8 +2,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
+
+use crate::load::inflight_budget::InflightBudget;
 
 /// How many of a task's requests to a server are unanswered, and who waits for there to be fewer.
 #[derive(Debug)]
@@ -16,16 +19,19 @@ pub(crate) struct InflightWindow {
     /// When a request ended last for which the task waited.
     room_since: Cell<Instant>,
     waiting: RefCell<Option<Waker>>,
+    /// The task's share of `--in-flight`, which all its windows refund.
+    budget: Option<Rc<InflightBudget>>,
 }
 
 impl InflightWindow {
-    pub(crate) fn new(server: usize, link: usize) -> Self {
+    pub(super) fn new(server: usize, link: usize, budget: Option<Rc<InflightBudget>>) -> Self {
         Self {
             server,
             link,
             unanswered: Cell::new(0),
             room_since: Cell::new(Instant::now()),
             waiting: RefCell::new(None),
+            budget,
         }
     }
 
@@ -57,8 +63,11 @@ impl InflightWindow {
         self.room_since.get()
     }
 
-    /// A request ended at `now`.
-    pub(crate) fn leave(&self, now: Instant) {
+    /// A request ended at `now`, whose operations were `charged` to the budget.
+    pub(crate) fn leave(&self, now: Instant, charged: usize) {
+        if let Some(budget) = &self.budget {
+            budget.refund(charged);
+        }
         self.unanswered.set(self.unanswered.get() - 1);
         if let Some(waiting) = self.waiting.take() {
             self.room_since.set(now);

@@ -44,6 +44,8 @@ pub(crate) struct RequestMemory {
     pub(crate) intended: Vec<u64>,
     /// An open loop's: steps whose answers came since the last frame's end.
     pub(crate) fresh: Vec<u32>,
+    /// With `--in-flight`: the number of operations, where a read-modify-write is one.
+    pub(crate) charged: usize,
 }
 
 /// In the place of a step's time once its latency was noted.
@@ -61,5 +63,6 @@ impl RequestMemory {
         self.starts.clear();
         self.intended.clear();
         self.fresh.clear();
+        self.charged = 0;
     }
 }

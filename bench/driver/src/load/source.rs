@@ -94,18 +94,20 @@ impl Run {
         }
     }
 
-    /// Asks for operations until a buffer is full.
+    /// Asks for operations until a buffer is full, or for `operations_max` of them.
     pub(crate) fn fill(
         &mut self,
         worker: &Worker,
         buffers: &mut [Buffer],
         full_steps: usize,
+        mut operations_max: usize,
     ) -> FillOutcome {
         let mut inserts = worker.inserts.borrow_mut();
         let is_plain =
             worker.cluster.is_none() && worker.spec.mix().share(Kind::ReadModifyWrite) == 0.0;
         loop {
             let ahead = &self.drawn[self.asked..];
+            let ahead = &ahead[..ahead.len().min(operations_max)];
             let full = match is_plain {
                 true => ask_plain(worker, buffers, full_steps, ahead),
                 false => ahead.iter().enumerate().find_map(|(at, &operation)| {
@@ -116,6 +118,11 @@ impl Run {
             if let Some((at, server)) = full {
                 self.asked += at + 1;
                 return FillOutcome::Full(server);
+            }
+            operations_max -= ahead.len();
+            if operations_max == 0 {
+                self.asked += ahead.len();
+                return FillOutcome::Limited;
             }
             self.stream.draw(&mut self.drawn, &mut inserts);
             self.asked = 0;
@@ -159,17 +166,21 @@ impl Run {
         operations
     }
 
-    /// Asks for operations that are due at `now` until a buffer is full.
+    /// Asks for operations that are due at `now` until a buffer is full, or for `operations_max` of them.
     pub(crate) fn fill_due(
         &mut self,
         worker: &Worker,
         buffers: &mut [Buffer],
         full_steps: usize,
+        mut operations_max: usize,
         (open, now): (&mut Open, Instant),
     ) -> FillOutcome {
         open.measure(worker.span());
         let mut inserts = worker.inserts.borrow_mut();
-        while let Some(intended) = open.take(now) {
+        while operations_max > 0
+            && let Some(intended) = open.take(now)
+        {
+            operations_max -= 1;
             let operation = self.stream.next(&mut inserts);
             let (server, is_full) = ask(worker, buffers, full_steps, operation);
             // A read-modify-write is two steps.
@@ -181,6 +192,7 @@ impl Run {
         }
         match open.is_over() && buffers.iter().all(|buffer| buffer.steps.is_empty()) {
             true => FillOutcome::Ended,
+            false if operations_max == 0 => FillOutcome::Limited,
             false => FillOutcome::AllDue,
         }
     }

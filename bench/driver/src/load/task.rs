@@ -11,8 +11,10 @@ use batchkv_report::measurement::latency::LatencyPart;
 use batchkv_workload::Kind;
 use tokio::time::{sleep_until, timeout_at};
 
+use crate::command::config::Config;
 use crate::load::buffer::{Buffer, FillOutcome, ask_all};
 use crate::load::connections::WorkerConnections;
+use crate::load::inflight_budget::InflightBudget;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::pacing::{Open, Pacing};
 use crate::load::request::{LazyGeneration, Request};
@@ -36,6 +38,8 @@ pub(crate) struct Task {
     source: Source,
     pacing: Pacing,
     buffers: Vec<Buffer>,
+    /// Present with `--in-flight`, in the warm-up and the window.
+    budget: Option<Rc<InflightBudget>>,
     /// Steps that make a buffer full.
     full_steps: usize,
     /// Some operations are two steps.
@@ -49,6 +53,7 @@ pub(crate) struct Task {
 impl Task {
     /// Task number `task` of the client.
     pub(crate) fn new(
+        config: &Config,
         worker: Rc<Worker>,
         links: Rc<WorkerConnections>,
         task: u32,
@@ -63,17 +68,26 @@ impl Task {
             Source::Run { .. } => worker.batch_size - usize::from(pairs),
             Source::ReadBack(_) => worker.batch_size,
         };
-        let draws_late = matches!(source, Source::Run(_)) && worker.draws_late();
+        let is_run = matches!(source, Source::Run(_));
+        let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
+        let budget = config.in_flight.filter(|_| is_run).map(share);
+        let draws_late = is_run && budget.is_none() && worker.draws_late();
         // A cluster's partitions are many, and groups short.
         let needs_room = links.cluster.is_none() && !draws_late;
         let room_steps = if needs_room { full_steps + 1 } else { 0 };
-        let inflight =
-            |destination| InflightWindow::new(destination, links.link_of(destination, task));
+        let inflight = |destination| {
+            InflightWindow::new(
+                destination,
+                links.link_of(destination, task),
+                budget.clone(),
+            )
+        };
         let buffer = |destination| Buffer::new(inflight(destination), room_steps);
         Self {
             source,
             pacing,
             buffers: (0..links.destinations()).map(buffer).collect(),
+            budget,
             full_steps,
             pairs,
             draws_late,
@@ -89,10 +103,14 @@ impl Task {
             let from = Instant::now();
             let filled = self.fill(from);
             let to = Instant::now();
-            self.started(from, to);
+            let operations = self.started(from, to);
+            if let Some(budget) = &self.budget {
+                budget.charge(operations);
+            }
             match filled {
                 FillOutcome::Full(server) => self.send_full(server, to).await,
                 FillOutcome::AllDue => self.idle(to).await,
+                FillOutcome::Limited => self.send_partial(to).await,
                 FillOutcome::Ended => break,
             }
             if self.worker.is_stopping() || self.limit().is_some_and(|limit| to >= limit) {
@@ -142,23 +160,26 @@ impl Task {
                 let mut run = run.borrow_mut();
                 run.enter_window(&worker);
                 let (buffers, full_steps) = (&mut self.buffers[..], self.full_steps);
+                let free = self.budget.as_ref().map_or(usize::MAX, |it| it.free());
                 match &mut self.pacing {
-                    Pacing::Closed => run.fill(&worker, buffers, full_steps),
-                    Pacing::Open(open) => run.fill_due(&worker, buffers, full_steps, (open, now)),
+                    Pacing::Closed => run.fill(&worker, buffers, full_steps, free),
+                    Pacing::Open(open) => {
+                        run.fill_due(&worker, buffers, full_steps, free, (open, now))
+                    }
                 }
             }
         }
     }
 
     /// Accounts for what the buffers have got since the last time: what did not arrive by a schedule was
-    /// generated evenly between two instants.
-    fn started(&mut self, from: Instant, to: Instant) {
+    /// generated evenly between two instants. Returns the number of operations.
+    fn started(&mut self, from: Instant, to: Instant) -> usize {
         if let Pacing::Open(open) = &mut self.pacing {
             let (fresh, ago_nanos) = open.take_fresh(to);
             self.worker.generated(to, fresh.operations, ago_nanos);
             let mut stats = self.worker.stats.borrow_mut();
             stats.arrivals().0.arrived += fresh.of_window;
-            return;
+            return fresh.operations;
         }
         let mut operations = 0;
         for buffer in &mut self.buffers {
@@ -173,6 +194,7 @@ impl Task {
         }
         let ago_nanos = (to - from).as_nanos() * operations as u128 / 2;
         self.worker.generated(to, operations, ago_nanos);
+        operations
     }
 
     /// Sends what has waited long enough and has room, then waits until there is something to do.
@@ -215,16 +237,31 @@ impl Task {
         Some(end + open.linger() + CATCH_UP_TIME)
     }
 
-    /// Waits until a server's window has room; false when that came too late. What arrives in the meantime
+    /// Waits for room in a window or in the budget; false when that came too late. What arrives in the meantime
     /// is asked for when there is room, with the times for which it was intended.
-    async fn room(&self, server: usize) -> bool {
-        let room = self.buffers[server].inflight.room(self.worker.window);
+    async fn in_time(&self, room: impl Future<Output = ()>) -> bool {
         match self.limit() {
             Some(limit) => timeout_at(limit.into(), room).await.is_ok(),
             None => {
                 room.await;
                 true
             }
+        }
+    }
+
+    /// The budget is used up at `now`, so no buffer can grow: sends those whose windows have room, and waits for a request's
+    /// end. The other buffers grow while their servers answer.
+    async fn send_partial(&mut self, now: Instant) {
+        for server in 0..self.buffers.len() {
+            let buffer = &self.buffers[server];
+            if !buffer.steps.is_empty() && buffer.inflight.has_room(self.worker.window) {
+                self.send(server, now).await;
+            }
+        }
+        // A worker that stops has sent nothing to wait for.
+        if let Some(budget) = self.budget.as_ref().filter(|_| !self.worker.is_stopping()) {
+            self.in_time(budget.available()).await;
+            self.room_since = Instant::now();
         }
     }
 
@@ -242,7 +279,8 @@ impl Task {
     /// Sends a buffer, in a closed loop full at `full`, once its server's window has room; a worker that
     /// stops sends nothing.
     async fn send(&mut self, server: usize, full: Instant) {
-        if !self.room(server).await || self.worker.is_stopping() {
+        let room = self.buffers[server].inflight.room(self.worker.window);
+        if !self.in_time(room).await || self.worker.is_stopping() {
             return;
         }
         // Meanwhile those for other servers waited as well.
@@ -273,6 +311,9 @@ impl Task {
         };
         let buffer = &mut self.buffers[server];
         let mut memory = self.worker.spare.borrow_mut().pop().unwrap_or_default();
+        if self.budget.is_some() {
+            memory.charged = buffer.steps.iter().filter(|it| it.is_operation()).count();
+        }
         self.worker
             .group(&mut buffer.steps, &mut buffer.intended, &mut memory);
         buffer.steps.clear();
@@ -293,7 +334,8 @@ impl Task {
     fn ready(&self, open: &Open, server: usize) -> Instant {
         let buffer = &self.buffers[server];
         let last = buffer.intended.last().copied();
-        let last = last.filter(|_| buffer.is_full(&self.worker, self.full_steps));
+        let is_spent = self.budget.as_ref().is_some_and(|it| it.free() == 0);
+        let last = last.filter(|_| is_spent || buffer.is_full(&self.worker, self.full_steps));
         let ready = open.ready(buffer.first().unwrap_or(0), last);
         let operations = buffer.steps.iter().zip(&buffer.intended);
         let operations = operations.filter(|(step, _)| step.is_operation());

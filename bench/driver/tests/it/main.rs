@@ -13,6 +13,7 @@ mod common;
 mod fake_cluster;
 mod faulty_servers;
 mod harness;
+mod in_flight;
 mod incomplete_servers;
 mod proxy;
 mod run;

@@ -265,10 +265,10 @@ impl Request {
 
     /// The request has ended, and makes room for another.
     fn leave(mut self) {
-        let (now, inflight) = (Instant::now(), Rc::clone(&self.inflight));
+        let now = Instant::now();
         self.worker.mark_over(now, false);
+        self.inflight.leave(now, self.memory.charged);
         self.memory.clear();
         self.worker.spare.borrow_mut().push(self.memory);
-        inflight.leave(now);
     }
 }
