@@ -133,7 +133,7 @@ def cores(shell: Shell) -> int:
 
 
 def check_server_port(shell: Shell, address: str, port: int) -> None:
-    if _free_port(shell, address, [port]) is None:
+    if free_port(shell, address, [port]) is None:
         raise LaunchError(
             f"{shell.node.label}: something listens on {address}, port {port} already; stop it, or "
             "choose another port with --server-args '-port P'"
@@ -142,13 +142,14 @@ def check_server_port(shell: Shell, address: str, port: int) -> None:
 
 def barrier_port(shell: Shell, address: str) -> int:
     """A free port on client 0's node, for the clients' barrier."""
-    port = _free_port(shell, address, random.sample(BARRIER_PORTS, BARRIER_PORTS_TRIED))
+    port = free_port(shell, address, random.sample(BARRIER_PORTS, BARRIER_PORTS_TRIED))
     if port is None:
         raise LaunchError(f"{shell.node.label}: found no free port for the clients' barrier")
     return port
 
 
-def _free_port(shell: Shell, address: str, ports: list[int]) -> int | None:
+def free_port(shell: Shell, address: str, ports: list[int]) -> int | None:
+    """The first of the ports that nothing listens on at a node's address."""
     said = scripts.answers(shell.run(scripts.free_port(address, ports)).decode(errors="replace"))
     return int(said["port"]) if "port" in said else None
 

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import signal
 import threading
 
 from bench.launcher import events
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.events import Event
-from bench.launcher.study import servers
 from bench.launcher.study.servers import Server
 
-SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "pause": signal.SIGSTOP}
+SIGNALS = {"kill": "KILL", "stop": "TERM", "pause": "STOP"}
 
 
 def parse_event(text: str) -> list[Event]:
@@ -31,7 +29,8 @@ class Faults:
         self._left = len(planned)
 
     def begin(self) -> None:
-        for timer in self._timers:
+        # An event that is due at once may add a timer of its own.
+        for timer in list(self._timers):
             timer.start()
 
     def _act(self, event: Event) -> None:
@@ -39,10 +38,11 @@ class Faults:
         leader = self._server.leader()
         found = [port for port in members if (port == leader) == (target == "leader")]
         member = members[list(members)[int(target)] if target.isdigit() else found[0]]
-        servers.end(member, SIGNALS[event.action])
+        member.signal(SIGNALS[event.action])
         self._left -= 1
         if event.secs:
-            threading.Timer(event.secs, servers.end, (member, signal.SIGCONT)).start()
+            self._timers.append(resume := threading.Timer(event.secs, member.signal, ("CONT",)))
+            resume.start()
 
     def finish(self) -> None:
         """Raises a LaunchError if an event found no member, or came too late."""

@@ -40,7 +40,7 @@ def measure(programs: Path, servers: int, replicas: int, *founding: str) -> str:
         joined = [_start(running, programs, ["--join", f"127.0.0.1:{first[1]}"]) for _ in range(servers - 1)]
         pids, ports = zip(first, *joined)
         started = time.monotonic()
-        members = BatchkvMembers(list(ports), [], programs)
+        members = BatchkvMembers(dict.fromkeys(ports, "127.0.0.1"), {}, programs)
         while not members.are_complete(replicas):
             if time.monotonic() - started > SPREAD_SECS:
                 raise LaunchError(f"the partitions were not spread evenly within {SPREAD_SECS} s")

@@ -13,11 +13,13 @@ from typing import Protocol
 
 from bench.launcher.cluster import missing, uneven
 from bench.launcher.events import find_target
-from bench.launcher.plan import ADMIN_BINARY
+from bench.launcher.plan import ADMIN_BINARY, endpoint
+
+Addresses = dict[int, str]  # by port, which no two members share
 
 
 class Members(Protocol):
-    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None: ...
+    def __init__(self, ports: Addresses, sentinels: Addresses, programs: Path) -> None: ...
 
     def leader(self) -> int | None:
         """The port of the member that leads."""
@@ -29,13 +31,13 @@ class Members(Protocol):
 class RedisMembers(Members):
     """Servers with the protocol of Redis, and the sentinels that watch them, if there are any."""
 
-    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None:
+    def __init__(self, ports: Addresses, sentinels: Addresses, programs: Path) -> None:
         self._ports, self._sentinels = ports, sentinels
 
     def leader(self) -> int | None:
-        for port in self._ports:
+        for port, address in self._ports.items():
             with suppress(OSError, ValueError):
-                if "role:master" in redis_reply(port, "INFO replication"):
+                if "role:master" in redis_reply(address, port, "INFO replication"):
                     return port
         return None
 
@@ -44,19 +46,21 @@ class RedisMembers(Members):
         watched = f"slaves={followers},sentinels={len(self._sentinels)}"
         return (
             leader is not None
-            and redis_reply(leader, f"WAIT {followers} 100") == f":{followers}"
-            and all(watched in redis_reply(sentinel, "INFO sentinel") for sentinel in self._sentinels)
+            and redis_reply(self._ports[leader], leader, f"WAIT {followers} 100") == f":{followers}"
+            and all(watched in redis_reply(address, port, "INFO sentinel") for port, address in self._sentinels.items())
         )
 
 
 class EtcdMembers(Members):
-    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None:
+    def __init__(self, ports: Addresses, sentinels: Addresses, programs: Path) -> None:
         self._ports = ports
 
     def leader(self) -> int | None:
-        for port in self._ports:
-            request = urllib.request.Request(f"http://127.0.0.1:{port}/v3/maintenance/status", b"{}")
-            with suppress(OSError, ValueError), urllib.request.urlopen(request, timeout=1) as answer:
+        # A proxy of the environment does not reach data addresses.
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        for port, address in self._ports.items():
+            request = urllib.request.Request(f"http://{endpoint(address, port)}/v3/maintenance/status", b"{}")
+            with suppress(OSError, ValueError), direct.open(request, timeout=1) as answer:
                 status = json.load(answer)
                 if status.get("leader") == status["header"]["member_id"]:
                     return port
@@ -67,9 +71,9 @@ class EtcdMembers(Members):
 
 
 class BatchkvMembers(Members):
-    def __init__(self, ports: list[int], sentinels: list[int], programs: Path) -> None:
-        self._ports = ports
-        self._hosts = tuple(f"127.0.0.1:{port}" for port in ports)
+    def __init__(self, ports: Addresses, sentinels: Addresses, programs: Path) -> None:
+        self._ports = list(ports)
+        self._hosts = tuple(endpoint(address, port) for port, address in ports.items())
         self._ask = [str(programs / ADMIN_BINARY), "--hosts", ",".join(self._hosts), "status", "--json"]
 
     def _status(self) -> dict:
@@ -89,9 +93,9 @@ class BatchkvMembers(Members):
         return not missing(status, len(self._ports), replicas or len(self._ports)) and not uneven(status)
 
 
-def redis_reply(port: int, command: str) -> str:
+def redis_reply(address: str, port: int, command: str) -> str:
     """A Redis server's reply to a command: its text, or its only line."""
-    with socket.create_connection(("127.0.0.1", port), 1) as connection, connection.makefile("rb") as replies:
+    with socket.create_connection((address, port), 1) as connection, connection.makefile("rb") as replies:
         connection.sendall(f"{command}\r\n".encode())
         head = replies.readline().decode().strip()
         return replies.read(int(head[1:])).decode() if head.startswith("$") else head

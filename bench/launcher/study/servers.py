@@ -1,116 +1,57 @@
-"""The stores that `stores` starts on this machine, each as its documents recommend for speed. All keep their data in memory."""
+"""Starts a store of the catalog on its machines, and ends it. All stores keep their files in memory."""
 
 from __future__ import annotations
 
 import os
+import secrets
 import shlex
 import shutil
-import signal
-import socket
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+from bench.launcher import preflight, scripts
 from bench.launcher.errors import LaunchError
-from bench.launcher.preflight import local_ports
+from bench.launcher.nodes import Node
+from bench.launcher.plan import Program, endpoint
 from bench.launcher.study.members import BatchkvMembers, EtcdMembers, Members, RedisMembers
+from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, SENTINEL, STORES, Form, Store
+from bench.launcher.study.store_nodes import Machine, Machines, prepared
+from bench.launcher.supervisor import Supervisor
 
 START_SECS = 30
-# The silence after which sentinels act, in their tutorial.
-DOWN_AFTER_MILLIS = 5000
+MEMBERS: dict[str, type[Members]] = {"batchkv-server": BatchkvMembers, "etcd": EtcdMembers}
+# Precedes a program. $0 is the member's directory, which lists the ids of its processes.
+WRAPPER = ("bash", "-c", 'mkdir -p "$0/data" && echo $$ >>"$0/pids" && exec "$@"')
+# Prints the node's uptime and its processes' ticks, waits $1 seconds, and prints them again.
+CPU_SCRIPT = """\
+show() { cut -d' ' -f1 /proc/uptime; sed 's/.*) //' $(sed 's|.*|/proc/&/stat|' "$0/pids") | awk '{ n += $12 + $13 } END { print n }'; }
+show; sleep "$1"; show"""
 
 
 @dataclass(frozen=True)
-class Store:
-    """How a store is started, and how the client reaches it.
+class Member:
+    """One server of a store that runs."""
 
-    The texts have {port} and {peer}, the ports of a member, {first}, the port of the first one, {hosts} and {peers}, the addresses
-    of all, {urls}, the names and peer URLs of all, and {name}, {dir}, {cores} and {threads}.
-    """
+    machine: Machine
+    directory: str
+    command: tuple[str, ...]
+    supervisor: Supervisor
 
-    program: str
-    flags: str
-    # Of batchkv-client; the leader is the first of all members.
-    client: str
-    why: str
-    members: int = 1
-    # Further flags of all members after the first.
-    follower: str = ""
-    has_sentinels: bool = False
+    def signal(self, name: str) -> None:
+        self.supervisor.signal(self.machine.site.node, name)
 
+    def kill(self) -> None:
+        self.signal("KILL")
 
-REDIS = "--bind 127.0.0.1 --port {port} --dir {dir} --save '' --appendonly no --io-threads {threads}"
-REDIS_CLIENT = "--target redis://127.0.0.1:{port}"
-NO_FILES = "writes no files; I/O threads as redis.conf advises: none below four cores"
-# https://redis.io/docs/latest/operate/oss_and_stack/management/replication/ and .../sentinel/
-REPLICATED = REDIS + " --repl-diskless-sync-delay 0 --min-replicas-to-write 1 --min-replicas-max-lag 10"
-FOLLOWER = "--replicaof 127.0.0.1 {first}"
-SENTINEL = """\
-port {peer}
-bind 127.0.0.1
-dir {dir}
-sentinel monitor batchkv 127.0.0.1 {first} 2
-sentinel down-after-milliseconds batchkv {down_after_millis}
-sentinel failover-timeout batchkv 60000
-sentinel parallel-syncs batchkv 1
-"""
-CONFIRMED = "a batch with writes is answered when a replica has it (WAIT 1)"
-UNCONFIRMED = "a write is answered before a replica has it"
-KVROCKS = "--bind 127.0.0.1 --port {port} --dir {dir} --workers {cores}"
-KVROCKS_WHY = "a worker for each core; its files are in memory, too"
-CLUSTER = "--cluster --bootstrap --replicas 3 --join {hosts}"
-ETCD = (
-    "--name {name} --data-dir {dir} --max-txn-ops 8192 --max-request-bytes 16777216 "
-    "--listen-client-urls http://127.0.0.1:{port} --advertise-client-urls http://127.0.0.1:{port} "
-    "--listen-peer-urls http://127.0.0.1:{peer} --initial-advertise-peer-urls http://127.0.0.1:{peer} "
-    "--initial-cluster {urls}"
-)
-ETCD_CLIENT = "--target etcd://{hosts} --target-options txn-ops=8192 --tasks 8"
-ETCD_WHY = "a transaction for each frame of the client, and limits that allow it; eight batches in flight, since more only add latency"
-STORES = {
-    "batchkv": Store("batchkv-server", "--listen 127.0.0.1:{port}", "--hosts 127.0.0.1:{port}", "the defaults"),
-    "batchkv-resp": Store(
-        "batchkv-server", "--listen 127.0.0.1:{peer} --resp-listen 127.0.0.1:{port}", REDIS_CLIENT,
-        "the same server, over the Redis protocol",
-    ),
-    "redis": Store("redis-server", REDIS, REDIS_CLIENT, NO_FILES),
-    "valkey": Store("valkey-server", REDIS, REDIS_CLIENT, NO_FILES),
-    "kvrocks": Store("kvrocks", KVROCKS, REDIS_CLIENT, KVROCKS_WHY),
-    "memcached": Store(
-        "memcached", "-l 127.0.0.1 -p {port} -m 4096 -t {cores} -R 1000 -u nobody", "--target memcached://127.0.0.1:{port}",
-        "-R: by default it yields a pipeline after 20 commands; -m: room for all records",
-    ),
-    "etcd": Store("etcd", ETCD, ETCD_CLIENT, ETCD_WHY),
-    "batchkv-replicated": Store(
-        "batchkv-server", "--listen 127.0.0.1:{port} " + CLUSTER, "--hosts {hosts}",
-        "three replicas; a write is answered when two of them have it", 3,
-    ),
-    "batchkv-resp-replicated": Store(
-        "batchkv-server", "--listen 127.0.0.1:{port} --resp-listen 127.0.0.1:{peer} " + CLUSTER, "--target redis://{peers}",
-        "the same cluster, over the Redis protocol at one member", 3,
-    ),
-    **{
-        f"{name}-replicated{kind}": Store(
-            f"{name}-server", REPLICATED, f"--target redis://{{peers}}{options}", f"two replicas and three sentinels; {why}", 3,
-            FOLLOWER, has_sentinels=True,
-        )
-        for name in ("redis", "valkey")
-        for kind, options, why in (
-            ("", " --target-options wait=1", CONFIRMED),
-            ("-async", "", UNCONFIRMED),
-        )
-    },
-    "kvrocks-replicated": Store(
-        "kvrocks", KVROCKS, REDIS_CLIENT, f"two replicas; {UNCONFIRMED}, since its WAIT may hang under load; {KVROCKS_WHY}", 3,
-        "--slaveof '127.0.0.1 {first}'",
-    ),
-    "etcd-replicated": Store("etcd", ETCD, ETCD_CLIENT, f"three members; {ETCD_WHY}", 3),
-}  # fmt: skip
-MEMBERS: dict[str, type[Members]] = {"batchkv-server": BatchkvMembers, "etcd": EtcdMembers}
+    def busy_cores(self, secs: float) -> float:
+        """Waits, and returns the CPU time per second that the server and its sentinel have used meanwhile."""
+        said = self.machine.ask(CPU_SCRIPT, self.directory, str(secs), timeout_secs=int(secs) + 30)
+        begin, ticks_before, end, ticks = map(float, said.split())
+        return (ticks - ticks_before) / os.sysconf("SC_CLK_TCK") / (end - begin)
 
 
 @dataclass(frozen=True)
@@ -118,106 +59,132 @@ class Server:
     """A store that runs."""
 
     words: list[str]  # flags of batchkv-client
-    members: dict[int, subprocess.Popen[bytes]]  # by port
+    members: dict[int, Member]  # by port
     leader: Callable[[], int | None]  # its port
 
 
-def installed(name: str) -> bool:
-    return STORES[name].program == "batchkv-server" or shutil.which(STORES[name].program) is not None
-
-
-def described(name: str) -> tuple[str, str]:
-    """The command line of a store, and the client's flags, with words in capitals for ports, addresses and files."""
-    store, names = STORES[name], ("port", "peer", "hosts", "peers", "urls", "name", "dir")
-    values = _common([0], [0]) | {word: word.upper() for word in names}
-    return f"{store.program} {store.flags}".format(**values), store.client.format(**values)
+def installed(name: str, machines: Machines | None = None) -> bool:
+    """Whether a store's program is on the machines of its members; by default on this one."""
+    store = STORES[name]
+    if machines is None:
+        return store.is_batchkv or shutil.which(store.program) is not None
+    return store.is_batchkv or all(machine.has(store.program) for machine in machines.members[: store.members])
 
 
 @contextmanager
-def running(name: str, programs: Path, down_after_millis: int = DOWN_AFTER_MILLIS) -> Iterator[Server]:
-    """Starts a store, and ends it after the block."""
+def running(name: str, programs: Path) -> Iterator[Server]:
+    """Starts a store on this machine, in the form that its documents advise, and ends it after the block."""
     store = STORES[name]
-    path = str(programs / store.program if store.program == "batchkv-server" else store.program)
-    free = local_ports(2 * store.members)
-    ports, peers = free[: store.members], free[store.members :]
-    kind: type[Members] = MEMBERS.get(store.program, RedisMembers)
-    members = kind(ports, peers if store.has_sentinels else [], programs)
-    common = _common(ports, peers) | {"down_after_millis": down_after_millis}
-    # In memory, as the other stores' data.
-    with tempfile.TemporaryDirectory(prefix="batchkv-store-", dir="/dev/shm") as directory, Processes(directory) as started:
-        for port, peer in zip(ports, peers):
-            files = Path(directory) / str(port)
-            files.mkdir()
-            values = common | {"port": port, "peer": peer, "name": f"m{peer}", "dir": files}
-            flags = f"{store.flags} {store.follower if started else ''}".format(**values)
-            started.start(port, [path, *shlex.split(flags)])
+    threads = next(iter(store.thread_counts(len(os.sched_getaffinity(0)))), None)
+    with (
+        tempfile.TemporaryDirectory(prefix="batchkv-store-") as logs,
+        prepared(programs, store.members) as machines,
+        started(store, Form(threads), machines, Path(logs)) as server,
+    ):
+        yield server
+
+
+@contextmanager
+def started(store: Store, form: Form, machines: Machines, logs: Path, down_after_millis: int = DOWN_AFTER_MILLIS) -> Iterator[Server]:
+    """Starts a store with its logs in a directory, and ends it after the block."""
+    places = _places(machines.members[: store.members], form)
+    common = _common(places) | {"down_after_millis": down_after_millis}
+    supervisor, members, nodes = Supervisor(logs), dict[int, Member](), list[Node]()
+    with ExitStack() as undone:
+        for place in places:
+            undone.callback(place.machine.shell.run, scripts.remove_scratch(place.directory))
+        undone.callback(_end, supervisor, nodes)
+        for place in places:
+            shell, site, values = place.machine.shell, place.machine.site, common | place.values
+            config = SENTINEL.format(**values).encode()
+            shell.run(scripts.make_secrets(place.directory, [("sentinel.conf", len(config))]), config)
+            program = site.binary if store.is_batchkv else store.program
+            flags = f"{store.flags} {store.follower if members else ''}".format(**values)
+            commands = {site.node: (program, *shlex.split(flags))}
             if store.has_sentinels:
-                file = Path(directory) / f"{peer}.conf"
-                file.write_text(SENTINEL.format(**values))
-                started.start(peer, [path, str(file), "--sentinel"])
-        started.wait(lambda: all(map(_listens, ports)))
+                commands[replace(site.node, role="sentinel")] = (program, f"{place.directory}/sentinel.conf", "--sentinel")
+            for node, command in commands.items():
+                supervisor.start(shell, Program(node, place.directory, (*WRAPPER, place.directory, *command)))
+                nodes.append(node)
+            members[place.port] = Member(place.machine, place.directory, commands[site.node], supervisor)
+        group = _group(store, places, machines.programs)
+        _wait(supervisor, nodes, lambda: all(place.is_open() for place in places))
         if store.members > 1 or store.program == "etcd":
-            started.wait(members.are_complete)
-        leader = members.leader() if store.members > 1 else ports[0]
-        ordered = sorted(ports, key=lambda port: port != leader)
-        client = store.client.format(port=ordered[0], **_common(ordered, peers))
-        yield Server(client.split(), {port: started[port] for port in ports}, members.leader)
+            _wait(supervisor, nodes, group.are_complete)
+        leader = group.leader() if store.members > 1 else places[0].port
+        yield Server(_client_words(store, form, sorted(places, key=lambda place: place.port != leader)), members, group.leader)
 
 
-class Processes(dict[int, "subprocess.Popen[bytes]"]):
-    """Processes by their ports, which end with the block."""
+@dataclass(frozen=True)
+class _Place:
+    """The ports and files of a member."""
 
-    def __init__(self, directory: str) -> None:
-        super().__init__()
-        self._log = Path(directory) / "log"
+    machine: Machine
+    port: int
+    peer: int
+    directory: str
+    threads: int | None
 
-    def start(self, port: int, command: list[str]) -> None:
-        with self._log.open("ab") as output:
-            # A session of its own ends with the processes that it forks.
-            self[port] = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
-            )
+    @property
+    def values(self) -> dict[str, object]:
+        address = self.machine.site.address
+        hosts = {"host": endpoint(address, self.port), "peer_host": endpoint(address, self.peer)}
+        files = {"name": f"m{self.peer}", "dir": f"{self.directory}/data"}
+        return {"address": address, "port": self.port, "peer": self.peer, "threads": self.threads, **hosts, **files}
 
-    def wait(self, is_so: Callable[[], bool]) -> None:
-        """Returns when a condition holds; raises a LaunchError if it does not come true, or if a process ends."""
-        deadline = time.monotonic() + START_SECS
-        while time.monotonic() < deadline and all(process.poll() is None for process in self.values()):
-            with suppress(OSError, ValueError, LaunchError):
-                if is_so():
-                    return
-            time.sleep(0.05)
-        command, said = next(iter(self.values())).args, self._log.read_text(errors="replace")
-        raise LaunchError(f"{command!r} does not start:\n{said[-1000:]}")
-
-    def __enter__(self) -> Processes:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for process in self.values():
-            end(process, signal.SIGKILL)
-            process.wait()
+    def is_open(self) -> bool:
+        return preflight.free_port(self.machine.shell, self.machine.site.address, [self.port]) is None
 
 
-def _common(ports: list[int], peers: list[int]) -> dict[str, object]:
+def _places(machines: list[Machine], form: Form) -> list[_Place]:
+    places = []
+    for machine in machines:
+        port, peer = preflight.local_ports(2)
+        while any(preflight.free_port(machine.shell, machine.site.address, [each]) is None for each in (port, peer)):
+            port, peer = preflight.local_ports(2)
+        places.append(_Place(machine, port, peer, f"/dev/shm/batchkv-store-{secrets.token_hex(8)}", form.threads))
+    return places
+
+
+def _common(places: list[_Place]) -> dict[str, object]:
     """The values in the flags of all members."""
-    cores = len(os.sched_getaffinity(0))
-    hosts, others = (",".join(f"127.0.0.1:{port}" for port in listed) for listed in (ports, peers))
-    return {
-        "first": ports[0],
-        "hosts": hosts,
-        "peers": others,
-        "urls": ",".join(f"m{peer}=http://127.0.0.1:{peer}" for peer in peers),
-        "cores": cores,
-        "threads": cores // 2 if cores >= 4 else 1,
-    }
+
+    def listed(text: str) -> str:
+        return ",".join(text.format(**place.values) for place in places)
+
+    first = "{address} {port}".format(**places[0].values)
+    return {"first": first, "hosts": listed("{host}"), "peers": listed("{peer_host}"), "urls": listed("{name}=http://{peer_host}")}
 
 
-def end(process: subprocess.Popen[bytes], number: signal.Signals) -> None:
-    """Sends a signal to a member and to the processes that it has forked."""
-    with suppress(ProcessLookupError):
-        os.killpg(process.pid, number)
+def _group(store: Store, places: list[_Place], programs: Path) -> Members:
+    servers = {place.port: place.machine.site.address for place in places}
+    sentinels = {place.peer: place.machine.site.address for place in places if store.has_sentinels}
+    return MEMBERS.get(store.program, RedisMembers)(servers, sentinels, programs)
 
 
-def _listens(port: int) -> bool:
-    socket.create_connection(("127.0.0.1", port), 1).close()
-    return True
+def _client_words(store: Store, form: Form, places: list[_Place]) -> list[str]:
+    options = ",".join([*store.options, *["multi"] * form.has_multi])
+    flags = {"--target-options": options, "--connections": form.connections, "--tasks": form.tasks}
+    words = store.client.format(**_common(places) | places[0].values).split()
+    return words + [word for flag, value in flags.items() if value for word in (flag, str(value))]
+
+
+def _wait(supervisor: Supervisor, nodes: list[Node], is_so: Callable[[], bool]) -> None:
+    """Returns when a condition holds; raises a LaunchError if it does not come true, or if a process ends."""
+    deadline = time.monotonic() + START_SECS
+    while time.monotonic() < deadline:
+        if ended := [node for node in nodes if not supervisor.runs(node)]:
+            raise supervisor.failure(ended[0], "ended before it was ready")
+        with suppress(OSError, ValueError, LaunchError):
+            if is_so():
+                return
+        time.sleep(0.05)
+    raise supervisor.failure(nodes[0], f"was not ready within {START_SECS} s, or this machine cannot reach its data address")
+
+
+def _end(supervisor: Supervisor, nodes: list[Node]) -> None:
+    """Kills the processes: their data is not needed, and a replicated store may take long to stop in order."""
+    for node in nodes:
+        with suppress(LaunchError):
+            supervisor.signal(node, "KILL")
+    supervisor.stop(nodes)
