@@ -11,6 +11,7 @@ Start reading at `report`, then from top to bottom:
     plot           reads and draws a run's files        page           the parts of a page
     deployment     a run's nodes and testbed            run_page       a run's page
     record         the steps to the course record       study_page     a study's page
+    turns          the page of compare and of knee
 
 A new figure of a study is one function in `study_figures`.
 """

@@ -33,10 +33,10 @@ def sentences(data: Study) -> list[str]:
     timed = [point for point in data.points if point.median("longest_pause_secs") is not None]
     if not timed:
         return ["No run has measured a fault yet."]
-    said = [f"Effect on clients of `{_fault(timed[0])}`: {_cost(timed[0])}."]
+    said = [f"Effect on clients of “{_fault(timed[0])}”: {_cost(timed[0])}."]
     worst = max(timed, key=lambda point: point.known("longest_pause_secs"))
     if worst is not timed[0]:
-        said.append(f"The longest pause of all came with `{_fault(worst)}`: {_cost(worst)}.")
+        said.append(f"The longest pause of all came with “{_fault(worst)}”: {_cost(worst)}.")
     failed, unknown, lost = (_total(data, *path) for path in (("errors",), ("unknown_ops",), ("audit", "lost")))
     return [
         *said,

@@ -6,11 +6,13 @@ A page loads nothing: it contains its style, script and figures.
 from __future__ import annotations
 
 import base64
+import re
 from dataclasses import dataclass, field, replace
 from itertools import compress
 from pathlib import Path
 
 import jinja2
+from markupsafe import Markup, escape
 
 from plots.style import themed
 
@@ -112,6 +114,11 @@ def image(directory: Path, name: str, title: str, caption: str) -> Image:
     return Image(name, title, caption, source)
 
 
+def _with_code(text: str) -> Markup:
+    """The escaped text, with the words between backticks as code."""
+    return Markup(re.sub(r"`([^`]+)`", r"<code>\1</code>", str(escape(text))))
+
+
 def write(page: Page, path: Path) -> None:
     environment = jinja2.Environment(
         loader=jinja2.FileSystemLoader(TEMPLATES),
@@ -120,5 +127,6 @@ def write(page: Page, path: Path) -> None:
         trim_blocks=True,
         lstrip_blocks=True,
     )
+    environment.filters["code"] = _with_code
     text = environment.get_template("report.html").render(page=page)
     path.write_text(text, encoding="utf-8")

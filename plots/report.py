@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 try:
-    from plots import page, run_page, stores, study, study_page
+    from plots import page, run_page, stores, study, study_page, turns
 except ModuleNotFoundError as error:
     sys.exit(
         f"plots.report: the Python package {error.name} is missing. run-cluster.sh sets it up; by "
@@ -34,6 +34,8 @@ def make(directory: Path) -> int:
     ceilings = newest_ceilings(directory)
     if (directory / "stores.json").exists():
         made, problems = stores.make(directory), 0
+    elif (directory / turns.FILE).exists():
+        made, problems = turns.make(directory), 0
     elif (directory / "study.json").exists():
         made, problems = study_page.make(directory, ceilings), 0
     else:

@@ -204,7 +204,7 @@ def value_text(value: object) -> str:
     if isinstance(value, float):
         return f"{value:g}"
     shares = re.findall(r"(\w+)=([\d.]+)", str(value))  # a mix: read=0.95,update=0.05
-    if not shares:
+    if not re.fullmatch(r"\w+=\d*\.?\d+(,\w+=\d*\.?\d+)*", str(value)):
         return str(value)
     numbers = "/".join(f"{float(share) * 100:g}" for _, share in shares)
     return f"{numbers} {'/'.join(kind for kind, _ in shares)}"

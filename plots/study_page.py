@@ -19,6 +19,7 @@ from plots.style import ms_text, ops_text
 METRICS: tuple[tuple[str, Column, Callable[[float], str]], ...] = (
     ("throughput", Column("throughput", "ops/s", "number"), ops_text),
     ("scaled_throughput", Column("scaled", "ops/s", "number"), ops_text),
+    ("in_progress_mean", Column("in flight", "ops", "number"), lambda ops: f"{ops:,.0f}"),
     ("latency_mean_us", Column("mean", "ms", "number"), lambda us: ms_text(us / 1e3)),
     ("latency_p50_us", Column("p50", "ms", "number"), lambda us: ms_text(us / 1e3)),
     ("latency_p95_us", Column("p95", "ms", "number"), lambda us: ms_text(us / 1e3)),
@@ -206,7 +207,7 @@ def _tables(data: Study) -> list[Table]:
     # Each step to the record is a grid of one point.
     grids = [("", data.points)] if data.kind == record.KIND else data.grids
     return [
-        *map(_printed_table, data.tables),
+        *map(printed_table, data.tables),
         *(_faults_table(name, points) for name, points in grids),
         *(_scaling_table(name, rows) for name, rows in scaled if rows),
         *(_points_table(name, points) for name, points in grids),
@@ -215,7 +216,7 @@ def _tables(data: Study) -> list[Table]:
     ]
 
 
-def _printed_table(table: dict[str, Any]) -> Table:
+def printed_table(table: dict[str, Any], key: str = "") -> Table:
     """A table that the study printed. A cell that begins with a number is sorted by it."""
 
     def cell(text: str) -> Cell:
@@ -225,7 +226,7 @@ def _printed_table(table: dict[str, Any]) -> Table:
     rows = [list(map(cell, row)) for row in table["rows"]]
     kinds = ["number" if any(each.kind == "number" for each in column) else "text" for column in zip(*rows)]
     columns = [Column(name, "", kind) for name, kind in zip(table["columns"], kinds)]
-    return Table(study_figures.file_name("table", table["title"]), table["title"], table["note"], columns, rows)
+    return Table(key or study_figures.file_name("table", table["title"]), table["title"], table["note"], columns, rows)
 
 
 def _key(title: str, part: str) -> str:
@@ -261,7 +262,7 @@ def _faults_table(part: str, points: list[Point]) -> Table:
     """The cost of servers' faults for the clients; without rows if there were no faults."""
     points = [point for point in points if "event" in point.values]
     axes = [axis for axis in _axes(points) if axis == "event" or axis in study.swept(points)]
-    known = [metric for metric in METRICS if metric[0] in OF_FAULTS]
+    known = [metric for metric in METRICS if metric[0] in (*OF_FAULTS, "in_progress_mean")]
 
     def row(point: Point) -> list[Cell]:
         medians = [(point.median(name), write) for name, _, write in known]
@@ -328,6 +329,7 @@ def _scaling_table(part: str, rows: list[findings.Scaled]) -> Table:
         columns=[
             *_axis_columns(axes, points),
             Column("throughput", "ops/s", "number"),
+            Column("in flight", "ops", "number"),
             Column("speedup", "", "number"),
             Column("ideal", "ops/s", "number"),
             Column("of ideal", "%", "number"),
@@ -346,12 +348,17 @@ def _scaled_cells(axes: list[str], row: findings.Scaled) -> list[Cell]:
         page.number(
             ops_text(throughput.median), throughput.median, _interval_text(throughput, ops_text)
         ),
+        _in_flight_cell(row.point.median("in_progress_mean")),
         page.number(f"{row.speedup:.2f}", row.speedup),
         page.number(ops_text(row.ideal), row.ideal),
         page.number(f"{reached * 100:.0f}", reached),
         page.number(f"{(share or 0) * 100:.1f}", share),
         page.number(ops_text(row.ceiling or 0), row.ceiling),
     ]
+
+
+def _in_flight_cell(operations: float | None) -> Cell:
+    return page.number(f"{operations or 0:,.0f}", operations)
 
 
 def _point_cell(values: dict[str, object]) -> Cell:
@@ -371,6 +378,7 @@ def _use_table(data: Study) -> Table:
                 [
                     Cell(point.name, point.name),
                     page.number(ops_text(run.summary["ops_per_sec"]), run.summary["ops_per_sec"]),
+                    _in_flight_cell(run.summary.get("in_progress_mean")),
                     page.number(f"{use.sent * 8 / 1e9:.3g}", use.sent),
                     page.number(f"{use.received * 8 / 1e9:.3g}", use.received),
                     page.number(f"{use.bytes_per_op:.1f}", use.bytes_per_op),
@@ -385,6 +393,7 @@ def _use_table(data: Study) -> Table:
         columns=[
             Column("point"),
             Column("throughput", "ops/s", "number"),
+            Column("in flight", "ops", "number"),
             Column("to servers", "Gbit/s", "number"),
             Column("from servers", "Gbit/s", "number"),
             Column("network", "bytes/op", "number"),
@@ -410,6 +419,7 @@ def _runs_table(data: Study) -> Table:
             page.number(str(run.repetition + 1), run.repetition),
             page.verdict(run.verdict),
             page.number(ops_text(ops or 0), ops),
+            _in_flight_cell(run.summary.get("in_progress_mean")),
             _reasons_cell(run),
             page.number(f"{run.elapsed_secs:.1f}", run.elapsed_secs),
             Cell(run.started_at[5:19].replace("T", " "), run.started_at, "word"),
@@ -427,6 +437,7 @@ def _runs_table(data: Study) -> Table:
             Column("run", "of its point", "number"),
             Column("verdict"),
             Column("throughput", "ops/s", "number"),
+            Column("in flight", "ops", "number"),
             Column("reasons"),
             Column("took", "s", "number"),
             Column("started", "UTC"),

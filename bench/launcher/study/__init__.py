@@ -5,6 +5,10 @@
     presets     pure: the grids and defaults of the named studies
     plan        pure: a study's definition -> its runs, their order and their commands
     runner      executes the runs, one after the other, in this process
+    description pure: a run's summary -> its settings; compares them with its label and with other runs
+    labels      pure: applies that to the runs of a study
+    programs    the identity of the programs that ran
+    passwords   pure: hides the passwords of URLs
     outcome     the files of a run -> its verdict
     metrics     pure: a run's summary -> its figures
     intervals   pure: the figures of several runs -> a median and its interval
@@ -18,6 +22,7 @@ Other commands measure a few programs, mostly in turns, instead of a grid:
 
     measurement one run of batchkv's client or of run-cluster.sh -> its summary; runs in turns
     compare     two commits, settings or stores; comparison has the statistics
+    turns_page  the directory and the page of compare and of knee
     stores      all stores that are installed; servers has their flags, members finds leaders, faults kills and pauses them
     knee        the highest rate that keeps a percentile of the latency below a limit
     replication_cost  batchkv with and without replicas, and replicated Redis and etcd

@@ -6,24 +6,68 @@ A and B are each one of these, in one quoted text:
   main~3, v1.0, 3f2a1c  a commit, which is built in a directory of its own, with flags of its run-cluster.sh after it
 
 Words after -- are flags of each run: those of batchkv-client, and of run-cluster.sh if no side is a store.
+
+Exit codes: 0 done, and no threshold is exceeded; 1 B is certainly worse than a threshold allows, or a run failed; 2 wrong usage, or
+the sides do not differ as labelled; 3 the runs vary too much to decide whether a threshold is exceeded.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import shlex
 import subprocess
 from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import cache, partial
 from pathlib import Path
+from statistics import median
 
 from bench.launcher import tools
 from bench.launcher.errors import LaunchError, UsageError
-from bench.launcher.study import measurement
-from bench.launcher.study.comparison import ORDER, ROUNDS_MIN, compared
+from bench.launcher.study import description, measurement, turns_page
+from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate
+from bench.launcher.study.description import Labelled, Mislabelled
+from bench.launcher.study.measurement import Summary
+from bench.launcher.study.passwords import hidden
 from bench.launcher.terminal import say
 
-# Runs a side with these flags, and returns the summary; the path is for the run's files.
-Side = Callable[[list[str], Path], measurement.Summary]
+# As many as a summary has.
+COMMIT_DIGITS = 12
+PERCENTILES = ("p50", "p99")
+# Percentiles vary more than throughput does, so their default threshold is wider.
+LATENCY_ALLOWED = 0.25
+# The settings that ask for a load, and those that multiply it.
+LOAD = {"tasks", "batch-size", "window", "in-flight", "clients"}
+MULTIPLIERS = {"servers", "partitions", "replicas", "server store"}
+# Operations in flight that differ by more than this factor are unequal.
+LOAD_RATIO_MAX = 1.25
+GATE_TEXTS = {
+    PASSED: "gate: passed",
+    REGRESSED: "gate: failed, B is worse than a threshold allows",
+    UNDECIDED: "gate: undecided, an interval includes its threshold; use more --rounds or longer runs",
+}
+
+
+@dataclass(frozen=True)
+class Side:
+    """A or B."""
+
+    words: list[str]
+    start: Callable[[list[str], Path], Summary]  # with all flags, and the directory for the run's files
+    commit: str = ""
+    bound: tuple[str, ...] = ()  # the flag that makes the load equal
+
+    @property
+    def label(self) -> description.Settings:
+        commits = dict.fromkeys(("commit", "server commit"), self.commit) if self.commit else {}
+        return description.label_of(self.words) | commits
+
+    def run(self, common: list[str], seed: int, files: Path) -> Summary:
+        defaults = description.label_of([*measurement.SHORT, "--seed", str(seed)])
+        typed = description.label_of([*self.words, *common])
+        left_open = [f"--{name}={value}" for name, value in defaults.items() if name not in typed]
+        return self.start([*self.words, *common, *left_open, *self.bound], files)
 
 
 def share(text: str) -> float:
@@ -42,18 +86,20 @@ def rounds(text: str) -> int:
 
 def side(text: str, programs: Callable[[], Path], studies: Path) -> Side:
     """The program that a text describes; raises a UsageError."""
-    words = shlex.split(text)
-    if words and "://" in words[0]:
-        return lambda flags, files: measurement.run_client(programs(), ["--target", *words, *flags], files)
-    if words and words[0].startswith("-"):
-        own = [*words, "--bin-dir", str(programs())]
-        return lambda flags, files: measurement.run_cluster(tools.CHECKOUT / "run-cluster.sh", [*own, *flags], files)
+    words = description.split(text)
     if not words:
         raise UsageError("A and B are a store, flags or a commit: see compare --help")
-    launcher = checkout(words[0], studies) / "run-cluster.sh"
-    # The first run builds it.
-    measurement.run_cluster(launcher, [*words[1:], "--secs", "1", "--records", "1000"], studies / "compare" / "build")
-    return lambda flags, files: measurement.run_cluster(launcher, [*words[1:], *flags], files)
+    if "://" in words[0] and not words[0].startswith("-"):
+        return Side(["--target", *words], lambda flags, files: measurement.run_client(programs(), flags, files))
+    if not words[0].startswith("-"):
+        sources = checkout(words[0], studies)
+        return Side(words[1:], partial(measurement.run_cluster, sources / "run-cluster.sh"), sources.name[:COMMIT_DIGITS])
+
+    def run(flags: list[str], files: Path) -> Summary:
+        own = [] if "bin-dir" in description.label_of(flags) else ["--bin-dir", str(programs())]
+        return measurement.run_cluster(tools.CHECKOUT / "run-cluster.sh", [*flags, *own], files)
+
+    return Side(words, run)
 
 
 def checkout(revision: str, studies: Path) -> Path:
@@ -77,36 +123,134 @@ def checkout(revision: str, studies: Path) -> Path:
     return directory
 
 
-def main(argv: list[str]) -> int:
-    own, flags = measurement.split(argv)
+def check_flags(sides: dict[str, Side], common: list[str]) -> None:
+    """Raises Mislabelled if a flag after -- would override a side's own."""
+    for name, each in sides.items():
+        for setting, value in description.label_of(common).items():
+            if (own := each.label.get(setting, value)) != value:
+                raise Mislabelled(f"{name} has {setting} {own}, but the flags after -- have {setting} {value}: leave one out")
+    if sides["A"].label == sides["B"].label:
+        say("A and B have the same label: this comparison shows the machine's noise")
+
+
+def check(sides: dict[str, Side], summaries: dict[str, Summary]) -> None:
+    """Raises Mislabelled unless the runs of both sides differ as their labels say, and in nothing else."""
+    a, b = (Labelled(name, each.label, description.describe(summaries[name])) for name, each in sides.items())
+    description.check_label(a)
+    description.check_label(b)
+    description.check_differ(a, b)
+    description.check_no_more(a, b, ["in-flight"] if sides["A"].bound else [])
+
+
+def probe(sides: dict[str, Side], common: list[str], files: Path) -> dict[str, Summary]:
+    """A run of each side that does not count. It builds a commit, and finds wrong labels early."""
+    summaries = {name: each.run(common, 0, files / name) for name, each in sides.items()}
+    check(sides, summaries)
+    return summaries
+
+
+def load_is_labelled(sides: dict[str, Side], summaries: dict[str, Summary]) -> bool:
+    """Whether the labels ask for different loads, or a rate sets the load."""
+    has_rate = any("rate" in summary["flags"] for summary in summaries.values())
+    return has_rate or bool(LOAD & {*description.differing(sides["A"].label, sides["B"].label)})
+
+
+def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary], files: Path) -> dict[str, Side]:
+    """Gives both sides the same --in-flight if their servers would multiply the load differently."""
+    a, b = map(description.describe, probes.values())
+    if load_is_labelled(sides, probes) or a["in-flight"] != "none" or not MULTIPLIERS & {*description.differing(a, b)}:
+        return sides
+    operations = min(math.prod(int(each[name]) for name in ("clients", "tasks", "batch-size", "window")) for each in (a, b))
+    shares = {name: max(1, operations // summary["clients"]) for name, summary in probes.items()}
+    bounded = {name: replace(each, bound=("--in-flight", str(shares[name]))) for name, each in sides.items()}
+    try:
+        probe(bounded, common, files)
+    except LaunchError as error:
+        say(f"the load cannot be made equal: {error}")
+        return sides
+    say(f"the sides' servers differ, so --in-flight bounds each side to {operations} operations")
+    return bounded
+
+
+def measure(sides: dict[str, Side], common: list[str], probes: dict[str, Summary], count: int, files: Path) -> dict[str, Summary]:
+    """The runs of all rounds, by the names of their directories."""
+    runs = {}
+    for number in range(1, count + 1):
+        for turn, name in enumerate(ORDER, start=1):
+            run = f"{number}-{turn}-{name}"
+            # Both sides of a round get the same operations.
+            runs[run] = summary = sides[name].run(common, number, files / run)
+            first, this = (description.describe(each) for each in (probes[name], summary))
+            description.check_no_more(Labelled(f"the first run of {name}", {}, first), Labelled(run, {}, this), ["in-flight"])
+            say(
+                f"round {number} of {count}  {name} {summary['ops_per_sec']:>14,.0f} ops/s  {summary['verdict']}  "
+                f"p99 {summary['latency_us']['p99'] / 1e3:.3f} ms  {summary['in_progress_mean']:,.0f} in flight"
+            )
+    return runs
+
+
+def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
+    """The differences that the labels do not show, and the labels that the runs do not confirm."""
+    own = {name: [summary for run, summary in runs.items() if run.endswith(name)] for name in sides}
+    first = {name: summaries[0] for name, summaries in own.items()}
+    a, b = map(description.describe, first.values())
+    said = [f"{name}: A has {a.get(name, 'no value')}, B has {b.get(name, 'no value')}" for name in description.differing(a, b)]
+    labelled = {*description.differing(sides["A"].label, sides["B"].label)} - {"target"}
+    if names := sorted(labelled - {"bin-dir", *a, *b}):
+        said.append(f"the summaries do not report {', '.join(names)}, so they do not confirm that difference")
+    loads = [median(summary["in_progress_mean"] for summary in summaries) for summaries in own.values()]
+    if max(loads) > LOAD_RATIO_MAX * min(loads) and not load_is_labelled(sides, first):
+        said.append(f"the load is unequal: A had {loads[0]:,.0f} operations in flight and B {loads[1]:,.0f}; try a lower --in-flight")
+    return said
+
+
+def conclude(runs: list[Summary], allowed: float | None, latency_allowed: float | None) -> tuple[list[str], int]:
+    """The results in words, with the throughput last, and the exit code."""
+    in_rounds = [runs[at : at + len(ORDER)] for at in range(0, len(runs), len(ORDER))]
+    throughput = compared([[run["ops_per_sec"] for run in each] for each in in_rounds])
+    # Reciprocals, so that a higher figure is better here too.
+    latencies = {name: compared([[1 / run["latency_us"][name] for run in each] for each in in_rounds]) for name in PERCENTILES}
+    said = [
+        f"B's {name} latency is {1 / found.ratio:.3f} times A's ({1 / found.high:.3f} to {1 / found.low:.3f}): {found.verdict}"
+        for name, found in latencies.items()
+    ]
+    gated = [] if allowed is None else [(throughput, allowed)]
+    if latency_allowed is None and allowed is not None:
+        latency_allowed = max(allowed, LATENCY_ALLOWED)
+    if latency_allowed is not None:
+        gated += [(found, 1 - 1 / (1 + latency_allowed)) for found in latencies.values()]
+    code = gate(gated)
+    return [*said, *([GATE_TEXTS[code]] if gated else []), str(throughput)], code
+
+
+def parse(own: list[str]) -> argparse.Namespace:
     parser = measurement.parser("compare", __doc__ or "")
     parser.add_argument("a", metavar="A", help="the program to compare with")
     parser.add_argument("b", metavar="B", help="the program that may be faster or slower")
     parser.add_argument("--rounds", type=rounds, default=5, help="rounds of four runs (5)")
+    parser.add_argument("--fail-on-regression", type=share, metavar="SHARE", help="the throughput that B may lose, like 3%%")
     parser.add_argument(
-        "--fail-on-regression", type=share, metavar="SHARE", help="exits 1 if B is certainly slower, by more than this: 3%%"
-    )
-    typed = parser.parse_args(own)
-    built: list[Path] = []
+        "--fail-on-latency", type=share, metavar="SHARE",
+        help="how much B's p50 and p99 may rise; with --fail-on-regression that share, but at least 25%%",
+    )  # fmt: skip
+    return parser.parse_args(own)
 
-    def programs() -> Path:
-        if not built:
-            built.append(measurement.programs(typed))
-        return built[0]
 
-    studies = typed.studies.absolute()
+def main(argv: list[str]) -> int:
+    own, flags = measurement.split(argv)
+    typed, common = parse(own), flags[len(measurement.SHORT) :]
+    studies, programs = typed.studies.absolute(), cache(lambda: measurement.programs(typed))
     sides = {name: side(text, programs, studies) for name, text in (("A", typed.a), ("B", typed.b))}
-    say(f"A: {typed.a}\nB: {typed.b}\nflags of each run: {shlex.join(flags)}")
-    figures: list[list[float]] = []
-    for number in range(1, typed.rounds + 1):
-        # Both sides of a round get the same operations.
-        seeded = [*flags, "--seed", str(number)]
-        figures.append([])
-        for turn, name in enumerate(ORDER, start=1):
-            summary = sides[name](seeded, studies / "compare" / f"{number}-{turn}-{name}")
-            figures[-1].append(summary["ops_per_sec"])
-            say(f"round {number} of {typed.rounds}  {name} {figures[-1][-1]:>14,.0f} ops/s  {summary['verdict']}")
-    result = compared(figures)
-    say(str(result))
-    is_regression = typed.fail_on_regression is not None and result.is_regression(typed.fail_on_regression)
-    return int(is_regression)
+    named = [f"A: {hidden(typed.a)}", f"B: {hidden(typed.b)}"]
+    say("\n".join((*named, f"flags of each run: {shlex.join(map(hidden, flags))}")))
+    check_flags(sides, common)
+    files = turns_page.new_directory(studies, "compare")
+    probes = probe(sides, common, files / "probe")
+    sides = with_equal_load(sides, common, probes, files / "probe-in-flight")
+    runs = measure(sides, common, probes, typed.rounds, files)
+    noticed = notices(sides, runs)
+    said, code = conclude(list(runs.values()), typed.fail_on_regression, typed.fail_on_latency)
+    settings = turns_page.settings_table(dict(zip("AB", runs.values())))
+    turns_page.write(files, ["compare", *argv], [*named, *reversed(said)], noticed, runs, settings)
+    say("\n".join((*noticed, *said)))
+    return code

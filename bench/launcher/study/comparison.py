@@ -16,6 +16,8 @@ ORDER = "ABBA"
 # Higher than elsewhere: of 20 comparisons of equal programs at least 19 must show no difference.
 CONFIDENCE = 0.98
 ROUNDS_MIN = 2
+# The exit codes of a gate. 2 is wrong usage.
+PASSED, REGRESSED, UNDECIDED = 0, 1, 3
 # Sums over the logarithms of a round's runs. The first is B's gain. The second varies as much by chance, but neither a gain
 # nor a steady change of the machine's speed moves it.
 GAIN_WEIGHTS = (-0.5, 0.5, 0.5, -0.5)
@@ -45,6 +47,10 @@ class Comparison:
         """Whether B is certainly slower, and by more than this share."""
         return self.verdict == "slower" and self.ratio < 1 - allowed
 
+    def excludes_regression(self, allowed: float) -> bool:
+        """Whether B is certainly not slower by more than this share."""
+        return self.low >= 1 - allowed
+
     def __str__(self) -> str:
         return (
             f"B is {self.ratio:.3f} times as fast as A ({CONFIDENCE:.0%} interval {self.low:.3f} to {self.high:.3f}): "
@@ -60,6 +66,13 @@ def compared(rounds: list[list[float]]) -> Comparison:
     reach = students_t(len(gains) - 1, CONFIDENCE) * max(stdev(gains), noise) / math.sqrt(len(gains))
     middle = mean(gains)
     return Comparison(math.exp(middle), math.exp(middle - reach), math.exp(middle + reach))
+
+
+def gate(results: list[tuple[Comparison, float]]) -> int:
+    """The exit code for comparisons, each with the share by which B may be slower."""
+    if any(result.is_regression(allowed) for result, allowed in results):
+        return REGRESSED
+    return PASSED if all(result.excludes_regression(allowed) for result, allowed in results) else UNDECIDED
 
 
 def _weighted(weights: tuple[float, ...], figures: list[float]) -> float:

@@ -76,7 +76,8 @@ class Result:
     @property
     def checks(self) -> dict[str, str]:
         verdicts = ", ".join(f"{self.verdicts[verdict]} {verdict}" for verdict in VERDICTS if self.verdicts[verdict])
-        return {"hottest / mean": self.text("hottest_server_load", ".2f"), "runs": verdicts or "none yet"}
+        load = {"in flight": self.text("in_progress_mean", ",.0f"), "hottest / mean": self.text("hottest_server_load", ".2f")}
+        return load | {"runs": verdicts or "none yet"}
 
 
 def _results(definition: Definition, rows: list[Row]) -> Iterator[Result]:
@@ -163,6 +164,7 @@ def _sweep(part: str, results: list[Result]) -> Table:
     for result in results:
         name, (measured, scaled) = _without(result.point, "split"), result.rates.values()
         rows.setdefault(name, {"point": name})[str(result.point["split"])] = f"{measured} ({scaled} M)" if scaled else measured
+        rows[name][f"{result.point['split']} in flight"] = result.text("in_progress_mean", ",.0f")
     if any(deployment.scale(run) for result in results for run in result.runs):
         note += " The scaled rate is in brackets."
     return Table(f"Throughput by {part}", note, list(rows.values()))

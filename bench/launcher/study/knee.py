@@ -11,7 +11,9 @@ import re
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from bench.launcher.study import measurement, servers
+from bench.launcher.errors import UsageError
+from bench.launcher.study import description, measurement, servers, turns_page
+from bench.launcher.study.description import Labelled
 from bench.launcher.terminal import say
 
 PERCENTILES = ("p50", "p90", "p95", "p99", "p999")
@@ -75,24 +77,42 @@ def main(argv: list[str]) -> int:
         limits.add_argument(f"--{name}", type=duration, metavar="TIME", help="the limit, like 5ms")
     typed = parser.parse_args(own)
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
-    programs, files = measurement.programs(typed), typed.studies.absolute() / "knee"
+    if "rate" in description.label_of(flags):
+        raise UsageError("knee chooses the rate of each run: leave --rate out")
+    programs, files = measurement.programs(typed), turns_page.new_directory(typed.studies.absolute(), "knee")
+    runs: dict[str, measurement.Summary] = {}
     search = Search(getattr(typed, percentile))
     with ExitStack() as stack:
-        if not {"--hosts", "--target"} & {word.partition("=")[0] for word in flags}:
+        if not {"hosts", "target"} & description.label_of(flags).keys():
             server = stack.enter_context(servers.running("batchkv", programs))
             flags = [*server.words, *flags]
         while (rate := search.next_rate()) is not None:
             offered = ["--rate", f"{rate:.2f}"] if rate else []
             summary = measurement.run_client(programs, [*flags, *offered], files / str(len(search.points)))
+            runs[f"{len(runs)}: {' '.join(offered) or 'closed loop'}"] = summary
+            check(runs, offered)
             point = Point(rate, summary["ops_per_sec"], summary["latency_us"][percentile])
             search.points.append(point)
-            say(f"{point.throughput:>14,.0f} ops/s  {percentile} {point.latency_us / 1e3:>9.3f} ms  {'good' if search.is_good(point) else ''}")
+            say(f"{point.throughput:>14,.0f} ops/s  {percentile} {point.latency_us / 1e3:>9.3f} ms  {summary['in_progress_mean']:>9,.0f} in flight  {'good' if search.is_good(point) else ''}")
+    result = conclusion(search, percentile)
+    turns_page.write(files, ["knee", *argv], [result], [], runs, turns_page.settings_table({"first run": next(iter(runs.values()))}))
     drawn(search, percentile)
+    say(result)
+    return int(search.best is None)
+
+
+def check(runs: dict[str, measurement.Summary], offered: list[str]) -> None:
+    """Raises Mislabelled unless the last run differs from the first one only by the offered rate."""
+    described = [description.describe(run) for run in runs.values()]
+    last = Labelled("the last run", description.label_of(offered) or {"rate": "none"}, described[-1])
+    description.check_label(last)
+    description.check_no_more(Labelled("the first run", {}, described[0]), last)
+
+
+def conclusion(search: Search, percentile: str) -> str:
     if search.best is None:
-        say(f"no rate keeps {percentile} below {search.limit_us / 1e3:g} ms")
-        return 1
-    say(f"knee {search.best.throughput:.2f} ops/s with {percentile} of {search.best.latency_us / 1e3:.3f} ms")
-    return 0
+        return f"no rate keeps {percentile} below {search.limit_us / 1e3:g} ms"
+    return f"knee {search.best.throughput:.2f} ops/s with {percentile} of {search.best.latency_us / 1e3:.3f} ms"
 
 
 def drawn(search: Search, percentile: str) -> None:

@@ -6,19 +6,34 @@ import os
 import subprocess
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 
 from bench.launcher import isolation, launch, sudo_user, tools
 from bench.launcher.arguments import Config
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import LaunchError, UsageError, reason
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
-from bench.launcher.study import arguments, compare, idle, knee, presets, replication_cost, runner, stores, tables
+from bench.launcher.study import (
+    arguments,
+    compare,
+    idle,
+    knee,
+    labels,
+    presets,
+    programs,
+    replication_cost,
+    runner,
+    stores,
+    tables,
+)
 from bench.launcher.study.arguments import Arguments
+from bench.launcher.study.description import Mislabelled
 from bench.launcher.study.outcome import COUNTED, VERDICTS
+from bench.launcher.study.passwords import hidden
 from bench.launcher.study.plan import Definition
 from bench.launcher.study.progress import Progress, describe
 from bench.launcher.study.report import complain, report
-from bench.launcher.study.study_dir import StudyDir, default_placement
+from bench.launcher.study.study_dir import Row, StudyDir, default_placement
 from bench.launcher.terminal import say
 
 LAUNCHER = tools.CHECKOUT / "run-cluster.sh"
@@ -37,6 +52,9 @@ def main(argv: list[str]) -> int:
         if argv and argv[0] in OWN_FLAGS:
             return OWN_FLAGS[argv[0]](argv[1:])
         typed = arguments.parse(argv)
+        for word in (*argv, *typed.launcher_args, typed.client_args):
+            if hidden(word) != word:
+                raise UsageError(f"{word!r} has a password, which the study's files would show: use REDISCLI_AUTH")
         # The launcher looks for its input files in the caller's directory, and then here.
         os.chdir(tools.CHECKOUT)
         commands = {"help": show_help, "report": report_again, "durability": durability}
@@ -63,6 +81,7 @@ def study(typed: Arguments) -> int:
     preset, room = presets.PRESETS[typed.command], find_room(typed)
     name = typed.name or typed.command + ("-quick" if typed.quick else "")
     definition = presets.definition(typed, room, default_placement(typed.studies / name))
+    labels.check_points(definition)
     if definition.left_out:
         complain(left_out_notice(definition, room.nodes))
     if typed.dry_run:
@@ -79,9 +98,11 @@ def study(typed: Arguments) -> int:
     ended = None
     try:
         if runs:
-            execute = executor(typed, definition)
+            execute = executor(typed, definition, folder.rows)
             execute = runner.with_busy_loops(execute) if preset.has_busy_loops else execute
             ended = runner.run_all(folder, runs, execute, manner(typed, definition, room), progress)
+    except Mislabelled as error:
+        raise Mislabelled(f"{error}. {len(folder.rows)} earlier runs are kept; another --name begins a new study") from None
     except LaunchError as error:
         raise LaunchError(f"{kept(folder)}: {error}") from None
     finally:
@@ -152,21 +173,23 @@ def can_cut_here(config: Config) -> bool:
     return True
 
 
-def executor(typed: Arguments, definition: Definition) -> runner.Execute:
+def executor(typed: Arguments, definition: Definition, earlier: list[Row]) -> runner.Execute:
     """Executes runs in this process, or by the launcher that the user names. All runs use the programs of one build, even if
-    the sources change meanwhile.
+    the sources change meanwhile. Raises Mislabelled if the `earlier` runs had other programs.
     """
     words = ["--no-plots"]
-    flags = {word.lstrip("-").partition("=")[0] for word in definition.launcher_args if word.startswith("-")}
-    if not flags & {"bin-dir", "kubernetes"}:
+    config = parse_launcher_args(definition.launcher_args)
+    directory = config.bin_dir
+    if not (directory or config.kubernetes):
         tools.check_tools()
-        words += ["--bin-dir", str(tools.build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY)))]
+        directory = tools.build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
+        words += ["--bin-dir", str(directory)]
+    labels.check_programs(programs.digests(directory), earlier)
     program = typed.launcher or LAUNCHER
     if not program.is_file():
         raise LaunchError(f"{program} is missing: --launcher names a run-cluster.sh")
-    if program.resolve() == LAUNCHER:
-        return lambda run, logs: runner.run_here([*definition.words(run), *words], logs)
-    return lambda run, logs: runner.run_elsewhere(program, [*definition.words(run), *words], logs)
+    start = runner.run_here if program.resolve() == LAUNCHER else partial(runner.run_elsewhere, program)
+    return runner.with_digests(lambda run, logs: start([*definition.words(run), *words], logs), directory)
 
 
 def manner(typed: Arguments, definition: Definition, room: presets.Room) -> runner.Manner:

@@ -4,27 +4,35 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import signal
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
-from bench.launcher import tools
+from bench.launcher import results, tools
 from bench.launcher.errors import LaunchError
-from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag_value
 from bench.launcher.study.faults import Faults
 from bench.launcher.study.outcome import complaint
+from bench.launcher.study.passwords import hidden
+from bench.launcher.study.programs import digests
 from bench.launcher.terminal import say
 
 Summary = dict[str, Any]
 SHORT = ("--secs", "10", "--warmup-secs", "2")
 
 
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        super().error(hidden(message))
+
+
 def parser(name: str, text: str, *aliases: str) -> argparse.ArgumentParser:
     """The flags that all these commands have; `aliases` are other names of --bin-dir."""
-    made = argparse.ArgumentParser(
+    made = _Parser(
         prog=f"./run-study.sh {name}", description=text, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     made.add_argument("--bin-dir", *aliases, type=Path, help="runs the programs in this directory and builds nothing")
@@ -69,28 +77,39 @@ def run_client(directory: Path, words: list[str], files: Path, faults: Faults | 
     """The summary of a run of batchkv-client, whose files are then in `files`. It may be INVALID if there are `faults`, which begin
     with the measured window.
     """
-    return _run([str(directory / CLIENT_BINARY), *words, "--output", str(files)], files, files / "summary.json", faults)
+    command = [str(directory / CLIENT_BINARY), *words, "--output", str(files)]
+    return _run(command, files, files / "summary.json", faults)
 
 
 def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
-    """The summary of a run of a run-cluster.sh."""
+    """The summary of a run of a run-cluster.sh, with the identity of the programs of --bin-dir."""
     command = [str(launcher), "--no-plots", *words, "--logs", str(files)]
-    return _run(command, files, files / "latest" / "summary.json")
+    directory = flag_value(words, "--bin-dir")
+    identity = digests(Path(directory) if directory else None)
+    # Checkouts that share cargo's directory would run each other's programs.
+    environment = os.environ | {"CARGO_TARGET_DIR": str(launcher.parent / "target")}
+    summary = _run(command, files, files / "latest" / "summary.json", environment=environment)
+    results.add_to_summary(files / "latest", "programs", identity)
+    return summary | {"programs": identity}
 
 
-def _run(command: list[str], files: Path, summary: Path, faults: Faults | None = None) -> Summary:
+def _run(command: list[str], files: Path, summary: Path, faults: Faults | None = None, environment: dict[str, str] | None = None) -> Summary:
     """Raises a LaunchError if there are no figures, or they are wrong."""
     files.mkdir(parents=True, exist_ok=True)
     summary.unlink(missing_ok=True)
     errors = files / "errors.log"
-    with errors.open("w") as said, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=said, text=True) as running:
+    with errors.open("w") as said, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running:
         try:
             _follow(running, files / "output.log", faults)
         except BaseException:
             running.kill()
             raise
+        finally:
+            running.wait()
+            complaints = hidden(errors.read_text(encoding="utf-8", errors="replace"))
+            errors.write_text(complaints, encoding="utf-8")
     if not summary.is_file():
-        raise LaunchError(f"{' '.join(command)} failed: {complaint(errors.read_text(encoding='utf-8', errors='replace'))}")
+        raise LaunchError(f"{' '.join(map(hidden, command))} failed: {complaint(complaints)}")
     found: Summary = json.loads(summary.read_text(encoding="utf-8"))
     if faults:
         faults.finish()
@@ -103,6 +122,6 @@ def _follow(running: subprocess.Popen[str], log: Path, faults: Faults | None) ->
     """Keeps the output of a run until its end."""
     with log.open("w", encoding="utf-8") as kept:
         for line in running.stdout or ():
-            kept.write(line)
+            kept.write(hidden(line))
             if faults and line.startswith("measuring "):
                 faults.begin()

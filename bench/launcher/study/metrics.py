@@ -95,4 +95,6 @@ METRICS = {
     # The launcher chooses a count that the point leaves open.
     "servers_used": Metric(lambda run: deployment.counts(run)["servers"], of_invalid=True),
     "clients_used": Metric(lambda run: deployment.counts(run)["clients"], of_invalid=True),
+    # Operations in flight, as measured.
+    "in_progress_mean": Metric(lambda run: run["in_progress_mean"]),
 }

@@ -148,6 +148,10 @@ class Definition:
                 args[taker] = f"{args[taker]} {value if taker == flag[0] else shlex.join(flag)}".lstrip()
         return [*words, *(word for pair in args.items() if pair[1] for word in pair), *self.launcher_args]
 
+    def point_words(self, run: Run) -> list[str]:
+        """The arguments that a run's point alone asks for."""
+        return replace(self, flags={}, server_args="", client_args="", launcher_args=[], default_placement="load").words(run)
+
     def command(self, run: Run) -> str:
         """The command that repeats a run, typed in the checkout."""
         return shlex.join(["./run-cluster.sh", *self.words(run)])

@@ -6,13 +6,14 @@ from pathlib import Path
 
 from bench.launcher import results, tools
 from bench.launcher.errors import LaunchError
+from bench.launcher.study.passwords import hidden
 from bench.launcher.terminal import say, warn
 
 NAME = "run-study.sh"
 
 
 def complain(text: str) -> None:
-    warn(text, NAME)
+    warn(hidden(text), NAME)
 
 
 def report(directory: Path) -> bool:

@@ -16,8 +16,9 @@ from pathlib import Path
 from types import FrameType
 from typing import TypeVar
 
-from bench.launcher import command
+from bench.launcher import command, results
 from bench.launcher.errors import LaunchError
+from bench.launcher.study import labels, programs
 from bench.launcher.study.outcome import COMPLAINTS, OUTPUT, Outcome
 from bench.launcher.study.plan import Run
 from bench.launcher.study.progress import Progress
@@ -84,8 +85,8 @@ class Signals:
 def run_all(folder: StudyDir, runs: list[Run], execute: Execute, manner: Manner, progress: Progress) -> str | None:
     """Executes the runs in order. Returns the reason if the session ends early.
 
-    Raises a LaunchError if the disk is full, a result cannot be kept, or the flags of a run are refused. The results that were
-    kept stay.
+    Raises a LaunchError if the disk is full, a result cannot be kept, the flags of a run are refused, or a run is not what
+    its label says. The results that were kept stay.
     """
     signals = Signals()
     for index, run in enumerate(runs):
@@ -96,6 +97,7 @@ def run_all(folder: StudyDir, runs: list[Run], execute: Execute, manner: Manner,
         row = _run(folder, run, execute, manner.limit_secs, signals)
         if row is None:
             return INTERRUPTED
+        labels.check(folder.definition, row, folder.rows)
         folder.add(row)
         progress.done(row)
         if row["verdict"] == "FAILED" and manner.stop_on_failure:
@@ -155,6 +157,18 @@ def _output_to(logs: Path) -> Iterator[None]:
         for number, copy in kept.items():
             os.dup2(copy, number)
             os.close(copy)
+
+
+def with_digests(execute: Execute, directory: Path | None) -> Execute:
+    """Adds the identity of the programs in this directory to each run's summary."""
+
+    def identified(run: Run, logs: Path) -> int:
+        digests = programs.digests(directory)
+        code = execute(run, logs)
+        results.add_to_summary(logs / "latest", "programs", digests)
+        return code
+
+    return identified
 
 
 def has_busy_loop(order: int) -> bool:

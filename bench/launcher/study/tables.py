@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from math import isnan
 from statistics import median
 
 from bench.launcher.study.metrics import METRICS, Metric, Summary
@@ -40,13 +41,18 @@ def median_of(metric: Metric, runs: list[Summary]) -> float:
     return median([value for value in map(metric.of, runs) if value is not None] or [float("nan")])
 
 
+def _in_flight(runs: list[Summary]) -> str:
+    operations = median_of(METRICS["in_progress_mean"], runs)
+    return "" if isnan(operations) else f"; {operations:,.0f} in flight"
+
+
 def knobs(definition: Definition, rows: list[Row]) -> Iterator[str]:
     """Each point's throughput against that of the first point of its grid, and Little's law for each number of tasks."""
     bases: dict[str, tuple[str, float]] = {}
     for part, name, runs in counted(definition, rows):
         ops_per_sec = median_of(THROUGHPUT, runs)
         base, base_ops_per_sec = bases.setdefault(part, (name, ops_per_sec))
-        yield f"{name:<48} {ops_per_sec:12.0f} ops/s  {ops_per_sec / base_ops_per_sec:.3f} of {base}"
+        yield f"{name:<48} {ops_per_sec:12.0f} ops/s  {ops_per_sec / base_ops_per_sec:.3f} of {base}{_in_flight(runs)}"
     for part, name, runs in counted(definition, rows):
         if part == "tasks":
             # With a window of 1, a task that never waits for the generator has one batch unanswered and one full.
@@ -64,7 +70,7 @@ def data_sizes(definition: Definition, rows: list[Row]) -> Iterator[str]:
         data = data_bytes(int(runs[0]["workload"]["records"]), int(runs[0]["workload"]["value_bytes"]))
         yield (
             f"{name:<36} {ops_per_sec:12.0f} ops/s, {ops_per_sec / median_of(THROUGHPUT, points[0][2]):.3f} of the first; "
-            f"{resident:.0f} bytes resident, {resident / data:.3f} of keys and values"
+            f"{resident:.0f} bytes resident, {resident / data:.3f} of keys and values{_in_flight(runs)}"
         )
 
 
@@ -77,7 +83,7 @@ def data_bytes(records: int, value_bytes: int) -> int:
 def findings(_definition: Definition, rows: list[Row]) -> Iterator[str]:
     """Each run's verdict and findings, except the finding that all runs on one machine have."""
     for row in rows:
-        yield f"{'busy' if has_busy_loop(row['order']) else 'quiet'}, {describe(row['point'])}: {row['verdict']}"
+        yield f"{'busy' if has_busy_loop(row['order']) else 'quiet'}, {describe(row['point'])}: {row['verdict']}{_in_flight([row['summary']])}"
         found = (row["summary"] or {}).get("findings", ())
         yield from (f"    {each['rule']}: {each['reason']}" for each in found if each["rule"] != "shared-machine")
     yield f"{sum(row['verdict'] not in COUNTED for row in rows)} of {len(rows)} honest runs are INVALID"
@@ -87,7 +93,7 @@ def losses(_definition: Definition, rows: list[Row]) -> Iterator[str]:
     """Each run's longest pause and losses. INVALID runs are included, because a loss makes a run INVALID."""
     for row in _audited(rows):
         run = row["summary"]
-        yield f"{describe(row['point'])}: {run['ops_per_sec'] / 1e6:.2f} M ops/s, longest pause {_pause(run):.2f} s; {_lost([run])}"
+        yield f"{describe(row['point'])}: {run['ops_per_sec'] / 1e6:.2f} M ops/s, longest pause {_pause(run):.2f} s; {_lost([run])}{_in_flight([run])}"
 
 
 def kills(definition: Definition, rows: list[Row]) -> Iterator[str]:

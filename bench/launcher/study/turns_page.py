@@ -1,0 +1,61 @@
+"""The directory and the page of `compare` and of `knee`."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import tempfile
+import time
+from pathlib import Path
+
+from bench.launcher.run_record import write_whole
+from bench.launcher.study.course import Table
+from bench.launcher.study.description import describe, differing
+from bench.launcher.study.measurement import Summary
+from bench.launcher.study.passwords import hidden
+from bench.launcher.study.report import report
+
+
+def new_directory(studies: Path, name: str) -> Path:
+    """Creates studies/NAME-TIME-SUFFIX, and points the link studies/NAME to it. A directory of that name is renamed."""
+    studies.mkdir(parents=True, exist_ok=True)
+    link = studies / name
+    if link.is_dir() and not link.is_symlink():
+        link.rename(tempfile.mkdtemp(prefix=f"{name}-earlier-", dir=studies))
+    directory = Path(tempfile.mkdtemp(prefix=time.strftime(f"{name}-%Y%m%d-%H%M%S-"), dir=studies))
+    directory.chmod(studies.stat().st_mode)
+    fresh = studies / f".{directory.name}"
+    fresh.symlink_to(directory.name)
+    fresh.replace(link)
+    return directory
+
+
+def settings_table(sides: dict[str, Summary]) -> Table:
+    """The settings that the runs report, those that differ first."""
+    described = {name: describe(summary) for name, summary in sides.items()}
+    first, *others = described.values()
+    names = dict.fromkeys([*(name for other in others for name in differing(first, other)), *first])
+    rows = [{"setting": name} | {side: found.get(name, "") for side, found in described.items()} for name in names]
+    return Table("Settings", "As the runs report them. A dash marks a setting that a run does not report.", rows)
+
+
+def write(
+    directory: Path, argv: list[str], sentences: list[str], notices: list[str], runs: dict[str, Summary], settings: Table
+) -> None:
+    """Writes page.json and report.html. `argv` are the words after run-study.sh."""
+    rows = [
+        {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
+        | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in ("p50", "p90", "p95", "p99", "p999")}
+        | {"verdict": run["verdict"]}
+        for name, run in runs.items()
+    ]
+    content = {
+        "title": f"Result of {argv[0]}",
+        "command": shlex.join(["./run-study.sh", *map(hidden, argv)]),
+        "sentences": sentences,
+        "notices": notices,
+        "tables": [Table("Runs", "In the order in which they ran.", rows).to_json(), settings.to_json()],
+        "runs": list(runs.values()),
+    }
+    write_whole(directory / "page.json", json.dumps(content, indent=1) + "\n")
+    report(directory)

@@ -1,0 +1,95 @@
+"""Runs that are not what their labels say, the gate of `compare`, and passwords."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.launcher.study import arguments, compare, description, labels, presets, turns_page
+from bench.launcher.study.description import Labelled, Mislabelled
+from bench.launcher.study.passwords import hidden
+
+
+def run(words: str, chooser: str = "zipf", theta: str = "0.99", commit: str = "abc", **flags: str) -> Labelled:
+    summary = {"flags": {"tasks": "8", "threads": "2"} | flags, "workload": {"chooser": chooser, "theta": theta}, "commit": commit}
+    return Labelled(words, description.label_of(description.split(words)), description.describe(summary))
+
+
+def check(first: Labelled, second: Labelled) -> None:
+    description.check_label(second)
+    description.check_differ(first, second)
+    description.check_no_more(first, second)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "said"),
+    [
+        (run("--tasks 8"), run("--client-args '-numClients 4'"), "labelled tasks 4, but ran with tasks 8"),
+        (run("--theta 0.5", "uniform"), run("--theta 0.99", "uniform"), "should differ in theta"),
+        (run("--ack all"), run("--ack leader"), "should differ in ack"),
+        (run(""), run("--tasks 8"), "should differ in tasks"),
+        (run("--tasks 8"), run("--tasks 4", tasks="4", commit="def"), "commit abc"),
+    ],
+)
+def test_wrong_labels_are_refused(first: Labelled, second: Labelled, said: str) -> None:
+    with pytest.raises(Mislabelled, match=said):
+        check(first, second)
+
+
+def test_consequences_new_fields_units_and_equal_labels_are_accepted() -> None:
+    check(run("--tasks 8"), run("--tasks 1", tasks="1", threads="1", added="1"))
+    check(run("--tasks 8"), run("--tasks 1k", tasks="1000"))
+    check(run("--tasks 8"), run("--tasks=8"))
+
+
+def check_points(*words: str) -> None:
+    labels.check_points(presets.definition(arguments.parse(list(words)), presets.Room(cores=2, nodes=0, cuts=False)))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "'server-args=--max-memory 1G;--max-memory 2G' -- --max-memory 3G",
+        "tasks=1,2 'client-args=--tasks 4;--tasks 8'",
+        "'client-args=--seed 5;--seed 6'",
+    ],
+)
+def test_an_overridden_axis_is_refused_before_any_run(line: str) -> None:
+    with pytest.raises(Mislabelled, match="would run with"):
+        check_points("sweep", *description.split(line))
+
+
+@pytest.mark.parametrize("name", sorted(presets.PRESETS.keys() - {"sweep"}))
+def test_no_named_study_overrides_its_axes(name: str) -> None:
+    check_points(name)
+
+
+def test_a_study_is_not_continued_with_another_server() -> None:
+    with pytest.raises(Mislabelled, match="server program"):
+        labels.check_programs({"server": "new"}, [{"summary": {"programs": {"server": "old"}}}])
+
+
+@pytest.mark.parametrize(
+    ("rates", "p99", "code"), [((100, 100), 2, 0), ((80, 80), 2, 1), ((100, 100), 128, 1), ((2, 12), 2, 3)]
+)
+def test_the_gate_passes_only_what_it_has_seen(rates: tuple[int, int], p99: int, code: int) -> None:
+    def summary(rate: int, p99: int) -> dict:
+        return {"ops_per_sec": rate, "latency_us": {"p50": 1, "p99": p99}}
+
+    runs = [each for rate in rates for each in (summary(100, 2), summary(rate, p99), summary(rate, p99), summary(100, 2))]
+    assert compare.conclude(runs, 0.03, None)[1] == code
+
+
+def test_earlier_files_are_kept(tmp_path: Path) -> None:
+    (tmp_path / "knee").mkdir()
+    for text in "abc":
+        (tmp_path / "knee" / "result").write_text(text)
+        assert turns_page.new_directory(tmp_path, "knee").samefile(tmp_path / "knee")
+    assert sorted(path.read_text() for path in tmp_path.glob("knee-*/result")) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("user", [":secret", "me:se@cr/et", "me:se cret", "secret"])
+def test_passwords_are_hidden(user: str) -> None:
+    said = hidden(f"redis://a:1 and redis://{user}@b:2/0 fail")
+    assert "se" not in said and "et" not in said and said.startswith("redis://a:1 and") and said.endswith("***@b:2/0 fail")
