@@ -95,7 +95,7 @@ def _many(count: int, what: str) -> str:
 def _sentences(summary: dict) -> list[str]:
     ops, secs = summary["ops_per_sec"], summary["measured_secs"]
     good = {
-        "VALID": "all checks passed",
+        "VALID": "the checks that ran found no fault in the figures",
         "QUALIFIED": "correct, with the caveats listed",
         "INVALID": "the figures are wrong or not provably right",
     }[summary["verdict"]]
@@ -201,6 +201,8 @@ def _figures(summary: dict) -> list[Figure]:
         names = {"p50": "p50", "p95": "p95", "p999": "p99.9"}
         rest = ", ".join(f"{name} {ms_text(latency[key] / 1e3)}" for key, name in names.items())
         made.append(Figure("p99", f"{ms_text(latency['p99'] / 1e3)} ms", rest))
+    if in_flight := summary.get("in_progress_mean"):
+        made.append(Figure("In flight", f"{in_flight:,.{2 if in_flight < 10 else 0}f}", "operations generated and not yet answered, on average"))
     shares = [server["share"] for server in summary["per_server"]]
     if len(shares) > 1:
         detail = f"even would be {percent(1 / len(shares), 1)}"
@@ -351,10 +353,10 @@ def _servers_table(summary: dict) -> Table:
 
 # The outcomes of a check in summary.json, and the words for readers.
 OUTCOMES = {
-    "spoke": "NOT PASSED",
-    "not-made": "NOT CHECKED",
+    "spoke": "failed",
+    "not-made": "not run",
     "fine": "passed",
-    "not-asked": "not needed",
+    "not-asked": "not run",
 }
 
 

@@ -54,7 +54,7 @@ pub(crate) fn results(
     let mut facts = facts(config, window, &per_server, outcome);
     let mut summary = summary(config, window, &facts, per_server)?;
     summary.run = format!("{:016x}", outcome.run);
-    summary.cluster = cluster(config, outcome);
+    summary.cluster = facts.cluster.clone();
     let part = |node: &NodeSeries| node.part(start, series.secs(), total.counts.ops());
     summary.nodes = nodes.iter().filter_map(part).collect();
     summary.clock = clock;
@@ -191,6 +191,8 @@ fn facts(
         checks,
         examples,
         accounts,
+        is_relayed: config.target.is_some(),
+        cluster: cluster(config, outcome),
         wall_strayed_secs: wall_strayed_secs(),
         stalls: stalls(outcome),
         clocks: clocks(config, &asked, outcome),

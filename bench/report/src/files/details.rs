@@ -4,7 +4,7 @@ use crate::files::nodes::Role;
 use crate::files::overview::{self, Lines};
 use crate::files::summary::Summary;
 use crate::text::{counted, grouped};
-use crate::verdict::{CheckOutcome, CheckedRule};
+use crate::verdict::CheckedRule;
 
 /// Writes all that is known of a run.
 pub(super) fn write(summary: &Summary, lines: &mut Lines) {
@@ -219,13 +219,8 @@ fn nodes(summary: &Summary, lines: &mut Lines) {
 /// Each check: its outcome, and how much it looked at.
 fn checked(summary: &Summary, lines: &mut Lines) {
     for CheckedRule { rule, outcome, on } in &summary.checked {
-        let outcome = match outcome {
-            CheckOutcome::Fine => "passed",
-            CheckOutcome::Spoke => "NOT PASSED",
-            CheckOutcome::NotMade => "NOT CHECKED",
-            CheckOutcome::NotAsked => "not needed",
-        };
-        lines.add("checked", format!("{rule:<20} {outcome:<11} {on}"));
+        let outcome = outcome.state();
+        lines.add("checked", format!("{rule:<20} {outcome:<7} {on}"));
     }
 }
 

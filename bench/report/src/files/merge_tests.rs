@@ -137,7 +137,7 @@ fn a_merged_summary_says_of_each_rule_what_became_of_it() {
     };
     assert_eq!(outcome("wrong-values"), CheckOutcome::Fine);
     assert_eq!(outcome("files-do-not-fit"), CheckOutcome::Fine);
-    assert_eq!(outcome("unsteady"), CheckOutcome::Spoke);
+    assert_eq!(outcome("unsteady"), CheckOutcome::NotMade);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What a run came to, for people, on the lines of a screen.
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use crate::files::deployment::{Placement, Testbed};
@@ -131,29 +132,54 @@ pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
     ];
     let [ops, reads, writes] = rates.map(|rate| grouped(rate as u64));
     let secs = summary.measured_secs;
-    let text = format!("{ops} ops/s over {secs} s ({reads} reads/s, {writes} writes/s)");
+    let in_flight = match summary.in_progress_mean {
+        mean @ ..10.0 => format!("{mean:.2}"),
+        mean => grouped(mean.round() as u64),
+    };
+    let text = format!(
+        "{ops} ops/s over {secs} s ({reads} reads/s, {writes} writes/s), {in_flight} in flight"
+    );
     lines.add("operations", text);
 }
 
 /// What became of values, operations and acknowledged writes.
 pub(super) fn checks(summary: &Summary, lines: &mut Lines) {
+    let [passed, failed, not_run] =
+        ["passed", "failed", "not run"].map(|state| rules_in(summary, state));
     let text = format!(
-        "{} values checked, {} wrong; {} operations refused, {} of unknown outcome",
+        "{} passed, {} failed, {} not run; {} values checked, {} wrong; {} operations refused, {} of unknown outcome",
+        passed.len(),
+        failed.len(),
+        not_run.len(),
         grouped(summary.verified),
         grouped(summary.verify_failures),
         grouped(summary.errors),
         grouped(summary.unknown_ops),
     );
     lines.add("checks", text);
+    if !not_run.is_empty() {
+        lines.add("", format!("not run: {}", not_run.join(", ")));
+    }
     if let Some(audit) = &summary.audit {
         lines.add("audit", audit.words());
     }
 }
 
+/// The rules in this state. Where clients differ, the gravest outcome counts.
+fn rules_in<'a>(summary: &'a Summary, state: &str) -> Vec<&'a str> {
+    let mut gravest = BTreeMap::new();
+    for line in &summary.checked {
+        let outcome = gravest.entry(line.rule.as_str()).or_insert(line.outcome);
+        *outcome = line.outcome.max(*outcome);
+    }
+    gravest.retain(|_, outcome| outcome.state() == state);
+    gravest.into_keys().collect()
+}
+
 /// The verdict and its first `reasons_max` reasons.
 pub(super) fn verdict(summary: &Summary, lines: &mut Lines, reasons_max: usize) {
     let meaning = match summary.verdict {
-        Verdict::Valid => "all checks passed",
+        Verdict::Valid => "the checks that ran found no fault in the figures",
         Verdict::Qualified => "the figures are correct, but keep in mind:",
         Verdict::Invalid => "the figures are wrong, or not proven:",
     };

@@ -70,7 +70,7 @@ mod tests {
             "{text}"
         );
         assert!(
-            text.contains("verdict     VALID: all checks passed\n"),
+            text.contains("verdict     VALID: the checks that ran found no fault in the figures\n"),
             "{text}"
         );
     }
@@ -88,6 +88,21 @@ mod tests {
             text.contains("97 % of it is the client's own queue of 2,000,000"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_summary_has_the_states_of_the_checks_and_the_operations_in_flight() {
+        let mut summary = example(1, 3).summary;
+        summary.judge(crate::verdict::judge(&crate::verdict::good()));
+        let text = report(&summary, false);
+        for words in [
+            " passed, 0 failed, 5 not run;",
+            "not run: client-late, ",
+            "0.25 in flight",
+        ] {
+            assert!(text.contains(words), "{words}: {text}");
+        }
+        assert!(summary.to_json().contains("\"state\": \"not run\""));
     }
 
     #[test]

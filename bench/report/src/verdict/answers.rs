@@ -1,7 +1,7 @@
 //! Checks of answers: values that were read, refused and lost operations, histories, the counts of client and server.
 
 use super::facts::{Facts, RunFacts, ServedFacts};
-use super::judgement::{Checked, checked, not_asked, not_made};
+use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::counts::{Account, Checks};
 use crate::text::grouped;
 
@@ -100,7 +100,7 @@ pub(super) fn refused(facts: &Facts) -> Checked {
             examples(facts),
         )
     });
-    checked(operations(facts), problem)
+    checked_if(facts.counts.ops() > 0, operations(facts), problem)
 }
 
 pub(super) fn examples(facts: &Facts) -> String {
@@ -120,7 +120,15 @@ pub(super) fn unknown(facts: &Facts) -> Checked {
             grouped(unknown)
         )
     });
-    checked(operations(facts), problem)
+    checked_if(facts.counts.ops() > 0, operations(facts), problem)
+}
+
+/// The outcome of a check of the connections' counts on another store.
+fn relayed(facts: &Facts) -> Checked {
+    let connections = facts.accounts.len();
+    not_asked(format!(
+        "the store does not report the counts of {connections} connections separately"
+    ))
 }
 
 pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
@@ -135,7 +143,10 @@ pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
         lost => format!("; {lost} were lost and cannot be compared"),
     };
     let on = format!("both sides' counts of {told} of {all} connections{lost}");
-    checked(on, accounts.iter().find_map(counts_do_not_fit))
+    match accounts.iter().find_map(counts_do_not_fit) {
+        None if facts.is_relayed => relayed(facts),
+        problem => checked(on, problem),
+    }
 }
 
 /// Compares the client's and the server's counts of one account, kind by kind; `None` if they agree.
@@ -184,7 +195,8 @@ pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
             grouped(it.served as u64),
         )
     });
-    checked(
+    checked_if(
+        facts.served.iter().any(|it| it.slack < it.answered),
         format!("the counts of {} servers", facts.served.len()),
         problem,
     )
@@ -204,7 +216,11 @@ pub(super) fn counts_not_told(facts: &Facts) -> Checked {
             first.name
         )
     });
-    checked(
+    if facts.is_relayed && problem.is_none() {
+        return relayed(facts);
+    }
+    checked_if(
+        !whole.is_empty(),
         format!("{} connections that were not lost", whole.len()),
         problem,
     )
@@ -218,7 +234,9 @@ pub(super) fn not_linearizable(facts: &RunFacts) -> Checked {
         )
     });
     match facts.histories {
-        None => not_asked("--check-linearizability was not given"),
+        None => not_asked(
+            "--check-linearizability was not given, so stale reads across workers and clients are not found",
+        ),
         Some(0) => not_made(
             "--check-linearizability was given, but no history was recorded; look at the clients' logs.",
         ),
@@ -246,5 +264,8 @@ pub(super) fn lost_writes(facts: &RunFacts) -> Checked {
             audit.examples.join("; "),
         )
     });
-    checked(audit.words(), problem)
+    if audit.may_lose {
+        return not_asked(format!("--ack leader allows losses; {}", audit.words()));
+    }
+    checked_if(audit.covered > 0, audit.words(), problem)
 }

@@ -56,6 +56,8 @@ pub fn good() -> Facts {
             served: Some(kinds),
             is_lost: false,
         }],
+        is_relayed: false,
+        cluster: None,
         failures: Vec::new(),
         interrupted: false,
         wall_strayed_secs: -0.004,

@@ -3,6 +3,7 @@
 use batchkv_telemetry::Usage;
 use batchkv_workload::{Mix, SkewSample};
 
+use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
 use crate::measurement::clock_offset::Rate;
 use crate::measurement::counts::{Account, Checks, Counts, Offered};
@@ -31,6 +32,10 @@ pub struct Facts {
     /// One example of each kind of fault that occurred, as text.
     pub examples: Vec<String>,
     pub accounts: Vec<Account>,
+    /// Whether another store is measured. The client's own relay then reports the counts of the accounts.
+    pub is_relayed: bool,
+    /// `None` if the servers are in no cluster.
+    pub cluster: Option<ClusterFigures>,
     /// The failures, as sentences.
     pub failures: Vec<String>,
     pub interrupted: bool,

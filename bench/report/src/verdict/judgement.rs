@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 
 /// How far a run can be trusted; later variants are worse.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ impl fmt::Display for Verdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckOutcome {
-    /// The check does not apply here, or was not asked for.
+    /// The check does not apply here, was not asked for, or the run is too small for it.
     NotAsked,
     Fine,
     /// Data are missing.
@@ -36,13 +37,36 @@ pub enum CheckOutcome {
     Spoke,
 }
 
+impl CheckOutcome {
+    /// The word for readers.
+    pub fn state(self) -> &'static str {
+        match self {
+            Self::Fine => "passed",
+            Self::Spoke => "failed",
+            Self::NotAsked | Self::NotMade => "not run",
+        }
+    }
+}
+
 /// A rule's line in the section *what was checked*.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct CheckedRule {
     pub rule: String,
     pub outcome: CheckOutcome,
     /// How much data the rule had, or why it had none.
     pub on: String,
+}
+
+/// Adds the key `state`, which follows from the outcome.
+impl Serialize for CheckedRule {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut line = serializer.serialize_struct("CheckedRule", 4)?;
+        line.serialize_field("rule", &self.rule)?;
+        line.serialize_field("state", self.outcome.state())?;
+        line.serialize_field("outcome", &self.outcome)?;
+        line.serialize_field("on", &self.on)?;
+        line.end()
+    }
 }
 
 /// A rule's finding.
@@ -61,6 +85,18 @@ pub(super) fn checked(on: impl Into<String>, problem: Option<String>) -> Checked
     match problem {
         Some(reason) => (CheckOutcome::Spoke, reason),
         None => (CheckOutcome::Fine, on.into()),
+    }
+}
+
+/// As [`checked`], but with too few data a check that finds no problem was not run.
+pub(super) fn checked_if(
+    has_enough: bool,
+    on: impl Into<String>,
+    problem: Option<String>,
+) -> Checked {
+    match has_enough || problem.is_some() {
+        true => checked(on, problem),
+        false => not_asked(format!("too few data: {}", on.into())),
     }
 }
 

@@ -11,7 +11,7 @@
 //! answers    checks of values, histories, refusals, unknown outcomes, the counts of client and server
 //! workload   checks of mix, skew, misses, settings, offered rate
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
-//! resources  checks of threads, machines, links
+//! resources  checks of threads, machines, links, replicas
 //! facts      what the checks look at: of one client, or of the whole run
 //! judgement  what a check comes to: its outcome, and the finding
 //! ```
@@ -26,6 +26,8 @@ mod workload;
 
 #[cfg(test)]
 mod client_tests;
+#[cfg(test)]
+mod not_run_tests;
 #[cfg(test)]
 mod run_tests;
 #[cfg(test)]
@@ -47,8 +49,16 @@ impl Judgement {
     pub fn finished(mut self) -> Self {
         let mut missing: Vec<(&str, Vec<&str>)> = Vec::new();
         for CheckedRule { rule, outcome, on } in &self.checked {
+            // A note without data stays a note.
+            let is_note = RULES
+                .get(place(rule))
+                .is_some_and(|it| it.verdict == Verdict::Valid);
             match missing.iter_mut().find(|(why, _)| why == on) {
                 _ if *outcome != CheckOutcome::NotMade => {}
+                _ if is_note => self.findings.push(Finding {
+                    rule: rule.clone(),
+                    reason: on.clone(),
+                }),
                 Some((_, rules)) => rules.push(rule),
                 None => missing.push((on, vec![rule])),
             }

@@ -1,7 +1,7 @@
-//! Checks of the bottleneck of a run: threads, machines, links.
+//! Checks of the bottleneck of a run: threads, machines, links, replicas.
 
 use super::facts::{Facts, Machine, RunFacts, ServerFacts};
-use super::judgement::{Checked, checked, not_asked, not_made};
+use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 
 /// A worker thread that is busy for more than this part of the time is the bottleneck, not the servers.
 const WORKER_BUSY: f64 = 0.9;
@@ -40,7 +40,8 @@ pub(super) fn clients_limit(facts: &Facts) -> Checked {
         )
     });
     let servers = facts.servers.len();
-    checked(
+    checked_if(
+        servers > 0,
         format!("the client's workers and the threads of {servers} servers"),
         problem,
     )
@@ -90,6 +91,31 @@ pub(super) fn shared_machine(facts: &Facts) -> Checked {
     )
 }
 
+/// A cluster with fewer replicas does less work for each write.
+pub(super) fn missing_replicas(facts: &Facts) -> Checked {
+    let Some(cluster) = &facts.cluster else {
+        return not_asked("the servers are in no cluster of batchkv");
+    };
+    let ends = [("start", cluster.at_begin), ("end", cluster.at_end)];
+    let problem = ends.into_iter().find_map(|(end, state)| {
+        let state = state.filter(|state| state.missing_replicas > 0)?;
+        Some(format!(
+            "Each of {} partitions should have {} replicas, but the cluster lacked {} in total at the {end} of the window. \
+             Writes reached fewer servers than requested; start the missing servers, or lower --replicas.",
+            cluster.partitions, state.replicas, state.missing_replicas
+        ))
+    });
+    if problem.is_none() && ends.iter().any(|(_, state)| state.is_none()) {
+        return not_made(
+            "No member reported the cluster's replicas at both ends of the window; look at the servers' logs.",
+        );
+    }
+    checked(
+        "the cluster's status at the start and end of the window",
+        problem,
+    )
+}
+
 /// Applies a check to each machine; the machines without samples are named.
 fn of_machines(facts: &RunFacts, problem: fn(&Machine) -> Option<String>) -> Checked {
     if facts.machines.is_empty() {
@@ -132,6 +158,10 @@ pub(super) fn crowded(facts: &RunFacts) -> Checked {
 pub(super) fn link_full(facts: &RunFacts) -> Checked {
     if facts.has_emulated_links {
         return not_asked("the testbed measures what its links allow; the summary has their use");
+    }
+    let is_unused = |machine: &Machine| machine.usage.is_some_and(|usage| usage.link_use == 0.0);
+    if !facts.machines.is_empty() && facts.machines.iter().all(is_unused) {
+        return not_asked("no interface of known speed carried traffic");
     }
     of_machines(facts, |machine| {
         let link_use = machine.usage?.link_use;

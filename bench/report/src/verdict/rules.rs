@@ -38,7 +38,7 @@ const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 34] = [
+pub(super) const RULES: [Rule; 35] = [
     rule("failed", Invalid, Client(answers::failed),
         "a client or server failed, or its results are missing"),
     rule("files-do-not-fit", Invalid, Run(answers::files_do_not_fit),
@@ -75,6 +75,8 @@ pub(super) const RULES: [Rule; 34] = [
         "other programs or virtual machines took over 10 % of a machine's cores, and under 5 % were idle"),
     rule("cpu-quota", Qualified, Client(resources::cpu_quota),
         "the client used over 90 % of the CPU time that its container allows"),
+    rule("missing-replicas", Qualified, Client(resources::missing_replicas),
+        "a cluster has fewer live replicas than `--replicas` at the start or end of the window"),
     rule("not-checked", Qualified, Missing,
         "data for a rule are missing; the rule and the data are named"),
     rule("not-loaded", Qualified, Client(workload::not_loaded),

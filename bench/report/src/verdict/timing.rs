@@ -1,7 +1,7 @@
 //! Checks of times: stalls, clocks, the clients' windows, latencies, and whether the throughput was steady.
 
 use super::facts::{ClockFacts, Facts, Gap, RunFacts, Stalls, Window};
-use super::judgement::{Checked, checked, not_asked, not_made};
+use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::statistics::{change, mean, median, standard_error};
 use crate::text::grouped;
 
@@ -88,7 +88,10 @@ pub(super) fn stalled(facts: &Facts) -> Checked {
         let (seen, cause) = (seen.join("; "), cause(stalls));
         format!("The run stalled: {seen}; {cause}.")
     });
-    checked("every second of the window, and the longest wait", problem)
+    match facts.latency_us {
+        Some(_) => checked("every second of the window, and the longest wait", problem),
+        None => not_asked("nothing was measured"),
+    }
 }
 
 fn in_words(gap: &Gap) -> String {
@@ -133,7 +136,9 @@ pub(super) fn clock_rates(facts: &Facts) -> Checked {
             1.0 + clock.rate.map_or(0.0, |rate| rate.gains)
         )
     });
-    checked(
+    let is_precise = |clock: &ClockFacts| clock.rate.is_some_and(|rate| rate.bound <= RATE_OFF_MAX);
+    checked_if(
+        facts.clocks.iter().any(is_precise),
         format!("the steady clocks of {} others", facts.clocks.len()),
         problem,
     )
@@ -169,14 +174,18 @@ pub(super) fn windows_apart(facts: &RunFacts) -> Checked {
             apart_secs(other)
         )
     });
-    checked(
+    checked_if(
+        facts
+            .windows
+            .iter()
+            .all(|window| window.bound_secs <= APART_SECS_MAX),
         format!("the windows of {} clients", facts.windows.len()),
         problem,
     )
 }
 
 pub(super) fn latency_does_not_fit(facts: &RunFacts) -> Checked {
-    let Some(ratio) = facts.littles_law_ratio else {
+    let Some(ratio) = facts.littles_law_ratio.filter(|ratio| !ratio.is_nan()) else {
         return not_asked("nothing was measured");
     };
     let off_max = match facts.has_emulated_links {
@@ -199,13 +208,15 @@ pub(super) fn unsteady(facts: &RunFacts) -> Checked {
     if facts.ops.iter().all(|&ops| ops == 0) {
         return not_asked("nothing was measured");
     }
-    let problem = match secs / BLOCKS_MIN {
-        0 => Some(format!(
+    match secs / BLOCKS_MIN {
+        0 => not_made(format!(
             "The check for steady throughput needs ten seconds, but {secs} s were measured (--secs)."
         )),
-        block_secs => halves_that_differ(&facts.ops, block_secs),
-    };
-    checked(format!("{secs} s"), problem)
+        block_secs => checked(
+            format!("{secs} s"),
+            halves_that_differ(&facts.ops, block_secs),
+        ),
+    }
 }
 
 fn halves_that_differ(ops: &[u64], block_secs: usize) -> Option<String> {

@@ -4,7 +4,7 @@ use batchkv_workload::{Kind, SkewSample};
 
 use super::answers::{examples, operations};
 use super::facts::Facts;
-use super::judgement::{Checked, checked, not_asked, not_made};
+use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::counts::Offered;
 use crate::measurement::statistics::chi_squared_sigmas;
 use crate::text::grouped;
@@ -17,6 +17,8 @@ const SKEW_OFF_MAX: f64 = 0.01;
 const HITS_MIN: f64 = 0.5;
 /// At most this part of the mean latency may be the client's own lateness.
 const TARDY_MAX: f64 = 0.1;
+/// With fewer operations chance hides a mix or a rate that is off by a tenth.
+const OPERATIONS_MIN: u64 = 1_000;
 /// What a check of a flag looks at.
 const SETTINGS: &str = "the run's settings";
 
@@ -31,7 +33,8 @@ pub(super) fn wrong_mix(facts: &Facts) -> Checked {
         let mix = &facts.mix;
         format!("The operations must be in the proportions {mix}, but {wrong}; {cause}.")
     });
-    checked(operations(facts), problem)
+    let has_enough = facts.counts.ops() >= OPERATIONS_MIN.max(facts.answered_apart);
+    checked_if(has_enough, operations(facts), problem)
 }
 
 pub(super) fn wrong_skew(facts: &Facts) -> Checked {
@@ -42,7 +45,8 @@ pub(super) fn wrong_skew(facts: &Facts) -> Checked {
         )
     });
     let draws = grouped(facts.skew.draws());
-    checked(
+    checked_if(
+        facts.skew.buckets.len() > 1,
         format!("{draws} ranks, sampled again from the run's own streams"),
         problem,
     )
@@ -101,12 +105,17 @@ pub(super) fn misses(facts: &Facts) -> Checked {
             examples(facts),
         )
     });
-    let gets = grouped(facts.counts.hits + facts.counts.misses + facts.checks.read_back);
+    let gets = facts.counts.hits + facts.counts.misses + facts.checks.read_back;
+    let has_certain = is_each_certain || deletes || facts.checks.compared > 0;
     let which = match is_each_certain {
         true => "every one",
         false => "those of records that were certainly there",
     };
-    checked(format!("{gets} gets, {which}"), problem)
+    checked_if(
+        gets > 0 && has_certain,
+        format!("{} gets, {which}", grouped(gets)),
+        problem,
+    )
 }
 
 /// The part of the gets that found nothing, if that was most of them, as text.
@@ -122,6 +131,7 @@ fn mostly_misses(facts: &Facts) -> Option<String> {
 pub(super) fn few_hits(facts: &Facts) -> Checked {
     let problem = mostly_misses(facts).map(|said| format!("{said}; delete less (--mix)."));
     match facts.loaded {
+        true if facts.counts.hit_rate().is_none() => not_asked("the window had no gets"),
         true => checked(operations(facts), problem),
         false => not_asked("the records were not loaded by this run"),
     }
@@ -172,19 +182,27 @@ pub(super) fn ended_by_hand(facts: &Facts) -> Checked {
     checked("the whole run", facts.interrupted.then_some(reason))
 }
 
-/// Applies a check to the arrivals of an open loop.
-fn of_arrivals(facts: &Facts, problem: impl FnOnce(Offered) -> Option<String>) -> Checked {
+/// Applies a check to the arrivals of an open loop. It needs `arrivals_min` of them to pass.
+fn of_arrivals(
+    facts: &Facts,
+    arrivals_min: u64,
+    problem: impl FnOnce(Offered) -> Option<String>,
+) -> Checked {
     match facts.offered {
         None => not_asked("a closed loop"),
         Some(offered) => {
             let arrivals = grouped(offered.intended);
-            checked(format!("{arrivals} arrivals"), problem(offered))
+            checked_if(
+                offered.intended >= arrivals_min,
+                format!("{arrivals} arrivals"),
+                problem(offered),
+            )
         }
     }
 }
 
 pub(super) fn rate_missed(facts: &Facts) -> Checked {
-    of_arrivals(facts, |offered| {
+    of_arrivals(facts, OPERATIONS_MIN, |offered| {
         let intended = offered.intended as f64;
         let missed = 1.0 - facts.counts.ops() as f64 / intended;
         let allowed = 0.01_f64.max(4.0 / intended.sqrt());
@@ -221,7 +239,7 @@ fn longest_wait(offered: &Offered, mean_us: f64) -> String {
 }
 
 pub(super) fn dropped_arrivals(facts: &Facts) -> Checked {
-    of_arrivals(facts, |offered| {
+    of_arrivals(facts, 1, |offered| {
         let (dropped, unanswered) = (offered.dropped, offered.unanswered);
         (unanswered + dropped > 0).then(|| {
             format!(
@@ -236,7 +254,7 @@ pub(super) fn dropped_arrivals(facts: &Facts) -> Checked {
 }
 
 pub(super) fn client_late(facts: &Facts) -> Checked {
-    of_arrivals(facts, |offered| {
+    of_arrivals(facts, 1, |offered| {
         let (_, tardy_us) = offered.waits_us();
         let mean_us = facts.latency_us?.mean;
         (tardy_us > TARDY_MAX * mean_us).then(|| {
