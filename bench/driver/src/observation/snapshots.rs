@@ -1,14 +1,17 @@
 //! Looks at the threads of the client and at the servers: before the load, at both ends of the window, and after it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_client::Credentials;
 use batchkv_protocol::{ClusterStatus, FullStatus};
 use batchkv_report::files::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
+use batchkv_report::verdict::Delays;
 use batchkv_telemetry::{Container, machine, threads_cpu};
 
+use super::probes::Probes;
 use super::status::{self, ServerStatus, StatusLine, busiest, is_own};
 use crate::clock::unix_secs;
 use crate::load::control::WORKER_NAME;
@@ -21,6 +24,7 @@ pub(crate) struct Snapshots {
     credentials: Credentials,
     servers: Vec<ObservedServer>,
     looks: Vec<StatusSample>,
+    probes: Probes,
 }
 
 #[derive(Debug)]
@@ -29,7 +33,7 @@ struct ObservedServer {
     /// Whether the address belongs to this machine.
     is_own: bool,
     /// `None` if the server does not answer status requests.
-    line: Option<StatusLine>,
+    line: Option<Arc<StatusLine>>,
 }
 
 #[derive(Debug)]
@@ -57,7 +61,9 @@ impl Snapshots {
         for host in hosts {
             self.servers.push(ObservedServer {
                 is_own: is_own(&host).await,
-                line: status::open(&host, client_id, &self.credentials).await,
+                line: status::open(&host, client_id, &self.credentials)
+                    .await
+                    .map(Arc::new),
                 host,
             });
         }
@@ -65,6 +71,7 @@ impl Snapshots {
 
     /// Looks at all threads and servers, and reconnects where a connection was lost.
     pub(crate) async fn look(&mut self, in_window: bool) {
+        self.probes.stop();
         let secs = unix_secs(Instant::now());
         let workers_cpu_secs = threads_cpu(WORKER_NAME);
         let mut servers = Vec::with_capacity(self.servers.len());
@@ -73,13 +80,18 @@ impl Snapshots {
             if let Some(asked) = line {
                 said = status::status(asked).await;
                 if said.is_none() {
-                    *line = status::open(host, self.client_id, &self.credentials).await;
+                    *line = status::open(host, self.client_id, &self.credentials)
+                        .await
+                        .map(Arc::new);
                     if let Some(asked) = line {
                         said = status::status(asked).await;
                     }
                 }
             }
             servers.push(said);
+        }
+        if in_window && !self.looks.iter().any(|look| look.in_window) {
+            self.start_probes();
         }
         self.looks.push(StatusSample {
             in_window,
@@ -88,6 +100,18 @@ impl Snapshots {
             container_cpu_secs: Container::here().cpu_secs(),
             servers,
         });
+    }
+
+    fn start_probes(&mut self) {
+        self.probes.start("the client", None);
+        for server in self.servers.iter().filter(|server| server.line.is_some()) {
+            self.probes.start(&server.host, server.line.clone());
+        }
+    }
+
+    /// The delays of the window's probes, by program; the client's come first.
+    pub(crate) fn delays(&self) -> Vec<(String, Delays)> {
+        self.probes.delays()
     }
 
     /// The first and the last look of one kind, if there are two.

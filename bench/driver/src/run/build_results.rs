@@ -13,7 +13,7 @@ use batchkv_report::history::audit::{Audit, CheckedClient, ClientAudit};
 use batchkv_report::history::history_row::HistoryRow;
 use batchkv_report::history::linearizability::Linearizability;
 use batchkv_report::measurement::counts::{Account, Checks, Offered};
-use batchkv_report::verdict::{ClockFacts, Facts, Judgement, ServerFacts, Stalls, gaps};
+use batchkv_report::verdict::{ClockFacts, Delays, Facts, Judgement, ServerFacts, Stalls, gaps};
 use batchkv_telemetry::Series as Samples;
 use batchkv_workload::{Kind, SkewSample, fingerprint, presence};
 
@@ -191,6 +191,7 @@ fn facts(
         checks,
         examples,
         accounts,
+        delays: delays(config, outcome),
         is_relayed: config.target.is_some(),
         cluster: cluster(config, outcome),
         wall_strayed_secs: wall_strayed_secs(),
@@ -209,6 +210,15 @@ fn facts(
         servers: asked.iter().map(server).collect(),
         container_cores: outcome.snapshots.container(),
     }
+}
+
+/// The delays of the probes. Another store is named by its own address, not by the relay's.
+fn delays(config: &Config, outcome: &RunOutcome) -> Vec<(String, Delays)> {
+    let mut delays = outcome.snapshots.delays();
+    if let (Some(target), Some((name, _))) = (&config.target, delays.get_mut(1)) {
+        *name = target.to_string();
+    }
+    delays
 }
 
 /// The stalls of the client itself, as its workers observed them.

@@ -56,6 +56,7 @@ pub fn good() -> Facts {
             served: Some(kinds),
             is_lost: false,
         }],
+        delays: Vec::new(),
         is_relayed: false,
         cluster: None,
         failures: Vec::new(),

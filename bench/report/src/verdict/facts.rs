@@ -42,6 +42,8 @@ pub struct Facts {
     /// Seconds between the system clock and the steady clock that measured, at the end of the run.
     pub wall_strayed_secs: f64,
     pub stalls: Stalls,
+    /// The delays of the window's probes, by program: the client, then the servers.
+    pub delays: Vec<(String, Delays)>,
     /// The clocks of the servers and of client 0.
     pub clocks: Vec<ClockFacts>,
     /// The offered load; present in an open loop.
@@ -115,6 +117,33 @@ pub struct Window {
     pub start_secs: f64,
     /// The error bound of the start.
     pub bound_secs: f64,
+}
+
+/// A probe is late if it takes this much longer than the fastest one before it.
+pub(super) const LATE_SECS: f64 = 0.02;
+
+/// The delays of the probes of one program.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Delays {
+    pub(super) probes: u64,
+    pub(super) late: u64,
+    pub(super) longest_secs: f64,
+    pub(super) sum_secs: f64,
+    shortest_secs: Option<f64>,
+}
+
+impl Delays {
+    /// Counts a probe that took `secs`.
+    pub fn add(&mut self, secs: f64) {
+        let shortest_secs = self
+            .shortest_secs
+            .map_or(secs, |shortest| shortest.min(secs));
+        self.shortest_secs = Some(shortest_secs);
+        self.probes += 1;
+        self.late += u64::from(secs - shortest_secs > LATE_SECS);
+        self.longest_secs = self.longest_secs.max(secs);
+        self.sum_secs += secs;
+    }
 }
 
 /// The stalls in a client's window.

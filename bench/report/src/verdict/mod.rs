@@ -11,6 +11,7 @@
 //! answers    checks of values, histories, refusals, unknown outcomes, the counts of client and server
 //! workload   checks of mix, skew, misses, settings, offered rate
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
+//! stutter    checks of programs that stop again and again
 //! resources  checks of threads, machines, links, replicas
 //! facts      what the checks look at: of one client, or of the whole run
 //! judgement  what a check comes to: its outcome, and the finding
@@ -21,6 +22,7 @@ mod facts;
 mod judgement;
 mod resources;
 mod rules;
+mod stutter;
 mod timing;
 mod workload;
 
@@ -36,7 +38,9 @@ mod timing_tests;
 pub use client_tests::good;
 
 pub use answers::counts_do_not_fit;
-pub use facts::{ClockFacts, Facts, Machine, RunFacts, ServedFacts, ServerFacts, Stalls, Window};
+pub use facts::{
+    ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, Stalls, Window,
+};
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};
 pub use rules::markdown;

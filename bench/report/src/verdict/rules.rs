@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::facts::{Facts, RunFacts};
 use super::judgement::Verdict::{Invalid, Qualified, Valid};
 use super::judgement::{Checked, Verdict};
-use super::{answers, resources, timing, workload};
+use super::{answers, resources, stutter, timing, workload};
 
 /// A rule: a problem that a check looks for, and the verdict on a run that has it.
 pub(super) struct Rule {
@@ -38,7 +38,7 @@ const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 35] = [
+pub(super) const RULES: [Rule; 37] = [
     rule("failed", Invalid, Client(answers::failed),
         "a client or server failed, or its results are missing"),
     rule("files-do-not-fit", Invalid, Run(answers::files_do_not_fit),
@@ -75,6 +75,10 @@ pub(super) const RULES: [Rule; 35] = [
         "other programs or virtual machines took over 10 % of a machine's cores, and under 5 % were idle"),
     rule("cpu-quota", Qualified, Client(resources::cpu_quota),
         "the client used over 90 % of the CPU time that its container allows"),
+    rule("client-stutters", Qualified, Client(stutter::client_stutters),
+        "the client's timer was over 20 ms late in more than a quarter of its probes"),
+    rule("server-stutters", Qualified, Client(stutter::server_stutters),
+        "a server answered more than a quarter of the probes over 20 ms later than its fastest"),
     rule("missing-replicas", Qualified, Client(resources::missing_replicas),
         "a cluster has fewer live replicas than `--replicas` at the start or end of the window"),
     rule("not-checked", Qualified, Missing,

@@ -2,6 +2,7 @@
 
 use super::facts::{ClockFacts, Facts, Gap, RunFacts, Stalls, Window};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use super::stutter::has_stop;
 use crate::measurement::statistics::{change, mean, median, standard_error};
 use crate::text::grouped;
 
@@ -76,7 +77,8 @@ pub(super) fn stalled(facts: &Facts) -> Checked {
     let stalls = &facts.stalls;
     let usual_secs = facts.latency_us.map_or(0.0, |latency| latency.p50 / 1e6);
     // A gap has only whole seconds, so it lasted about a second longer.
-    let is_long = |gap: &&Gap| (gap.secs() + 1) as f64 > GAP_LATENCIES_MIN * usual_secs;
+    let is_long =
+        |gap: &&Gap| has_stop(facts) || (gap.secs() + 1) as f64 > GAP_LATENCIES_MIN * usual_secs;
     let mut seen: Vec<String> = stalls.gaps.iter().filter(is_long).map(in_words).collect();
     let longest_secs = stalls.longest_secs;
     if longest_secs > LONG_WAIT_SECS.max(LATENCIES_MIN * usual_secs) {

@@ -1,0 +1,60 @@
+//! Probes the client and each server at random moments of the window, to find programs that stop again and again.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use batchkv_report::verdict::Delays;
+use batchkv_workload::random::Random;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::status::StatusLine;
+
+/// The time between two probes is random up to this, so that they do not follow the period of a throttle.
+const INTERVAL_MAX: Duration = Duration::from_millis(100);
+
+/// The probes of the client, then those of each server.
+#[derive(Debug, Default)]
+pub(super) struct Probes {
+    tasks: JoinSet<()>,
+    delays: Vec<(String, Arc<Mutex<Delays>>)>,
+}
+
+impl Probes {
+    /// Starts to probe the server at `line`, or without one the client itself.
+    pub(super) fn start(&mut self, name: &str, line: Option<Arc<StatusLine>>) {
+        let random = Random::new(&[self.delays.len() as u64]);
+        let delays = Arc::default();
+        self.tasks.spawn(probe(line, random, Arc::clone(&delays)));
+        self.delays.push((name.into(), delays));
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.tasks.abort_all();
+    }
+
+    pub(super) fn delays(&self) -> Vec<(String, Delays)> {
+        let probed = self.delays.iter();
+        probed
+            .filter_map(|(name, delays)| Some((name.clone(), *delays.lock().ok()?)))
+            .collect()
+    }
+}
+
+/// The client's delay is the lateness of its timer, and a server's is the round trip of a status request.
+async fn probe(line: Option<Arc<StatusLine>>, mut random: Random, delays: Arc<Mutex<Delays>>) {
+    loop {
+        let interval = INTERVAL_MAX.mul_f64(random.unit());
+        let mut due = Instant::now() + interval;
+        sleep(interval).await;
+        if let Some(line) = &line {
+            due = Instant::now();
+            if line.detailed_status().await.is_err() {
+                return;
+            }
+        }
+        if let Ok(mut delays) = delays.lock() {
+            delays.add(due.elapsed().as_secs_f64());
+        }
+    }
+}

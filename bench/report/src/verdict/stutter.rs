@@ -1,0 +1,115 @@
+//! Checks for programs that stop again and again, too briefly for a second's count to show it.
+
+use super::facts::{Delays, Facts, LATE_SECS};
+use super::judgement::{Checked, checked, not_asked};
+
+/// With fewer probes the late ones may be chance.
+const PROBES_MIN: u64 = 20;
+/// The share of the probes that may be late.
+const LATE_MAX: f64 = 0.25;
+/// One delay is a stop if it lasted this long, and this many times the mean of the others.
+const STOP_SECS: f64 = 1.0;
+const STOP_FACTOR: f64 = 20.0;
+
+pub(super) fn client_stutters(facts: &Facts) -> Checked {
+    let cure = "Look for a CPU quota, stop signals or other load on its machine";
+    stutters(facts.delays.get(..1).unwrap_or_default(), cure)
+}
+
+pub(super) fn server_stutters(facts: &Facts) -> Checked {
+    let Some((client, servers)) = facts.delays.split_first() else {
+        return not_asked("nothing was measured");
+    };
+    if is_stuttering(&client.1) {
+        return not_asked("the client's own pauses hide those of the servers");
+    }
+    if facts.shares_machine {
+        return not_asked(
+            "with --colocate or --testbed, shared cores and full links delay the probes",
+        );
+    }
+    stutters(
+        servers,
+        "Look for a CPU quota, stop signals, other load on its machine, or a full link",
+    )
+}
+
+fn is_stuttering(delays: &Delays) -> bool {
+    delays.probes >= PROBES_MIN && delays.late as f64 > LATE_MAX * delays.probes as f64
+}
+
+fn stutters(programs: &[(String, Delays)], cure: &str) -> Checked {
+    let found = programs.iter().find(|(_, delays)| is_stuttering(delays));
+    let problem = found.map(|(name, delays)| {
+        format!(
+            "The run stuttered: {name} was over {:.0} ms late for {} of {} probes, at most {:.0} ms. {cure}.",
+            1e3 * LATE_SECS, delays.late, delays.probes, 1e3 * delays.longest_secs
+        )
+    });
+    let probes = programs
+        .iter()
+        .map(|(_, delays)| delays.probes)
+        .min()
+        .unwrap_or(0);
+    match problem {
+        None if probes < PROBES_MIN => not_asked(format!(
+            "it needs {PROBES_MIN} probes of each program, but one had {probes}"
+        )),
+        problem => checked(format!("at least {probes} probes of each program"), problem),
+    }
+}
+
+/// Whether a probe saw a program stop for a second or more.
+pub(super) fn has_stop(facts: &Facts) -> bool {
+    facts.delays.iter().any(|(_, delays)| {
+        let others_secs = (delays.sum_secs - delays.longest_secs) / (delays.probes as f64 - 1.0);
+        delays.probes >= PROBES_MIN
+            && delays.longest_secs > STOP_SECS.max(STOP_FACTOR * others_secs)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verdict::client_tests::{good, judge, latency, provoke};
+    use crate::verdict::gaps;
+
+    /// Client and server, whose forty probes each repeat these delays.
+    fn probed(client_secs: &[f64], server_secs: &[f64]) -> Vec<(String, Delays)> {
+        let delays = |(name, secs): (&str, &[f64])| {
+            let mut delays = Delays::default();
+            secs.iter()
+                .cycle()
+                .take(40)
+                .for_each(|secs| delays.add(*secs));
+            (name.to_owned(), delays)
+        };
+        [("the client", client_secs), ("a:1", server_secs)]
+            .map(delays)
+            .into()
+    }
+
+    #[test]
+    fn the_program_that_stutters_is_named() {
+        let (even, uneven) = ([0.001], [0.001, 0.06]);
+        provoke("server-stutters", &["a:1", "20 of 40"], |facts| {
+            facts.delays = probed(&even, &uneven)
+        });
+        provoke("client-stutters", &["the client"], |facts| {
+            facts.delays = probed(&uneven, &uneven)
+        });
+        let mut distant = good();
+        distant.delays = probed(&even, &[0.2, 0.21]);
+        assert_eq!(judge(&distant), []);
+    }
+
+    #[test]
+    fn a_stop_is_a_stall_whatever_the_median_latency() {
+        provoke("stalled", &["for 2 s"], |facts| {
+            facts.latency_us = Some(latency(3e6));
+            facts.stalls.gaps = gaps(&[("a:1".into(), vec![900, 0, 0, 900, 900])]);
+            facts.delays = probed(&[0.001], &[0.001]);
+            facts.delays[1].1.add(2.5);
+        });
+    }
+}
