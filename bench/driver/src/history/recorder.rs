@@ -13,6 +13,7 @@ use batchkv_report::history::value::ValueId;
 use batchkv_workload::{Floor, WatchList};
 
 use crate::clock::unix_nanos;
+use crate::history::read_sample::SampledOperation;
 use crate::history::write_log::WriteLog;
 
 /// The number of operations that the workers of a client record together.
@@ -44,6 +45,8 @@ pub(crate) struct Recorder {
     list: Option<Arc<WatchList>>,
     /// Present in an audit, and once written records are read back.
     pub(crate) ledger: Option<WriteLog>,
+    /// The sample for the check of stale reads, once the worker has ended.
+    pub(crate) sampled: Vec<SampledOperation>,
     part: Section,
     /// Whether recording is paused, as between the parts.
     paused: bool,
@@ -66,6 +69,8 @@ pub(crate) struct WorkerRecording {
     pub(crate) cut_nanos: Option<u64>,
     /// Present in an audit, and when written records were read back.
     pub(crate) ledger: Option<WriteLog>,
+    /// The sample for the check of stale reads, once the worker has ended.
+    pub(crate) sampled: Vec<SampledOperation>,
 }
 
 impl Recorder {
@@ -80,6 +85,7 @@ impl Recorder {
             worker,
             list,
             ledger,
+            sampled: Vec::new(),
             part: Section::Window,
             paused: false,
             events_max,
@@ -202,6 +208,7 @@ impl Recorder {
             left_out: self.left_out,
             cut_nanos: self.cut_nanos,
             ledger: self.ledger.take(),
+            sampled: std::mem::take(&mut self.sampled),
         }
     }
 }

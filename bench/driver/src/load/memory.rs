@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use batchkv_report::history::value::ValueId;
 use batchkv_workload::{Certainty, Floor};
 
 use crate::load::start_times::StartTimes;
@@ -35,6 +36,10 @@ pub(crate) struct RequestMemory {
     pub(crate) acknowledged: Vec<(u64, Floor)>,
     /// Where records are deleted, of each step that was sent whether its record is there.
     pub(crate) certainties: Vec<Certainty>,
+    /// The steps that are sampled for the check of stale reads, in order.
+    pub(crate) sampled: Vec<usize>,
+    /// Those that were answered since the last frame's end, each with the value that it read.
+    pub(crate) sampled_answers: Vec<(usize, Option<ValueId>)>,
     /// Ordered by index.
     pub(crate) notes: Vec<RecordedWrite>,
     pub(crate) frames: Vec<Frame>,
@@ -56,6 +61,8 @@ impl RequestMemory {
         self.floors.clear();
         self.acknowledged.clear();
         self.certainties.clear();
+        self.sampled.clear();
+        self.sampled_answers.clear();
         self.notes.clear();
         self.frames.clear();
         self.starts.clear();

@@ -76,12 +76,13 @@ impl Worker {
         self.ends.borrow_mut().mark(now, below, is_last);
     }
 
-    /// Tells the ledger, where there is one, when the worker's writes were over.
+    /// Hands the sample to the recorder, and tells its ledger when the worker's writes were over.
     pub(crate) fn settle_ledger(&self) {
         self.mark_over(Instant::now(), true);
         let Some(recorder) = self.recorder() else {
             return;
         };
+        recorder.borrow_mut().sampled = std::mem::take(&mut self.sample.borrow_mut().operations);
         if let Some(ledger) = &mut recorder.borrow_mut().ledger {
             ledger.settle(self.ends.borrow().clone());
         }

@@ -7,6 +7,7 @@ mod cluster_group;
 mod get_fast_path;
 mod lazy_generation;
 mod pipelined;
+mod sampled_steps;
 mod scan;
 
 use std::cell::RefCell;
@@ -187,6 +188,9 @@ impl Request {
             }
             Ok(Some(stamp)) => {
                 self.check_stale(self.floor(index), record, stamp);
+                if stamp.run == self.worker.run {
+                    self.sample_answer(index, Some(stamp.into()));
+                }
                 return self.record(index, record, RowOperation::Get, Some(stamp.into()));
             }
             Ok(None) => return,
@@ -299,6 +303,7 @@ impl Request {
         let frames = &self.memory.frames;
         let frame = frames[frames.partition_point(|frame| frame.end <= index)];
         self.memory.acknowledged.push((record, frame.write_floor));
+        self.sample_answer(index, None);
     }
 
     fn record_acknowledged(&mut self) {

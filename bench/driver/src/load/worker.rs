@@ -19,6 +19,7 @@ use batchkv_workload::{Inserts, KeyStyle, Kind, Presence, Spec, StaleReadDetecto
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::command::config::Config;
+use crate::history::read_sample::ReadSample;
 use crate::history::recorder::{EVENTS_MAX, Recorder, SentBatch};
 use crate::history::write_log::WriteLog;
 use crate::history::write_watermarks::WriteWatermarks;
@@ -64,6 +65,7 @@ pub(crate) struct Worker {
     /// Names its values, with the run.
     pub(crate) writer_number: u16,
     pub(crate) witness: RefCell<StaleReadDetector>,
+    pub(crate) sample: RefCell<ReadSample>,
     /// Which requests are watched.
     watch: RefCell<Random>,
     /// The client's, where records are deleted and nobody else deletes.
@@ -131,6 +133,7 @@ impl Worker {
             writer_number: writer,
             witness: RefCell::new(StaleReadDetector::new(config.spec.records(), seed)),
             watch: RefCell::new(Random::new(&[seed, WATCH_STREAM, writer.into()])),
+            sample: RefCell::new(ReadSample::new(config)),
             presence,
             deletes: config.spec.mix().share(Kind::Delete) > 0.0,
             recorder: recorder(config, index, writer)

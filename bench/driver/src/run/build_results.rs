@@ -13,12 +13,15 @@ use batchkv_report::history::audit::{Audit, CheckedClient, ClientAudit};
 use batchkv_report::history::history_row::HistoryRow;
 use batchkv_report::history::linearizability::Linearizability;
 use batchkv_report::measurement::counts::{Account, Checks, Offered};
-use batchkv_report::verdict::{ClockFacts, Delays, Facts, Judgement, ServerFacts, Stalls, gaps};
+use batchkv_report::verdict::{
+    ClockFacts, Delays, Facts, Judgement, ServerFacts, StaleReads, Stalls, gaps,
+};
 use batchkv_telemetry::Series as Samples;
 use batchkv_workload::{Kind, SkewSample, fingerprint, presence};
 
 use crate::clock::{unix_nanos, unix_secs, wall_strayed_secs};
 use crate::command::config::Config;
+use crate::history::read_sample::stale_reads;
 use crate::history::write_log::client_audit;
 use crate::load::interval::{Interval, Volume};
 use crate::run::interval_aggregator::IntervalAggregator;
@@ -191,6 +194,7 @@ fn facts(
         checks,
         examples,
         accounts,
+        stale_reads: sampled_reads(config, outcome),
         delays: delays(config, outcome),
         is_relayed: config.target.is_some(),
         cluster: cluster(config, outcome),
@@ -210,6 +214,19 @@ fn facts(
         servers: asked.iter().map(server).collect(),
         container_cores: outcome.snapshots.container(),
     }
+}
+
+/// Checks the samples of all workers; `None` if the consistency levels allow stale reads.
+fn sampled_reads(config: &Config, outcome: &RunOutcome) -> Option<StaleReads> {
+    let recordings = outcome
+        .workers
+        .iter()
+        .filter_map(|it| it.recording.as_ref());
+    let sampled = recordings.flat_map(|it| &it.sampled).copied();
+    config
+        .levels
+        .is_linearizable()
+        .then(|| stale_reads(sampled.collect()))
 }
 
 /// The delays of the probes. Another store is named by its own address, not by the relay's.
@@ -272,6 +289,8 @@ fn summary(
     let referred = traffic.references.value_bytes;
     let values_received = payload.bytes_received.saturating_sub(referred);
     let framing_received = traffic.bytes_received.saturating_sub(values_received);
+    // A worker may have counted the same stale reads itself.
+    let stale_reads = facts.stale_reads.as_ref().map_or(0, |it| it.stale);
     let each_sec = |sum: f64| sum / (secs as f64).max(1.0);
     Ok(Summary {
         format_version: FORMAT_VERSION,
@@ -280,7 +299,7 @@ fn summary(
         writes_per_sec: each_sec(counts.writes() as f64),
         hit_rate: counts.hit_rate(),
         verified: checks.verified,
-        verify_failures: checks.failures(config.load),
+        verify_failures: checks.failures(config.load).max(stale_reads),
         errors: checks.errors,
         unknown_ops: facts.accounts.iter().map(|a| a.unknown.total()).sum(),
         measured_secs: secs as f64,

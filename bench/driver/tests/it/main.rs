@@ -6,6 +6,7 @@
 )]
 
 mod audit;
+mod cached_reads;
 mod cluster;
 #[path = "../../../../client/tests/it/common/mod.rs"]
 mod common;

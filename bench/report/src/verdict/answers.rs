@@ -91,6 +91,27 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
     checked(on, problem)
 }
 
+/// With fewer compared reads a store may pass by chance.
+const COMPARED_MIN: u64 = 100;
+
+pub(super) fn stale_reads(facts: &Facts) -> Checked {
+    let Some(reads) = &facts.stale_reads else {
+        return not_asked("--reads any and --ack leader allow stale reads");
+    };
+    let problem = reads.example.as_ref().map(|example| {
+        format!(
+            "A get must not return a value that an acknowledged write has replaced, but {} sampled gets were stale \
+             (seen: {example}); the store is broken, or a cache or replica answers for it.",
+            grouped(reads.stale)
+        )
+    });
+    let on = format!(
+        "{} sampled reads after a write of any worker of the same client",
+        grouped(reads.compared)
+    );
+    checked_if(reads.compared >= COMPARED_MIN, on, problem)
+}
+
 pub(super) fn refused(facts: &Facts) -> Checked {
     let errors = facts.checks.errors;
     let problem = (errors > 0).then(|| {
@@ -235,7 +256,7 @@ pub(super) fn not_linearizable(facts: &RunFacts) -> Checked {
     });
     match facts.histories {
         None => not_asked(
-            "--check-linearizability was not given, so stale reads across workers and clients are not found",
+            "--check-linearizability was not given, so stale reads across clients are not found",
         ),
         Some(0) => not_made(
             "--check-linearizability was given, but no history was recorded; look at the clients' logs.",

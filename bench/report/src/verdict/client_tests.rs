@@ -57,6 +57,10 @@ pub fn good() -> Facts {
             is_lost: false,
         }],
         delays: Vec::new(),
+        stale_reads: Some(StaleReads {
+            compared: 500,
+            ..StaleReads::default()
+        }),
         is_relayed: false,
         cluster: None,
         failures: Vec::new(),

@@ -42,6 +42,8 @@ pub struct Facts {
     /// Seconds between the system clock and the steady clock that measured, at the end of the run.
     pub wall_strayed_secs: f64,
     pub stalls: Stalls,
+    /// `None` if the consistency levels allow stale reads.
+    pub stale_reads: Option<StaleReads>,
     /// The delays of the window's probes, by program: the client, then the servers.
     pub delays: Vec<(String, Delays)>,
     /// The clocks of the servers and of client 0.
@@ -117,6 +119,16 @@ pub struct Window {
     pub start_secs: f64,
     /// The error bound of the start.
     pub bound_secs: f64,
+}
+
+/// The result of comparing sampled reads with the writes of all workers of a client.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StaleReads {
+    /// The reads that were sent after a write was acknowledged.
+    pub compared: u64,
+    pub stale: u64,
+    /// The first stale read, as text.
+    pub example: Option<String>,
 }
 
 /// A probe is late if it takes this much longer than the fastest one before it.

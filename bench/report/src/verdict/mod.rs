@@ -39,7 +39,8 @@ pub use client_tests::good;
 
 pub use answers::counts_do_not_fit;
 pub use facts::{
-    ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, Stalls, Window,
+    ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,
+    Window,
 };
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};

@@ -21,6 +21,10 @@ fn a_check_that_could_see_nothing_was_not_run() {
         facts.is_relayed = true
     });
     expect_not_run(&["clock-rates"], |facts| facts.clocks[0] = clock(0.0, 0.1));
+    expect_not_run(&["stale-reads"], |facts| facts.stale_reads = None);
+    expect_not_run(&["stale-reads"], |facts| {
+        facts.stale_reads = Some(super::StaleReads::default())
+    });
     expect_not_run(&["wrong-skew"], |facts| facts.skew.buckets.truncate(1));
     expect_not_run(&["misses"], |facts| facts.loaded = false);
     expect_not_run(

@@ -38,7 +38,7 @@ const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 37] = [
+pub(super) const RULES: [Rule; 38] = [
     rule("failed", Invalid, Client(answers::failed),
         "a client or server failed, or its results are missing"),
     rule("files-do-not-fit", Invalid, Run(answers::files_do_not_fit),
@@ -47,6 +47,8 @@ pub(super) const RULES: [Rule; 37] = [
         "no operation was answered in a full second"),
     rule("wrong-values", Invalid, Client(answers::wrong_values),
         "a value is damaged, belongs to another key or run, or is older than an acknowledged write"),
+    rule("stale-reads", Invalid, Client(answers::stale_reads),
+        "a sampled get returned a value that an acknowledged write of any worker of the same client had replaced"),
     rule("not-linearizable", Invalid, Run(answers::not_linearizable),
         "`--check-linearizability`: a recorded history has no valid order"),
     rule("lost-writes", Invalid, Run(answers::lost_writes),

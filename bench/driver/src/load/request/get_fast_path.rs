@@ -58,7 +58,7 @@ impl Request {
     ) -> usize {
         let worker = &*self.worker;
         let (run, writer) = (worker.run, worker.writer_number);
-        let steps = &self.memory.steps[index..];
+        let steps = &self.memory.steps[index..self.next_sampled(index)];
         let floors = self.memory.floors.get(index..).unwrap_or_default();
         let (mut taken, mut value_bytes, mut foreign) = (0, 0, 0);
         // A copy stays in registers.

@@ -93,10 +93,11 @@ impl PipelinedRequest for Request {
 
     fn written(&mut self, operations: usize) {
         let before = self.memory.frames.last().map_or(0, |frame| frame.end);
-        let end = before + operations;
+        let (end, written) = (before + operations, Instant::now());
+        self.sample_steps(before, end, written);
         self.memory.frames.push(Frame {
             end,
-            written: Instant::now(),
+            written,
             write_floor: self.write_floor.take().unwrap_or_default(),
         });
         if self.is_watched {
@@ -122,6 +123,7 @@ impl PipelinedRequest for Request {
     fn answered(&mut self, operations: usize) {
         self.group_state.answered_now = operations;
         let now = Instant::now();
+        self.keep_sampled(now);
         if let Some(recorder) = self.worker.recorder() {
             let writes = &self.memory.acknowledged;
             let mut recorder = recorder.borrow_mut();
