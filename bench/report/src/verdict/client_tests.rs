@@ -56,6 +56,13 @@ pub fn good() -> Facts {
             served: Some(kinds),
             is_lost: false,
         }],
+        delays: Vec::new(),
+        stale_reads: Some(StaleReads {
+            compared: 500,
+            ..StaleReads::default()
+        }),
+        is_relayed: false,
+        cluster: None,
         failures: Vec::new(),
         interrupted: false,
         wall_strayed_secs: -0.004,

@@ -3,6 +3,7 @@
 use batchkv_telemetry::Usage;
 use batchkv_workload::{Mix, SkewSample};
 
+use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
 use crate::measurement::clock_offset::Rate;
 use crate::measurement::counts::{Account, Checks, Counts, Offered};
@@ -31,12 +32,20 @@ pub struct Facts {
     /// One example of each kind of fault that occurred, as text.
     pub examples: Vec<String>,
     pub accounts: Vec<Account>,
+    /// Whether another store is measured. The client's own relay then reports the counts of the accounts.
+    pub is_relayed: bool,
+    /// `None` if the servers are in no cluster.
+    pub cluster: Option<ClusterFigures>,
     /// The failures, as sentences.
     pub failures: Vec<String>,
     pub interrupted: bool,
     /// Seconds between the system clock and the steady clock that measured, at the end of the run.
     pub wall_strayed_secs: f64,
     pub stalls: Stalls,
+    /// `None` if the consistency levels allow stale reads.
+    pub stale_reads: Option<StaleReads>,
+    /// The delays of the window's probes, by program: the client, then the servers.
+    pub delays: Vec<(String, Delays)>,
     /// The clocks of the servers and of client 0.
     pub clocks: Vec<ClockFacts>,
     /// The offered load; present in an open loop.
@@ -110,6 +119,43 @@ pub struct Window {
     pub start_secs: f64,
     /// The error bound of the start.
     pub bound_secs: f64,
+}
+
+/// The result of comparing sampled reads with the writes of all workers of a client.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StaleReads {
+    /// The reads that were sent after a write was acknowledged.
+    pub compared: u64,
+    pub stale: u64,
+    /// The first stale read, as text.
+    pub example: Option<String>,
+}
+
+/// A probe is late if it takes this much longer than the fastest one before it.
+pub(super) const LATE_SECS: f64 = 0.02;
+
+/// The delays of the probes of one program.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Delays {
+    pub(super) probes: u64,
+    pub(super) late: u64,
+    pub(super) longest_secs: f64,
+    pub(super) sum_secs: f64,
+    shortest_secs: Option<f64>,
+}
+
+impl Delays {
+    /// Counts a probe that took `secs`.
+    pub fn add(&mut self, secs: f64) {
+        let shortest_secs = self
+            .shortest_secs
+            .map_or(secs, |shortest| shortest.min(secs));
+        self.shortest_secs = Some(shortest_secs);
+        self.probes += 1;
+        self.late += u64::from(secs - shortest_secs > LATE_SECS);
+        self.longest_secs = self.longest_secs.max(secs);
+        self.sum_secs += secs;
+    }
 }
 
 /// The stalls in a client's window.

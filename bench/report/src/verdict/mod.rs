@@ -11,7 +11,8 @@
 //! answers    checks of values, histories, refusals, unknown outcomes, the counts of client and server
 //! workload   checks of mix, skew, misses, settings, offered rate
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
-//! resources  checks of threads, machines, links
+//! stutter    checks of programs that stop again and again
+//! resources  checks of threads, machines, links, replicas
 //! facts      what the checks look at: of one client, or of the whole run
 //! judgement  what a check comes to: its outcome, and the finding
 //! ```
@@ -21,11 +22,14 @@ mod facts;
 mod judgement;
 mod resources;
 mod rules;
+mod stutter;
 mod timing;
 mod workload;
 
 #[cfg(test)]
 mod client_tests;
+#[cfg(test)]
+mod not_run_tests;
 #[cfg(test)]
 mod run_tests;
 #[cfg(test)]
@@ -34,7 +38,10 @@ mod timing_tests;
 pub use client_tests::good;
 
 pub use answers::counts_do_not_fit;
-pub use facts::{ClockFacts, Facts, Machine, RunFacts, ServedFacts, ServerFacts, Stalls, Window};
+pub use facts::{
+    ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,
+    Window,
+};
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};
 pub use rules::markdown;
@@ -47,8 +54,16 @@ impl Judgement {
     pub fn finished(mut self) -> Self {
         let mut missing: Vec<(&str, Vec<&str>)> = Vec::new();
         for CheckedRule { rule, outcome, on } in &self.checked {
+            // A note without data stays a note.
+            let is_note = RULES
+                .get(place(rule))
+                .is_some_and(|it| it.verdict == Verdict::Valid);
             match missing.iter_mut().find(|(why, _)| why == on) {
                 _ if *outcome != CheckOutcome::NotMade => {}
+                _ if is_note => self.findings.push(Finding {
+                    rule: rule.clone(),
+                    reason: on.clone(),
+                }),
                 Some((_, rules)) => rules.push(rule),
                 None => missing.push((on, vec![rule])),
             }

@@ -1,7 +1,8 @@
 //! Checks of times: stalls, clocks, the clients' windows, latencies, and whether the throughput was steady.
 
 use super::facts::{ClockFacts, Facts, Gap, RunFacts, Stalls, Window};
-use super::judgement::{Checked, checked, not_asked, not_made};
+use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use super::stutter::has_stop;
 use crate::measurement::statistics::{change, mean, median, standard_error};
 use crate::text::grouped;
 
@@ -76,7 +77,8 @@ pub(super) fn stalled(facts: &Facts) -> Checked {
     let stalls = &facts.stalls;
     let usual_secs = facts.latency_us.map_or(0.0, |latency| latency.p50 / 1e6);
     // A gap has only whole seconds, so it lasted about a second longer.
-    let is_long = |gap: &&Gap| (gap.secs() + 1) as f64 > GAP_LATENCIES_MIN * usual_secs;
+    let is_long =
+        |gap: &&Gap| has_stop(facts) || (gap.secs() + 1) as f64 > GAP_LATENCIES_MIN * usual_secs;
     let mut seen: Vec<String> = stalls.gaps.iter().filter(is_long).map(in_words).collect();
     let longest_secs = stalls.longest_secs;
     if longest_secs > LONG_WAIT_SECS.max(LATENCIES_MIN * usual_secs) {
@@ -88,7 +90,10 @@ pub(super) fn stalled(facts: &Facts) -> Checked {
         let (seen, cause) = (seen.join("; "), cause(stalls));
         format!("The run stalled: {seen}; {cause}.")
     });
-    checked("every second of the window, and the longest wait", problem)
+    match facts.latency_us {
+        Some(_) => checked("every second of the window, and the longest wait", problem),
+        None => not_asked("nothing was measured"),
+    }
 }
 
 fn in_words(gap: &Gap) -> String {
@@ -133,7 +138,9 @@ pub(super) fn clock_rates(facts: &Facts) -> Checked {
             1.0 + clock.rate.map_or(0.0, |rate| rate.gains)
         )
     });
-    checked(
+    let is_precise = |clock: &ClockFacts| clock.rate.is_some_and(|rate| rate.bound <= RATE_OFF_MAX);
+    checked_if(
+        facts.clocks.iter().any(is_precise),
         format!("the steady clocks of {} others", facts.clocks.len()),
         problem,
     )
@@ -169,14 +176,18 @@ pub(super) fn windows_apart(facts: &RunFacts) -> Checked {
             apart_secs(other)
         )
     });
-    checked(
+    checked_if(
+        facts
+            .windows
+            .iter()
+            .all(|window| window.bound_secs <= APART_SECS_MAX),
         format!("the windows of {} clients", facts.windows.len()),
         problem,
     )
 }
 
 pub(super) fn latency_does_not_fit(facts: &RunFacts) -> Checked {
-    let Some(ratio) = facts.littles_law_ratio else {
+    let Some(ratio) = facts.littles_law_ratio.filter(|ratio| !ratio.is_nan()) else {
         return not_asked("nothing was measured");
     };
     let off_max = match facts.has_emulated_links {
@@ -199,13 +210,15 @@ pub(super) fn unsteady(facts: &RunFacts) -> Checked {
     if facts.ops.iter().all(|&ops| ops == 0) {
         return not_asked("nothing was measured");
     }
-    let problem = match secs / BLOCKS_MIN {
-        0 => Some(format!(
+    match secs / BLOCKS_MIN {
+        0 => not_made(format!(
             "The check for steady throughput needs ten seconds, but {secs} s were measured (--secs)."
         )),
-        block_secs => halves_that_differ(&facts.ops, block_secs),
-    };
-    checked(format!("{secs} s"), problem)
+        block_secs => checked(
+            format!("{secs} s"),
+            halves_that_differ(&facts.ops, block_secs),
+        ),
+    }
 }
 
 fn halves_that_differ(ops: &[u64], block_secs: usize) -> Option<String> {
