@@ -1,42 +1,88 @@
-"""The page of `run-study.sh stores`: one picture and one table."""
+"""The page of `run-study.sh stores`. Files of released programs have only `command`, `unit`, `bars`, `table` and `summary`."""
 
 from __future__ import annotations
 
 import json
+import re
+from collections import Counter
 from pathlib import Path
 
 from matplotlib.ticker import FuncFormatter
 
 from plots import page
-from plots.page import Cell, Column, Page, Table
+from plots.page import Cell, Column, Image, Page, Table
 from plots.run_page import host_text
 from plots.style import COLOURS, INK, SIZE_INCHES, new_axes, ops_text, save
 
+TITLES = {"single": "Single servers", "replicated": "Replicated stores", "stores": "Stores"}
+COMMANDS = {"flags": "first member", "client": "client", "reason": "reason for the flags"}
+METHOD = [
+    "Each run starts its store anew, with all files in memory, and loads the records first. The stores take turns. "
+    "Figures are medians. Trials choose a store's form, and are not among its runs.",
+    "An operation's latency runs from its generation to its answer, so it includes the wait for its batch. "
+    "In flight is the measured mean of operations that were generated and not yet answered.",
+    "Store CPU is the user and kernel time of all members and sentinels. "
+    "For other protocols than batchkv's own, client CPU includes the translation of each batch.",
+]
+
+Rows = list[dict[str, str]]
+
 
 def make(directory: Path) -> Page:
-    """Draws the picture and makes the page, from stores.json."""
+    """Draws the pictures and makes the page, from stores.json."""
     data = json.loads((directory / "stores.json").read_text(encoding="utf-8"))
-    draw(data["bars"], data["unit"], directory)
-    rows = [[Cell(text, text) for text in row.values()] for row in data["table"]]
-    note = "Medians of runs in turns, each with the same load on a store that was started for it."
-    host = host_text(data["summary"])
+    rows: Rows = data["table"]
+    images: list[Image] = []
+    tables = []
+    for group, names in data.get("groups", {"stores": [row["store"] for row in rows]}).items():
+        picture = f"stores-{group}" if images else "stores"
+        draw([bar for bar in data["bars"] if bar[0] in names], data["unit"], directory / picture)
+        images.append(page.image(directory, picture, f"{TITLES[group]}: {data['unit']}.", "Medians, with the lowest and highest run."))
+        figures = [{name: text for name, text in row.items() if name not in COMMANDS} for row in rows if row["store"] in names]
+        tables.append(table(group, TITLES[group], "The last column has the differences that no flag removes.", figures))
+    if trials := data.get("trials"):
+        tables.append(table("trials", "Forms tried", "One run each. A trial changes one setting of the best form so far.", trials))
+    commands = [{"store": row["store"]} | {title: row[name].strip("`") for name, title in COMMANDS.items()} for row in rows]
+    summary, hosts = data["summary"], data.get("hosts")
     return Page(
         kind="study",
         title="Stores with the same load",
-        byline=f"{len(rows)} stores, one after the other, on this machine",
-        badges=[],
-        notices=[],
-        sentences=[],
-        reasons=[],
+        byline=f"{len(rows)} stores, one after the other, " + ("with the client on a host of its own" if hosts else "beside the client"),
+        badges=list(Counter(data.get("verdicts", ())).items()),
+        notices=data.get("notices", []),
+        sentences=data.get("sentences", []),
+        reasons=data.get("reasons", []),
         figures=[],
-        images=[page.image(directory, "stores", data["unit"], "Medians, with the lowest and the highest run.")],
-        tables=[Table("stores", "Stores", note, [Column(name) for name in data["table"][0]], rows)],
-        facts=[("machine", host), ("workload", data["summary"]["workload"]["line"])],
+        images=images,
+        tables=[*tables, table("runs", "Commands", "As they ran in the first round.", commands)],
+        facts=[
+            ("client's machine", host_text(summary)),
+            ("hosts", "; ".join(hosts) if hosts else "one machine for the stores and the client"),
+            ("workload", summary["workload"]["line"]),
+            ("window", f"{summary['measured_secs']:g} s"),
+            ("client's commit", summary["commit"]),
+        ],
+        notes=METHOD,
         command=data["command"],
     )
 
 
-def draw(bars: list[tuple[str, float, float, float]], unit: str, directory: Path) -> None:
+def table(key: str, title: str, note: str, rows: Rows) -> Table:
+    cells = [[cell(name, text) for name, text in row.items()] for row in rows]
+    return Table(key, title, note, [Column(name, kind=first.kind) for name, first in zip(rows[0], cells[0])], cells)
+
+
+def cell(column: str, text: str) -> Cell:
+    if column == "verdict":
+        return page.verdict(text)
+    if column in ("first member", "client"):
+        return page.command(text)
+    if re.fullmatch(r"\d[\d,]*(\.\d+)?", text):
+        return page.number(text, float(text.replace(",", "")))
+    return Cell(text, text, "word" if column in ("store", "lowest, highest") else "text")
+
+
+def draw(bars: list[tuple[str, float, float, float]], unit: str, path: Path) -> None:
     """A bar for each store: its median, lowest and highest run."""
     figure, axes = new_axes()
     figure.set_size_inches(SIZE_INCHES[0], 1 + 0.34 * len(bars))
@@ -52,4 +98,4 @@ def draw(bars: list[tuple[str, float, float, float]], unit: str, directory: Path
     axes.invert_yaxis()
     axes.set_xlabel(unit)
     axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
-    save(figure, directory / "stores")
+    save(figure, path)

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, SHORT, Launcher, wait_for_end
+from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, SHORT, Launcher, programs_absent, wait_for_end
 
 from bench.launcher.isolation import Isolation, isolated
 from bench.launcher.preflight import claim, local_ports
@@ -426,3 +426,23 @@ def test_a_killed_launcher_leaves_the_nodes_as_they_were(
         wait_until(lambda: experiment.state() == before and fake.processes() == [])
     for path in left_behind(fake):
         shutil.rmtree(path)
+
+
+@pytest.mark.skipif(programs_absent() or not shutil.which("redis-server"), reason="needs the programs and redis-server")
+def test_stores_are_compared_on_the_hosts_of_a_file(tmp_path: Path, nodes: Callable[[int], Nodes]) -> None:
+    found = nodes(4)
+    no_shared_directory(found.bin(3))
+    own = ["--hosts-file", found.hosts_file(), *found.options(), "--bin-dir", str(PROGRAMS), "--studies", str(tmp_path)]
+    short = ["--records", "2000", "--secs", "1", "--warmup-secs", "0", "--batch-size", "16"]
+    command = [str(CHECKOUT / "run-study.sh"), "stores", "redis", "batchkv-replicated", "--rounds", "1", "--no-trials", *own, "--", *short]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=2 * RUN_SECS_MAX, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    result = json.loads((tmp_path / "stores/stores.json").read_text())
+    assert result["groups"] == {"single": ["redis"], "replicated": ["batchkv-replicated"]}
+    assert len(result["hosts"]) == 4
+    for row in result["table"]:
+        assert 0 < int(row["in flight"]) <= 16 * 32
+        assert float(row["store CPU, µs/op"].replace(",", "")) >= 0
+    page = (tmp_path / "stores/report.html").read_text()
+    assert "redis-server --bind 127.0.0.1 --port " in page
+    assert "Replicated stores" in page

@@ -23,7 +23,9 @@ Other commands measure a few programs, mostly in turns, instead of a grid:
     measurement one run of batchkv's client or of run-cluster.sh -> its summary; runs in turns
     compare     two commits, settings or stores; comparison has the statistics
     turns_page  the directory and the page of compare and of knee
-    stores      all stores that are installed; servers has their flags, members finds leaders, faults kills and pauses them
+    stores      all stores that are installed; store_catalog has their flags, store_forms finds the best, store_run measures one,
+                store_tables presents them; store_nodes has the machines, servers starts a store, members finds its leader,
+                faults kills and pauses members
     knee        the highest rate that keeps a percentile of the latency below a limit
     replication_cost  batchkv with and without replicas, and replicated Redis and etcd
     idle        a cluster without load

@@ -44,9 +44,11 @@ class Faults:
             self._timers.append(resume := threading.Timer(event.secs, member.signal, ("CONT",)))
             resume.start()
 
-    def finish(self) -> None:
-        """Raises a LaunchError if an event found no member, or came too late."""
+    def cancel(self) -> None:
         for timer in self._timers:
             timer.cancel()
+
+    def check(self) -> None:
+        """Raises a LaunchError if an event found no member, or came too late."""
         if self._left:
             raise LaunchError("the run was over before all events, or there was no such member")

@@ -15,13 +15,14 @@ from typing import Any, NoReturn
 from bench.launcher import results, tools
 from bench.launcher.errors import LaunchError
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag_value
-from bench.launcher.study.faults import Faults
 from bench.launcher.study.outcome import complaint
 from bench.launcher.study.passwords import hidden
 from bench.launcher.study.programs import digests
 from bench.launcher.terminal import say
 
 Summary = dict[str, Any]
+# Gets the line by which the client announces its measured window.
+WindowHook = Callable[[str], None]
 SHORT = ("--secs", "10", "--warmup-secs", "2")
 
 
@@ -62,9 +63,9 @@ def in_turns(
     """Runs each of `turns` once per round, with a directory below `files`. Returns the summaries of the runs that did not fail."""
     runs: dict[str, list[Summary]] = {name: [] for name in turns}
     for number in range(1, max(1, rounds) + 1):
-        for name, run in turns.items():
+        for name, turn in turns.items():
             try:
-                summary = run(files / f"{number}-{name}")
+                summary = turn(files / f"{number}-{name}")
             except LaunchError as error:
                 say(f"{number:3} {name:<24} {error}")
                 continue
@@ -73,12 +74,9 @@ def in_turns(
     return runs
 
 
-def run_client(directory: Path, words: list[str], files: Path, faults: Faults | None = None) -> Summary:
-    """The summary of a run of batchkv-client, whose files are then in `files`. It may be INVALID if there are `faults`, which begin
-    with the measured window.
-    """
-    command = [str(directory / CLIENT_BINARY), *words, "--output", str(files)]
-    return _run(command, files, files / "summary.json", faults)
+def run_client(directory: Path, words: list[str], files: Path) -> Summary:
+    """The summary of a run of batchkv-client, whose files are then in `files`."""
+    return require_valid(run([str(directory / CLIENT_BINARY), *words, "--output", str(files)], files, files / "summary.json"), files)
 
 
 def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
@@ -88,19 +86,32 @@ def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
     identity = digests(Path(directory) if directory else None)
     # Checkouts that share cargo's directory would run each other's programs.
     environment = os.environ | {"CARGO_TARGET_DIR": str(launcher.parent / "target")}
-    summary = _run(command, files, files / "latest" / "summary.json", environment=environment)
+    summary = require_valid(run(command, files, files / "latest" / "summary.json", environment=environment), files)
     results.add_to_summary(files / "latest", "programs", identity)
     return summary | {"programs": identity}
 
 
-def _run(command: list[str], files: Path, summary: Path, faults: Faults | None = None, environment: dict[str, str] | None = None) -> Summary:
-    """Raises a LaunchError if there are no figures, or they are wrong."""
+def require_valid(summary: Summary, files: Path) -> Summary:
+    if summary["verdict"] == "INVALID":
+        raise LaunchError(f"a run is INVALID, see {files}: {summary['reasons'][0]}")
+    return summary
+
+
+def run(
+    command: list[str],
+    files: Path,
+    summary: Path,
+    on_window: WindowHook | None = None,
+    collect: Callable[[], None] | None = None,
+    environment: dict[str, str] | None = None,
+) -> Summary:
+    """Raises a LaunchError if there are no figures. `collect` copies the results of another machine into `files`."""
     files.mkdir(parents=True, exist_ok=True)
     summary.unlink(missing_ok=True)
     errors = files / "errors.log"
     with errors.open("w") as said, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running:
         try:
-            _follow(running, files / "output.log", faults)
+            _follow(running, files / "output.log", on_window)
         except BaseException:
             running.kill()
             raise
@@ -108,20 +119,18 @@ def _run(command: list[str], files: Path, summary: Path, faults: Faults | None =
             running.wait()
             complaints = hidden(errors.read_text(encoding="utf-8", errors="replace"))
             errors.write_text(complaints, encoding="utf-8")
+    if collect:
+        collect()
     if not summary.is_file():
         raise LaunchError(f"{' '.join(map(hidden, command))} failed: {complaint(complaints)}")
     found: Summary = json.loads(summary.read_text(encoding="utf-8"))
-    if faults:
-        faults.finish()
-    elif found["verdict"] == "INVALID":
-        raise LaunchError(f"a run is INVALID, see {files}: {found['reasons'][0]}")
     return found
 
 
-def _follow(running: subprocess.Popen[str], log: Path, faults: Faults | None) -> None:
+def _follow(running: subprocess.Popen[str], log: Path, on_window: WindowHook | None) -> None:
     """Keeps the output of a run until its end."""
     with log.open("w", encoding="utf-8") as kept:
         for line in running.stdout or ():
             kept.write(hidden(line))
-            if faults and line.startswith("measuring "):
-                faults.begin()
+            if on_window and line.startswith("measuring "):
+                on_window(line)

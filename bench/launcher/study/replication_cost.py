@@ -15,6 +15,7 @@ from bench.launcher import tools
 from bench.launcher.errors import LaunchError
 from bench.launcher.study import idle, measurement, servers
 from bench.launcher.study.measurement import Summary
+from bench.launcher.study.store_catalog import STORES
 from bench.launcher.terminal import say
 
 # The best of 128, 512, 2048 and 8192 operations per batch, each with eight batches in flight.
@@ -44,7 +45,7 @@ def main(argv: list[str]) -> int:
     typed = parser.parse_args(argv)
     for store, package in (("redis-replicated", "redis-server"), ("etcd-replicated", "etcd-server")):
         if not servers.installed(store):
-            raise LaunchError(f"{servers.STORES[store].program} is missing: sudo apt-get install {package}")
+            raise LaunchError(f"{STORES[store].program} is missing: sudo apt-get install {package}")
     programs, files = measurement.programs(typed), typed.studies.absolute() / "replication-cost"
     turns = {name: partial(run, programs, store, f"{flags} --secs {typed.secs}") for name, (store, flags) in ROWS.items()}
     runs = measurement.in_turns(typed.rounds, turns, files, lambda summary: summary["verdict"])

@@ -28,7 +28,7 @@ def choices(store: Store, cores: int, flags: Sequence[str]) -> Choices:
     is_native_cluster = store.members > 1 and store.client.startswith("--hosts")
     found: Choices = {
         "has_multi": [False, True] if store.has_multi and is_open("--target-options") else [],
-        "tasks": [None, TASKS_FEW] if is_native_cluster and is_open("--tasks", "--numClients") else [],
+        "tasks": [None, TASKS_FEW] if is_native_cluster and is_open("--tasks", "--numClients", "--threads") else [],
         "threads": store.thread_counts(cores),
         "connections": [None, CONNECTIONS_MANY] if is_open("--connections", "--threads") else [],
     }

@@ -41,7 +41,8 @@ class Run:
         flags = self.summary["flags"]
         counts = {"store thread": self.threads, "task": flags["tasks"], "connection": flags["connections"]}
         counted = [f"{count} {noun}{'s' * (int(count) != 1)}" for noun, count in counts.items() if str(count).isdigit()]
-        return ", ".join([self.settings.get("operations", "native batches"), *counted])
+        commands = self.settings.get("operations", "single commands" if "store" in self.settings else "native batches")
+        return ", ".join([commands, *counted])
 
     def latency_ms(self, name: str) -> float:
         return float(self.summary["latency_us"][name]) / 1e3
@@ -174,7 +175,7 @@ def speed_sentences(group: list[Row]) -> list[str]:
     if not ours or not others or group[0].runs[0].summary["offered"]:
         return [_figures_sentence(row) for row in group]
     rival = max(others, key=lambda row: median(row.rates))
-    said = f"The fastest other {rival.group} store is {rival.name}: {rival.runs[0].version} with {rival.runs[0].form}."
+    said = f"The fastest other {rival.group} store is {rival.name} ({rival.runs[0].version}; {rival.runs[0].form})."
     return [" ".join([said, *(_ratio_sentence(row, rival) for row in ours)])]
 
 

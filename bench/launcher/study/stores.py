@@ -1,10 +1,11 @@
-"""Starts each store that is installed, alone and in turns, and measures all with the same load.
+"""Starts each store that is installed, alone and in turns, and measures all with the same number of operations in flight.
 
-Writes a table and a picture with the medians, versions, and the flags with the reasons for them. Words after -- are flags of
-batchkv-client for each run, for example --secs 5 --rate 4000.
+Trials first find each store's best form: single or multi-key commands, threads and connections. The page has that form's
+throughput, latency and CPU time, and the commands that ran. Words after -- are flags of batchkv-client for each run, for example
+--secs 5 --rate 4000. Trials leave the settings of these flags alone.
 
 With --event a member of each store dies or hangs while it is measured: 'TIME kill T', 'TIME stop T' or 'TIME pause T SECS', where T is
-leader, follower or a member's number. The client then reads all its writes back, and the table shows the losses.
+leader, follower or a member's number. The client then reads all its writes back, and the table shows the losses. There are no trials.
 """
 
 from __future__ import annotations
@@ -12,128 +13,178 @@ from __future__ import annotations
 import argparse
 import json
 import shlex
-from collections.abc import Callable
-from dataclasses import dataclass, field
-from functools import partial
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from bench.launcher.errors import UsageError
+from bench.launcher import preflight, tools
+from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.nodes import parse_hosts_file
+from bench.launcher.plan import CLIENT_BINARY, flag_value
 from bench.launcher.run_record import write_whole
-from bench.launcher.study import measurement, servers
-from bench.launcher.study.faults import Faults, parse_event
+from bench.launcher.study import measurement, servers, store_forms, store_tables, turns_page
+from bench.launcher.study.description import Labelled, Mislabelled, check_label, check_no_more, describe, label_of
+from bench.launcher.study.faults import parse_event
 from bench.launcher.study.measurement import Summary
+from bench.launcher.study.passwords import hidden
 from bench.launcher.study.report import report
-from bench.launcher.study.servers import STORES
+from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form
+from bench.launcher.study.store_nodes import Machines, prepared
+from bench.launcher.study.store_run import Job, measure
+from bench.launcher.study.store_tables import Row, Run
 from bench.launcher.terminal import say
 
-JOB = ("--batch-size", "512", "--tasks", "32")
-
-
-@dataclass
-class Row:
-    """The runs of a store."""
-
-    name: str
-    runs: list[Summary] = field(default_factory=list)
-
-    def all(self, read: Callable[[Summary], float]) -> list[float]:
-        return [read(run) for run in self.runs]
-
-    @property
-    def version(self) -> str:
-        settings = self.runs[0]["per_server"][0]["settings"]
-        return str(settings.get("store") or f"commit {settings.get('commit', 'unknown')}")
-
-
-def throughput(run: Summary) -> float:
-    return float(run["ops_per_sec"])
-
-
-def pause(run: Summary) -> float:
-    return float(run["latency_us"]["max"]) / 1e6
+BATCH_SIZE, TASKS = 512, 32
+# Settings that the store or its form decides.
+OF_THE_STORE = ("target", "hosts", "tasks", "connections")
+WIDE_COLUMNS = ("unequal", "flags", "client", "reason")
 
 
 def store(text: str) -> str:
     if text not in STORES:
         raise argparse.ArgumentTypeError(f"{text!r} is no store; allowed are {', '.join(STORES)}")
-    if not servers.installed(text):
-        raise argparse.ArgumentTypeError(f"{STORES[text].program} is not installed, or not in PATH")
     return text
+
+
+def parse(words: list[str]) -> argparse.Namespace:
+    parser = measurement.parser("stores", __doc__ or "")
+    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}; default: all installed")
+    parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
+    parser.add_argument("--no-trials", action="store_true", help="takes each store's first form: single commands, advised threads")
+    parser.add_argument("--hosts-file", type=Path, help="as for run-cluster.sh; members run on the first hosts, the client on the last")
+    parser.add_argument("--ssh-option", action="append", default=[], metavar="OPTION", help="one more -o OPTION for ssh")
+    parser.add_argument("--event", type=parse_event, action="extend", default=[], help="see above")
+    parser.add_argument("--down-after-ms", type=int, default=DOWN_AFTER_MILLIS, help="timeout after which sentinels fail over (5000)")
+    return parser.parse_args(words)
 
 
 def main(argv: list[str]) -> int:
     own, flags = measurement.split(argv)
-    parser = measurement.parser("stores", __doc__ or "")
-    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}; default: all installed")
-    parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
-    parser.add_argument("--event", type=parse_event, action="extend", default=[], help="see above")
-    parser.add_argument(
-        "--down-after-ms", type=int, default=servers.DOWN_AFTER_MILLIS, help="timeout after which Redis' sentinels fail over (5000)"
-    )
-    typed = parser.parse_args(own)
-    members = 3 if typed.event else 1
-    names = typed.stores or [name for name in STORES if servers.installed(name) and STORES[name].members >= members]
-    if alone := [name for name in names if STORES[name].members < members]:
+    typed = parse(own)
+    for name in ("--hosts", "--target", "--output"):
+        if flag_value(flags, name) is not None:
+            raise UsageError(f"{name} is set by stores for each run: leave it out, or measure a store of your own with compare")
+    if alone := [name for name in typed.stores if typed.event and STORES[name].members == 1]:
         raise UsageError(f"--event: {alone[0]} has a single member; take a replicated store")
-    programs, files = measurement.programs(typed), typed.studies.absolute() / "stores"
-    job = [*JOB, *(["--audit"] if typed.event else [])]
-
-    def run(name: str, directory: Path) -> Summary:
-        with servers.running(name, programs, typed.down_after_ms) as server:
-            # The store's flags override the common job, and the user's flags override both.
-            words, faults = [*job, *server.words, *flags], Faults(server, typed.event)
-            return measurement.run_client(programs, words, directory, faults if typed.event else None)
-
-    def remark(summary: Summary) -> str:
-        return f"longest wait {pause(summary):.2f} s" if typed.event else summary["verdict"]
-
-    runs = measurement.in_turns(typed.rounds, {name: partial(run, name) for name in names}, files, remark)
-    rows = [Row(name, runs[name]) for name in names]
-    measured = [row for row in rows if row.runs]
-    if measured:
-        write(files, measured, bool(typed.event), job, shlex.join(["./run-study.sh", "stores", *argv]))
+    hosts = parse_hosts_file(typed.hosts_file) if typed.hosts_file else []
+    members = max((STORES[name].members for name in typed.stores), default=1 if 0 < len(hosts) <= 3 and not typed.event else 3)
+    with prepared(measurement.programs(typed), members, hosts, typed.ssh_option) as machines:
+        rows = [Row(name) for name in chosen(typed.stores, bool(typed.event), machines)]
+        job = Job(machines, common_flags(flags, bool(typed.event), machines.programs), flags, typed.event, typed.down_after_ms)
+        series = Series(job, turns_page.new_directory(typed.studies.absolute(), "stores"), rows)
+        series.run(max(1, typed.rounds), has_trials=not (typed.event or typed.no_trials))
+    if any(row.runs for row in rows):
+        write(series, shlex.join(["./run-study.sh", "stores", *map(hidden, argv)]))
     return int(any(len(row.runs) < typed.rounds for row in rows))
 
 
-def write(files: Path, rows: list[Row], has_events: bool, job: list[str], command: str) -> None:
-    """Prints the table in Markdown, and makes the report."""
-    read, unit = (pause, "longest wait, s") if has_events else (throughput, "ops/s")
-    table = [(faults_of if has_events else speed_of)(row, rows[0]) for row in rows]
-    for row, figures in zip(rows, table):
-        own, client = servers.described(row.name)
-        figures |= {"flags": f"`{own}`", "client": f"`{shlex.join(job)} {client}`", "reason": STORES[row.name].why}
-    say(f"\nmedians of {len(rows[0].runs)} runs in turns: {command}\n")
-    for line in (list(table[0]), ["---"] * len(table[0]), *(list(figures.values()) for figures in table)):
+def chosen(names: list[str], has_events: bool, machines: Machines) -> list[str]:
+    """The stores that were named, or else all that are installed and fit the machines."""
+    for name in names:
+        if not servers.installed(name, machines):
+            raise UsageError(f"{STORES[name].program} is not installed, or not in PATH, on a machine of its members")
+    fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members)]
+    return list(dict.fromkeys(names)) or [name for name in fitting if servers.installed(name, machines)]
+
+
+def common_flags(flags: Sequence[str], has_events: bool, programs: Path) -> list[str]:
+    """The flags that precede the user's. A closed loop gets the operations in flight that one server would have."""
+    common = ["--batch-size", str(BATCH_SIZE), "--tasks", str(TASKS), *["--audit"] * has_events]
+    label = label_of([*common, "--window", "1", *flags])
+    if "rate" in label or "in-flight" in label or not tools.takes(programs / CLIENT_BINARY, ("--in-flight", "1")):
+        return common
+    sizes = [label[name] for name in ("batch-size", "tasks", "window")]
+    if not all(size.isascii() and size.isdigit() for size in sizes):
+        raise UsageError(f"--batch-size, --tasks and --window are {', '.join(sizes)}: write them as digits, or give --in-flight")
+    return [*common, "--in-flight", str(int(sizes[0]) * int(sizes[1]) * int(sizes[2]))]
+
+
+@dataclass
+class Series:
+    """The trials and rounds of all stores."""
+
+    job: Job
+    files: Path
+    rows: list[Row]
+    first: Labelled | None = None
+
+    def run(self, rounds: int, has_trials: bool) -> None:
+        forms = {row.name: self._best_form(row, has_trials) for row in self.rows}
+        for number in range(1, rounds + 1):
+            for row in self.rows:
+                if run := self._measure(row, forms[row.name], str(number)):
+                    row.runs.append(run)
+
+    def _best_form(self, row: Row, has_trials: bool) -> Form:
+        """The trials count for no result: the best of several noisy runs would flatter a store with many forms."""
+        tried = store_forms.choices(STORES[row.name], preflight.cores(self.job.machines.members[0].shell), self.job.flags)
+
+        def trial(form: Form) -> Summary | None:
+            run = self._measure(row, form, f"trial{len(row.trials) + len(row.failures) + 1}")
+            row.trials += [run] if run else []
+            return run.summary if run else None
+
+        return store_forms.best(tried, trial) if has_trials else store_forms.first(tried)
+
+    def _measure(self, row: Row, form: Form, turn: str) -> Run | None:
+        try:
+            run = measure(STORES[row.name], form, self.job, self.files / f"{turn}-{row.name}")
+            self.check(row.name, run)
+        except Mislabelled:
+            raise
+        except LaunchError as error:
+            row.failures.append(hidden(str(error)))
+            say(f"{turn:>6} {row.name:<24} {row.failures[-1]}")
+            return None
+        remark = f"longest wait {run.latency_ms('max') / 1e3:.2f} s" if self.job.events else run.summary["verdict"]
+        say(f"{turn:>6} {row.name:<24} {run.ops_per_sec:>14,.0f} ops/s  {remark}  {run.form}")
+        return run
+
+    def check(self, name: str, run: Run) -> None:
+        """Raises a LaunchError if another store has answered, and Mislabelled if the run had another load than the first."""
+        if not run.version.startswith(STORES[name].product):
+            raise LaunchError(f"{STORES[name].program} is {run.version}: put the right program first in PATH")
+        labelled = Labelled(name, label_of(self.job.flags), describe(run.summary))
+        self.first = self.first or labelled
+        check_label(labelled)
+        check_no_more(self.first, labelled, OF_THE_STORE)
+
+
+def write(series: Series, command: str) -> None:
+    """Prints the tables in Markdown, and makes the report."""
+    has_events = bool(series.job.events)
+    rows = [row for row in series.rows if row.runs]
+    groups = [group for name in ("single", "replicated") if (group := [row for row in rows if row.group == name])]
+    tables = [[store_tables.table_row(row, group[0], has_events) for row in group] for group in groups]
+    say(f"\nmedians of runs in turns: {command}")
+    for table in tables:
+        show([{name: text for name, text in row.items() if name not in WIDE_COLUMNS} for row in table])
+    notices = [notice for group in groups if (notice := store_tables.unequal_load(group))]
+    sentences = [sentence for group in groups for sentence in store_tables.speed_sentences(group)]
+    sentences = [store_tables.fault_sentence(row) for row in rows] if has_events else sentences
+    say("\n".join(["", *notices, *sentences]))
+    spans = {row.name: row.pauses_secs if has_events else row.rates for row in rows}
+    machines = series.job.machines
+    content = {
+        "command": command,
+        "unit": "longest wait, s" if has_events else "ops/s",
+        "bars": [(name, median(values), min(values), max(values)) for name, values in spans.items()],
+        "table": [row for table in tables for row in table],
+        "summary": rows[0].runs[0].summary,
+        "groups": {group[0].group: [row.name for row in group] for group in groups},
+        "trials": [trial for row in series.rows for trial in store_tables.trial_rows(row)],
+        "verdicts": [run.summary["verdict"] for row in rows for run in row.runs],
+        "sentences": sentences,
+        "notices": notices,
+        "reasons": store_tables.reasons(series.rows),
+        "hosts": [] if machines.is_local else [machine.site.node.label for machine in (*machines.members, machines.client)],
+    }
+    write_whole(series.files / "stores.json", json.dumps(content, indent=1) + "\n")
+    report(series.files)
+
+
+def show(table: list[dict[str, str]]) -> None:
+    say("")
+    for line in (list(table[0]), ["---"] * len(table[0]), *(list(row.values()) for row in table)):
         say(f"| {' | '.join(line)} |")
-    spans = [(row.name, median(row.all(read)), min(row.all(read)), max(row.all(read))) for row in rows]
-    content = {"command": command, "unit": unit, "bars": spans, "table": table, "summary": rows[0].runs[0]}
-    write_whole(files / "stores.json", json.dumps(content, indent=1) + "\n")
-    report(files)
-
-
-def speed_of(row: Row, first: Row) -> dict[str, str]:
-    found = row.all(throughput)
-    return {
-        "store": row.name,
-        "version": row.version,
-        "ops/s": f"{median(found):,.0f}",
-        "lowest, highest": f"{min(found):,.0f}, {max(found):,.0f}",
-        f"of {first.name}": f"{median(found) / median(first.all(throughput)):.3f}",
-    }
-
-
-def faults_of(row: Row, _first: Row) -> dict[str, str]:
-    def total(read: Callable[[Summary], int]) -> str:
-        return f"{sum(map(read, row.runs)):,}"
-
-    return {
-        "store": row.name,
-        "version": row.version,
-        "acknowledged writes": total(lambda run: run["audit"]["acknowledged"]),
-        "lost": total(lambda run: run["audit"]["lost"]),
-        "outcome unknown": total(lambda run: run["unknown_ops"]),
-        "refused": total(lambda run: run["errors"]),
-        "longest wait, s": f"{median(row.all(pause)):.2f}",
-        "at most": f"{max(row.all(pause)):.2f}",
-    }

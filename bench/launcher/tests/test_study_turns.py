@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from bench.launcher.errors import UsageError
-from bench.launcher.study import compare, knee, servers
+from bench.launcher.study import compare, knee
 from bench.launcher.study.comparison import ORDER, Comparison, compared
 from bench.launcher.study.faults import parse_event
 from bench.launcher.study.knee import RUNS_MAX, Point, Search
@@ -102,10 +102,3 @@ def test_events_of_a_store_have_a_member() -> None:
     for text in ("3s drain 1", "3s kill directory", "3s kill 7"):
         with pytest.raises(UsageError, match="kill, stop, pause"):
             parse_event(text)
-
-
-@pytest.mark.parametrize("name", servers.STORES)
-def test_a_stores_flags_are_shown_without_ports_and_files(name: str) -> None:
-    server, client = servers.described(name)
-    assert server.startswith(servers.STORES[name].program)
-    assert "{" not in server + client and "PORT" in server

@@ -1,0 +1,124 @@
+"""`stores` without programs: the search for a store's best form, the flags of a run, and the words about the results."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.launcher import tools
+from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.nodes import Host
+from bench.launcher.study import store_forms, store_tables, stores
+from bench.launcher.study.description import Mislabelled
+from bench.launcher.study.store_catalog import STORES, Form
+from bench.launcher.study.store_nodes import prepared
+from bench.launcher.study.store_run import Job, client_words
+from bench.launcher.study.store_tables import Row, Run
+
+
+def summary(achieved: float, p99: float = 1000, in_flight: float = 16_000, store: str = "Redis 8.8.0", **flags: str) -> dict:
+    return {
+        "ops_per_sec": achieved,
+        "latency_us": {"p50": 500, "p99": p99, "max": 2 * p99},
+        "in_progress_mean": in_flight,
+        "offered": {"intended": 1} if "rate" in flags else None,
+        "flags": {"tasks": "32", "connections": "as many as the server has threads", **flags},
+        "per_server": [{"settings": {"store": store, "operations": "MGET and MSET"}}],
+        "nodes": [{"role": "client", "cpu_ns_per_op": 250}],
+        "verdict": "VALID",
+        "findings": [],
+    }
+
+
+def row(name: str, *rates: float, **more: object) -> Row:
+    return Row(name, [Run(summary(rate, **more), 2, "server", "client", 0.5) for rate in rates])
+
+
+def job(*flags: str) -> Job:
+    return Job(None, ["--tasks", "32"], list(flags), [], 0)
+
+
+def test_each_setting_is_tried_with_the_best_of_the_earlier_ones() -> None:
+    tried = []
+
+    def trial(form: Form) -> dict | None:
+        tried.append(form)
+        return None if form.threads == 7 else summary(100 + 50 * form.has_multi - form.threads - (form.connections or 0))
+
+    assert store_forms.best(store_forms.choices(STORES["valkey"], 8, []), trial) == Form(1, has_multi=True)
+    assert tried == [Form(4), Form(4, True), Form(1, True), Form(7, True), Form(1, True, 32)]
+
+
+def test_the_users_flags_are_not_varied() -> None:
+    flags = ["--target-options=multi", "--connections", "2", "--tasks", "8"]
+    assert list(store_forms.choices(STORES["redis"], 2, flags)) == ["threads"]
+    assert list(store_forms.choices(STORES["batchkv-replicated"], 2, flags)) == ["threads"]
+
+
+def test_at_an_offered_rate_latency_decides_among_forms_that_reach_it() -> None:
+    runs = [summary(achieved, p99, rate="4000") for achieved, p99 in ((3000, 1), (4001, 900), (3990, 800))]
+    assert max(runs, key=store_forms.merit) is runs[2]
+
+
+@pytest.mark.parametrize(
+    ("flags", "bound"),
+    [([], "16384"), (["--batch-size", "8", "--window=2"], "512"), (["--rate", "10"], None), (["--in-flight", "5"], None)],
+)
+def test_a_closed_loop_gets_the_operations_in_flight_of_one_server(flags: list, bound: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tools, "takes", lambda *_: True)
+    assert stores.flag_value(stores.common_flags(flags, False, Path()), "--in-flight") == bound
+
+
+def test_target_options_never_take_a_stores_guarantee_away() -> None:
+    store = STORES["redis-replicated"]
+    assert client_words(store, job("--target-options", "multi"), [])[-2:] == ["--target-options", "wait=1,multi"]
+    with pytest.raises(LaunchError, match="wait=0 would replace wait=1"):
+        client_words(store, job("--target-options", "wait=0"), [])
+
+
+@pytest.mark.parametrize("flag", ["--hosts", "--target", "--output"])
+def test_a_flag_that_would_measure_something_else_is_refused(flag: str) -> None:
+    with pytest.raises(UsageError, match=f"{flag} is set by stores"):
+        stores.main(["redis", "--", flag, "x"])
+
+
+def test_each_member_and_the_client_need_a_host() -> None:
+    with pytest.raises(UsageError, match="has 3 host"), prepared(Path(), 3, [Host("a"), Host("b"), Host("c")]):
+        pass
+
+
+def test_a_run_must_have_its_stores_name_and_the_load_of_the_others() -> None:
+    series = stores.Series(job(), Path(), [])
+    series.check("redis", row("redis", 1, secs="10").runs[0])
+    with pytest.raises(LaunchError, match=r"redis-server is Valkey 9\.1"):
+        series.check("redis", row("redis", 1, store="Valkey 9.1").runs[0])
+    with pytest.raises(Mislabelled, match="secs 10"):
+        series.check("valkey", row("valkey", 1, store="Valkey 9.1", secs="3").runs[0])
+
+
+def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
+    found = store_tables.table_row(row("redis", 1e6, 2e6, 4e6), row("batchkv", 8e6), has_events=False)
+    assert (found["ops/s"], found["of batchkv"], found["in flight"]) == ("2,000,000", "0.250", "16,000")
+    assert (found["store CPU, µs/op"], found["client CPU, µs/op"]) == ("0.25", "0.25")
+    assert found["form"] == "MGET and MSET, 2 store threads, 32 tasks"
+
+
+@pytest.mark.parametrize(
+    ("rates", "words"),
+    [
+        ((50, 60, 70), "batchkv is 3.00 times as fast."),
+        ((5, 10, 15), "batchkv is slower, at 0.50 of that rate."),
+        ((20, 30, 40), "so no difference is shown."),
+        ((60,), "by a single run."),
+    ],
+)
+def test_batchkv_is_compared_with_the_fastest_other_store(rates: tuple, words: str) -> None:
+    (said,) = store_tables.speed_sentences([row("batchkv", *rates), row("etcd", 1, 2), row("redis", 19, 20, 21)])
+    assert said.startswith("The fastest other single store is redis")
+    assert said.endswith(words)
+
+
+def test_an_unequal_load_is_named() -> None:
+    assert store_tables.unequal_load([row("redis", 1), row("etcd", 1, in_flight=14_000)]) is None
+    assert "etcd had 96,400" in store_tables.unequal_load([row("redis", 1), row("etcd", 1, in_flight=96_400)])
