@@ -16,6 +16,13 @@ from plots.style import COLOURS, INK, SIZE_INCHES, new_axes, ops_text, save
 
 TITLES = {"single": "Single servers", "replicated": "Replicated stores", "stores": "Stores"}
 COMMANDS = {"flags": "first member", "client": "client", "reason": "reason for the flags"}
+# Columns that the page shows below another one.
+DETAILS = {"store": "version", "ops/s": "lowest, highest", "in flight": "runs", "form": "unequal"}
+SHARED_MACHINE = (
+    "The stores and the client shared one machine, so the client's CPU time also limits each store. "
+    "The rule crowded counts another store's own CPU time as that of other programs."
+)
+FIGURES_NOTE = "Medians, with the lowest and highest rate. Each form is followed by the differences that no flag removes."
 METHOD = [
     "Each run starts its store anew, with all files in memory, and loads the records first. The stores take turns. "
     "Figures are medians. Trials choose a store's form, and are not among its runs.",
@@ -37,9 +44,9 @@ def make(directory: Path) -> Page:
     for group, names in data.get("groups", {"stores": [row["store"] for row in rows]}).items():
         picture = f"stores-{group}" if images else "stores"
         draw([bar for bar in data["bars"] if bar[0] in names], data["unit"], directory / picture)
-        images.append(page.image(directory, picture, f"{TITLES[group]}: {data['unit']}.", "Medians, with the lowest and highest run."))
-        figures = [{name: text for name, text in row.items() if name not in COMMANDS} for row in rows if row["store"] in names]
-        tables.append(table(group, TITLES[group], "The last column has the differences that no flag removes.", figures))
+        images.append(page.image(directory, picture, f"{TITLES[group]}.", "Medians, with the lowest and highest run."))
+        figures = [figures_of(row) for row in rows if row["store"] in names]
+        tables.append(table(group, TITLES[group], FIGURES_NOTE, figures))
     if trials := data.get("trials"):
         tables.append(table("trials", "Forms tried", "One run each. A trial changes one setting of the best form so far.", trials))
     commands = [{"store": row["store"]} | {title: row[name].strip("`") for name, title in COMMANDS.items()} for row in rows]
@@ -49,7 +56,7 @@ def make(directory: Path) -> Page:
         title="Stores with the same load",
         byline=f"{len(rows)} stores, one after the other, " + ("with the client on a host of its own" if hosts else "beside the client"),
         badges=list(Counter(data.get("verdicts", ())).items()),
-        notices=data.get("notices", []),
+        notices=[*data.get("notices", []), *([] if hosts else [SHARED_MACHINE])],
         sentences=data.get("sentences", []),
         reasons=data.get("reasons", []),
         figures=[],
@@ -59,7 +66,7 @@ def make(directory: Path) -> Page:
             ("client's machine", host_text(summary)),
             ("hosts", "; ".join(hosts) if hosts else "one machine for the stores and the client"),
             ("workload", summary["workload"]["line"]),
-            ("window", f"{summary['measured_secs']:g} s"),
+            ("measured window", f"{summary['measured_secs']:g} s"),
             ("client's commit", summary["commit"]),
         ],
         notes=METHOD,
@@ -67,19 +74,27 @@ def make(directory: Path) -> Page:
     )
 
 
+def figures_of(row: dict[str, str]) -> dict[str, str]:
+    """A store's columns without its commands. A detail follows its figure after a line break."""
+    shown = (name for name in row if name not in COMMANDS and name not in DETAILS.values())
+    folded = {"ratio" if name.startswith("of ") else name: row[name] for name in shown}
+    return folded | {name: f"{row[name]}\n{row[detail]}" for name, detail in DETAILS.items() if row.get(detail)}
+
+
 def table(key: str, title: str, note: str, rows: Rows) -> Table:
     cells = [[cell(name, text) for name, text in row.items()] for row in rows]
-    return Table(key, title, note, [Column(name, kind=first.kind) for name, first in zip(rows[0], cells[0])], cells)
+    headings = [name.partition(", ") for name in rows[0]]
+    kinds = ["number" if first.kind == "number" else "text" for first in cells[0]]
+    return Table(key, title, note, [Column(name, unit, kind) for (name, _, unit), kind in zip(headings, kinds)], cells)
 
 
-def cell(column: str, text: str) -> Cell:
+def cell(column: str, content: str) -> Cell:
+    text, _, detail = content.partition("\n")
     if column == "verdict":
         return page.verdict(text)
-    if column in ("first member", "client"):
-        return page.command(text)
     if re.fullmatch(r"\d[\d,]*(\.\d+)?", text):
-        return page.number(text, float(text.replace(",", "")))
-    return Cell(text, text, "word" if column in ("store", "lowest, highest") else "text")
+        return page.number(text, float(text.replace(",", "")), detail)
+    return Cell(text, text, "word" if column == "store" else "prose", detail)
 
 
 def draw(bars: list[tuple[str, float, float, float]], unit: str, path: Path) -> None:

@@ -126,7 +126,7 @@ def table_row(row: Row, first: Row, has_events: bool) -> dict[str, str]:
         "version": run.version,
         **(faults_of(row) if has_events else speed_of(row, first)),
         "in flight": f"{row.in_flight:,.0f}",
-        "runs": str(len(row.runs)),
+        "runs": f"{len(row.runs)} run{'s' * (len(row.runs) != 1)}",
         "verdict": row.verdict,
         "form": run.form,
         "unequal": store.unequal,
