@@ -1,8 +1,9 @@
 """Measures batchkv with and without replication, and replicated Redis and etcd, in turns on this machine.
 
 All stores keep their data in memory. Redis has two replicas, and each batch with a write waits for one of them (WAIT 1).
-Three members of etcd execute each batch as one transaction over HTTP. Two more measurements follow: the latency of a single
-put at low load, and the cost of an idle cluster of three.
+Three members of etcd execute each batch as one transaction over HTTP. These two are compared with a cluster that has the same
+operations in flight; `stores` also searches each one's best form. Two more measurements follow: the latency of a single put at
+low load, and the cost of an idle cluster of three.
 """
 
 from __future__ import annotations
@@ -18,8 +19,7 @@ from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import STORES
 from bench.launcher.terminal import say
 
-# The best of 128, 512, 2048 and 8192 operations per batch, each with eight batches in flight.
-OTHERS_JOB = "--batch-size 512 --tasks 8 --connections 8 --warmup-secs 1"
+EQUAL_JOB = "--batch-size 512 --tasks 32 --in-flight 16384 --records 100000 --warmup-secs 1"
 # Each row's store, and the flags of its client; without a store, the flags of run-cluster.sh.
 ROWS: dict[str, tuple[str | None, str]] = {"one server, 1 replica, B": (None, "--servers 1 --replicas 1 --warmup-secs 2")} | {
     f"{name}, {workload}": (store, f"{flags} --workload {workload}")
@@ -27,13 +27,16 @@ ROWS: dict[str, tuple[str | None, str]] = {"one server, 1 replica, B": (None, "-
     for name, store, flags in (
         ("static", None, "--warmup-secs 2"),
         ("3 servers, 3 replicas", None, "--servers 3 --replicas 3 --warmup-secs 2"),
-        ("redis, WAIT 1", "redis-replicated", OTHERS_JOB),
-        ("etcd", "etcd-replicated", f"{OTHERS_JOB} --records 100000"),
+        ("3 replicas, equal load", None, f"--servers 3 --replicas 3 {EQUAL_JOB} --tasks 4"),
+        ("redis, WAIT 1", "redis-replicated", f"{EQUAL_JOB} --target-options wait=1,multi"),
+        ("etcd", "etcd-replicated", EQUAL_JOB),
     )
 }
 # A row, and the row that it is divided by.
 RATIOS = [("one server, 1 replica, B", "static, B")] + [
-    (f"3 servers, 3 replicas, {workload}", f"{base}, {workload}") for base in ("static", "redis, WAIT 1", "etcd") for workload in "BA"
+    (f"{name}, {workload}", f"{base}, {workload}")
+    for name, base in (("3 servers, 3 replicas", "static"), ("3 replicas, equal load", "redis, WAIT 1"), ("3 replicas, equal load", "etcd"))
+    for workload in "BA"
 ]
 LOW_LOAD = "--replicas 3 --mix update=1 --records 100000 --batch-size 1 --tasks 4 --rate 500"
 
@@ -48,7 +51,7 @@ def main(argv: list[str]) -> int:
             raise LaunchError(f"{STORES[store].program} is missing: sudo apt-get install {package}")
     programs, files = measurement.programs(typed), typed.studies.absolute() / "replication-cost"
     turns = {name: partial(run, programs, store, f"{flags} --secs {typed.secs}") for name, (store, flags) in ROWS.items()}
-    runs = measurement.in_turns(typed.rounds, turns, files, lambda summary: summary["verdict"])
+    runs = measurement.in_turns(typed.rounds, turns, files, lambda run: f"{run['in_progress_mean']:,.0f} in flight  {run['verdict']}")
     say(f"\nmedians of {typed.rounds} rounds")
     for line in ratios(runs):
         say(line)
