@@ -20,11 +20,11 @@ pub fn expected_shares(
     parts: usize,
     part_of: impl Fn(&[u8]) -> usize,
 ) -> Option<Vec<f64>> {
+    let part = |record| part_of(spec.keys().key(record).as_bytes());
     let mut shares = vec![0.0; parts];
-    for (key, share) in key_shares(spec)? {
-        shares[part_of(key.as_bytes())] += share;
+    for (record, share) in record_shares(spec)? {
+        shares[part(record)] += share;
     }
-    let part = |record| part_of(KeyBuf::new(spec.key_style(), record).as_bytes());
     let rest = 1.0 - shares.iter().sum::<f64>();
     // A smaller rest is a rounding error.
     if rest > 1e-6 {
@@ -37,9 +37,15 @@ pub fn expected_shares(
     Some(shares)
 }
 
-/// The keys of the 2^20 hottest ranks, each with its share of all operations. Inserts and colder ranks have the remaining
-/// share. `None` where the shares change during the run.
+/// As [`record_shares`], with each record's key. The keys lack the workload's prefix; [`Spec::keys`] makes whole ones.
 pub fn key_shares(spec: &Spec) -> Option<impl Iterator<Item = (KeyBuf, f64)>> {
+    let shares = record_shares(spec)?;
+    Some(shares.map(|(record, share)| (KeyBuf::new(spec.key_style(), record), share)))
+}
+
+/// The records of the 2^20 hottest ranks, each with its share of all operations. Inserts and colder ranks have the remaining
+/// share. `None` where the shares change during the run.
+pub fn record_shares(spec: &Spec) -> Option<impl Iterator<Item = (u64, f64)>> {
     let chooser = spec.tables();
     let inserting = spec.mix().share(Kind::Insert);
     if chooser.follows_inserts() && inserting > 0.0 {
@@ -48,7 +54,7 @@ pub fn key_shares(spec: &Spec) -> Option<impl Iterator<Item = (KeyBuf, f64)>> {
     let alone = WorkerPosition::new(0, 1, 0, 1).expect("worker 0 of client 0 of 1");
     let inserts = Inserts::new(spec.records(), alone);
     Some((0..chooser.ranks().len().min(RANKS_MAX)).map(move |rank| {
-        let key = KeyBuf::new(spec.key_style(), chooser.record(rank, &inserts));
-        (key, (1.0 - inserting) * chooser.ranks().probability(rank))
+        let share = (1.0 - inserting) * chooser.ranks().probability(rank);
+        (chooser.record(rank, &inserts), share)
     }))
 }

@@ -2,7 +2,6 @@
 
 use crate::hash;
 use crate::inserts::Inserts;
-use crate::keys::KeyBuf;
 use crate::load::LoadOrder;
 use crate::spec::Spec;
 use crate::stream::{Identity, Phase, Stream};
@@ -36,7 +35,7 @@ pub fn fingerprint(
             writer: share.writer(),
             sequence,
         };
-        let key = KeyBuf::new(spec.key_style(), record);
+        let key = spec.keys().key(record);
         let value_bytes = spec.value_sizes().bytes(record, stamp) as u64;
         sum = hash::words(&[sum, kind, record, hash::key(key.as_bytes()), value_bytes]);
     };

@@ -6,8 +6,9 @@ use std::str::FromStr;
 
 use crate::error::SpecError;
 use crate::hash;
+use crate::key_prefix::{KEY_PREFIX_BYTES_MAX, KeyPrefix};
 
-/// The longest key, in bytes: "user" and 19 digits, or 20 digits, rounded up to eights.
+/// The longest key without a prefix, in bytes: "user" and 19 digits, or 20 digits, rounded up to eights.
 pub const KEY_BYTES_MAX: usize = 24;
 
 /// The form of the keys.
@@ -101,7 +102,7 @@ fn decimal(number: u64) -> u64 {
     (eight + ASCII_ZEROS) >> leading_zero_bits
 }
 
-/// A reusable buffer for one key.
+/// A reusable buffer for one key without a prefix.
 ///
 /// A key of up to eight digits is written by one store, and the processor can forward it to every shorter read. Copying a key
 /// right after writing it is slow, because no single store covers the copied bytes. So keep the buffer in place, and
@@ -194,5 +195,132 @@ impl KeyBuf {
         let at = self.key_bytes;
         self.bytes[at..at + 8].copy_from_slice(&word.to_le_bytes());
         self.key_bytes = at + 8 - word.leading_zeros() as usize / 8;
+    }
+}
+
+/// The keys of a workload: an optional prefix, then the record in a [`KeyStyle`].
+#[derive(Clone, Debug)]
+pub struct KeyFormat {
+    style: KeyStyle,
+    prefix: Option<KeyPrefix>,
+    /// The records below this one have a [`short_word`]. One comparison covers style, prefix and length.
+    short_records: u64,
+}
+
+impl KeyFormat {
+    /// Keys in `style`, after `prefix`.
+    pub fn new(style: KeyStyle, prefix: Option<KeyPrefix>) -> Self {
+        let is_short = style == KeyStyle::Decimal && prefix.is_none();
+        Self {
+            style,
+            prefix,
+            short_records: if is_short { EIGHT_DIGITS } else { 0 },
+        }
+    }
+
+    /// The text at the start of every key.
+    #[inline]
+    pub fn prefix(&self) -> Option<&str> {
+        self.prefix.as_ref().map(KeyPrefix::as_str)
+    }
+
+    /// No key is longer than this, in bytes.
+    pub fn key_bytes_max(&self) -> usize {
+        self.prefix().map_or(0, str::len) + KEY_BYTES_MAX
+    }
+
+    /// As [`short_word`]; always `None` with a prefix.
+    #[inline(always)]
+    pub fn short_word(&self, record: u64) -> Option<NonZeroU64> {
+        (record < self.short_records).then(|| NonZeroU64::new(decimal(record)))?
+    }
+
+    /// The key of `record`.
+    #[inline(always)]
+    pub fn key(&self, record: u64) -> RecordKey {
+        let mut key = RecordKey::default();
+        key.set(self, record);
+        key
+    }
+
+    /// Whether the workload cannot have written `key`. A workload without a prefix has the store to itself.
+    #[inline]
+    pub fn is_foreign(&self, key: &[u8]) -> bool {
+        self.prefix().is_some_and(|prefix| {
+            let rest = key.strip_prefix(prefix.as_bytes());
+            let digits = rest.and_then(|rest| match self.style {
+                KeyStyle::Decimal => Some(rest),
+                KeyStyle::User => rest.strip_prefix(b"user"),
+            });
+            digits.is_none_or(|it| it.is_empty() || !it.iter().all(u8::is_ascii_digit))
+        })
+    }
+}
+
+/// A reusable buffer for one key of a [`KeyFormat`]. Like a [`KeyBuf`], it is fastest if it stays in place.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RecordKey {
+    /// The key's length, and its first [`KEY_BYTES_MAX`] bytes.
+    head: KeyBuf,
+    /// The whole key, if it has a prefix. Other keys do not pay for clearing these bytes.
+    prefixed: Option<[u8; KEY_PREFIX_BYTES_MAX + KEY_BYTES_MAX]>,
+}
+
+impl RecordKey {
+    /// Makes this the key of `record`.
+    #[inline(always)]
+    pub fn set(&mut self, format: &KeyFormat, record: u64) {
+        self.head.set(format.style, record);
+        if let Some(prefix) = format.prefix() {
+            self.prepend(prefix.as_bytes());
+        }
+    }
+
+    /// Sets the key from a result of [`KeyFormat::short_word`], which is faster than from its record.
+    #[inline(always)]
+    pub fn set_short(&mut self, word: NonZeroU64) {
+        self.head.set_short(word);
+    }
+
+    /// The key; 1 to [`KeyFormat::key_bytes_max`] bytes.
+    #[inline(always)]
+    pub fn as_bytes(&self) -> &[u8] {
+        let (head, key_bytes) = self.head.padded();
+        head.get(..key_bytes).unwrap_or_else(|| {
+            let whole = self.prefixed.as_ref();
+            &whole.expect("only a prefix makes a key so long")[..key_bytes]
+        })
+    }
+
+    /// The key padded with zeros, and its length in bytes, if that is at most eight.
+    #[inline(always)]
+    pub fn short(&self) -> Option<(&[u8; 8], usize)> {
+        let (head, key_bytes) = self.head.padded();
+        (key_bytes <= 8).then_some((head.first_chunk()?, key_bytes))
+    }
+
+    /// The result of [`hash`] for the key.
+    #[inline(always)]
+    pub fn hash(&self) -> u64 {
+        match self.short() {
+            Some((word, key_bytes)) => hash::short_key(u64::from_le_bytes(*word), key_bytes),
+            None => hash(self.as_bytes()),
+        }
+    }
+
+    #[inline(never)]
+    fn prepend(&mut self, prefix: &[u8]) {
+        let whole = self.prefixed.insert([0; _]);
+        let key_bytes = prefix.len() + self.head.key_bytes;
+        whole[..prefix.len()].copy_from_slice(prefix);
+        whole[prefix.len()..key_bytes].copy_from_slice(self.head.as_bytes());
+        self.head.bytes.copy_from_slice(&whole[..KEY_BYTES_MAX]);
+        self.head.key_bytes = key_bytes;
+    }
+}
+
+impl fmt::Display for RecordKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from_utf8_lossy(self.as_bytes()))
     }
 }

@@ -7,8 +7,8 @@
 //! Options --Spec::new--> Spec --+--> LoadOrder ------> record          (load)
 //!  (typed)            (valid)   +--> Stream::next ---> kind, record    (run)
 //!                                        ^ Inserts (per worker)
-//! record --KeyBuf--> key --values::write--> value ...answer... values::check --> Stamp
-//!                                                  StaleReadDetector (a word a record) <---+
+//! record --KeyFormat--> key --values::write--> value ...answer... values::check --> Stamp
+//!                                                     StaleReadDetector (a word a record) <---+
 //! ```
 //!
 //! Start reading at [`spec`] (the options), then [`chooser`] (the choice of records), [`stream`] (the hot loop) and [`zipf`]
@@ -17,7 +17,8 @@
 //! - Checks of answers: [`values`], [`stale_reads`] and [`presence`]. [`history`] checks all operations on a key of the
 //!   [`watchlist`].
 //! - Division among workers: [`load`] and [`inserts`] define which worker writes which record.
-//! - Form of operations: [`keys`] turns records into keys, and [`scans`] defines the lengths of scans.
+//! - Form of operations: [`keys`] turns records into keys, which may begin with a [`key_prefix`]. [`scans`] defines
+//!   the lengths of scans.
 //! - Comparison of runs: [`expected`] computes the share of operations for each part of the keys. [`mod@fingerprint`] tells
 //!   whether two runs have the same workload.
 
@@ -30,6 +31,7 @@ pub mod fingerprint;
 mod hash;
 pub mod history;
 pub mod inserts;
+pub mod key_prefix;
 pub mod keys;
 pub mod load;
 pub mod mix;
@@ -52,7 +54,8 @@ pub use error::SpecError;
 pub use expected::expected_shares;
 pub use fingerprint::fingerprint;
 pub use inserts::Inserts;
-pub use keys::{KeyBuf, KeyStyle};
+pub use key_prefix::KeyPrefix;
+pub use keys::{KeyBuf, KeyFormat, KeyStyle, RecordKey};
 pub use load::LoadOrder;
 pub use mix::{Kind, Mix};
 pub use presence::{Certainty, Presence};

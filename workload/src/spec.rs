@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use crate::chooser::{Chooser, ChooserName};
 use crate::error::SpecError;
-use crate::keys::{KeyBuf, KeyStyle};
+use crate::key_prefix::KeyPrefix;
+use crate::keys::{KeyFormat, KeyStyle};
 use crate::mix::Mix;
 use crate::sizes::ValueSizes;
 use crate::values::HEADER_BYTES;
@@ -118,6 +119,7 @@ impl Default for Options {
 #[derive(Clone, Debug)]
 pub struct Spec {
     options: Options,
+    keys: KeyFormat,
     mix: Mix,
     chooser: ChooserName,
     tables: Arc<Chooser>,
@@ -149,11 +151,19 @@ impl Spec {
         }
         let tables = Arc::new(Chooser::new(chooser, records, theta, options.scatter));
         Ok(Self {
+            keys: KeyFormat::new(options.key_style, None),
             options,
             mix,
             chooser,
             tables,
         })
+    }
+
+    /// The same workload on keys that begin with `prefix`.
+    #[must_use]
+    pub fn with_key_prefix(self, prefix: Option<KeyPrefix>) -> Self {
+        let keys = KeyFormat::new(self.key_style(), prefix);
+        Self { keys, ..self }
     }
 
     /// The share of each kind of operation.
@@ -176,7 +186,13 @@ impl Spec {
         self.options.records
     }
 
-    /// The form of the keys.
+    /// The mapping from records to keys.
+    #[inline(always)]
+    pub fn keys(&self) -> &KeyFormat {
+        &self.keys
+    }
+
+    /// The form of the keys after their prefix.
     pub fn key_style(&self) -> KeyStyle {
         self.options.key_style
     }
@@ -188,7 +204,7 @@ impl Spec {
 
     /// Everything that defines the workload, as names and values for a summary.
     pub fn description(&self) -> Vec<(&'static str, String)> {
-        vec![
+        let mut description = vec![
             ("name", self.name()),
             ("mix", self.mix.to_string()),
             ("chooser", self.chooser.to_string()),
@@ -198,7 +214,9 @@ impl Spec {
             ("scatter", self.options.scatter.to_string()),
             ("value_bytes", self.value_sizes().to_string()),
             ("value_check", self.value_check().to_string()),
-        ]
+        ];
+        description.extend(self.keys.prefix().map(|it| ("key_prefix", it.into())));
+        description
     }
 
     fn name(&self) -> String {
@@ -215,7 +233,7 @@ impl Spec {
 
     /// The mean number of bytes in a loaded record's key and value.
     pub fn record_bytes(&self) -> f64 {
-        let last = KeyBuf::new(self.key_style(), self.records() - 1);
+        let last = self.keys.key(self.records() - 1);
         // Decimal keys are as long as the last one, except for a ninth of a byte on average.
         last.as_bytes().len() as f64 + self.value_sizes().bytes_mean()
     }
@@ -248,9 +266,11 @@ impl fmt::Display for Spec {
         } else {
             "not scattered"
         };
+        let prefix = self.keys.prefix();
+        let prefix = prefix.map_or(String::new(), |it| format!(" with the prefix '{it}'"));
         write!(
             f,
-            " over {} records, {scatter}, {} keys, values of {} bytes ({})",
+            " over {} records, {scatter}, {} keys{prefix}, values of {} bytes ({})",
             self.records(),
             self.key_style(),
             self.value_sizes(),

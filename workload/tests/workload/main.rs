@@ -3,6 +3,7 @@
 mod distributions;
 mod expected;
 mod history;
+mod key_prefix;
 mod keys;
 mod presence;
 mod simulation;

@@ -103,15 +103,10 @@ pub(crate) fn ask_plain(
     full_steps: usize,
     operations: &[Operation],
 ) -> Option<(usize, usize)> {
-    let (table, key_style) = (worker.routes.live(), worker.key_style);
+    let (table, keys) = (worker.routes.live(), worker.spec.keys());
     let (partitioning, last) = (table.partitioning(), buffers.len() - 1);
     for (at, operation) in operations.iter().enumerate() {
-        let step = Step::placed(
-            operation.kind.into(),
-            operation.record,
-            key_style,
-            partitioning,
-        );
+        let step = Step::placed(operation.kind.into(), operation.record, keys, partitioning);
         let owner = table.ownership(step.partition()).map_or(0, |it| it.owner);
         let server = last.min(owner as usize);
         let steps = &mut buffers[server].steps;
@@ -143,7 +138,7 @@ fn push(
         let destination = destination(partition, kind);
         let buffer = &mut buffers[destination];
         buffer.steps.push(step);
-        buffer.bytes += cluster.step_bytes(kind, step.key_bytes(worker.key_style));
+        buffer.bytes += cluster.step_bytes(kind, step.key_bytes(worker.spec.keys()));
         return (destination, buffer.is_full(worker, full_steps));
     }
     let server = worker.owner(partition);

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use batchkv_client::operation_kind::OperationKind;
 use batchkv_protocol::{Key, Partitioning};
-use batchkv_workload::{KeyBuf, KeyStyle, Kind, keys};
+use batchkv_workload::{KeyFormat, Kind, RecordKey, keys};
 
 use batchkv_report::measurement::counts::Kinds;
 
@@ -120,34 +120,34 @@ impl Step {
     pub(crate) fn placed(
         kind: StepKind,
         record: u64,
-        style: KeyStyle,
+        format: &KeyFormat,
         partitioning: Partitioning,
     ) -> Self {
-        let word = keys::short_word(style, record);
+        let word = format.short_word(record);
         let partition = match word {
             Some(word) => {
                 let bytes = word.get().to_le_bytes();
                 partitioning.of(Key::padded(&bytes, keys::short_bytes(word)))
             }
-            None => partitioning.of(wire_key(&KeyBuf::new(style, record))),
+            None => partitioning.of(wire_key(&format.key(record))),
         };
         Self::new(kind, record, word, partition)
     }
 
-    /// Makes `key` the key of the step's record, which has this `style`.
+    /// Makes `key` the key of the step's record.
     #[inline(always)]
-    pub(crate) fn set_key(self, style: KeyStyle, key: &mut KeyBuf) {
+    pub(crate) fn set_key(self, format: &KeyFormat, key: &mut RecordKey) {
         match self.key_word {
-            None => key.set(style, self.record()),
+            None => key.set(format, self.record()),
             Some(word) => key.set_short(word),
         }
     }
 
     /// How long its key is.
     #[inline(always)]
-    pub(crate) fn key_bytes(self, style: KeyStyle) -> usize {
+    pub(crate) fn key_bytes(self, format: &KeyFormat) -> usize {
         match self.key_word {
-            None => KeyBuf::new(style, self.record()).as_bytes().len(),
+            None => format.key(self.record()).as_bytes().len(),
             Some(word) => keys::short_bytes(word),
         }
     }
@@ -191,16 +191,17 @@ impl Step {
 
 /// The key as the wire takes it.
 #[inline(always)]
-pub(crate) fn wire_key(key: &KeyBuf) -> Key<'_> {
-    let (buffer, key_bytes) = key.padded();
-    match buffer.first_chunk() {
-        Some(short) if key_bytes <= short.len() => Key::padded(short, key_bytes),
-        _ => Key::within(buffer, 0, key_bytes).expect("a key lies within its buffer"),
+pub(crate) fn wire_key(key: &RecordKey) -> Key<'_> {
+    match key.short() {
+        Some((short, key_bytes)) => Key::padded(short, key_bytes),
+        None => key.as_bytes().into(),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use batchkv_workload::KeyStyle::{Decimal, User};
+
     use super::*;
 
     #[test]
@@ -222,15 +223,17 @@ mod tests {
                 (1 << 41, 4095),
                 ((1 << 48) - 1, 17),
             ] {
-                for style in [KeyStyle::Decimal, KeyStyle::User] {
-                    let key = KeyBuf::new(style, record);
-                    let word = keys::short_word(style, record);
+                for (style, prefix) in
+                    [(Decimal, ""), (User, ""), (Decimal, "a:"), (User, "bench:")]
+                {
+                    let format = &KeyFormat::new(style, prefix.parse().ok());
+                    let (key, word) = (format.key(record), format.short_word(record));
                     let step = Step::new(kind, record, word, partition);
                     let parts = (step.kind(), step.record(), step.partition());
                     assert_eq!(parts, (kind, record, partition));
-                    assert_eq!(step.key_bytes(style), key.as_bytes().len());
-                    let mut again = KeyBuf::default();
-                    step.set_key(style, &mut again);
+                    assert_eq!(step.key_bytes(format), key.as_bytes().len());
+                    let mut again = RecordKey::default();
+                    step.set_key(format, &mut again);
                     assert_eq!(again.as_bytes(), key.as_bytes());
                 }
             }

@@ -1,6 +1,6 @@
 use std::collections::HashSet;
 
-use batchkv_workload::{Identity, Inserts, KeyBuf, Kind, Options, Phase, Stream, WorkerPosition};
+use batchkv_workload::{Identity, Inserts, Kind, Options, Phase, Stream, WorkerPosition};
 
 use super::*;
 use crate::command::verify::expected;
@@ -89,7 +89,7 @@ fn values_sent(spec: &Spec, map: &PartitionMap) -> Vec<f64> {
     let mut values = vec![0.0; requests.len()];
     for _ in 0..3_000_000 {
         let operation = stream.next(&mut inserts);
-        let key = KeyBuf::new(spec.key_style(), operation.record);
+        let key = spec.keys().key(operation.record);
         let owner = map.partitions()[map.partition_of(key.as_bytes()) as usize].owner as usize;
         let (operations, sent) = &mut requests[owner];
         match operation.kind {
@@ -111,6 +111,15 @@ fn with_repeated_values_the_bytes_are_even() {
         .map(|dedup| imbalance(&values_sent(&spec, &dealt(&spec, dedup, "8"))));
     assert!(by_bytes < 1.03, "{by_bytes}");
     assert!(by_operations > by_bytes + 0.02, "{by_operations}");
+}
+
+#[test]
+fn partitions_are_dealt_by_the_keys_with_their_prefix() {
+    let plain = spec("zipf", 0.99, 2_000, "decimal");
+    let prefixed = plain.clone().with_key_prefix("bench:".parse().ok());
+    let [own, other] = [&prefixed, &plain]
+        .map(|it| imbalance(&expected(&prefixed, &dealt(it, None, "4:64"), 4).unwrap()));
+    assert!(own < 1.01 && other > 1.05, "{own} {other}");
 }
 
 #[test]

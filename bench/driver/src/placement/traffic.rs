@@ -2,7 +2,7 @@
 
 use batchkv_protocol::key_placement;
 use batchkv_protocol::limits::PARTITIONS_MAX;
-use batchkv_workload::expected::key_shares;
+use batchkv_workload::expected::record_shares;
 use batchkv_workload::{Kind, Spec};
 
 use super::dealing::Traffic;
@@ -30,8 +30,8 @@ impl TrafficModel {
     /// `None` if the hot keys change during the run.
     pub(super) fn new(spec: &Spec, dedup_batch_size: Option<usize>) -> Option<Self> {
         let (mut shares, mut repeating) = (vec![0.0; PARTITIONS_MAX as usize], Vec::new());
-        for (key, share) in key_shares(spec)? {
-            let place = key_placement(key.as_bytes()) as usize % shares.len();
+        for (record, share) in record_shares(spec)? {
+            let place = key_placement(spec.keys().key(record).as_bytes()) as usize % shares.len();
             shares[place] += share;
             if dedup_batch_size.is_some() && share > REPEATING_SHARE_MIN {
                 repeating.push((place, share));

@@ -1,10 +1,11 @@
 //! Scans: what is asked for, and whether the answer can be true.
 //!
 //! A record that a scan returns must stand in its place by its key, and have a value that was written under that. The one under
-//! the scan's start was chosen as a get's is, and is judged as a get's.
+//! the scan's start was chosen as a get's is, and is judged as a get's. With a key prefix, a scan may run on into the store's
+//! other keys, whose values are not checked.
 
 use batchkv_protocol::Records;
-use batchkv_workload::{KeyBuf, keys, scans, values};
+use batchkv_workload::{RecordKey, keys, scans, values};
 
 use super::Request;
 use crate::load::step::Step;
@@ -20,12 +21,8 @@ impl Request {
     pub(super) fn take_records(&mut self, index: usize, step: Step, records: Records<'_>) {
         self.gain.counts.scans += 1;
         self.gain.counts.scanned_records += records.len() as u64;
-        if self.worker.verify {
-            // One is counted as a get's.
-            self.gain.checks.verified += (records.len() as u64).saturating_sub(1);
-        }
-        let mut start = KeyBuf::default();
-        step.set_key(self.worker.key_style, &mut start);
+        let mut start = RecordKey::default();
+        step.set_key(self.worker.spec.keys(), &mut start);
         let mut found = records.iter().peekable();
         let first = found.next_if(|(key, _)| *key == start.as_bytes());
         match first {
@@ -42,15 +39,21 @@ impl Request {
         if records.len() > self.scan_records(index) as usize {
             self.scan_fault(step, "more records than were asked for");
         }
-        let mut last = start.as_bytes();
+        let (mut last, mut foreign) = (start.as_bytes(), 0);
         for (key, value) in found {
             self.worker.read(key.len() + value.len());
             if key <= last {
                 self.scan_fault(step, "a key that is out of order");
+            } else if self.worker.spec.keys().is_foreign(key) {
+                foreign += 1;
             } else if self.worker.verify && values::check(keys::hash(key), value).is_err() {
                 self.scan_fault(step, "a value that was not written under its key");
             }
             last = key;
+        }
+        if self.worker.verify {
+            // One is counted as a get's.
+            self.gain.checks.verified += (records.len() as u64 - foreign).saturating_sub(1);
         }
     }
 
