@@ -176,6 +176,9 @@ pub(crate) struct RunArgs {
     /// Key style: decimal or user
     #[arg(long, value_name = "STYLE", default_value_t)]
     pub(crate) keys: KeyStyle,
+    /// Begins every key with this text, like bench:, so that the run leaves a store's other keys alone
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) key_prefix: Option<batchkv_workload::KeyPrefix>,
     /// Permutes the ranks, so that hot records are spread over all record numbers
     #[arg(long)]
     pub(crate) scatter: bool,

@@ -301,7 +301,8 @@ fn spec(args: &RunArgs) -> Result<Spec, ConfigError> {
         scatter: args.scatter,
         value_sizes: args.value_bytes.clone(),
     };
-    Spec::new(options).map_err(|error| match error {
+    let spec = Spec::new(options).map(|it| it.with_key_prefix(args.key_prefix.clone()));
+    spec.map_err(|error| match error {
         SpecError::Scatter(ref chooser) => wrong("chooser", chooser, &error),
         _ => wrong("theta", args.theta, error),
     })

@@ -13,7 +13,7 @@ use batchkv_protocol::request::GROUP_BYTES_MAX;
 use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::measurement::cluster::{Retries, Staleness, Trouble};
 use batchkv_report::measurement::counts::Account;
-use batchkv_workload::{Kind, Spec, keys};
+use batchkv_workload::{Kind, Spec};
 
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::server_registry::ServerRegistry;
@@ -65,7 +65,7 @@ impl ClusterStats {
         levels: ConsistencyLevels,
         spec: &Spec,
     ) -> Self {
-        let key_bytes = KEY_FRAMING_BYTES + keys::KEY_BYTES_MAX;
+        let key_bytes = KEY_FRAMING_BYTES + spec.keys().key_bytes_max();
         let put_bytes_max = key_bytes + VALUE_FRAMING_BYTES + spec.value_sizes().bytes_max();
         // Both halves of a read-modify-write go into the same group.
         let pair = spec.mix().share(Kind::ReadModifyWrite) > 0.0;

@@ -20,7 +20,7 @@ use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::measurement::latency::{FrameTimes, Latencies, LatencyPart};
 use batchkv_workload::values;
-use batchkv_workload::{Certainty, Floor, KeyBuf, Stamp, Ticket};
+use batchkv_workload::{Certainty, Floor, RecordKey, Stamp, Ticket};
 
 use crate::history::recorder::{HistoryOperation, SentBatch};
 use crate::load::inflight_window::InflightWindow;
@@ -179,8 +179,8 @@ impl Request {
             return;
         }
         let record = step.record();
-        let mut key = KeyBuf::default();
-        step.set_key(self.worker.key_style, &mut key);
+        let mut key = RecordKey::default();
+        step.set_key(self.worker.spec.keys(), &mut key);
         let fault = match values::check(key.hash(), value) {
             Ok(stamp) if !self.worker.has_length(record, stamp, value) => {
                 format!("{} bytes are not what --value-bytes asks for", value.len())

@@ -15,7 +15,7 @@ use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::cluster::Trouble;
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_workload::random::Random;
-use batchkv_workload::{Inserts, KeyStyle, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer};
+use batchkv_workload::{Inserts, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::command::config::Config;
@@ -45,7 +45,6 @@ const WATCH_STREAM: u64 = 0x7761_7463;
 /// One worker.
 pub(crate) struct Worker {
     pub(crate) spec: Spec,
-    pub(crate) key_style: KeyStyle,
     /// Present where the servers are members of a cluster.
     pub(crate) cluster: Option<Rc<ClusterStats>>,
     /// Who owns which partition, as the connections learn it.
@@ -119,7 +118,6 @@ impl Worker {
         let tasks = config.tasks as usize / config.threads;
         Self {
             spec: config.spec.clone(),
-            key_style: config.spec.key_style(),
             seed: config.seed,
             client: config.member.client,
             run,
@@ -185,7 +183,7 @@ impl Worker {
         Step::placed(
             kind,
             record,
-            self.key_style,
+            self.spec.keys(),
             self.routes.live().partitioning(),
         )
     }

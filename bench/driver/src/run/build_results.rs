@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use batchkv_report::files::Results;
 use batchkv_report::files::host::Host;
-use batchkv_report::files::merge::key_of;
 use batchkv_report::files::nodes::{NodeSeries, Role};
 use batchkv_report::files::summary::{FORMAT_VERSION, Framing, Hottest, ServerFigures, Summary};
 use batchkv_report::files::sums::server_seconds;
@@ -122,7 +121,8 @@ fn read_back(config: &Config, outcome: &RunOutcome) -> Audit {
     };
     let begin_nanos = (outcome.start_unix_time.max(0.0) * 1e9) as u64;
     let mut read_back = Audit::default();
-    read_back.check(&[own], begin_nanos, key_of(config.spec.key_style()));
+    let key_of = |record| config.spec.keys().key(record).to_string();
+    read_back.check(&[own], begin_nanos, key_of);
     read_back
 }
 

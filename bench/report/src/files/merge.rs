@@ -292,7 +292,9 @@ fn audit(clients: &[Client], begin_nanos: u64) -> Option<Audit> {
     // Without one client's writes nobody knows what another may find.
     if missing_clients(clients).is_none() {
         let witnessed: Vec<_> = clients.iter().filter_map(witnessed).collect();
-        audit.check(&witnessed, begin_nanos, key_of(key_style(&first.workload)));
+        let prefix = first.workload.get("key_prefix").map_or("", String::as_str);
+        let key = key_of(key_style(&first.workload));
+        audit.check(&witnessed, begin_nanos, |it| format!("{prefix}{}", key(it)));
     }
     Some(audit)
 }

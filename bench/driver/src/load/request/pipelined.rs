@@ -8,7 +8,7 @@ use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
 use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, Refusal, RequestWriter};
 use batchkv_report::history::history_row::RowOperation;
-use batchkv_workload::{Certainty, KeyBuf, Stamp, values};
+use batchkv_workload::{Certainty, RecordKey, Stamp, values};
 
 use super::Request;
 use crate::history::recorder::HistoryOperation;
@@ -185,8 +185,8 @@ impl Request {
     #[inline(always)]
     fn write_step(&mut self, index: usize, frame: &mut RequestWriter<'_>) -> bool {
         let step = self.memory.steps[index];
-        let mut key = KeyBuf::default();
-        step.set_key(self.worker.key_style, &mut key);
+        let mut key = RecordKey::default();
+        step.set_key(self.worker.spec.keys(), &mut key);
         let (partition, kind) = (step.partition(), step.kind());
         let epoch = self.epoch(partition);
         let (wire, mut bytes) = (wire_key(&key), key.as_bytes().len());
