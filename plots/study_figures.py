@@ -459,6 +459,7 @@ def _milliseconds(axis: Axis, values: list[float | None]) -> None:
         axis.axes.set_ylim(0, None)
     else:
         axis.axes.set_yscale("log")
+        axis.set_minor_formatter("")
         axis.axes.set_ylim(10 ** math.floor(math.log10(min(known))), None)
     axis.set_major_formatter(FuncFormatter(lambda value, _: ms_text(value)))
 

@@ -39,6 +39,7 @@ matplotlib.rcParams.update(
         "font.size": 10,
         "axes.titlesize": 11,
         "legend.fontsize": 9,
+        "text.parse_math": False,  # labels hold users' flags, where $ is a letter
         "svg.hashsalt": "batchkv",  # the same data gives the same file
         "figure.facecolor": PAPER,
         "axes.facecolor": PAPER,

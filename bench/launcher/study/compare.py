@@ -39,7 +39,7 @@ PERCENTILES = ("p50", "p99")
 LATENCY_ALLOWED = 0.25
 # The settings that ask for a load, and those that multiply it.
 LOAD = {"tasks", "batch-size", "window", "in-flight", "clients"}
-MULTIPLIERS = {"servers", "partitions", "replicas", "server store"}
+MULTIPLIERS = {"servers", "partitions", "replicas", "target", "hosts"}
 # Operations in flight that differ by more than this factor are unequal.
 LOAD_RATIO_MAX = 1.25
 GATE_TEXTS = {
@@ -158,7 +158,8 @@ def load_is_labelled(sides: dict[str, Side], summaries: dict[str, Summary]) -> b
 def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary], files: Path) -> dict[str, Side]:
     """Gives both sides the same --in-flight if their servers would multiply the load differently."""
     a, b = map(description.describe, probes.values())
-    if load_is_labelled(sides, probes) or a["in-flight"] != "none" or not MULTIPLIERS & {*description.differing(a, b)}:
+    differences = {*description.differing(a, b), *description.differing(sides["A"].label, sides["B"].label)}
+    if load_is_labelled(sides, probes) or a["in-flight"] != "none" or not MULTIPLIERS & differences:
         return sides
     operations = min(math.prod(int(each[name]) for name in ("clients", "tasks", "batch-size", "window")) for each in (a, b))
     shares = {name: max(1, operations // summary["clients"]) for name, summary in probes.items()}
@@ -194,7 +195,9 @@ def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
     own = {name: [summary for run, summary in runs.items() if run.endswith(name)] for name in sides}
     first = {name: summaries[0] for name, summaries in own.items()}
     a, b = map(description.describe, first.values())
-    said = [f"{name}: A has {a.get(name, 'no value')}, B has {b.get(name, 'no value')}" for name in description.differing(a, b)]
+    said = [f"{name}: A has {a[name]}, B has {b[name]}" for name in description.differing(a, b) if name in a and name in b]
+    if names := sorted(a.keys() ^ b.keys()):
+        said.append(f"only one side reports {', '.join(names)}")
     labelled = {*description.differing(sides["A"].label, sides["B"].label)} - {"target"}
     if names := sorted(labelled - {"bin-dir", *a, *b}):
         said.append(f"the summaries do not report {', '.join(names)}, so they do not confirm that difference")

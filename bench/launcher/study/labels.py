@@ -33,8 +33,10 @@ def check(definition: Definition, row: Row, earlier: list[Row]) -> None:
     for other in latest.values():
         known = _labelled(definition, other, "an earlier run")
         description.check_no_more(known, run)
-        # Grids may share a point. The study skew varies the placement even where a single server has none.
-        if other["part"] == row["part"] and not (definition.kind == "skew" and run.description.get("placement") == "unused"):
+        # Grids may share a point, but the steps to the record may not.
+        must_differ = other["part"] == row["part"] or definition.kind == "record"
+        # The study skew adds its axis of placements even where a single server has none.
+        if must_differ and not (definition.kind == "skew" and run.description.get("placement") == "unused"):
             description.check_differ(known, run)
 
 

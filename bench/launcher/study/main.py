@@ -102,7 +102,7 @@ def study(typed: Arguments) -> int:
             execute = runner.with_busy_loops(execute) if preset.has_busy_loops else execute
             ended = runner.run_all(folder, runs, execute, manner(typed, definition, room), progress)
     except Mislabelled as error:
-        raise Mislabelled(f"{error}. {len(folder.rows)} earlier runs are kept; another --name begins a new study") from None
+        raise Mislabelled(f"{error}. The earlier runs are kept; another --name begins a new study") from None
     except LaunchError as error:
         raise LaunchError(f"{kept(folder)}: {error}") from None
     finally:

@@ -78,7 +78,8 @@ def run_client(directory: Path, words: list[str], files: Path, faults: Faults | 
     with the measured window.
     """
     command = [str(directory / CLIENT_BINARY), *words, "--output", str(files)]
-    return _run(command, files, files / "summary.json", faults)
+    identity = {role: digest for role, digest in digests(directory).items() if role == "client"}
+    return _run(command, files, files / "summary.json", faults) | {"programs": identity}
 
 
 def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:

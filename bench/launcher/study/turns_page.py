@@ -45,7 +45,7 @@ def write(
     """Writes page.json and report.html. `argv` are the words after run-study.sh."""
     rows = [
         {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
-        | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in ("p50", "p90", "p95", "p99", "p999")}
+        | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in run["latency_us"]}
         | {"verdict": run["verdict"]}
         for name, run in runs.items()
     ]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.launcher.study import arguments, compare, description, labels, presets, turns_page
+from bench.launcher.study import arguments, compare, description, labels, measurement, presets, turns_page
 from bench.launcher.study.description import Labelled, Mislabelled
 from bench.launcher.study.passwords import hidden
 
@@ -79,6 +79,15 @@ def test_the_gate_passes_only_what_it_has_seen(rates: tuple[int, int], p99: int,
 
     runs = [each for rate in rates for each in (summary(100, 2), summary(rate, p99), summary(rate, p99), summary(100, 2))]
     assert compare.conclude(runs, 0.03, None)[1] == code
+
+
+def test_each_checkout_builds_in_its_own_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CARGO_TARGET_DIR", "shared")
+    (tmp_path / "latest").mkdir()
+    launcher = tmp_path / "run-cluster.sh"
+    launcher.write_text("""#!/bin/sh\nprintf '{"verdict": "VALID", "built": "%s"}' "$CARGO_TARGET_DIR" >"$3/latest/summary.json"\n""")
+    launcher.chmod(0o755)
+    assert measurement.run_cluster(launcher, [], tmp_path)["built"] == str(tmp_path / "target")
 
 
 def test_earlier_files_are_kept(tmp_path: Path) -> None:
