@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -65,7 +65,10 @@ def test_a_run_that_hangs_is_ended_with_all_that_it_started(studies: Studies) ->
     assert studies.rows[0]["failure"] == "it was ended after its limit of 0.5 s"
     # Waits for the lock, which the killed processes have as long as they live.
     studies.sweep("workload=hanging", "--repetitions", "1", code=1)
-    lines = [path.read_bytes() for path in Path("/proc").glob("[0-9]*/cmdline") if os.access(path, os.R_OK)]
+    lines = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it may end meanwhile
+            lines.append((process / "cmdline").read_bytes())
     assert not [line for line in lines if str(studies.path).encode() in line]
 
 
