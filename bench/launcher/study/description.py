@@ -38,6 +38,7 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
     "tasks": ("threads",),
     "connections": ("threads",),
     "in-flight": ("tasks", "threads"),
+    "operations": ("secs", "warmup-secs"),
     "rate": ("arrivals", "linger"),
     "dedup-answers": ("tasks", "threads"),
     "assignment": ("placement",),

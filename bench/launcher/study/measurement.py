@@ -76,7 +76,9 @@ def in_turns(
 
 def run_client(directory: Path, words: list[str], files: Path) -> Summary:
     """The summary of a run of batchkv-client, whose files are then in `files`."""
-    return require_valid(run([str(directory / CLIENT_BINARY), *words, "--output", str(files)], files, files / "summary.json"), files)
+    summary = run([str(directory / CLIENT_BINARY), *words, "--output", str(files)], files, files / "summary.json")
+    identity = {role: digest for role, digest in digests(directory).items() if role == "client"}
+    return require_valid(summary, files) | {"programs": identity}
 
 
 def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
