@@ -1,6 +1,7 @@
 //! A measured run, controlled by the main thread: connect, load, warm up, measure, read back.
 
 pub(crate) mod build_results;
+mod end_signals;
 pub(crate) mod interval_aggregator;
 mod memory_estimate;
 mod run_outcome;
@@ -11,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use batchkv_cli::stop_signals::StopSignals;
 use batchkv_report::files::Results;
 use batchkv_telemetry::metrics;
 use batchkv_workload::{Kind, Presence};
@@ -32,6 +32,7 @@ use crate::load::task::CATCH_UP_TIME;
 use crate::observation::metrics::{Exposition, figures};
 use crate::observation::sampling::ResourceSampling;
 use crate::run::build_results::results;
+use crate::run::end_signals::EndSignals;
 use crate::run::interval_aggregator::IntervalAggregator;
 use crate::run::run_outcome::RunOutcome;
 use crate::terminal::{counted, grouped, say};
@@ -52,7 +53,7 @@ const STOPPED_TIME: Duration = Duration::from_secs(1);
 /// When the run could not begin: there was no server, no other client or no thread. Later failures are part of the results.
 pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
     let mut config = config;
-    let mut signals = StopSignals::new().context("cannot wait for signals")?;
+    let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let agreement = config.agreement();
     let member = (config.member, config.barrier.as_deref());
     let join = Barrier::join(member, &agreement, JOIN_TIME, &config.access);
@@ -109,7 +110,7 @@ struct Run {
     config: Arc<Config>,
     workers: Vec<UnboundedSender<Command>>,
     reports: UnboundedReceiver<Message>,
-    signals: StopSignals,
+    signals: EndSignals,
     /// One without other clients once this client takes no further part in the barriers.
     barrier: Barrier,
     sampling: ResourceSampling,
@@ -126,7 +127,7 @@ impl Run {
     fn start(
         config: Arc<Config>,
         id: u64,
-        signals: StopSignals,
+        signals: EndSignals,
         barrier: Barrier,
     ) -> anyhow::Result<Self> {
         let (report, reports) = unbounded_channel();

@@ -12,6 +12,7 @@ mod common;
 #[path = "../../../../client/tests/it/fake_cluster/mod.rs"]
 mod fake_cluster;
 mod faulty_servers;
+mod hangup;
 mod harness;
 mod incomplete_servers;
 mod proxy;
