@@ -14,6 +14,7 @@ mod fake_cluster;
 mod faulty_servers;
 mod hangup;
 mod harness;
+mod in_flight;
 mod incomplete_servers;
 mod proxy;
 mod run;
