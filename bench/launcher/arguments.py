@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import config_file, events
+from bench.launcher import config_file, events, properties
 from bench.launcher.errors import UsageError
 from bench.launcher.events import Event
 from bench.launcher.testbeds import TESTBEDS, Testbed
@@ -36,6 +36,7 @@ and one client on this machine.
 
 All other flags go to every client (batchkv-client --help explains them), for example
 --tasks 256 --secs 60 --theta 0.9. A flag that only servers accept, such as --reads lease, goes to every server.
+YCSB's property files work as in -P workloads/workloadb -p recordcount=1000000; only this machine needs them.
 
 Faults, in the measured window; events.csv, the plots and the report show their effects:
   --event 'TIME WHAT'  repeatable, or joined by `and`. TIME is 10s, 500ms or plain seconds from the
@@ -106,6 +107,7 @@ class Config:
     replicas: int | None = None  # None: servers of static partitions
     server_args: tuple[str, ...] = ()
     client_args: tuple[str, ...] = ()
+    properties: tuple[str, ...] = ()  # YCSB's, as the `-p` words with which `client_args` begin
     # Flags, each with its value, whose program is not known yet.
     passed_on: tuple[tuple[str, ...], ...] = ()
     events: tuple[Event, ...] = ()
@@ -148,7 +150,7 @@ def parse(argv: list[str]) -> Config:
     server_args, port = _take_port(_words("--server-args", values))
     server_args += tuple(f"--assignment={owners}" for owners in values.get("--assignment", ()))
     testbed = _choice("--testbed", values, tuple(TESTBEDS))
-    client_args = _words("--client-args", values)
+    of_properties, client_args, passed_on = _take_properties(_words("--client-args", values), passed_on)
     _refuse("--server-args", server_args, RESERVED_SERVER_FLAGS)
     _refuse("--client-args", client_args, RESERVED_CLIENT_FLAGS)
     for flag, *_ in passed_on:
@@ -158,7 +160,8 @@ def parse(argv: list[str]) -> Config:
         clients=_count("--clients", values),
         replicas=_count("--replicas", values),
         server_args=server_args,
-        client_args=client_args,
+        client_args=of_properties + client_args,
+        properties=of_properties,
         passed_on=tuple(passed_on),
         events=tuple(event for text in values.get("--event", ()) for event in events.parse_all(text)),
         server_port=port,
@@ -192,6 +195,19 @@ def _read(argv: list[str]) -> tuple[dict[str, list[str]], dict[str, bool], list[
     typed = {_name(word) for words in (*passed_on, *args) for word in words if _is_flag(word)}
     left_open = [words for words in filed[2] if _name(words[0]) not in typed]
     return filed[0] | values, filed[1] | switches, left_open + passed_on
+
+
+def _take_properties(
+    client_args: tuple[str, ...], passed_on: list[tuple[str, ...]]
+) -> tuple[tuple[str, ...], tuple[str, ...], list[tuple[str, ...]]]:
+    """YCSB's properties as `-p` words, and both arguments without them."""
+    files, pairs, others = properties.split(client_args)
+    left: list[tuple[str, ...]] = []
+    for words in passed_on:
+        more_files, more_pairs, rest = properties.split(words)
+        files, pairs = files + more_files, pairs + more_pairs
+        left += [tuple(rest)] if rest else []
+    return properties.expand(files, pairs, lambda name: _located(Path(name).expanduser())), tuple(others), left
 
 
 def _name(word: str) -> str:
@@ -284,10 +300,12 @@ def _path(flag: str, values: dict[str, list[str]]) -> Path | None:
 
 
 def _input_path(flag: str, values: dict[str, list[str]]) -> Path | None:
-    """A path in the directory from which the user called the script, unless only the checkout has it. The launcher runs in the checkout."""
     path = _path(flag, values)
-    if path is None:
-        return None
+    return None if path is None else _located(path)
+
+
+def _located(path: Path) -> Path:
+    """A path in the directory from which the user called the script, unless only the checkout has it. The launcher runs in the checkout."""
     typed = os.environ.get("BATCHKV_CALLED_FROM", "") / path
     return path if os.path.exists(path) and not os.path.exists(typed) else typed
 

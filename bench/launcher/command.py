@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import shlex
 
-from bench.launcher import kubernetes, launch
-from bench.launcher.arguments import USAGE, parse
+from bench.launcher import kubernetes, launch, properties
+from bench.launcher.arguments import USAGE, Config, parse
 from bench.launcher.errors import LaunchError, reason
 from bench.launcher.terminal import say, warn
+
+
+def repeatable(argv: list[str], config: Config) -> str:
+    """The command with YCSB's properties in place of their files, which may change."""
+    _, _, others = properties.split(argv)
+    return shlex.join(["./run-cluster.sh", *others, *config.properties])
 
 
 def execute(argv: list[str]) -> int:
@@ -22,7 +28,7 @@ def execute(argv: list[str]) -> int:
                 say(host.login_and_port)
             return 0
         run = kubernetes.run if config.kubernetes else launch.run
-        return run(config, shlex.join(["./run-cluster.sh", *argv]))
+        return run(config, repeatable(argv, config))
     except LaunchError as error:
         warn(str(error))
         return error.exit_code

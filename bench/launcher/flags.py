@@ -64,8 +64,10 @@ def client_seed(config: Config) -> int:
 
 
 def window_secs(config: Config) -> float:
-    """The duration of the clients' measurement; infinity if the clients will refuse the value."""
+    """The duration of the clients' measurement; infinity if only they know it, or will refuse the value."""
     given = _value(config, "--secs")
+    if given is None and (config.properties or _value(config, "--operations")):
+        return float("inf")
     try:
         return WINDOW_SECS_DEFAULT if given is None else float(given.removesuffix("s"))
     except ValueError:
