@@ -6,7 +6,7 @@
 //!  |  observation/     servers' clocks and threads, samples of this machine, Prometheus metrics
 //!  |  load/            worker threads: connections, tasks, requests, pacing, counts
 //!  '> history/         what workers record for the check of linearizability and the audit
-//! command/            command line and configuration; get, put, delete, scan; verify-workload
+//! command/            command line, YCSB's properties and configuration; get, put, delete, scan; verify-workload
 //! placement/          --deal: an assignment of partitions that evens the load
 //! clock, terminal     this process's clock; terminal output
 //! ```
@@ -29,6 +29,7 @@ mod placement;
 mod run;
 mod terminal;
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -41,7 +42,7 @@ use batchkv_report::verdict::{self, Verdict};
 use command::args::{Args, Command, KeyCommand, RunArgs};
 use command::config::{Config, ConfigError};
 use command::lookup::look_up;
-use command::verify;
+use command::{verify, ycsb};
 use terminal::{complain, say, show};
 use tokio::runtime;
 
@@ -55,9 +56,9 @@ const NOT_VALID: u8 = 3;
 const INTERRUPTED: u8 = 130;
 
 fn main() -> ExitCode {
-    let args = match parse_with_config::<Args>(std::env::args_os()) {
-        Ok(args) => args,
-        Err(said) => return batchkv_cli::terminal::end(&said),
+    let (args, notice) = match read_command_line() {
+        Ok(read) => read,
+        Err(code) => return code,
     };
     let loaded = match args.run.check || args.run.deal.is_some() {
         true => args.credentials.check(),
@@ -68,7 +69,7 @@ fn main() -> ExitCode {
         return ExitCode::from(WRONG_USAGE);
     }
     let done = match args.command {
-        None => measure(&args.run, &args.credentials),
+        None => measure(&args.run, &args.credentials, notice),
         Some(Command::Merge {
             dir,
             strict,
@@ -88,7 +89,34 @@ fn main() -> ExitCode {
     })
 }
 
-fn measure(typed: &RunArgs, credentials: &CredentialArgs) -> anyhow::Result<ExitCode> {
+/// The arguments, with the flags that YCSB's properties stand for, and the notice about these.
+fn read_command_line() -> Result<(Args, Option<String>), ExitCode> {
+    let parse = |words: &[OsString]| {
+        parse_with_config::<Args>(words).map_err(|said| batchkv_cli::terminal::end(&said))
+    };
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    let args = parse(&words)?;
+    let run = match &args.command {
+        Some(Command::VerifyWorkload { run, .. }) => run,
+        _ => &args.run,
+    };
+    let translation = ycsb::translate(run, &words).map_err(|reason| {
+        complain(reason);
+        ExitCode::from(WRONG_USAGE)
+    })?;
+    // A file may be a pipe, which can be read only once.
+    if translation.flags.is_empty() {
+        return Ok((args, translation.notice));
+    }
+    words.extend(translation.flags.into_iter().map(OsString::from));
+    Ok((parse(&words)?, translation.notice))
+}
+
+fn measure(
+    typed: &RunArgs,
+    credentials: &CredentialArgs,
+    notice: Option<String>,
+) -> anyhow::Result<ExitCode> {
     let mut config = Config::new(typed)?;
     if typed.check {
         // These errors exit with 1: the launcher checks flags whose files are on other machines.
@@ -109,6 +137,9 @@ fn measure(typed: &RunArgs, credentials: &CredentialArgs) -> anyhow::Result<Exit
     // If the limit is still too low, the operation that fails names it.
     batchkv_cli::open_file_limit::raise_limit();
     say(format_args!("workload {}", config.spec));
+    if let Some(notice) = notice {
+        say(notice);
+    }
     let (results, interrupted) = runtime()?.block_on(run::run(config))?;
     // The measurements are written before the rules run: a rule that panics must not lose them, nor a full disk.
     let measured = output.as_ref().map_or(Ok(()), |dir| results.write(dir));

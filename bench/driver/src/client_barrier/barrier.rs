@@ -66,6 +66,11 @@ impl BarrierPoint {
     pub(crate) const LOADED: Self = Self("loaded", Duration::from_secs(3600));
     pub(crate) const WARMED_UP: Self = Self("warmed up", MEETING_TIME);
     pub(crate) const STOPPED: Self = Self("stopped", MEETING_TIME);
+    /// In a run by count a slow client may need the longest window.
+    pub(crate) const COUNTED: Self = Self(
+        "counted",
+        Duration::from_secs(86_400).saturating_add(MEETING_TIME),
+    );
     /// Client 0 may have fewer records to read than the others, and must not leave before them.
     pub(crate) const READ_BACK: Self =
         Self("read back", READ_BACK_TIME.saturating_add(MEETING_TIME));

@@ -17,6 +17,7 @@ use batchkv_targets::StoreAddress;
 use batchkv_workload::sizes::VALUE_BYTES_MAX;
 use batchkv_workload::spec::RECORDS_MAX;
 use batchkv_workload::{ChooserName, KeyStyle, Mix, Options, SpecError, ValueSizes, Workload};
+use clap::builder::ArgPredicate::IsPresent;
 use clap::{Parser, Subcommand};
 
 use crate::command::address::{ClientPosition, Hosts, address, hosts, place};
@@ -24,14 +25,15 @@ use crate::command::consistency_levels;
 use crate::command::offered_load::Arrivals;
 use crate::placement::{DealRequest, deal_request};
 
-const TASKS_MAX: u32 = 1 << 16;
+pub(crate) const TASKS_MAX: u32 = 1 << 16;
 const IN_FLIGHT_MAX: usize = 1 << 30;
 const THREADS_MAX: usize = 1024;
 const CONNECTIONS_MAX: usize = 1 << 16;
-const MEASURED_SECS_MAX: u64 = 86_400;
+pub(crate) const MEASURED_SECS_MAX: u64 = 86_400;
+pub(crate) const OPERATIONS_MAX: u64 = 1 << 50;
 const WARMUP_SECS_MAX: u64 = 3_600;
 /// Operations a second. Only a client with 1,000 cores could do more.
-const RATE_MAX: f64 = 1e10;
+pub(crate) const RATE_MAX: f64 = 1e10;
 const RATE_MIN: f64 = 0.01;
 const LINGER_MAX: Duration = Duration::from_secs(60);
 
@@ -133,6 +135,13 @@ fn value_sizes(text: &str) -> Result<ValueSizes, SpecError> {
     ValueSizes::read(text, |text| length(text).ok()?.try_into().ok())
 }
 
+fn property(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text
+        .split_once('=')
+        .ok_or("allowed is KEY=VALUE; -P takes a file")?;
+    Ok((key.trim().into(), value.into()))
+}
+
 /// The servers to connect to.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct HostsArgs {
@@ -158,6 +167,12 @@ pub(crate) struct HostsArgs {
 pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) servers: HostsArgs,
+    /// A property file of YCSB, which defines the workload with YCSB's defaults; later files win, and flags win over properties
+    #[arg(short = 'P', long, value_name = "FILE")]
+    pub(crate) properties: Vec<PathBuf>,
+    /// A property of YCSB; wins over the files
+    #[arg(short = 'p', long, value_name = "KEY=VALUE", value_parser = property)]
+    pub(crate) property: Vec<(String, String)>,
     /// YCSB workload: A to F; E scans, which needs a single server with --engine lsm
     #[arg(long, value_name = "NAME", default_value_t)]
     pub(crate) workload: Workload,
@@ -212,10 +227,14 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, THREADS_MAX))]
     pub(crate) threads: Option<usize>,
     /// Length of the measured window in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, allow_negative_numbers = true, value_parser = whole_seconds(1, MEASURED_SECS_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, default_value_if("operations", IsPresent, "86400"), allow_negative_numbers = true, value_parser = whole_seconds(1, MEASURED_SECS_MAX))]
     pub(crate) secs: u64,
+    /// Ends the measured window after this many operations of all clients together. --secs is then a limit, by default a day,
+    /// and --warmup-secs is 0 by default
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_MAX))]
+    pub(crate) operations: Option<u64>,
     /// Length of the warm-up before the measured window, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, allow_negative_numbers = true, value_parser = whole_seconds(0, WARMUP_SECS_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, default_value_if("operations", IsPresent, "0"), allow_negative_numbers = true, value_parser = whole_seconds(0, WARMUP_SECS_MAX))]
     pub(crate) warmup_secs: u64,
     /// Loads the records first (the default)
     #[arg(long, overrides_with = "no_load")]

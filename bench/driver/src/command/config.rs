@@ -71,6 +71,8 @@ pub(crate) struct Config {
     /// The number of workers; at most the number of tasks.
     pub(crate) threads: usize,
     pub(crate) measured_secs: u64,
+    /// The operations of all clients after which the window ends, unless `measured_secs` are over first.
+    pub(crate) operations: Option<u64>,
     pub(crate) warmup_secs: u64,
     pub(crate) load: bool,
     pub(crate) verify: bool,
@@ -138,6 +140,7 @@ impl Config {
             connections: args.connections,
             threads,
             measured_secs: args.secs,
+            operations: operations(args)?,
             warmup_secs: args.warmup_secs,
             load: !args.no_load,
             verify: !args.no_verify,
@@ -186,6 +189,9 @@ impl Config {
             ("seed", self.seed.to_string()),
             ("client", self.member.to_string()),
         ];
+        if let Some(operations) = self.operations {
+            flags.push(("operations", operations.to_string()));
+        }
         if let Some(operations) = self.in_flight {
             flags.push(("in-flight", operations.to_string()));
         }
@@ -218,8 +224,11 @@ impl Config {
         let bound =
             |operations| format!(", at most {} in flight", counted(operations, "operation"));
         let bound = self.in_flight.map(bound).unwrap_or_default();
+        let total =
+            |operations| format!(", ends after {}", counted(operations as usize, "operation"));
+        let total = self.operations.map(total).unwrap_or_default();
         let sizes = format!(
-            "window {window} (unanswered batches of a task at a server), {tasks}, batch size {batch_size}{bound}"
+            "window {window} (unanswered batches of a task at a server), {tasks}, batch size {batch_size}{bound}{total}"
         );
         let Some(offer) = &self.offer else {
             return format!("closed loop, {sizes}");
@@ -242,6 +251,19 @@ impl Config {
         let ClientPosition { client, clients } = self.member;
         let share = WorkerPosition::new(client, clients, worker as u32, self.threads as u32);
         share.expect("checked for worker 0, and the others have the same client and counts")
+    }
+
+    /// The share of `--operations` that task number `task` of this client has. The shares of all clients' tasks add up to it.
+    pub(crate) fn operations_of(&self, task: u32) -> u64 {
+        let share = |all: u64, index: u32, parts: u32| {
+            all / u64::from(parts) + u64::from(u64::from(index) < all % u64::from(parts))
+        };
+        let ClientPosition { client, clients } = self.member;
+        share(
+            share(self.operations.unwrap_or(0), client, clients),
+            task,
+            self.tasks,
+        )
     }
 
     /// Samples again the records whose histories are checked, by the seed and the run's id.
@@ -365,6 +387,19 @@ fn barrier(args: &RunArgs) -> Result<Option<String>, ConfigError> {
         return Err(wrong("client", args.client, reason));
     }
     Ok(args.barrier.clone().filter(|_| has_others))
+}
+
+fn operations(args: &RunArgs) -> Result<Option<u64>, ConfigError> {
+    let clients = args.client.clients;
+    match args.operations {
+        Some(operations) if operations < clients.into() => {
+            let reason = format!(
+                "each of the {clients} clients needs an operation; allowed are {clients} and more"
+            );
+            Err(wrong("operations", operations, reason))
+        }
+        operations => Ok(operations),
+    }
 }
 
 fn tasks(args: &RunArgs) -> u32 {

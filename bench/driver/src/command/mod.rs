@@ -6,4 +6,6 @@ pub(crate) mod config;
 pub(crate) mod consistency_levels;
 pub(crate) mod lookup;
 pub(crate) mod offered_load;
+mod property_syntax;
 pub(crate) mod verify;
+pub(crate) mod ycsb;

@@ -19,6 +19,7 @@ use crate::clock::never;
 use crate::command::config::{Config, SCANS_NEED};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::connections::WorkerConnections;
+use crate::load::extent::Extent;
 use crate::load::pacing::{Open, Pacing};
 use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::{Message, WorkerTotals};
@@ -46,6 +47,10 @@ pub(crate) enum Command {
     Run,
     /// Measure from this instant on, for so many seconds; then stop.
     Measure(Instant, u64),
+    /// In a run by count, after the warm-up is done: send the operations from this instant on.
+    Count(Instant),
+    /// All workers have done their operations: hand over the open second, and stop.
+    EndCount,
     /// Read back what was written.
     ReadBack,
     /// Send the closing batches, of which histories are recorded.
@@ -142,6 +147,7 @@ async fn work(
     let worker = Rc::new(worker);
     worker.send(Message::Connected(links.count));
     let mut tasks = JoinSet::new();
+    let mut sources = Vec::new();
     loop {
         let boundary = worker.stats.borrow().boundary();
         let second_over = sleep_until(boundary.unwrap_or_else(never).into());
@@ -153,9 +159,12 @@ async fn work(
                     links.give_up();
                     pumps.abort_all();
                 }
-                Some(command) => obey(command, config, (&worker, &links), &mut tasks),
+                Some(command) => obey(command, config, (&worker, &links), &mut tasks, &mut sources),
             },
             Some(_) = tasks.join_next() => if tasks.is_empty() {
+                if config.operations.is_some() {
+                    worker.send(Message::LastAnswer(worker.stats.borrow().last_answer));
+                }
                 worker.send(Message::Done);
             },
             () = second_over => worker.close_seconds(Instant::now()),
@@ -201,17 +210,33 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
     }
 }
 
+/// `sources` keeps those of the warm-up, whose inserts that are drawn and not yet sent must not get lost.
 fn obey(
     command: Command,
     config: &Config,
     (worker, links): (&Rc<Worker>, &Rc<WorkerConnections>),
     tasks: &mut JoinSet<()>,
+    sources: &mut Vec<Source>,
 ) {
     let index = worker.index();
     let numbers = (index as u32..config.tasks).step_by(config.threads);
-    let mut spawn = |number, source, pacing| {
+    let mut spawn = |number, source, pacing, extent| {
         let (worker, links) = (Rc::clone(worker), Rc::clone(links));
-        tasks.spawn_local(Task::new(config, worker, links, number, source, pacing).run());
+        let task = Task::new(
+            config,
+            Rc::clone(&worker),
+            links,
+            number,
+            source,
+            pacing,
+            extent,
+        );
+        tasks.spawn_local(async move {
+            if let Command::Count(start) = command {
+                wait_for_window(&worker, start).await;
+            }
+            task.run().await;
+        });
     };
     match command {
         Command::Load => {
@@ -219,29 +244,62 @@ fn obey(
             let order = LoadOrder::new(config.spec.records(), config.share(index));
             let order = Rc::new(RefCell::new(order));
             for number in numbers {
-                spawn(number, Source::Load(Rc::clone(&order)), Pacing::Closed);
+                spawn(
+                    number,
+                    Source::Load(Rc::clone(&order)),
+                    Pacing::Closed,
+                    Extent::Unlimited,
+                );
             }
         }
         Command::Run => {
             worker.begin(Stage::WarmUp);
             let begin = Instant::now();
+            let warm = Extent::Until(begin + Duration::from_secs(config.warmup_secs));
+            let extent = config.operations.map_or(Extent::Unlimited, |_| warm);
             for number in numbers {
                 let source = Source::warm_up(worker, number);
-                spawn(number, source, pacing(config, number, begin));
+                sources.push(source.clone());
+                spawn(
+                    number,
+                    source,
+                    pacing(config, number, begin),
+                    extent.clone(),
+                );
             }
         }
+        Command::Count(start) => {
+            worker
+                .stats
+                .borrow_mut()
+                .measure(start, config.measured_secs);
+            // The tasks of an open loop share theirs: else the rate would fall as one after the other ends.
+            let shared =
+                Extent::operations(numbers.clone().map(|it| config.operations_of(it)).sum());
+            for (number, source) in numbers.zip(sources.drain(..)) {
+                let own = Extent::operations(config.operations_of(number));
+                let extent = config.offer.map_or(own, |_| shared.clone());
+                spawn(number, source, pacing(config, number, start), extent);
+            }
+        }
+        Command::EndCount => end_count(worker),
         Command::ReadBack => {
             let records = worker.begin_reading_back(READ_BACK_MAX / config.threads);
             let records = Rc::new(RefCell::new(records.into_iter()));
             for number in numbers {
                 let source = Source::ReadBack(Rc::clone(&records));
-                spawn(number, source, Pacing::Closed);
+                spawn(number, source, Pacing::Closed, Extent::Unlimited);
             }
         }
         Command::Close => {
             worker.begin_closing();
             for number in (index as u32..).step_by(config.threads).take(CLOSING_TASKS) {
-                spawn(number, Source::closing(worker, number), Pacing::Closed);
+                spawn(
+                    number,
+                    Source::closing(worker, number),
+                    Pacing::Closed,
+                    Extent::Unlimited,
+                );
             }
         }
         Command::Measure(start, secs) => {
@@ -250,6 +308,23 @@ fn obey(
         Command::Stop => worker.stop(),
         Command::Abort | Command::Finish => unreachable!("the caller obeys these itself"),
     }
+}
+
+async fn wait_for_window(worker: &Worker, start: Instant) {
+    // A timer takes up to a millisecond, also if it is due.
+    if Instant::now() < start {
+        sleep_until(start.into()).await;
+    }
+    worker.close_seconds(Instant::now());
+}
+
+fn end_count(worker: &Worker) {
+    worker.close_seconds(Instant::now());
+    let boundary = worker.stats.borrow().boundary();
+    if let Some(boundary) = boundary {
+        worker.close_seconds(boundary);
+    }
+    worker.stop();
 }
 
 /// How task `number` begins operations from `begin` on.

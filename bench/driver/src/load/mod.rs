@@ -4,6 +4,7 @@ pub(crate) mod buffer;
 pub(crate) mod cluster_stats;
 pub(crate) mod connections;
 pub(crate) mod control;
+mod extent;
 mod inflight_budget;
 pub(crate) mod inflight_window;
 pub(crate) mod interval;

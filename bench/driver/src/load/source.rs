@@ -26,6 +26,7 @@ pub(crate) const CLOSING_BATCH_SIZE: usize = 8;
 const CLOSING_STREAM: u64 = 3;
 
 /// Where a task's operations come from.
+#[derive(Clone)]
 pub(crate) enum Source {
     /// The records of the worker's share, which its tasks divide among them; ends.
     Load(Rc<RefCell<LoadOrder>>),

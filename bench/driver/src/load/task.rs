@@ -14,6 +14,7 @@ use tokio::time::{sleep_until, timeout_at};
 use crate::command::config::Config;
 use crate::load::buffer::{Buffer, FillOutcome, ask_all};
 use crate::load::connections::WorkerConnections;
+use crate::load::extent::Extent;
 use crate::load::inflight_budget::InflightBudget;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::pacing::{Open, Pacing};
@@ -37,6 +38,7 @@ pub(crate) struct Task {
     links: Rc<WorkerConnections>,
     source: Source,
     pacing: Pacing,
+    extent: Extent,
     buffers: Vec<Buffer>,
     /// Present with `--in-flight`, in the warm-up and the window.
     budget: Option<Rc<InflightBudget>>,
@@ -59,6 +61,7 @@ impl Task {
         task: u32,
         source: Source,
         pacing: Pacing,
+        extent: Extent,
     ) -> Self {
         let pairs = worker.spec.mix().share(Kind::ReadModifyWrite) > 0.0;
         let full_steps = match source {
@@ -71,7 +74,8 @@ impl Task {
         let is_run = matches!(source, Source::Run(_));
         let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
         let budget = config.in_flight.filter(|_| is_run).map(share);
-        let draws_late = is_run && budget.is_none() && worker.draws_late();
+        let is_unlimited = budget.is_none() && matches!(extent, Extent::Unlimited);
+        let draws_late = is_run && is_unlimited && worker.draws_late();
         // A cluster's partitions are many, and groups short.
         let needs_room = links.cluster.is_none() && !draws_late;
         let room_steps = if needs_room { full_steps + 1 } else { 0 };
@@ -86,6 +90,7 @@ impl Task {
         Self {
             source,
             pacing,
+            extent,
             buffers: (0..links.destinations()).map(buffer).collect(),
             budget,
             full_steps,
@@ -97,7 +102,7 @@ impl Task {
         }
     }
 
-    /// Goes on until the source ends or the worker stops, then waits for the last answers.
+    /// Goes on until the source or the extent ends or the worker stops, then waits for the last answers.
     pub(crate) async fn run(mut self) {
         loop {
             let from = Instant::now();
@@ -106,6 +111,10 @@ impl Task {
             let operations = self.started(from, to);
             if let Some(budget) = &self.budget {
                 budget.charge(operations);
+            }
+            self.extent.charge(operations);
+            if self.extent.left(to) == 0 {
+                break;
             }
             match filled {
                 FillOutcome::Full(server) => self.send_full(server, to).await,
@@ -118,7 +127,7 @@ impl Task {
             }
         }
         for server in 0..self.buffers.len() {
-            // What the load has left.
+            // What the load or the extent has left.
             if !self.buffers[server].steps.is_empty() {
                 self.send(server, Instant::now()).await;
             }
@@ -161,6 +170,7 @@ impl Task {
                 run.enter_window(&worker);
                 let (buffers, full_steps) = (&mut self.buffers[..], self.full_steps);
                 let free = self.budget.as_ref().map_or(usize::MAX, |it| it.free());
+                let free = free.min(self.extent.left(now));
                 match &mut self.pacing {
                     Pacing::Closed => run.fill(&worker, buffers, full_steps, free),
                     Pacing::Open(open) => {
@@ -335,6 +345,7 @@ impl Task {
         let buffer = &self.buffers[server];
         let last = buffer.intended.last().copied();
         let is_spent = self.budget.as_ref().is_some_and(|it| it.free() == 0);
+        let is_spent = is_spent || self.extent.left(Instant::now()) == 0;
         let last = last.filter(|_| is_spent || buffer.is_full(&self.worker, self.full_steps));
         let ready = open.ready(buffer.first().unwrap_or(0), last);
         let operations = buffer.steps.iter().zip(&buffer.intended);
@@ -371,7 +382,9 @@ impl Task {
                 given_up(open.instant(*nanos), 1);
             }
         }
-        open.give_up(given_up);
+        if self.extent.left(now) > 0 {
+            open.give_up(given_up);
+        }
         let (fresh, ago_nanos) = open.take_fresh(now);
         stats.generated(now, fresh.operations as u64, ago_nanos);
         stats.arrivals().0.arrived += fresh.of_window;

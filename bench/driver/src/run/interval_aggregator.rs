@@ -22,6 +22,8 @@ pub(crate) struct IntervalAggregator {
     packed: Vec<PackedLatencies>,
     /// Arrivals of an open loop in the window that were answered after its end, or not at all.
     rest: Interval,
+    /// The window's length in a run by count, once that has ended.
+    pub(crate) counted_secs: Option<f64>,
 }
 
 impl IntervalAggregator {
@@ -32,6 +34,7 @@ impl IntervalAggregator {
             seconds: Vec::new(),
             packed: Vec::new(),
             rest: Interval::default(),
+            counted_secs: None,
         }
     }
 
@@ -59,7 +62,8 @@ impl IntervalAggregator {
         if self.stage == Stage::Measured {
             self.packed.push(latencies.pack());
         }
-        closed.whole.then(|| self.line(second))
+        let is_whole = closed.whole && self.counted_secs.is_none_or(|secs| second as f64 <= secs);
+        is_whole.then(|| self.line(second))
     }
 
     /// Adds the part of the window after its last whole second to that second.
@@ -81,7 +85,7 @@ impl IntervalAggregator {
         }
     }
 
-    /// The measured window's whole seconds, which every worker has delivered.
+    /// The measured window's seconds that every worker has delivered. Only in a run by count the last one may be a part.
     pub(crate) fn window(&self) -> &[(usize, Interval)] {
         let whole = |(delivered, _): &(usize, Interval)| *delivered == self.workers;
         let measured = match self.stage {
@@ -89,7 +93,10 @@ impl IntervalAggregator {
             _ => &[],
         };
         let end = measured.iter().position(|second| !whole(second));
-        &measured[..end.unwrap_or(measured.len())]
+        let counted = self
+            .counted_secs
+            .map_or(usize::MAX, |secs| secs.ceil() as usize);
+        &measured[..end.unwrap_or(measured.len()).min(counted)]
     }
 
     /// The whole window in one, without its latencies. What was answered after its end counts only among the arrivals.

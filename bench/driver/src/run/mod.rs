@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use batchkv_report::files::Results;
+use batchkv_report::files::counted_window::end_client_after;
 use batchkv_telemetry::metrics;
 use batchkv_workload::{Kind, Presence};
 use tokio::net::TcpListener;
@@ -120,6 +121,8 @@ struct Run {
     done: usize,
     /// The servers are not the ones that `--hosts` describes.
     wrong_hosts: bool,
+    /// In a run by count, the latest answer that a worker has reported.
+    last_answer: Instant,
     outcome: RunOutcome,
 }
 
@@ -149,6 +152,7 @@ impl Run {
             exposition: Arc::default(),
             done: 0,
             wrong_hosts: false,
+            last_answer: Instant::now(),
             outcome: RunOutcome {
                 run: id,
                 roster,
@@ -210,6 +214,9 @@ impl Run {
         self.command(Command::Run);
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);
         self.wait_until(warm).await;
+        if self.config.operations.is_some() {
+            self.all_done(Some(warm + self.drain_time())).await;
+        }
         let start = self.meet(BarrierPoint::WARMED_UP).await;
         let Some(start) = start else {
             self.command(Command::Stop);
@@ -218,7 +225,22 @@ impl Run {
             return None;
         };
         // A client that comes too late measures other seconds than the others, and the verdict reports it.
-        let (start, secs) = (start.max(Instant::now()), self.config.measured_secs);
+        let start = start.max(Instant::now());
+        match self.config.operations {
+            Some(operations) => self.measure_by_count(start, operations).await,
+            None => self.measure_by_time(start).await,
+        }
+        self.outcome.snapshots.look(false).await;
+        self.read_back().await;
+        self.meet(BarrierPoint::READ_BACK).await;
+        if self.config.watch_list.is_some() {
+            self.closing().await;
+        }
+        Some(start)
+    }
+
+    async fn measure_by_time(&mut self, start: Instant) {
+        let secs = self.config.measured_secs;
         self.command(Command::Measure(start, secs));
         let end = start + Duration::from_secs(secs);
         self.wait_until(start).await;
@@ -227,18 +249,40 @@ impl Run {
         self.outcome.snapshots.look(true).await;
         self.wait_until(end).await;
         self.outcome.snapshots.look(true).await;
+        self.window_done(end).await;
+        self.meet(BarrierPoint::STOPPED).await;
+    }
+
+    async fn measure_by_count(&mut self, start: Instant, operations: u64) {
+        let longest = Duration::from_secs(self.config.measured_secs);
+        self.command(Command::Count(start));
+        self.wait_until(start).await;
+        say(format_args!(
+            "measuring for {}",
+            counted(operations as usize, "operation")
+        ));
+        self.outcome.snapshots.look(true).await;
+        self.window_done(start + longest).await;
+        if !self.is_ending() {
+            let length = self
+                .last_answer
+                .saturating_duration_since(start)
+                .min(longest);
+            // Rounded up, so that the last answer lies in the window.
+            self.intervals.counted_secs =
+                Some(length.as_nanos().div_ceil(1000).max(1) as f64 / 1e6);
+            self.command(Command::EndCount);
+        }
+        self.outcome.snapshots.look(true).await;
+        self.meet(BarrierPoint::COUNTED).await;
+    }
+
+    /// Waits for the last answers of a window that is over by `end`.
+    async fn window_done(&mut self, end: Instant) {
         // An open loop still sends the arrivals of the window, and drops those that it cannot send in time.
         let catch_up = self.config.offer.map(|offer| offer.linger + CATCH_UP_TIME);
         let sent = end + catch_up.unwrap_or_default();
         self.all_done(Some(sent + self.drain_time())).await;
-        self.meet(BarrierPoint::STOPPED).await;
-        self.outcome.snapshots.look(false).await;
-        self.read_back().await;
-        self.meet(BarrierPoint::READ_BACK).await;
-        if self.config.watch_list.is_some() {
-            self.closing().await;
-        }
-        Some(start)
     }
 
     /// Reads the written records, or a sample of them, after all writes: every acknowledged write must be there.
@@ -364,6 +408,7 @@ impl Run {
                 self.exposition().connections += connections as u64;
                 self.done += 1;
             }
+            Message::LastAnswer(at) => self.last_answer = self.last_answer.max(at),
             Message::Done => self.done += 1,
             Message::Second(closed) => {
                 self.exposition().sum.add(&closed.interval);
@@ -455,7 +500,11 @@ impl Run {
         outcome
             .failures
             .extend(target.flat_map(|target| target.faults()));
-        let results = results(&self.config, &self.intervals, &outcome)?;
+        let mut results = results(&self.config, &self.intervals, &outcome)?;
+        if let Some(secs) = self.intervals.counted_secs {
+            let rate = self.config.offer.map(|offer| offer.ops_per_sec);
+            end_client_after(&mut results, secs, rate);
+        }
         Ok((results, outcome.interrupted))
     }
 }

@@ -9,6 +9,7 @@ mod audit;
 mod cluster;
 #[path = "../../../../client/tests/it/common/mod.rs"]
 mod common;
+mod counted;
 #[path = "../../../../client/tests/it/fake_cluster/mod.rs"]
 mod fake_cluster;
 mod faulty_servers;

@@ -12,6 +12,7 @@ use batchkv_workload::{KeyBuf, KeyStyle};
 
 use crate::files::Results;
 use crate::files::cluster::ClusterFigures;
+use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
 use crate::files::deployment::Deployment;
 use crate::files::directory::{DEPLOYMENT_FILE, SUMMARY_FILE, parse};
 use crate::files::gather::{
@@ -51,7 +52,9 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     let nodes = read_nodes(dir, &clients, &summary, &mut faults)?;
     let start = latency.start_unix_time;
     for (node, ops) in &nodes {
-        summary.nodes.extend(node.part(start, series.secs(), *ops));
+        summary
+            .nodes
+            .extend(node.part_within(start, summary.measured_secs, *ops));
     }
     summary.linearizability = linearizability(&clients);
     summary.audit = audit(&clients, latency.start_nanos());
@@ -71,6 +74,7 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
         ..run_facts(&clients, &series, &summary)
     };
     judgement.add(judge_run(Some(&facts)));
+    excuse_short_window(&mut judgement, &summary);
     summary.judge(judgement);
     Ok(Results {
         summary,
@@ -101,6 +105,7 @@ pub fn judge_client(alone: bool, results: Results) -> Results {
         run_facts(&clients, &results.series, &summary)
     });
     judgement.add(judge_run(facts.as_ref()));
+    excuse_short_window(&mut judgement, &summary);
     summary.judge(judgement);
     let [Client { results, .. }] = clients;
     Results { summary, ..results }
@@ -219,7 +224,11 @@ fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts
     let histories = summary.linearizability.as_ref();
     RunFacts {
         misfits: None,
-        ops: series.rows.iter().map(Row::ops).collect(),
+        ops: whole_seconds(series, summary.measured_secs)
+            .rows
+            .iter()
+            .map(Row::ops)
+            .collect(),
         windows: Vec::new(),
         littles_law_ratio: summary.littles_law_ratio,
         histories: histories.map(Linearizability::operations),
@@ -235,6 +244,8 @@ fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts
 fn served(summary: &Summary) -> Vec<ServedFacts> {
     let has_retries = { summary.cluster.as_ref() }.is_some_and(ClusterFigures::has_retries);
     let is_long = summary.measured_secs >= COUNTED_SECS_MIN;
+    // The servers' counts are of one client's window, and in a run by count each client has its own.
+    let is_one_window = summary.clients == 1 || !is_counted(summary);
     // A read-modify-write is two operations for a server.
     let counts = &summary.counts;
     let each = counts.asked() as f64 / (counts.ops() as f64).max(1.0);
@@ -252,7 +263,7 @@ fn served(summary: &Summary) -> Vec<ServedFacts> {
     let parts = summary
         .per_server
         .iter()
-        .filter(|_| is_long && !has_retries);
+        .filter(|_| is_long && is_one_window && !has_retries);
     parts.filter_map(served).collect()
 }
 
@@ -362,7 +373,7 @@ fn missing_clients(clients: &[Client]) -> Option<String> {
     })
 }
 
-/// Seconds that all clients have measured.
+/// Seconds that all clients have measured; in a run by count those of the slowest.
 fn common_secs(clients: &[Client], faults: &mut Vec<String>) -> usize {
     let secs = |client: &Client| {
         let results = &client.results;
@@ -381,6 +392,13 @@ fn common_secs(clients: &[Client], faults: &mut Vec<String>) -> usize {
     if clients.iter().any(by_hand) {
         // The word passes from one to the other, who may see one more second.
         return common;
+    }
+    let is_complete = |client: &Client| {
+        let summary = &client.results.summary;
+        is_counted(summary) && secs(client) as f64 == summary.measured_secs.ceil()
+    };
+    if clients.iter().all(is_complete) {
+        return longest;
     }
     if let Some(short) = clients.iter().find(|client| secs(client) < longest) {
         faults.push(format!(

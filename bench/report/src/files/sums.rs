@@ -1,6 +1,7 @@
 //! Several clients' seconds, histograms and summaries added up.
 
 use crate::files::cluster::ClusterFigures;
+use crate::files::counted_window::{end_after, is_counted};
 use crate::files::gather::Client;
 use crate::files::latency_log::LatencyLog;
 use crate::files::series::{Row, Series};
@@ -15,11 +16,10 @@ pub(super) fn merge_series(clients: &[Client], secs: usize) -> Series {
     let all = || clients.iter().map(|client| &client.results.series);
     let rows = (0..secs).map(|second| {
         let mut sum = Row::default();
-        for series in all() {
-            sum.add(&series.rows[second]);
-        }
-        // Client 0's clock speaks for all.
-        sum.unix_time = clients[0].results.series.rows[second].unix_time;
+        let rows = || all().filter_map(|series| series.rows.get(second));
+        rows().for_each(|row| sum.add(row));
+        // All clients note their times by client 0's clock.
+        sum.unix_time = rows().next().map_or(0.0, |row| row.unix_time);
         sum
     });
     Series {
@@ -31,8 +31,11 @@ pub(super) fn merge_series(clients: &[Client], secs: usize) -> Series {
 pub(super) fn merge_latency(clients: &[Client], secs: usize) -> LatencyLog {
     let intervals = (0..secs).map(|second| {
         let mut sum = Latencies::default();
-        for client in clients {
-            sum.add(&client.results.latency.intervals[second].unpack());
+        for packed in clients
+            .iter()
+            .filter_map(|it| it.results.latency.intervals.get(second))
+        {
+            sum.add(&packed.unpack());
         }
         sum.pack()
     });
@@ -68,6 +71,11 @@ pub(super) fn merge_summaries(
     let most =
         |figure: fn(&Summary) -> f64| summaries.iter().map(|s| figure(s)).fold(0.0, f64::max);
     let busiest = summaries.iter().filter_map(|s| s.busiest_worker);
+    // In a run by count a client has nothing in progress after its own window.
+    let in_progress = |s: &&Summary| match is_counted(s) {
+        true => s.in_progress_mean * s.measured_secs / (series.secs() as f64).max(1.0),
+        false => s.in_progress_mean,
+    };
     let mut merged = Summary {
         ops_per_sec: rate(total(Row::ops)),
         reads_per_sec: rate(total(|row| row.reads)),
@@ -79,7 +87,7 @@ pub(super) fn merge_summaries(
         unknown_ops: sum(|s| s.unknown_ops),
         measured_secs: series.secs() as f64,
         offered: merge_offered(&summaries),
-        in_progress_mean: summaries.iter().map(|s| s.in_progress_mean).sum(),
+        in_progress_mean: summaries.iter().map(in_progress).sum(),
         hottest_server: Hottest::of(&per_server),
         per_server,
         cluster: merge_clusters(&summaries),
@@ -100,6 +108,10 @@ pub(super) fn merge_summaries(
         ..summaries[0].clone()
     };
     merged.take_latencies(&latency.total());
+    let longest_secs = most(|s| s.measured_secs);
+    if longest_secs < merged.measured_secs && longest_secs > 0.0 {
+        end_after(&mut merged, series, longest_secs);
+    }
     merged
 }
 
