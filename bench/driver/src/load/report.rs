@@ -17,6 +17,8 @@ pub(crate) enum Message {
     Connected(usize),
     /// A second is over.
     Second(Box<FinishedSecond>),
+    /// In a run by count, before `Done`: when the worker got its last answer.
+    LastAnswer(Instant),
     /// Every task of the stage has ended.
     Done,
     /// The servers do not fit the list of hosts; what differs.

@@ -51,6 +51,7 @@ pub(crate) struct WorkerStats {
     in_progress: u64,
     /// Up to here they are in the open second's `progress_nanos`.
     progress_end: Instant,
+    pub(crate) last_answer: Instant,
     /// From the first to the last request.
     pub(crate) checks: Checks,
     pub(crate) examples: Vec<String>,
@@ -80,6 +81,7 @@ impl WorkerStats {
             volume_before: Volume::default(),
             in_progress: 0,
             progress_end: now,
+            last_answer: now,
             checks: Checks::default(),
             examples: Vec::new(),
             late: (Duration::ZERO, now),
@@ -186,6 +188,7 @@ impl WorkerStats {
     pub(crate) fn add(&mut self, now: Instant, server: usize, gain: &StatsDelta) -> &mut Latencies {
         self.checks.add(&gain.checks);
         let ops = gain.counts.ops();
+        self.last_answer = now;
         self.progress(now);
         self.in_progress = self.in_progress.saturating_sub(ops + gain.checks.errors);
         self.open.counts.add(&gain.counts);

@@ -1,6 +1,7 @@
 //! The files of a client, and of a whole run: what they hold, how they are written and read.
 
 pub mod cluster;
+pub mod counted_window;
 pub mod deployment;
 mod details;
 pub mod directory;

@@ -74,11 +74,21 @@ impl NodeSeries {
     /// What the node used in `secs` seconds from `start`, for `ops` operations. A server that came or went meanwhile has
     /// samples of a part of them; `None` if there are none.
     pub fn part(&self, start_unix_time: f64, secs: u64, ops: u64) -> Option<NodeUsage> {
+        self.part_within(start_unix_time, secs as f64, ops)
+    }
+
+    /// As [`part`](Self::part), for a window that may end within a second.
+    pub(super) fn part_within(
+        &self,
+        start_unix_time: f64,
+        secs: f64,
+        ops: u64,
+    ) -> Option<NodeUsage> {
         let usage = self
             .samples
-            .usage_within(start_unix_time, start_unix_time + secs as f64)?;
+            .usage_within(start_unix_time, start_unix_time + secs)?;
         let each = |sum: f64| if ops == 0 { 0.0 } else { sum / ops as f64 };
-        (secs > 0).then(|| NodeUsage {
+        (secs > 0.0).then(|| NodeUsage {
             name: self.name.clone(),
             role: self.role,
             address: self.address.clone(),
