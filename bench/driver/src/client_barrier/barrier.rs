@@ -276,7 +276,7 @@ impl Barrier {
         let (secs, offset) = (self.now_secs(), Offset::best(offsets).unwrap_or_default());
         let (first_secs, first) = *self.first.get_or_insert((secs, offset));
         match point {
-            BarrierPoint::STOPPED => {
+            BarrierPoint::STOPPED | BarrierPoint::COUNTED => {
                 self.rate = Rate::between(first, offset, secs - first_secs);
                 self.offset = self.offset.covering(offset);
             }

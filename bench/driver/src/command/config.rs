@@ -224,8 +224,13 @@ impl Config {
         let bound =
             |operations| format!(", at most {} in flight", counted(operations, "operation"));
         let bound = self.in_flight.map(bound).unwrap_or_default();
-        let total =
-            |operations| format!(", ends after {}", counted(operations as usize, "operation"));
+        let secs = self.measured_secs;
+        let total = |operations| {
+            format!(
+                ", for {} or at most {secs} s",
+                counted(operations as usize, "operation")
+            )
+        };
         let total = self.operations.map(total).unwrap_or_default();
         let sizes = format!(
             "window {window} (unanswered batches of a task at a server), {tasks}, batch size {batch_size}{bound}{total}"

@@ -109,3 +109,26 @@ fn totals_of_a_server_that_died_are_not_compared() {
     });
     assert!(!speaks(&run, "counts-do-not-fit"));
 }
+
+#[test]
+fn a_run_by_count_lasts_until_its_slowest_client_ends() {
+    let run = Run::new("counted");
+    for (client, rows, secs) in [(0, 1, 0.5), (1, 3, 2.5)] {
+        write(&run, client, |results| {
+            let flags = results.summary.flags.clone();
+            *results = example(2, rows);
+            results.summary.flags = flags;
+            results
+                .summary
+                .flags
+                .insert("operations".into(), "4000".into());
+            crate::files::counted_window::end_client_after(results, secs, None);
+        });
+    }
+    assert!(!speaks(&run, "failed"));
+    let summary = run.merge().summary;
+    assert_eq!(
+        (summary.measured_secs, summary.ops_per_sec.round()),
+        (2.5, 1600.0)
+    );
+}
