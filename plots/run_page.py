@@ -202,7 +202,8 @@ def _figures(summary: dict) -> list[Figure]:
         rest = ", ".join(f"{name} {ms_text(latency[key] / 1e3)}" for key, name in names.items())
         made.append(Figure("p99", f"{ms_text(latency['p99'] / 1e3)} ms", rest))
     if in_flight := summary.get("in_progress_mean"):
-        made.append(Figure("In flight", f"{in_flight:,.{2 if in_flight < 10 else 0}f}", "operations generated and not yet answered, on average"))
+        digits = 2 if in_flight < 10 else 0
+        made.append(Figure("In flight", f"{in_flight:,.{digits}f}", "operations generated and not yet answered, on average"))
     shares = [server["share"] for server in summary["per_server"]]
     if len(shares) > 1:
         detail = f"even would be {percent(1 / len(shares), 1)}"

@@ -1,4 +1,4 @@
-//! Finds stale reads across the workers of a client, in a sample of the window's operations.
+//! Finds stale reads across the workers of a client, in a sample of the window's operations and in the closing part.
 //!
 //! A read is stale if its value had been read before a write of the record was sent, and that write was acknowledged before the
 //! read was sent. This holds for any subset of the operations. All workers sample the same records at the same times.
@@ -32,6 +32,9 @@ pub(crate) struct SampledOperation {
 #[derive(Debug)]
 pub(crate) struct ReadSample {
     pub(crate) operations: Vec<SampledOperation>,
+    /// In the closing part every operation is sampled.
+    pub(crate) is_closing: bool,
+    /// A record is sampled if its hash is at most this.
     hash_max: u64,
     /// The worker's share of [`SAMPLED_MAX`], which is spread over the window's seconds.
     share: u64,
@@ -40,47 +43,44 @@ pub(crate) struct ReadSample {
 
 impl ReadSample {
     pub(crate) fn new(config: &Config) -> Self {
-        let bits = config
-            .batch_size
-            .ilog2()
-            .saturating_sub(UNTHINNED_BATCH_BITS);
+        let batch_bits = config.batch_size.ilog2();
+        let thinning_bits = match config.offer {
+            Some(_) => 0,
+            None => batch_bits.saturating_sub(UNTHINNED_BATCH_BITS),
+        };
         let is_checked = config.verify && config.levels.is_linearizable();
+        let sampled_max = if is_checked { SAMPLED_MAX } else { 0 };
         Self {
             operations: Vec::new(),
-            hash_max: u64::MAX
-                >> if config.offer.is_some() {
-                    0
-                } else {
-                    bits.min(THINNING_BITS_MAX)
-                },
-            share: if is_checked {
-                (SAMPLED_MAX / config.threads) as u64
-            } else {
-                0
-            },
+            is_closing: false,
+            hash_max: u64::MAX >> thinning_bits.min(THINNING_BITS_MAX),
+            share: (sampled_max / config.threads) as u64,
             secs: config.measured_secs.max(1),
         }
     }
 
-    /// Selects the records that are sampled `now`, if any are.
+    /// Selects the records that are sampled `now`, if any are. `span` is the window.
     pub(crate) fn selection(
         &self,
         now: Instant,
         span: Option<(Instant, Instant)>,
     ) -> Option<impl Fn(u64) -> bool + use<>> {
-        let (start, _) = span.filter(|(start, end)| (*start..*end).contains(&now))?;
-        let (elapsed, hash_max) = (now - start, self.hash_max);
-        let second = elapsed.as_secs() + 1;
-        let has_room = (self.operations.len() as u64) < self.share * second / self.secs;
-        // Multiplicative hashing, with an offset that selects other records in each second. It begins with record 0.
-        let offset = (second - 1).wrapping_mul(0xA076_1D64_78BD_642F);
-        let is_selected = move |record: u64| {
-            record
-                .wrapping_mul(0x9E37_79B9_7F4A_7C15)
-                .wrapping_add(offset)
-                <= hash_max
+        let (second, hash_max) = match self.is_closing {
+            true => (0, u64::MAX),
+            false => (self.sampled_second(now, span?)?, self.hash_max),
         };
-        (has_room && elapsed.subsec_millis() < SAMPLED_MILLIS).then_some(is_selected)
+        // Multiplicative hashing, with an offset that selects other records in each second. It begins with record 0.
+        let offset = second.wrapping_mul(0xA076_1D64_78BD_642F);
+        let hash = |record: u64| record.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        Some(move |record| hash(record).wrapping_add(offset) <= hash_max)
+    }
+
+    /// The second of the window, if operations are sampled `now`.
+    fn sampled_second(&self, now: Instant, (start, end): (Instant, Instant)) -> Option<u64> {
+        let elapsed = now.checked_duration_since(start).filter(|_| now < end)?;
+        let second = elapsed.as_secs();
+        let has_room = (self.operations.len() as u64) < self.share * (second + 1) / self.secs;
+        (has_room && elapsed.subsec_millis() < SAMPLED_MILLIS).then_some(second)
     }
 }
 
@@ -88,6 +88,7 @@ impl ReadSample {
 pub(crate) fn stale_reads(mut operations: Vec<SampledOperation>) -> StaleReads {
     operations.sort_unstable_by_key(|it| (it.record, it.answered));
     let mut found = StaleReads::default();
+    let mut ages = Vec::new();
     for history in operations.chunk_by(|a, b| a.record == b.record) {
         let mut first_read = HashMap::new();
         // For each acknowledgement, the latest sending of any write that was acknowledged by then.
@@ -104,7 +105,9 @@ pub(crate) fn stale_reads(mut operations: Vec<SampledOperation>) -> StaleReads {
                 continue;
             };
             // Otherwise no sampled value was certainly replaced.
-            found.compared += u64::from(history[0].answered < write_sent);
+            if history[0].answered < write_sent {
+                ages.push(it.answered - write_sent);
+            }
             if value_read < write_sent {
                 found.stale += 1;
                 found
@@ -113,6 +116,9 @@ pub(crate) fn stale_reads(mut operations: Vec<SampledOperation>) -> StaleReads {
             }
         }
     }
+    ages.sort_unstable();
+    found.compared = ages.len() as u64;
+    found.resolution = ages.get(StaleReads::COMPARED_MIN - 1).copied();
     found
 }
 
@@ -148,5 +154,21 @@ mod tests {
                 "{sent} {acknowledged} {value}"
             );
         }
+    }
+
+    #[test]
+    fn the_resolution_is_the_time_from_a_write_to_enough_reads() {
+        let zero = Instant::now();
+        let resolution = |reads: u64| {
+            let operation = |millis: u64| SampledOperation {
+                record: 7,
+                read: (millis != 1).then_some(ValueId(millis)),
+                sent: zero + Duration::from_millis(millis),
+                answered: zero + Duration::from_millis(millis),
+            };
+            stale_reads((0..reads + 2).map(operation).collect()).resolution
+        };
+        assert_eq!(resolution(99), None);
+        assert_eq!(resolution(500), Some(Duration::from_millis(100)));
     }
 }

@@ -97,16 +97,15 @@ impl Recorder {
         }
     }
 
-    /// The records of the closing part.
-    pub(crate) fn hottest(&self) -> Vec<u64> {
-        let list = self.list.as_ref();
-        list.map_or(Vec::new(), |list| list.hottest().to_vec())
+    /// The records of the closing part; `None` if no histories are recorded.
+    pub(crate) fn hottest(&self) -> Option<Vec<u64>> {
+        Some(self.list.as_ref()?.hottest().to_vec())
     }
 
     /// Begins the closing part.
     pub(crate) fn begin_closing(&mut self) {
         self.part = Section::Closing;
-        self.paused = false;
+        self.paused = self.list.is_none();
     }
 
     /// Pauses recording: the window has ended, and the closing part has not begun, or only for other clients.
@@ -128,7 +127,8 @@ impl Recorder {
     /// Records an answered operation. The end of its frame gives the time.
     pub(crate) fn answered(&mut self, recorded: HistoryOperation, sending: SentBatch) {
         let HistoryOperation(record, kind, value, _) = recorded;
-        if let (true, RowOperation::Get, Some(ledger)) = (self.paused, kind, &mut self.ledger) {
+        let is_read_back = self.paused && self.part == Section::Window && kind == RowOperation::Get;
+        if let Some(ledger) = self.ledger.as_mut().filter(|_| is_read_back) {
             ledger.read_back(record, value);
         }
         self.push(recorded, sending);

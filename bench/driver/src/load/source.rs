@@ -22,6 +22,9 @@ const DRAWN_AHEAD: usize = 32;
 pub(crate) const CLOSING_TASKS: usize = 2;
 const CLOSING_OPERATIONS: usize = 4096;
 pub(crate) const CLOSING_BATCH_SIZE: usize = 8;
+/// Without histories the closing part only looks for stale reads, with fewer operations on the first records.
+const SHORT_CLOSING_OPERATIONS: usize = 512;
+const SHORT_CLOSING_RECORDS: u64 = 16;
 /// Tells its random streams from those of `Phase`.
 const CLOSING_STREAM: u64 = 3;
 
@@ -60,15 +63,15 @@ impl Source {
 
     /// Few and small batches, one after the other, so that most operations have an order.
     pub(crate) fn closing(worker: &Worker, task: u32) -> Self {
-        let recorder = worker.recorder();
-        let records = recorder.map_or(Vec::new(), |recorder| recorder.borrow().hottest());
+        let hottest = worker.recorder().and_then(|it| it.borrow().hottest());
+        let first = 0..worker.spec.records().min(SHORT_CLOSING_RECORDS);
+        let (records, operations) = match hottest {
+            Some(hottest) => (hottest, CLOSING_OPERATIONS),
+            None => (first.collect(), SHORT_CLOSING_OPERATIONS),
+        };
         let (client, task) = (worker.client.into(), task.into());
         Self::Closing {
-            operations: if records.is_empty() {
-                0
-            } else {
-                CLOSING_OPERATIONS
-            },
+            operations: if records.is_empty() { 0 } else { operations },
             records,
             random: Random::new(&[worker.seed, client, task, CLOSING_STREAM]),
         }

@@ -289,6 +289,7 @@ impl Worker {
     /// Lets tasks send again, behind the window: nothing of it is counted in a second.
     pub(crate) fn begin_closing(&self) {
         self.send_again(false);
+        self.sample.borrow_mut().is_closing = true;
         if let Some(recorder) = self.recorder() {
             recorder.borrow_mut().begin_closing();
         }

@@ -10,8 +10,11 @@ use tokio::time::sleep;
 
 use super::status::StatusLine;
 
-/// The time between two probes is random up to this, so that they do not follow the period of a throttle.
-const INTERVAL_MAX: Duration = Duration::from_millis(100);
+/// A window has about this many probes of each program. They are few, because a store's status costs more than an operation.
+const PROBES: f64 = 60.0;
+/// The bounds of the mean time between two probes.
+const INTERVAL_SECS_MIN: f64 = 0.05;
+const INTERVAL_SECS_MAX: f64 = 0.5;
 
 /// The probes of the client, then those of each server.
 #[derive(Debug, Default)]
@@ -21,11 +24,13 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Starts to probe the server at `line`, or without one the client itself.
-    pub(super) fn start(&mut self, name: &str, line: Option<Arc<StatusLine>>) {
+    /// Starts to probe the server at `line`, or without one the client itself, in a window of `secs`.
+    pub(super) fn start(&mut self, name: &str, line: Option<Arc<StatusLine>>, secs: u64) {
+        let mean_secs = (secs as f64 / PROBES).clamp(INTERVAL_SECS_MIN, INTERVAL_SECS_MAX);
         let random = Random::new(&[self.delays.len() as u64]);
         let delays = Arc::default();
-        self.tasks.spawn(probe(line, random, Arc::clone(&delays)));
+        self.tasks
+            .spawn(probe(line, mean_secs, random, Arc::clone(&delays)));
         self.delays.push((name.into(), delays));
     }
 
@@ -42,9 +47,15 @@ impl Probes {
 }
 
 /// The client's delay is the lateness of its timer, and a server's is the round trip of a status request.
-async fn probe(line: Option<Arc<StatusLine>>, mut random: Random, delays: Arc<Mutex<Delays>>) {
+async fn probe(
+    line: Option<Arc<StatusLine>>,
+    mean_secs: f64,
+    mut random: Random,
+    delays: Arc<Mutex<Delays>>,
+) {
     loop {
-        let interval = INTERVAL_MAX.mul_f64(random.unit());
+        // Random intervals do not follow the period of a throttle.
+        let interval = Duration::from_secs_f64(2.0 * mean_secs * random.unit());
         let mut due = Instant::now() + interval;
         sleep(interval).await;
         if let Some(line) = &line {

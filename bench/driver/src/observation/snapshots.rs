@@ -8,12 +8,14 @@ use batchkv_client::Credentials;
 use batchkv_protocol::{ClusterStatus, FullStatus};
 use batchkv_report::files::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
+use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::verdict::Delays;
 use batchkv_telemetry::{Container, machine, threads_cpu};
 
 use super::probes::Probes;
 use super::status::{self, ServerStatus, StatusLine, busiest, is_own};
 use crate::clock::unix_secs;
+use crate::command::config::Config;
 use crate::load::control::WORKER_NAME;
 
 /// The looks of a run.
@@ -25,6 +27,8 @@ pub(crate) struct Snapshots {
     servers: Vec<ObservedServer>,
     looks: Vec<StatusSample>,
     probes: Probes,
+    /// The operations that the first server has counted during the whole run.
+    pub(crate) executed: Option<Kinds>,
 }
 
 #[derive(Debug)]
@@ -90,9 +94,6 @@ impl Snapshots {
             }
             servers.push(said);
         }
-        if in_window && !self.looks.iter().any(|look| look.in_window) {
-            self.start_probes();
-        }
         self.looks.push(StatusSample {
             in_window,
             secs,
@@ -102,16 +103,35 @@ impl Snapshots {
         });
     }
 
-    fn start_probes(&mut self) {
-        self.probes.start("the client", None);
-        for server in self.servers.iter().filter(|server| server.line.is_some()) {
-            self.probes.start(&server.host, server.line.clone());
+    /// Probes until the next look. Only client 0 probes the servers, so their work does not grow with the clients.
+    pub(crate) fn start_probes(&mut self, config: &Config) {
+        let secs = config.measured_secs;
+        self.probes.start("the client", None, secs);
+        let servers = self.servers.iter().filter(|_| config.member.client == 0);
+        for server in servers.filter(|server| server.line.is_some()) {
+            self.probes.start(&server.host, server.line.clone(), secs);
         }
     }
 
     /// The delays of the window's probes, by program; the client's come first.
     pub(crate) fn delays(&self) -> Vec<(String, Delays)> {
-        self.probes.delays()
+        let mut delays = self.probes.delays();
+        for (name, delays) in &mut delays {
+            let server = self.servers.iter().position(|it| it.host == *name);
+            let report = server.and_then(|server| self.report_of(server, Offset::default()));
+            delays.busy = report.and_then(|report| report.busiest_thread);
+        }
+        delays
+    }
+
+    /// Asks another store for its counters after the last operation.
+    pub(crate) async fn look_at_totals(&mut self) {
+        let line = self.servers.first().and_then(|it| it.line.as_ref());
+        let first = self.looks.first().and_then(|it| it.servers.first());
+        if let (Some(line), Some(Some(first))) = (line, first) {
+            let last = status::status(line).await;
+            self.executed = last.and_then(|last| last.executed_since(first));
+        }
     }
 
     /// The first and the last look of one kind, if there are two.

@@ -9,6 +9,7 @@ use batchkv_client::pipelined_request::NoRequest;
 use batchkv_protocol::DetailedStatus;
 use batchkv_protocol::control::FEATURE_STATUS;
 use batchkv_report::measurement::clock_offset::{Offset, READINGS};
+use batchkv_report::measurement::counts::Kinds;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -96,6 +97,18 @@ impl ServerStatus {
         };
         let secs = self.asked_secs - before.asked_secs;
         busiest(&cpu_secs(before), &cpu_secs(self), secs)
+    }
+
+    /// The operations that the server has counted since `before`; `None` if it counts none, or has reset its counters.
+    pub(crate) fn executed_since(&self, before: &Self) -> Option<Kinds> {
+        let (now, before) = (self.told.counters, before.told.counters);
+        let executed = Kinds {
+            gets: now.gets.checked_sub(before.gets)?,
+            hits: now.hits.checked_sub(before.hits)?,
+            puts: now.puts.checked_sub(before.puts)?,
+            deletes: now.deletes.checked_sub(before.deletes)?,
+        };
+        (now.executed() > 0).then_some(executed)
     }
 
     /// The operations a second that the server has executed since `before`, by its own counts and clock; `None` if it does not

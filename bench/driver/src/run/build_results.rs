@@ -197,6 +197,7 @@ fn facts(
         stale_reads: sampled_reads(config, outcome),
         delays: delays(config, outcome),
         is_relayed: config.target.is_some(),
+        store_executed: outcome.snapshots.executed,
         cluster: cluster(config, outcome),
         wall_strayed_secs: wall_strayed_secs(),
         stalls: stalls(outcome),

@@ -43,6 +43,9 @@ const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The same for another store, which may be a thousand times slower. Below the time that other clients wait at a barrier.
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
 
+/// The closing part of a run without histories sends for at most this long.
+const SHORT_CLOSING_TIME: Duration = Duration::from_millis(300);
+
 /// If a deadline is noticed this late, the client itself did not run in the meantime.
 const STOPPED_TIME: Duration = Duration::from_secs(1);
 
@@ -224,6 +227,7 @@ impl Run {
         // The launcher measures the time of a run's events from this line.
         say(format_args!("measuring for {secs} s"));
         self.outcome.snapshots.look(true).await;
+        self.outcome.snapshots.start_probes(&self.config);
         self.wait_until(end).await;
         self.outcome.snapshots.look(true).await;
         // An open loop still sends the arrivals of the window, and drops those that it cannot send in time.
@@ -236,6 +240,11 @@ impl Run {
         self.meet(BarrierPoint::READ_BACK).await;
         if self.config.watch_list.is_some() {
             self.closing().await;
+        } else {
+            self.short_closing().await;
+        }
+        if self.config.target.is_some() && !self.is_ending() {
+            self.outcome.snapshots.look_at_totals().await;
         }
         Some(start)
     }
@@ -258,6 +267,24 @@ impl Run {
         // Hundreds of batches follow each other, so a slow link or disk takes far longer than one request does.
         self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
         self.meet(BarrierPoint::CLOSED).await;
+    }
+
+    /// Sends a few small batches, which show staleness that is shorter than the service time of large ones. It writes, so only
+    /// a workload that overwrites records has it.
+    async fn short_closing(&mut self) {
+        let config = &self.config;
+        let has = |kind| config.spec.mix().share(kind) > 0.0;
+        let overwrites = has(Kind::Update) || has(Kind::ReadModifyWrite);
+        // From here on the other clients may end at any time.
+        self.barrier = Barrier::default();
+        if self.is_ending() || !(overwrites && config.verify && config.levels.is_linearizable()) {
+            return;
+        }
+        self.command(Command::Close);
+        let end = Instant::now() + SHORT_CLOSING_TIME;
+        while self.done < self.workers.len() && self.event(Some(end)).await {}
+        self.broadcast(Command::Stop);
+        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
     }
 
     /// The time for unanswered requests when sending ends. For a cluster it includes the groups' deadline.

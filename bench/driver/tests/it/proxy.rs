@@ -146,8 +146,15 @@ fn faulty(server: &str, fault: Fault) -> String {
     proxy(server, move |mut frame, mut to| {
         if fault.fits(&frame) {
             let number = memory.seen.fetch_add(1, Ordering::Relaxed) + 1;
-            // Two values of the same key may be equal, and swapping them is no fault.
-            let is_always = matches!(fault, Fault::DelaysAnswers | Fault::SwapsAnswers);
+            // Two values of the same key may be equal, and swapping them is no fault. A damaged value may be overwritten
+            // before it is read, and a slow run has few frames.
+            let is_always = matches!(
+                fault,
+                Fault::DelaysAnswers
+                    | Fault::SwapsAnswers
+                    | Fault::CorruptsRequests
+                    | Fault::CorruptsAnswers
+            );
             if is_always || number.is_multiple_of(CHANGED_ONE_IN) {
                 frame = fault.change(frame, &memory)?;
             }

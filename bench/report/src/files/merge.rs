@@ -66,7 +66,7 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
         judgement.find("counts-do-not-fit", reason);
     }
     let facts = RunFacts {
-        misfits: Some(misfits(&clients, &servers)),
+        misfits: misfits(&clients, &servers),
         windows: clients.iter().map(window).collect(),
         ..run_facts(&clients, &series, &summary)
     };
@@ -142,8 +142,8 @@ fn united<T: Clone + PartialEq>(
 }
 
 /// The files that are not of the first client's run. Clients of one run have the same settings, or the barrier would not have
-/// let them begin.
-fn misfits(clients: &[Client], servers: &[Option<ServerTotals>]) -> Vec<String> {
+/// let them begin. `None` if run ids are missing and the others fit.
+fn misfits(clients: &[Client], servers: &[Option<ServerTotals>]) -> Option<Vec<String>> {
     let run = &clients[0].results.summary.run;
     let foreign_client = |client: &Client| {
         let other = &client.results.summary.run;
@@ -163,9 +163,11 @@ fn misfits(clients: &[Client], servers: &[Option<ServerTotals>]) -> Vec<String> 
             )
         })
     };
+    let has_id = |served: &ServerTotals| !served.client.is_empty();
+    let has_ids = !run.is_empty() && (servers.is_empty() || servers.iter().flatten().any(has_id));
     let clients = clients.iter().filter_map(foreign_client);
     let servers = servers.iter().flatten().filter_map(foreign_server);
-    clients.chain(servers).collect()
+    Some(clients.chain(servers).collect()).filter(|it: &Vec<_>| has_ids || !it.is_empty())
 }
 
 /// Servers that left no statistics. Some may have joined a cluster later.
@@ -222,7 +224,7 @@ fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts
         ops: series.rows.iter().map(Row::ops).collect(),
         windows: Vec::new(),
         littles_law_ratio: summary.littles_law_ratio,
-        histories: histories.map(Linearizability::operations),
+        histories: histories.map(Linearizability::ordered_operations),
         violation: histories.and_then(Linearizability::violation),
         audit: summary.audit.clone(),
         machines: machines(clients, summary),

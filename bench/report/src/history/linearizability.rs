@@ -58,6 +58,15 @@ impl Linearizability {
             .sum()
     }
 
+    /// The number of operations that were checked, or 0 without an ordered pair: then no stale read could be seen.
+    pub(crate) fn ordered_operations(&self) -> u64 {
+        let mut parts = [&self.window, &self.closing].into_iter().flatten();
+        match parts.any(|part| part.ordered_pairs > 0) {
+            true => self.operations(),
+            false => 0,
+        }
+    }
+
     /// The first violation, with the part of the run in which it occurred.
     pub fn violation(&self) -> Option<String> {
         let parts = [

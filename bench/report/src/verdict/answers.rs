@@ -2,7 +2,7 @@
 
 use super::facts::{Facts, RunFacts, ServedFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
-use crate::measurement::counts::{Account, Checks};
+use crate::measurement::counts::{Account, Checks, Kinds};
 use crate::text::grouped;
 
 /// Most examples of faults in one reason.
@@ -19,7 +19,7 @@ pub(super) fn failed(facts: &Facts) -> Checked {
 
 pub(super) fn files_do_not_fit(facts: &RunFacts) -> Checked {
     match &facts.misfits {
-        None => not_asked("checked when the run's files are merged"),
+        None => not_asked("checked when files that have run ids are merged"),
         Some(misfits) => {
             let problem = (!misfits.is_empty()).then(|| misfits.join(" "));
             checked("the run's id in each file", problem)
@@ -91,9 +91,6 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
     checked(on, problem)
 }
 
-/// With fewer compared reads a store may pass by chance.
-const COMPARED_MIN: u64 = 100;
-
 pub(super) fn stale_reads(facts: &Facts) -> Checked {
     let Some(reads) = &facts.stale_reads else {
         return not_asked("--reads any and --ack leader allow stale reads");
@@ -109,7 +106,12 @@ pub(super) fn stale_reads(facts: &Facts) -> Checked {
         "{} sampled reads after a write of any worker of the same client",
         grouped(reads.compared)
     );
-    checked_if(reads.compared >= COMPARED_MIN, on, problem)
+    let Some(resolution) = reads.resolution else {
+        return checked_if(false, on, problem);
+    };
+    let millis = 1e3 * resolution.as_secs_f64();
+    let on = format!("{on}; staleness under about {millis:.1} ms is not seen");
+    checked(on, problem)
 }
 
 pub(super) fn refused(facts: &Facts) -> Checked {
@@ -144,14 +146,6 @@ pub(super) fn unknown(facts: &Facts) -> Checked {
     checked_if(facts.counts.ops() > 0, operations(facts), problem)
 }
 
-/// The outcome of a check of the connections' counts on another store.
-fn relayed(facts: &Facts) -> Checked {
-    let connections = facts.accounts.len();
-    not_asked(format!(
-        "the store does not report the counts of {connections} connections separately"
-    ))
-}
-
 pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
     let accounts = &facts.accounts;
     let count = |is: fn(&&Account) -> bool| accounts.iter().filter(is).count();
@@ -165,9 +159,37 @@ pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
     };
     let on = format!("both sides' counts of {told} of {all} connections{lost}");
     match accounts.iter().find_map(counts_do_not_fit) {
-        None if facts.is_relayed => relayed(facts),
+        None if facts.is_relayed => store_totals(facts),
         problem => checked(on, problem),
     }
+}
+
+/// Another store counts the operations of other clients too, so only a count that is too low is a fault.
+fn store_totals(facts: &Facts) -> Checked {
+    let Some(executed) = facts.store_executed else {
+        return not_asked("the store does not count these operations");
+    };
+    let mut answered = Kinds::default();
+    for account in &facts.accounts {
+        answered.add(&account.answered);
+    }
+    let kinds = [
+        ("gets", answered.gets, executed.gets),
+        ("puts", answered.puts, executed.puts),
+        ("deletes", answered.deletes, executed.deletes),
+    ];
+    let is_low = |answered, executed| (executed as f64) < (1.0 - SERVED_OFF_MAX) * answered as f64;
+    let low = kinds.into_iter().find(|it| is_low(it.1, it.2));
+    let problem = low.map(|(kind, answered, executed)| {
+        format!(
+            "The store must execute each answered operation, but it counted {} of {} {kind}; a cache or proxy \
+             answers for it, or its counters were reset.",
+            grouped(executed),
+            grouped(answered),
+        )
+    });
+    let on = "the store's totals of the whole run, which may include other clients";
+    checked(on, problem)
 }
 
 /// Compares the client's and the server's counts of one account, kind by kind; `None` if they agree.
@@ -238,7 +260,7 @@ pub(super) fn counts_not_told(facts: &Facts) -> Checked {
         )
     });
     if facts.is_relayed && problem.is_none() {
-        return relayed(facts);
+        return not_asked("another store does not count the operations of each connection");
     }
     checked_if(
         !whole.is_empty(),
@@ -258,8 +280,9 @@ pub(super) fn not_linearizable(facts: &RunFacts) -> Checked {
         None => not_asked(
             "--check-linearizability was not given, so stale reads across clients are not found",
         ),
-        Some(0) => not_made(
-            "--check-linearizability was given, but no history was recorded; look at the clients' logs.",
+        Some(0) if problem.is_none() => not_made(
+            "--check-linearizability was given, but no history was recorded in which a read follows a write; look at \
+             the clients' logs.",
         ),
         Some(operations) => checked(
             format!("{} recorded operations", grouped(operations)),

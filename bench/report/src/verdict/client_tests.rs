@@ -59,9 +59,11 @@ pub fn good() -> Facts {
         delays: Vec::new(),
         stale_reads: Some(StaleReads {
             compared: 500,
+            resolution: Some(std::time::Duration::from_millis(1)),
             ..StaleReads::default()
         }),
         is_relayed: false,
+        store_executed: None,
         cluster: None,
         failures: Vec::new(),
         interrupted: false,

@@ -1,12 +1,14 @@
 //! The facts of a run that the rules judge.
 
+use std::time::Duration;
+
 use batchkv_telemetry::Usage;
 use batchkv_workload::{Mix, SkewSample};
 
 use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
 use crate::measurement::clock_offset::Rate;
-use crate::measurement::counts::{Account, Checks, Counts, Offered};
+use crate::measurement::counts::{Account, Checks, Counts, Kinds, Offered};
 use crate::measurement::latency::LatencyMicros;
 
 /// The facts of one client's run.
@@ -34,6 +36,8 @@ pub struct Facts {
     pub accounts: Vec<Account>,
     /// Whether another store is measured. The client's own relay then reports the counts of the accounts.
     pub is_relayed: bool,
+    /// The operations of all connections and clients that the other store counted during the run, if it counts them.
+    pub store_executed: Option<Kinds>,
     /// `None` if the servers are in no cluster.
     pub cluster: Option<ClusterFigures>,
     /// The failures, as sentences.
@@ -66,7 +70,8 @@ pub struct Facts {
 /// The facts of all clients together.
 #[derive(Debug, Clone)]
 pub struct RunFacts {
-    /// What does not belong together in the files of clients and servers, as sentences; `None` if none were read.
+    /// What does not belong together in the files of clients and servers, as sentences; `None` if none were read, or they
+    /// have no run id.
     pub misfits: Option<Vec<String>>,
     /// Operations answered in each second of the window.
     pub ops: Vec<u64>,
@@ -75,7 +80,8 @@ pub struct RunFacts {
     /// The mean number of operations in progress, which the client counts directly, divided by throughput times mean latency.
     /// In an open loop the arrival rate replaces the throughput. `None` when nothing was measured.
     pub littles_law_ratio: Option<f64>,
-    /// The number of operations in the recorded histories that were checked; `None` when none were recorded.
+    /// The number of operations in the recorded histories that were checked; `None` when none were recorded. It is 0
+    /// if no read followed a write.
     pub histories: Option<u64>,
     /// A recorded history that is not linearizable, as text.
     pub violation: Option<String>,
@@ -129,6 +135,13 @@ pub struct StaleReads {
     pub stale: u64,
     /// The first stale read, as text.
     pub example: Option<String>,
+    /// [`COMPARED_MIN`](Self::COMPARED_MIN) reads were answered within this time of their write's sending; `None` with fewer.
+    pub resolution: Option<Duration>,
+}
+
+impl StaleReads {
+    /// With fewer compared reads a store may pass by chance.
+    pub const COMPARED_MIN: usize = 100;
 }
 
 /// A probe is late if it takes this much longer than the fastest one before it.
@@ -137,6 +150,8 @@ pub(super) const LATE_SECS: f64 = 0.02;
 /// The delays of the probes of one program.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Delays {
+    /// The part of the window in which a server's busiest thread ran, if the server reports it.
+    pub busy: Option<f64>,
     pub(super) probes: u64,
     pub(super) late: u64,
     pub(super) longest_secs: f64,

@@ -1,7 +1,8 @@
 use super::client_tests::{clock, good, provoke};
 use super::{Facts, judge};
 use crate::files::cluster::{ClusterFigures, ClusterState};
-use crate::measurement::counts::{Checks, Counts};
+use crate::history::linearizability::{Linearizability, SectionChecked};
+use crate::measurement::counts::{Checks, Counts, Kinds};
 
 fn expect_not_run(rules: &[&str], change: impl FnOnce(&mut Facts)) {
     let mut facts = good();
@@ -41,6 +42,37 @@ fn a_check_that_could_see_nothing_was_not_run() {
                 (Counts::default(), Checks::default(), None);
         },
     );
+}
+
+#[test]
+fn another_store_may_count_more_operations_but_not_fewer() {
+    let counting = |facts: &mut Facts, gets| {
+        let answered = facts.accounts[0].answered;
+        facts.is_relayed = true;
+        facts.store_executed = Some(Kinds { gets, ..answered });
+    };
+    provoke("counts-do-not-fit", &["counted 7 of", "gets"], |facts| {
+        counting(facts, 7)
+    });
+    let mut shared = good();
+    counting(&mut shared, 1 << 40);
+    assert_eq!(judge(&shared).findings, []);
+}
+
+#[test]
+fn histories_without_an_ordered_pair_count_as_none() {
+    for (ordered_pairs, operations) in [(0, 0), (1, 9)] {
+        let window = SectionChecked {
+            operations: 9,
+            ordered_pairs,
+            ..SectionChecked::default()
+        };
+        let checked = Linearizability {
+            window: Some(window),
+            ..Linearizability::default()
+        };
+        assert_eq!(checked.ordered_operations(), operations);
+    }
 }
 
 #[test]

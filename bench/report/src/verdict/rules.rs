@@ -80,7 +80,7 @@ pub(super) const RULES: [Rule; 38] = [
     rule("client-stutters", Qualified, Client(stutter::client_stutters),
         "the client's timer was over 20 ms late in more than a quarter of its probes"),
     rule("server-stutters", Qualified, Client(stutter::server_stutters),
-        "a server answered more than a quarter of the probes over 20 ms later than its fastest"),
+        "a server answered more than a quarter of the probes over 20 ms later than its fastest, and its load does not explain it"),
     rule("missing-replicas", Qualified, Client(resources::missing_replicas),
         "a cluster has fewer live replicas than `--replicas` at the start or end of the window"),
     rule("not-checked", Qualified, Missing,

@@ -1,7 +1,7 @@
 //! Checks for programs that stop again and again, too briefly for a second's count to show it.
 
 use super::facts::{Delays, Facts, LATE_SECS};
-use super::judgement::{Checked, checked, not_asked};
+use super::judgement::{CheckOutcome, Checked, checked, not_asked};
 
 /// With fewer probes the late ones may be chance.
 const PROBES_MIN: u64 = 20;
@@ -20,6 +20,9 @@ pub(super) fn server_stutters(facts: &Facts) -> Checked {
     let Some((client, servers)) = facts.delays.split_first() else {
         return not_asked("nothing was measured");
     };
+    if servers.is_empty() {
+        return not_asked("only client 0 probes the servers, if they report their status");
+    }
     if is_stuttering(&client.1) {
         return not_asked("the client's own pauses hide those of the servers");
     }
@@ -28,10 +31,25 @@ pub(super) fn server_stutters(facts: &Facts) -> Checked {
             "with --colocate or --testbed, shared cores and full links delay the probes",
         );
     }
-    stutters(
-        servers,
-        "Look for a CPU quota, stop signals, other load on its machine, or a full link",
-    )
+    let latency_secs = facts.latency_us.map_or(0.0, |latency| latency.p50 / 1e6);
+    let is_hidden = |(_, it): &(String, Delays)| is_stuttering(it) && is_loaded(it, latency_secs);
+    let (hidden, clear): (Vec<_>, Vec<_>) = servers.iter().cloned().partition(is_hidden);
+    let cure = "Look for a CPU quota, stop signals, other load on its machine, or a full link";
+    match (stutters(&clear, cure), hidden.first()) {
+        ((outcome, _), Some((name, _))) if outcome != CheckOutcome::Spoke => {
+            not_asked(format!("the run's own load may delay the probes of {name}"))
+        }
+        (result, _) => result,
+    }
+}
+
+/// Whether the run's load explains a server's late probes. A probe may wait for work while the server is busy. Without its
+/// CPU time, a probe may wait about as long as the operations do.
+fn is_loaded(delays: &Delays, latency_secs: f64) -> bool {
+    match delays.busy {
+        Some(busy) => delays.late as f64 <= (busy + LATE_MAX) * delays.probes as f64,
+        None => latency_secs > LATE_SECS,
+    }
 }
 
 fn is_stuttering(delays: &Delays) -> bool {
@@ -101,6 +119,22 @@ mod tests {
         let mut distant = good();
         distant.delays = probed(&even, &[0.2, 0.21]);
         assert_eq!(judge(&distant), []);
+    }
+
+    #[test]
+    fn probes_that_wait_for_the_load_are_no_stutter() {
+        for (busy, latency_us, findings) in [
+            (Some(0.2), 1e6, 1),
+            (Some(0.6), 1e6, 0),
+            (None, 1e3, 1),
+            (None, 1e6, 0),
+        ] {
+            let mut facts = good();
+            facts.latency_us = Some(latency(latency_us));
+            facts.delays = probed(&[0.001], &[0.001, 0.06, 0.06, 0.06]);
+            facts.delays[1].1.busy = busy;
+            assert_eq!(judge(&facts).len(), findings, "{busy:?} {latency_us}");
+        }
     }
 
     #[test]
