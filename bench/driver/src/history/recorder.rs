@@ -13,6 +13,7 @@ use batchkv_report::history::value::ValueId;
 use batchkv_workload::{Floor, WatchList};
 
 use crate::clock::unix_nanos;
+use crate::history::read_sample::SampledOperation;
 use crate::history::write_log::WriteLog;
 
 /// The number of operations that the workers of a client record together.
@@ -44,6 +45,8 @@ pub(crate) struct Recorder {
     list: Option<Arc<WatchList>>,
     /// Present in an audit, and once written records are read back.
     pub(crate) ledger: Option<WriteLog>,
+    /// The sample for the check of stale reads, once the worker has ended.
+    pub(crate) sampled: Vec<SampledOperation>,
     part: Section,
     /// Whether recording is paused, as between the parts.
     paused: bool,
@@ -66,6 +69,8 @@ pub(crate) struct WorkerRecording {
     pub(crate) cut_nanos: Option<u64>,
     /// Present in an audit, and when written records were read back.
     pub(crate) ledger: Option<WriteLog>,
+    /// The sample for the check of stale reads, once the worker has ended.
+    pub(crate) sampled: Vec<SampledOperation>,
 }
 
 impl Recorder {
@@ -80,6 +85,7 @@ impl Recorder {
             worker,
             list,
             ledger,
+            sampled: Vec::new(),
             part: Section::Window,
             paused: false,
             events_max,
@@ -91,16 +97,15 @@ impl Recorder {
         }
     }
 
-    /// The records of the closing part.
-    pub(crate) fn hottest(&self) -> Vec<u64> {
-        let list = self.list.as_ref();
-        list.map_or(Vec::new(), |list| list.hottest().to_vec())
+    /// The records of the closing part; `None` if no histories are recorded.
+    pub(crate) fn hottest(&self) -> Option<Vec<u64>> {
+        Some(self.list.as_ref()?.hottest().to_vec())
     }
 
     /// Begins the closing part.
     pub(crate) fn begin_closing(&mut self) {
         self.part = Section::Closing;
-        self.paused = false;
+        self.paused = self.list.is_none();
     }
 
     /// Pauses recording: the window has ended, and the closing part has not begun, or only for other clients.
@@ -122,7 +127,8 @@ impl Recorder {
     /// Records an answered operation. The end of its frame gives the time.
     pub(crate) fn answered(&mut self, recorded: HistoryOperation, sending: SentBatch) {
         let HistoryOperation(record, kind, value, _) = recorded;
-        if let (true, RowOperation::Get, Some(ledger)) = (self.paused, kind, &mut self.ledger) {
+        let is_read_back = self.paused && self.part == Section::Window && kind == RowOperation::Get;
+        if let Some(ledger) = self.ledger.as_mut().filter(|_| is_read_back) {
             ledger.read_back(record, value);
         }
         self.push(recorded, sending);
@@ -202,6 +208,7 @@ impl Recorder {
             left_out: self.left_out,
             cut_nanos: self.cut_nanos,
             ledger: self.ledger.take(),
+            sampled: std::mem::take(&mut self.sampled),
         }
     }
 }

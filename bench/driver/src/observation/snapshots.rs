@@ -1,16 +1,21 @@
 //! Looks at the threads of the client and at the servers: before the load, at both ends of the window, and after it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_client::Credentials;
 use batchkv_protocol::{ClusterStatus, FullStatus};
 use batchkv_report::files::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
+use batchkv_report::measurement::counts::Kinds;
+use batchkv_report::verdict::Delays;
 use batchkv_telemetry::{Container, machine, threads_cpu};
 
+use super::probes::Probes;
 use super::status::{self, ServerStatus, StatusLine, busiest, is_own};
 use crate::clock::unix_secs;
+use crate::command::config::Config;
 use crate::load::control::WORKER_NAME;
 
 /// The looks of a run.
@@ -21,6 +26,9 @@ pub(crate) struct Snapshots {
     credentials: Credentials,
     servers: Vec<ObservedServer>,
     looks: Vec<StatusSample>,
+    probes: Probes,
+    /// The operations that the first server has counted during the whole run.
+    pub(crate) executed: Option<Kinds>,
 }
 
 #[derive(Debug)]
@@ -29,7 +37,7 @@ struct ObservedServer {
     /// Whether the address belongs to this machine.
     is_own: bool,
     /// `None` if the server does not answer status requests.
-    line: Option<StatusLine>,
+    line: Option<Arc<StatusLine>>,
 }
 
 #[derive(Debug)]
@@ -57,7 +65,9 @@ impl Snapshots {
         for host in hosts {
             self.servers.push(ObservedServer {
                 is_own: is_own(&host).await,
-                line: status::open(&host, client_id, &self.credentials).await,
+                line: status::open(&host, client_id, &self.credentials)
+                    .await
+                    .map(Arc::new),
                 host,
             });
         }
@@ -65,6 +75,7 @@ impl Snapshots {
 
     /// Looks at all threads and servers, and reconnects where a connection was lost.
     pub(crate) async fn look(&mut self, in_window: bool) {
+        self.probes.stop();
         let secs = unix_secs(Instant::now());
         let workers_cpu_secs = threads_cpu(WORKER_NAME);
         let mut servers = Vec::with_capacity(self.servers.len());
@@ -73,7 +84,9 @@ impl Snapshots {
             if let Some(asked) = line {
                 said = status::status(asked).await;
                 if said.is_none() {
-                    *line = status::open(host, self.client_id, &self.credentials).await;
+                    *line = status::open(host, self.client_id, &self.credentials)
+                        .await
+                        .map(Arc::new);
                     if let Some(asked) = line {
                         said = status::status(asked).await;
                     }
@@ -88,6 +101,37 @@ impl Snapshots {
             container_cpu_secs: Container::here().cpu_secs(),
             servers,
         });
+    }
+
+    /// Probes until the next look. Only client 0 probes the servers, so their work does not grow with the clients.
+    pub(crate) fn start_probes(&mut self, config: &Config) {
+        let secs = config.measured_secs;
+        self.probes.start("the client", None, secs);
+        let servers = self.servers.iter().filter(|_| config.member.client == 0);
+        for server in servers.filter(|server| server.line.is_some()) {
+            self.probes.start(&server.host, server.line.clone(), secs);
+        }
+    }
+
+    /// The delays of the window's probes, by program; the client's come first.
+    pub(crate) fn delays(&self) -> Vec<(String, Delays)> {
+        let mut delays = self.probes.delays();
+        for (name, delays) in &mut delays {
+            let server = self.servers.iter().position(|it| it.host == *name);
+            let report = server.and_then(|server| self.report_of(server, Offset::default()));
+            delays.busy = report.and_then(|report| report.busiest_thread);
+        }
+        delays
+    }
+
+    /// Asks another store for its counters after the last operation.
+    pub(crate) async fn look_at_totals(&mut self) {
+        let line = self.servers.first().and_then(|it| it.line.as_ref());
+        let first = self.looks.first().and_then(|it| it.servers.first());
+        if let (Some(line), Some(Some(first))) = (line, first) {
+            let last = status::status(line).await;
+            self.executed = last.and_then(|last| last.executed_since(first));
+        }
     }
 
     /// The first and the last look of one kind, if there are two.

@@ -13,12 +13,15 @@ use batchkv_report::history::audit::{Audit, CheckedClient, ClientAudit};
 use batchkv_report::history::history_row::HistoryRow;
 use batchkv_report::history::linearizability::Linearizability;
 use batchkv_report::measurement::counts::{Account, Checks, Offered};
-use batchkv_report::verdict::{ClockFacts, Facts, Judgement, ServerFacts, Stalls, gaps};
+use batchkv_report::verdict::{
+    ClockFacts, Delays, Facts, Judgement, ServerFacts, StaleReads, Stalls, gaps,
+};
 use batchkv_telemetry::Series as Samples;
 use batchkv_workload::{Kind, SkewSample, fingerprint, presence};
 
 use crate::clock::{unix_nanos, unix_secs, wall_strayed_secs};
 use crate::command::config::Config;
+use crate::history::read_sample::stale_reads;
 use crate::history::write_log::client_audit;
 use crate::load::interval::{Interval, Volume};
 use crate::run::interval_aggregator::IntervalAggregator;
@@ -54,7 +57,7 @@ pub(crate) fn results(
     let mut facts = facts(config, window, &per_server, outcome);
     let mut summary = summary(config, window, &facts, per_server)?;
     summary.run = format!("{:016x}", outcome.run);
-    summary.cluster = cluster(config, outcome);
+    summary.cluster = facts.cluster.clone();
     let part = |node: &NodeSeries| node.part(start, series.secs(), total.counts.ops());
     summary.nodes = nodes.iter().filter_map(part).collect();
     summary.clock = clock;
@@ -191,6 +194,11 @@ fn facts(
         checks,
         examples,
         accounts,
+        stale_reads: sampled_reads(config, outcome),
+        delays: delays(config, outcome),
+        is_relayed: config.target.is_some(),
+        store_executed: outcome.snapshots.executed,
+        cluster: cluster(config, outcome),
         wall_strayed_secs: wall_strayed_secs(),
         stalls: stalls(outcome),
         clocks: clocks(config, &asked, outcome),
@@ -207,6 +215,28 @@ fn facts(
         servers: asked.iter().map(server).collect(),
         container_cores: outcome.snapshots.container(),
     }
+}
+
+/// Checks the samples of all workers; `None` if the consistency levels allow stale reads.
+fn sampled_reads(config: &Config, outcome: &RunOutcome) -> Option<StaleReads> {
+    let recordings = outcome
+        .workers
+        .iter()
+        .filter_map(|it| it.recording.as_ref());
+    let sampled = recordings.flat_map(|it| &it.sampled).copied();
+    config
+        .levels
+        .is_linearizable()
+        .then(|| stale_reads(sampled.collect()))
+}
+
+/// The delays of the probes. Another store is named by its own address, not by the relay's.
+fn delays(config: &Config, outcome: &RunOutcome) -> Vec<(String, Delays)> {
+    let mut delays = outcome.snapshots.delays();
+    if let (Some(target), Some((name, _))) = (&config.target, delays.get_mut(1)) {
+        *name = target.to_string();
+    }
+    delays
 }
 
 /// The stalls of the client itself, as its workers observed them.
@@ -260,6 +290,8 @@ fn summary(
     let referred = traffic.references.value_bytes;
     let values_received = payload.bytes_received.saturating_sub(referred);
     let framing_received = traffic.bytes_received.saturating_sub(values_received);
+    // A worker may have counted the same stale reads itself.
+    let stale_reads = facts.stale_reads.as_ref().map_or(0, |it| it.stale);
     let each_sec = |sum: f64| sum / (secs as f64).max(1.0);
     Ok(Summary {
         format_version: FORMAT_VERSION,
@@ -268,7 +300,7 @@ fn summary(
         writes_per_sec: each_sec(counts.writes() as f64),
         hit_rate: counts.hit_rate(),
         verified: checks.verified,
-        verify_failures: checks.failures(config.load),
+        verify_failures: checks.failures(config.load).max(stale_reads),
         errors: checks.errors,
         unknown_ops: facts.accounts.iter().map(|a| a.unknown.total()).sum(),
         measured_secs: secs as f64,

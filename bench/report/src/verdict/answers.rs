@@ -1,8 +1,8 @@
 //! Checks of answers: values that were read, refused and lost operations, histories, the counts of client and server.
 
 use super::facts::{Facts, RunFacts, ServedFacts};
-use super::judgement::{Checked, checked, not_asked, not_made};
-use crate::measurement::counts::{Account, Checks};
+use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use crate::measurement::counts::{Account, Checks, Kinds};
 use crate::text::grouped;
 
 /// Most examples of faults in one reason.
@@ -19,7 +19,7 @@ pub(super) fn failed(facts: &Facts) -> Checked {
 
 pub(super) fn files_do_not_fit(facts: &RunFacts) -> Checked {
     match &facts.misfits {
-        None => not_asked("checked when the run's files are merged"),
+        None => not_asked("checked when files that have run ids are merged"),
         Some(misfits) => {
             let problem = (!misfits.is_empty()).then(|| misfits.join(" "));
             checked("the run's id in each file", problem)
@@ -91,6 +91,29 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
     checked(on, problem)
 }
 
+pub(super) fn stale_reads(facts: &Facts) -> Checked {
+    let Some(reads) = &facts.stale_reads else {
+        return not_asked("--reads any and --ack leader allow stale reads");
+    };
+    let problem = reads.example.as_ref().map(|example| {
+        format!(
+            "A get must not return a value that an acknowledged write has replaced, but {} sampled gets were stale \
+             (seen: {example}); the store is broken, or a cache or replica answers for it.",
+            grouped(reads.stale)
+        )
+    });
+    let on = format!(
+        "{} sampled reads after a write of any worker of the same client",
+        grouped(reads.compared)
+    );
+    let Some(resolution) = reads.resolution else {
+        return checked_if(false, on, problem);
+    };
+    let millis = 1e3 * resolution.as_secs_f64();
+    let on = format!("{on}; staleness under about {millis:.1} ms is not seen");
+    checked(on, problem)
+}
+
 pub(super) fn refused(facts: &Facts) -> Checked {
     let errors = facts.checks.errors;
     let problem = (errors > 0).then(|| {
@@ -100,7 +123,7 @@ pub(super) fn refused(facts: &Facts) -> Checked {
             examples(facts),
         )
     });
-    checked(operations(facts), problem)
+    checked_if(facts.counts.ops() > 0, operations(facts), problem)
 }
 
 pub(super) fn examples(facts: &Facts) -> String {
@@ -120,7 +143,7 @@ pub(super) fn unknown(facts: &Facts) -> Checked {
             grouped(unknown)
         )
     });
-    checked(operations(facts), problem)
+    checked_if(facts.counts.ops() > 0, operations(facts), problem)
 }
 
 pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
@@ -135,7 +158,38 @@ pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
         lost => format!("; {lost} were lost and cannot be compared"),
     };
     let on = format!("both sides' counts of {told} of {all} connections{lost}");
-    checked(on, accounts.iter().find_map(counts_do_not_fit))
+    match accounts.iter().find_map(counts_do_not_fit) {
+        None if facts.is_relayed => store_totals(facts),
+        problem => checked(on, problem),
+    }
+}
+
+/// Another store counts the operations of other clients too, so only a count that is too low is a fault.
+fn store_totals(facts: &Facts) -> Checked {
+    let Some(executed) = facts.store_executed else {
+        return not_asked("the store does not count these operations");
+    };
+    let mut answered = Kinds::default();
+    for account in &facts.accounts {
+        answered.add(&account.answered);
+    }
+    let kinds = [
+        ("gets", answered.gets, executed.gets),
+        ("puts", answered.puts, executed.puts),
+        ("deletes", answered.deletes, executed.deletes),
+    ];
+    let is_low = |answered, executed| (executed as f64) < (1.0 - SERVED_OFF_MAX) * answered as f64;
+    let low = kinds.into_iter().find(|it| is_low(it.1, it.2));
+    let problem = low.map(|(kind, answered, executed)| {
+        format!(
+            "The store must execute each answered operation, but it counted {} of {} {kind}; a cache or proxy \
+             answers for it, or its counters were reset.",
+            grouped(executed),
+            grouped(answered),
+        )
+    });
+    let on = "the store's totals of the whole run, which may include other clients";
+    checked(on, problem)
 }
 
 /// Compares the client's and the server's counts of one account, kind by kind; `None` if they agree.
@@ -184,7 +238,8 @@ pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
             grouped(it.served as u64),
         )
     });
-    checked(
+    checked_if(
+        facts.served.iter().any(|it| it.slack < it.answered),
         format!("the counts of {} servers", facts.served.len()),
         problem,
     )
@@ -204,7 +259,11 @@ pub(super) fn counts_not_told(facts: &Facts) -> Checked {
             first.name
         )
     });
-    checked(
+    if facts.is_relayed && problem.is_none() {
+        return not_asked("another store does not count the operations of each connection");
+    }
+    checked_if(
+        !whole.is_empty(),
         format!("{} connections that were not lost", whole.len()),
         problem,
     )
@@ -218,9 +277,12 @@ pub(super) fn not_linearizable(facts: &RunFacts) -> Checked {
         )
     });
     match facts.histories {
-        None => not_asked("--check-linearizability was not given"),
-        Some(0) => not_made(
-            "--check-linearizability was given, but no history was recorded; look at the clients' logs.",
+        None => not_asked(
+            "--check-linearizability was not given, so stale reads across clients are not found",
+        ),
+        Some(0) if problem.is_none() => not_made(
+            "--check-linearizability was given, but no history was recorded in which a read follows a write; look at \
+             the clients' logs.",
         ),
         Some(operations) => checked(
             format!("{} recorded operations", grouped(operations)),
@@ -246,5 +308,8 @@ pub(super) fn lost_writes(facts: &RunFacts) -> Checked {
             audit.examples.join("; "),
         )
     });
-    checked(audit.words(), problem)
+    if audit.may_lose {
+        return not_asked(format!("--ack leader allows losses; {}", audit.words()));
+    }
+    checked_if(audit.covered > 0, audit.words(), problem)
 }

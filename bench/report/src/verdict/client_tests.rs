@@ -56,6 +56,15 @@ pub fn good() -> Facts {
             served: Some(kinds),
             is_lost: false,
         }],
+        delays: Vec::new(),
+        stale_reads: Some(StaleReads {
+            compared: 500,
+            resolution: Some(std::time::Duration::from_millis(1)),
+            ..StaleReads::default()
+        }),
+        is_relayed: false,
+        store_executed: None,
+        cluster: None,
         failures: Vec::new(),
         interrupted: false,
         wall_strayed_secs: -0.004,

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::facts::{Facts, RunFacts};
 use super::judgement::Verdict::{Invalid, Qualified, Valid};
 use super::judgement::{Checked, Verdict};
-use super::{answers, resources, timing, workload};
+use super::{answers, resources, stutter, timing, workload};
 
 /// A rule: a problem that a check looks for, and the verdict on a run that has it.
 pub(super) struct Rule {
@@ -38,7 +38,7 @@ const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 34] = [
+pub(super) const RULES: [Rule; 38] = [
     rule("failed", Invalid, Client(answers::failed),
         "a client or server failed, or its results are missing"),
     rule("files-do-not-fit", Invalid, Run(answers::files_do_not_fit),
@@ -47,6 +47,8 @@ pub(super) const RULES: [Rule; 34] = [
         "no operation was answered in a full second"),
     rule("wrong-values", Invalid, Client(answers::wrong_values),
         "a value is damaged, belongs to another key or run, or is older than an acknowledged write"),
+    rule("stale-reads", Invalid, Client(answers::stale_reads),
+        "a sampled get returned a value that an acknowledged write of any worker of the same client had replaced"),
     rule("not-linearizable", Invalid, Run(answers::not_linearizable),
         "`--check-linearizability`: a recorded history has no valid order"),
     rule("lost-writes", Invalid, Run(answers::lost_writes),
@@ -75,6 +77,12 @@ pub(super) const RULES: [Rule; 34] = [
         "other programs or virtual machines took over 10 % of a machine's cores, and under 5 % were idle"),
     rule("cpu-quota", Qualified, Client(resources::cpu_quota),
         "the client used over 90 % of the CPU time that its container allows"),
+    rule("client-stutters", Qualified, Client(stutter::client_stutters),
+        "the client's timer was over 20 ms late in more than a quarter of its probes"),
+    rule("server-stutters", Qualified, Client(stutter::server_stutters),
+        "a server answered more than a quarter of the probes over 20 ms later than its fastest, and its load does not explain it"),
+    rule("missing-replicas", Qualified, Client(resources::missing_replicas),
+        "a cluster has fewer live replicas than `--replicas` at the start or end of the window"),
     rule("not-checked", Qualified, Missing,
         "data for a rule are missing; the rule and the data are named"),
     rule("not-loaded", Qualified, Client(workload::not_loaded),
