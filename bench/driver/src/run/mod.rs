@@ -1,6 +1,7 @@
 //! A measured run, controlled by the main thread: connect, load, warm up, measure, read back.
 
 pub(crate) mod build_results;
+mod end_signals;
 pub(crate) mod interval_aggregator;
 mod memory_estimate;
 mod run_outcome;
@@ -11,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use batchkv_cli::stop_signals::StopSignals;
 use batchkv_report::files::Results;
+use batchkv_report::files::counted_window::end_client_after;
 use batchkv_telemetry::metrics;
 use batchkv_workload::{Kind, Presence};
 use tokio::net::TcpListener;
@@ -32,6 +33,7 @@ use crate::load::task::CATCH_UP_TIME;
 use crate::observation::metrics::{Exposition, figures};
 use crate::observation::sampling::ResourceSampling;
 use crate::run::build_results::results;
+use crate::run::end_signals::EndSignals;
 use crate::run::interval_aggregator::IntervalAggregator;
 use crate::run::run_outcome::RunOutcome;
 use crate::terminal::{counted, grouped, say};
@@ -43,6 +45,9 @@ const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The same for another store, which may be a thousand times slower. Below the time that other clients wait at a barrier.
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
 
+/// The closing part of a run without histories sends for at most this long.
+const SHORT_CLOSING_TIME: Duration = Duration::from_millis(300);
+
 /// If a deadline is noticed this late, the client itself did not run in the meantime.
 const STOPPED_TIME: Duration = Duration::from_secs(1);
 
@@ -52,7 +57,7 @@ const STOPPED_TIME: Duration = Duration::from_secs(1);
 /// When the run could not begin: there was no server, no other client or no thread. Later failures are part of the results.
 pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
     let mut config = config;
-    let mut signals = StopSignals::new().context("cannot wait for signals")?;
+    let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let agreement = config.agreement();
     let member = (config.member, config.barrier.as_deref());
     let join = Barrier::join(member, &agreement, JOIN_TIME, &config.access);
@@ -109,7 +114,7 @@ struct Run {
     config: Arc<Config>,
     workers: Vec<UnboundedSender<Command>>,
     reports: UnboundedReceiver<Message>,
-    signals: StopSignals,
+    signals: EndSignals,
     /// One without other clients once this client takes no further part in the barriers.
     barrier: Barrier,
     sampling: ResourceSampling,
@@ -119,6 +124,8 @@ struct Run {
     done: usize,
     /// The servers are not the ones that `--hosts` describes.
     wrong_hosts: bool,
+    /// In a run by count, the latest answer that a worker has reported.
+    last_answer: Instant,
     outcome: RunOutcome,
 }
 
@@ -126,7 +133,7 @@ impl Run {
     fn start(
         config: Arc<Config>,
         id: u64,
-        signals: StopSignals,
+        signals: EndSignals,
         barrier: Barrier,
     ) -> anyhow::Result<Self> {
         let (report, reports) = unbounded_channel();
@@ -148,6 +155,7 @@ impl Run {
             exposition: Arc::default(),
             done: 0,
             wrong_hosts: false,
+            last_answer: Instant::now(),
             outcome: RunOutcome {
                 run: id,
                 roster,
@@ -209,6 +217,9 @@ impl Run {
         self.command(Command::Run);
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);
         self.wait_until(warm).await;
+        if self.config.operations.is_some() {
+            self.all_done(Some(warm + self.drain_time())).await;
+        }
         let start = self.meet(BarrierPoint::WARMED_UP).await;
         let Some(start) = start else {
             self.command(Command::Stop);
@@ -217,27 +228,71 @@ impl Run {
             return None;
         };
         // A client that comes too late measures other seconds than the others, and the verdict reports it.
-        let (start, secs) = (start.max(Instant::now()), self.config.measured_secs);
+        let start = start.max(Instant::now());
+        match self.config.operations {
+            Some(operations) => self.measure_by_count(start, operations).await,
+            None => self.measure_by_time(start).await,
+        }
+        self.outcome.snapshots.look(false).await;
+        self.read_back().await;
+        self.meet(BarrierPoint::READ_BACK).await;
+        if self.config.watch_list.is_some() {
+            self.closing().await;
+        } else {
+            self.short_closing().await;
+        }
+        if self.config.target.is_some() && !self.is_ending() {
+            self.outcome.snapshots.look_at_totals().await;
+        }
+        Some(start)
+    }
+
+    async fn measure_by_time(&mut self, start: Instant) {
+        let secs = self.config.measured_secs;
         self.command(Command::Measure(start, secs));
         let end = start + Duration::from_secs(secs);
         self.wait_until(start).await;
         // The launcher measures the time of a run's events from this line.
         say(format_args!("measuring for {secs} s"));
         self.outcome.snapshots.look(true).await;
+        self.outcome.snapshots.start_probes(&self.config);
         self.wait_until(end).await;
         self.outcome.snapshots.look(true).await;
+        self.window_done(end).await;
+        self.meet(BarrierPoint::STOPPED).await;
+    }
+
+    async fn measure_by_count(&mut self, start: Instant, operations: u64) {
+        let longest = Duration::from_secs(self.config.measured_secs);
+        self.command(Command::Count(start));
+        self.wait_until(start).await;
+        say(format_args!(
+            "measuring for {}",
+            counted(operations as usize, "operation")
+        ));
+        self.outcome.snapshots.look(true).await;
+        self.outcome.snapshots.start_probes(&self.config);
+        self.window_done(start + longest).await;
+        if !self.is_ending() {
+            let length = self
+                .last_answer
+                .saturating_duration_since(start)
+                .min(longest);
+            // Rounded up, so that the last answer lies in the window.
+            self.intervals.counted_secs =
+                Some(length.as_nanos().div_ceil(1000).max(1) as f64 / 1e6);
+            self.command(Command::EndCount);
+        }
+        self.outcome.snapshots.look(true).await;
+        self.meet(BarrierPoint::COUNTED).await;
+    }
+
+    /// Waits for the last answers of a window that is over by `end`.
+    async fn window_done(&mut self, end: Instant) {
         // An open loop still sends the arrivals of the window, and drops those that it cannot send in time.
         let catch_up = self.config.offer.map(|offer| offer.linger + CATCH_UP_TIME);
         let sent = end + catch_up.unwrap_or_default();
         self.all_done(Some(sent + self.drain_time())).await;
-        self.meet(BarrierPoint::STOPPED).await;
-        self.outcome.snapshots.look(false).await;
-        self.read_back().await;
-        self.meet(BarrierPoint::READ_BACK).await;
-        if self.config.watch_list.is_some() {
-            self.closing().await;
-        }
-        Some(start)
     }
 
     /// Reads the written records, or a sample of them, after all writes: every acknowledged write must be there.
@@ -258,6 +313,24 @@ impl Run {
         // Hundreds of batches follow each other, so a slow link or disk takes far longer than one request does.
         self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
         self.meet(BarrierPoint::CLOSED).await;
+    }
+
+    /// Sends a few small batches, which show staleness that is shorter than the service time of large ones. It writes, so only
+    /// a workload that overwrites records has it.
+    async fn short_closing(&mut self) {
+        let config = &self.config;
+        let has = |kind| config.spec.mix().share(kind) > 0.0;
+        let overwrites = has(Kind::Update) || has(Kind::ReadModifyWrite);
+        // From here on the other clients may end at any time.
+        self.barrier = Barrier::default();
+        if self.is_ending() || !(overwrites && config.verify && config.levels.is_linearizable()) {
+            return;
+        }
+        self.command(Command::Close);
+        let end = Instant::now() + SHORT_CLOSING_TIME;
+        while self.done < self.workers.len() && self.event(Some(end)).await {}
+        self.broadcast(Command::Stop);
+        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
     }
 
     /// The time for unanswered requests when sending ends. For a cluster it includes the groups' deadline.
@@ -363,6 +436,7 @@ impl Run {
                 self.exposition().connections += connections as u64;
                 self.done += 1;
             }
+            Message::LastAnswer(at) => self.last_answer = self.last_answer.max(at),
             Message::Done => self.done += 1,
             Message::Second(closed) => {
                 self.exposition().sum.add(&closed.interval);
@@ -454,7 +528,11 @@ impl Run {
         outcome
             .failures
             .extend(target.flat_map(|target| target.faults()));
-        let results = results(&self.config, &self.intervals, &outcome)?;
+        let mut results = results(&self.config, &self.intervals, &outcome)?;
+        if let Some(secs) = self.intervals.counted_secs {
+            let rate = self.config.offer.map(|offer| offer.ops_per_sec);
+            end_client_after(&mut results, secs, rate);
+        }
         Ok((results, outcome.interrupted))
     }
 }
