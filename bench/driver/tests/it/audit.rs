@@ -89,7 +89,7 @@ fn between_two_clients_of_an_honest_server_nothing_is_lost() {
     let scratch = Scratch::new("kept");
     let (_, text) = merged(&server, &scratch, "--mix read=0.5,update=0.4,delete=0.1");
     let summary = scratch.summary("");
-    for rule in ["lost-writes", "files-do-not-fit"] {
+    for rule in ["lost-writes", "files-do-not-fit", "stale-reads"] {
         assert_eq!(reasons(&summary, rule), Vec::<String>::new());
     }
     let audit = &summary["audit"];

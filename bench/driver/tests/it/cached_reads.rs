@@ -17,16 +17,16 @@ fn reads_that_miss_the_writes_of_another_worker_are_stale() {
         }
         Ok(())
     });
-    let scratch = Scratch::new("cached");
     let flags =
-        "--records 200 --no-load --batch-size 8 --tasks 2 --threads 2 --secs 3 --warmup-secs 0";
-    let (code, text, _) = client(&format!(
-        "--hosts {address} {flags} --output {}",
-        scratch.path().display()
-    ));
-    assert_eq!(
-        (code, reasons(&scratch.summary(""), "stale-reads").len()),
-        (1, 1),
-        "{text}"
-    );
+        "--records 200 --no-load --batch-size 8 --tasks 2 --threads 2 --secs 2 --warmup-secs 0";
+    // The second window has next to no writes, so only the closing part can find the fault.
+    for workload in ["--workload B", "--mix read=0.999999,update=0.000001"] {
+        let scratch = Scratch::new("cached");
+        let output = scratch.path().display();
+        let (code, text, _) = client(&format!(
+            "--hosts {address} {flags} {workload} --output {output}"
+        ));
+        let found = reasons(&scratch.summary(""), "stale-reads");
+        assert_eq!((code, found.len()), (1, 1), "{text}");
+    }
 }

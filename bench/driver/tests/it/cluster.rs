@@ -147,7 +147,7 @@ fn a_pause_without_resends_is_reported() {
     let world = FakeCluster::start(3, move |_, _, options| {
         groups += u32::from(options.sequence.is_some());
         // All servers stand still while this one thinks; no second hides it.
-        if (400..403).contains(&groups) && options.sequence.is_some() {
+        if (100..103).contains(&groups) && options.sequence.is_some() {
             thread::sleep(PAUSE);
         }
         Act::Serve

@@ -260,7 +260,10 @@ pub(super) fn counts_not_told(facts: &Facts) -> Checked {
         )
     });
     if facts.is_relayed && problem.is_none() {
-        return not_asked("another store does not count the operations of each connection");
+        let all = facts.accounts.len();
+        return not_asked(format!(
+            "the store has no separate counts of {all} connections"
+        ));
     }
     checked_if(
         !whole.is_empty(),

@@ -7,6 +7,8 @@ use super::judgement::{CheckOutcome, Checked, checked, not_asked};
 const PROBES_MIN: u64 = 20;
 /// The share of the probes that may be late.
 const LATE_MAX: f64 = 0.25;
+/// A probe of another store is several commands, so it meets the store's work more often.
+const RELAYED_FACTOR: f64 = 3.0;
 /// One delay is a stop if it lasted this long, and this many times the mean of the others.
 const STOP_SECS: f64 = 1.0;
 const STOP_FACTOR: f64 = 20.0;
@@ -31,8 +33,7 @@ pub(super) fn server_stutters(facts: &Facts) -> Checked {
             "with --colocate or --testbed, shared cores and full links delay the probes",
         );
     }
-    let latency_secs = facts.latency_us.map_or(0.0, |latency| latency.p50 / 1e6);
-    let is_hidden = |(_, it): &(String, Delays)| is_stuttering(it) && is_loaded(it, latency_secs);
+    let is_hidden = |(_, it): &(String, Delays)| is_stuttering(it) && is_loaded(facts, it);
     let (hidden, clear): (Vec<_>, Vec<_>) = servers.iter().cloned().partition(is_hidden);
     let cure = "Look for a CPU quota, stop signals, other load on its machine, or a full link";
     match (stutters(&clear, cure), hidden.first()) {
@@ -43,13 +44,17 @@ pub(super) fn server_stutters(facts: &Facts) -> Checked {
     }
 }
 
-/// Whether the run's load explains a server's late probes. A probe may wait for work while the server is busy. Without its
-/// CPU time, a probe may wait about as long as the operations do.
-fn is_loaded(delays: &Delays, latency_secs: f64) -> bool {
-    match delays.busy {
-        Some(busy) => delays.late as f64 <= (busy + LATE_MAX) * delays.probes as f64,
-        None => latency_secs > LATE_SECS,
-    }
+/// Whether the run's load explains a server's late probes: operations wait as long, and the server was busy often enough.
+fn is_loaded(facts: &Facts, delays: &Delays) -> bool {
+    let latency_secs = facts.latency_us.map_or(0.0, |latency| latency.p50 / 1e6);
+    let factor = if facts.is_relayed {
+        RELAYED_FACTOR
+    } else {
+        1.0
+    };
+    let late_share = delays.late as f64 / delays.probes as f64;
+    let is_busy = |busy| late_share <= factor * busy + LATE_MAX;
+    latency_secs > LATE_SECS && delays.busy.is_none_or(is_busy)
 }
 
 fn is_stuttering(delays: &Delays) -> bool {
@@ -123,13 +128,15 @@ mod tests {
 
     #[test]
     fn probes_that_wait_for_the_load_are_no_stutter() {
-        for (busy, latency_us, findings) in [
-            (Some(0.2), 1e6, 1),
-            (Some(0.6), 1e6, 0),
-            (None, 1e3, 1),
-            (None, 1e6, 0),
+        for (busy, latency_us, is_relayed, findings) in [
+            (Some(0.2), 1e6, false, 1),
+            (Some(0.2), 1e6, true, 0),
+            (Some(0.6), 1e6, false, 0),
+            (None, 1e3, true, 1),
+            (None, 1e6, true, 0),
         ] {
             let mut facts = good();
+            facts.is_relayed = is_relayed;
             facts.latency_us = Some(latency(latency_us));
             facts.delays = probed(&[0.001], &[0.001, 0.06, 0.06, 0.06]);
             facts.delays[1].1.busy = busy;

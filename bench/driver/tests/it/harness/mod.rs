@@ -355,7 +355,9 @@ pub fn measure_with_two(server: &Server, scratch: &Scratch, words: &str) {
     });
     for client in clients {
         let (code, text, complaints) = outcome(client.wait_with_output().unwrap());
-        assert_eq!(code, 0, "{text}{complaints}");
+        // A client alone may notice that a server drops its writes.
+        let is_stale = text.contains("sampled gets were stale");
+        assert_eq!(code, i32::from(is_stale), "{text}{complaints}");
     }
 }
 
