@@ -27,11 +27,6 @@ pub(crate) struct StoreAccess {
 }
 
 impl StoreAccess {
-    /// Whether the store can go on without a server: then the address has several.
-    pub(crate) fn fails_over(&self) -> bool {
-        self.endpoint.hosts.len() > 1
-    }
-
     /// Connects to all servers that hold a part of the keys.
     pub(crate) async fn open<P: StoreProtocol>(&self) -> Result<Vec<StoreConnection<P>>, Fault> {
         let first = self.open_first::<P>().await?;

@@ -10,3 +10,10 @@ pub(crate) struct Endpoint {
     pub(crate) password: Option<String>,
     pub(crate) database: Option<String>,
 }
+
+impl Endpoint {
+    /// Whether the store can go on without a server: then the address has several.
+    pub(crate) fn fails_over(&self) -> bool {
+        self.hosts.len() > 1
+    }
+}

@@ -7,7 +7,7 @@
 //!
 //! - `target`: the interface for the driver.
 //! - `listener`: listens for the driver on the loopback interface, says hello and reports the store's status.
-//! - `relay`: translates operations and answers, and moves the bytes.
+//! - `relay`: translates operations and answers, and moves the bytes. `regrouping` sorts them for multi-key commands.
 //! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover.
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.
 //!
@@ -20,6 +20,7 @@ pub mod address;
 mod connection;
 mod endpoint;
 mod listener;
+mod regrouping;
 mod relay;
 mod store;
 mod stores;

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::access::StoreAccess;
 use crate::connection::DriverStream;
-use crate::relay::{Relay, StoreConnection};
+use crate::relay::{LastRefusal, Relay, StoreConnection};
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
 
 /// Pause after a connection could not be accepted, which happens when this process has too many open files.
@@ -19,14 +19,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// The state that a target shares with its connections.
 pub(crate) struct TargetState {
     pub(crate) access: StoreAccess,
+    pub(crate) last_refusal: LastRefusal,
     /// The records that the store had removed when it was first asked, and when it was last asked.
     removed: Mutex<Option<[Removed; 2]>>,
 }
 
 impl TargetState {
     pub(crate) fn new(access: StoreAccess) -> Self {
-        let removed = Mutex::new(None);
-        Self { access, removed }
+        Self {
+            access,
+            last_refusal: LastRefusal::default(),
+            removed: Mutex::new(None),
+        }
     }
 
     pub(crate) fn removed(&self) -> MutexGuard<'_, Option<[Removed; 2]>> {
@@ -42,8 +46,11 @@ impl TargetState {
 }
 
 /// See [`Target::check`](crate::Target::check).
-pub(crate) async fn check<P: StoreProtocol>(target: Arc<TargetState>) -> Result<(), Fault> {
-    target.access.open::<P>().await.map(drop)
+pub(crate) async fn check<P: StoreProtocol>(
+    target: Arc<TargetState>,
+) -> Result<Vec<String>, Fault> {
+    let mut first = target.access.open::<P>().await?.swap_remove(0);
+    first.protocol.warnings(&mut first.stream).await
 }
 
 /// See [`Target::serve`](crate::Target::serve).
@@ -82,7 +89,7 @@ async fn converse<P: StoreProtocol>(
         .say_hello(offered, stores[0].protocol.threads())
         .await?;
     match offered & FEATURE_STATUS {
-        0 => relay(access, Relay::new(driver, stores)).await,
+        0 => relay(access, Relay::new(driver, stores, &target.last_refusal)).await,
         _ => send_status(target, driver, stores).await,
     }
 }
@@ -96,7 +103,7 @@ async fn relay<P: StoreProtocol>(
         let (servers, answered) = (relay.servers().to_vec(), relay.answered());
         let ended = tokio::select! {
             ended = relay.run() => ended,
-            () = access.moved::<P>(&servers), if access.fails_over() => {
+            () = access.moved::<P>(&servers), if access.endpoint.fails_over() => {
                 Err(Fault::lost("it has another primary now"))
             }
         };
@@ -104,7 +111,7 @@ async fn relay<P: StoreProtocol>(
             // A server that answers nothing is none to go on with, unless others have named it.
             Err(fault)
                 if fault.is_loss
-                    && access.fails_over()
+                    && access.endpoint.fails_over()
                     && (!servers.is_empty() || relay.is_idle() || relay.answered() > answered) =>
             {
                 relay.leave_unsettled().await?;

@@ -6,15 +6,17 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
 use batchkv_protocol::frame::{self, Kind};
 use batchkv_protocol::{
-    Answer, AnswerWriter, Control, Counters, Position, Refusal, RequestFrame, SendBuffer,
+    Answer, AnswerWriter, Control, Counters, Operation, Position, Refusal, RequestFrame, SendBuffer,
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::connection::DriverStream;
+use crate::regrouping::Regrouping;
 use crate::store::{Fault, Reply, StoreProtocol, StoreStream};
 
 /// The relay reads no requests while a store has not taken this many bytes of commands.
@@ -30,15 +32,41 @@ pub(crate) struct StoreConnection<P> {
     /// `commands[sent..]` waits to be sent.
     commands: Vec<u8>,
     sent: usize,
+    /// Present if the protocol joins operations.
+    regrouping: Option<Regrouping>,
 }
 
 impl<P: StoreProtocol> StoreConnection<P> {
     pub(crate) fn new(stream: StoreStream, protocol: P) -> Self {
         Self {
             stream,
+            regrouping: protocol.joins().then(Regrouping::new),
             protocol,
             commands: Vec::new(),
             sent: 0,
+        }
+    }
+
+    fn ask(&mut self, operation: Operation<'_>) {
+        let Some(regrouping) = &mut self.regrouping else {
+            return self.protocol.ask(operation, &mut self.commands);
+        };
+        if regrouping.add(operation) {
+            self.end_frame(false);
+        }
+    }
+
+    fn end_frame(&mut self, is_last: bool) {
+        if let Some(regrouping) = &mut self.regrouping {
+            regrouping.end_window(&mut self.protocol, &mut self.commands);
+        }
+        self.protocol.end_frame(is_last, &mut self.commands);
+    }
+
+    fn reply(&mut self) -> Result<Option<Reply<'_>>, Fault> {
+        match &mut self.regrouping {
+            Some(regrouping) => regrouping.reply(&mut self.protocol, &mut self.stream.received),
+            None => self.stream.received.reply(&mut self.protocol),
         }
     }
 
@@ -66,6 +94,17 @@ impl<P: StoreProtocol> StoreConnection<P> {
     }
 }
 
+/// The store's own reason for its latest refusal, on any connection.
+#[derive(Debug, Default)]
+pub(crate) struct LastRefusal(Mutex<Option<String>>);
+
+impl LastRefusal {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Option<String>> {
+        let reason = self.0.lock();
+        reason.expect("nothing panics while it holds the lock")
+    }
+}
+
 /// Operations of a request that the store has not answered.
 #[derive(Debug)]
 struct Group {
@@ -90,11 +129,16 @@ pub(crate) struct Relay<'a, P> {
     unconfirmed: SendBuffer,
     unconfirmed_groups: Vec<Group>,
     counters: Counters,
+    last_refusal: &'a LastRefusal,
 }
 
 impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// `stores` has at least one connection.
-    pub(crate) fn new(driver: &'a mut DriverStream, stores: Vec<StoreConnection<P>>) -> Self {
+    pub(crate) fn new(
+        driver: &'a mut DriverStream,
+        stores: Vec<StoreConnection<P>>,
+        last_refusal: &'a LastRefusal,
+    ) -> Self {
         Self {
             driver,
             stores,
@@ -104,6 +148,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             unconfirmed: SendBuffer::default(),
             unconfirmed_groups: Vec::new(),
             counters: Counters::default(),
+            last_refusal,
         }
     }
 
@@ -224,8 +269,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                         if self.stores.len() > 1 {
                             self.order.push_back(server as u16);
                         }
-                        let store = &mut self.stores[server];
-                        store.protocol.ask(operation, &mut store.commands)?;
+                        self.stores[server].ask(operation);
                     }
                     self.groups.push_back(Group {
                         request: frame.id,
@@ -246,7 +290,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                         .is_last = true;
                 }
                 for store in &mut self.stores {
-                    store.protocol.end_frame(frame.last, &mut store.commands);
+                    store.end_frame(frame.last);
                 }
             }
             // The driver asks when it has all answers.
@@ -271,8 +315,14 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             }
         }
         // The last replies may say why the store has closed the connection.
-        self.translate_replies()?;
-        outcome.map(|()| has_read)
+        let translated = self.translate_replies();
+        // Before the driver has the answers.
+        for store in &mut self.stores {
+            if let Some(reason) = store.protocol.take_refusal() {
+                *self.last_refusal.lock() = Some(reason);
+            }
+        }
+        translated.and(outcome).map(|()| has_read)
     }
 
     fn translate_replies(&mut self) -> Result<(), Fault> {
@@ -355,10 +405,7 @@ fn next_reply<'a, P: StoreProtocol>(
         (_, Some(server)) => usize::from(*server),
         (_, None) => return Ok(None),
     };
-    let StoreConnection {
-        stream, protocol, ..
-    } = &mut stores[turn];
-    stream.received.reply(protocol)
+    stores[turn].reply()
 }
 
 /// Counts an answer by the same rules as a server does.

@@ -144,6 +144,14 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
         store: &mut StoreStream,
     ) -> impl Future<Output = Result<StoreStatus, Fault>> + Send;
 
+    /// What a user should know before a run, as sentences with their cure.
+    fn warnings(
+        &mut self,
+        _store: &mut StoreStream,
+    ) -> impl Future<Output = Result<Vec<String>, Fault>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
     /// The number of the store's threads that serve connections, as [`open`](Self::open) has found it.
     fn threads(&self) -> u32 {
         1
@@ -165,11 +173,13 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
         false
     }
 
+    /// Whether consecutive operations of a kind share a command, so that long runs of them pay.
+    fn joins(&self) -> bool {
+        false
+    }
+
     /// Appends the command for an operation. It may be incomplete until [`end_frame`](Self::end_frame).
-    ///
-    /// # Errors
-    /// When the store cannot have such an operation.
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault>;
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>);
 
     /// Completes the commands. `is_last` says that a batch ends here.
     fn end_frame(&mut self, _is_last: bool, _commands: &mut Vec<u8>) {}
@@ -177,8 +187,11 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
     /// The next reply at the start of `received`, and its length in bytes; `None` if it is incomplete, or none is due.
     ///
     /// # Errors
-    /// When the bytes are no reply to the next command, or the store has refused it for good.
+    /// When the bytes are no reply to the next command, or an error that leaves its outcome unknown.
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>>;
+
+    /// The store's own reason for a refusal since the last call, with the cure. An [`Answer`] has only batchkv's nearest reason.
+    fn take_refusal(&mut self) -> Option<String>;
 }
 
 /// Received bytes that are not used yet: `bytes[start..end]`.
@@ -190,6 +203,15 @@ pub(crate) struct Received {
 }
 
 impl Received {
+    #[cfg(test)]
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        Self {
+            bytes: bytes.to_vec(),
+            start: 0,
+            end: bytes.len(),
+        }
+    }
+
     pub(crate) fn held(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }

@@ -48,11 +48,11 @@ impl Target {
         self.state.access.options.join(",")
     }
 
-    /// Connects to the store and logs in, to find faults early.
+    /// Connects to the store and logs in, to find faults early. Returns what a user should know before a run, as sentences.
     ///
     /// # Errors
     /// When there is no such store, or it does not let this program in.
-    pub async fn check(&self) -> Result<(), Fault> {
+    pub async fn check(&self) -> Result<Vec<String>, Fault> {
         (self.address.kind.check)(Arc::clone(&self.state)).await
     }
 
@@ -70,6 +70,12 @@ impl Target {
             client_id,
         ));
         Ok(address)
+    }
+
+    /// The store's own reason for its latest refusal, with the cure. The driver's answer has only batchkv's nearest reason.
+    #[must_use]
+    pub fn last_refusal(&self) -> Option<String> {
+        self.state.last_refusal.lock().clone()
     }
 
     /// What the store did since it was first asked that makes the figures wrong, as sentences.

@@ -1,4 +1,7 @@
-//! memcached's meta commands, pipelined: <https://github.com/memcached/memcached/blob/master/doc/protocol.txt>.
+//! memcached's text protocol, pipelined: <https://github.com/memcached/memcached/blob/master/doc/protocol.txt>.
+//!
+//! Each operation is a meta command: `mg`, `ms` or `md`. With the option `multi`, consecutive gets share a `get`, and writes are
+//! `set` and `delete`. Old versions get these classic commands, too.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,18 +18,39 @@ const NAME: &str = "memcached";
 const KEY_BYTES_MAX: usize = 250;
 /// The settings that decide about speed, as `stats settings` calls them.
 const SETTINGS: [&str; 3] = ["num_threads", "maxbytes", "reqs_per_event"];
+/// Earlier versions have no meta commands, or `ms` in another form.
+const META_VERSION_MIN: [u64; 3] = [1, 6, 10];
+/// An item has these bytes besides key and value: its header, and the ends of key and value.
+const ITEM_OVERHEAD_BYTES: usize = 48 + 1 + 2;
+/// Unless memcached runs with `-C`, an item has a version, too.
+const CAS_BYTES: usize = 8;
+const LOGIN_CURE: &str = "give user and password as memcached://USER:PASSWORD@HOST:PORT";
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memcached {
+    has_multi: bool,
+    /// Whether the commands are `get`, `set` and `delete`.
+    is_classic: bool,
     threads: u32,
-    /// The operations without an answer, in order.
+    /// The most that key and value have together, if the store tells it.
+    record_bytes_max: Option<usize>,
+    /// The replies that have not come, in order.
     due: VecDeque<ExpectedReply>,
+    /// The keys of all [`ExpectedReply::Value`] that are due.
+    due_keys: VecDeque<u8>,
+    /// Whether the last command is a `get` that takes more keys.
+    is_joining: bool,
+    refusal: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ExpectedReply {
-    Get,
+    MetaGet,
+    /// Of a `get`, for a key of this length. The reply leaves out the keys without a record.
+    Value(usize),
+    /// The end of a `get`.
+    End,
     Set,
     Delete,
     /// An operation that was not sent.
@@ -38,26 +62,34 @@ impl StoreProtocol for Memcached {
     const PORT: u16 = 11_211;
 
     fn new(options: &[String]) -> Result<Self, String> {
-        match options {
-            [] => Ok(Self::default()),
-            _ => Err("memcached has no options".into()),
+        if options.iter().any(|option| option != "multi") {
+            return Err("memcached has the option multi".into());
         }
+        Ok(Self {
+            has_multi: !options.is_empty(),
+            is_classic: !options.is_empty(),
+            ..Self::default()
+        })
     }
 
-    async fn open(&mut self, _: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
-        // Only versions with meta commands know this one.
-        store
-            .ask(b"mn\r\n", |received| match line(received)? {
-                Some((b"MN", used)) => Ok(Some((used, ()))),
-                Some((b"ERROR", _)) => Err(Fault::new("meta commands need memcached 1.6 or newer")),
-                Some(_) => Err(Fault::foreign(NAME, received)),
-                None => Ok(None),
-            })
-            .await?;
-        let threads = settings(store).await?.remove("num_threads");
-        self.threads = threads
-            .and_then(|threads| threads.parse().ok())
-            .unwrap_or(1);
+    async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+        let mut probed = store.ask(b"mn\r\n", text_line).await?;
+        // A login is a `set`, so a store that needs none would keep the password as a record.
+        if probed == "CLIENT_ERROR unauthenticated" {
+            log_in(endpoint, store).await?;
+            probed = store.ask(b"mn\r\n", text_line).await?;
+        }
+        if probed != "MN" && probed != "ERROR" {
+            return Err(fault(probed.as_bytes()));
+        }
+        let told = store.ask(b"stats\r\n", statistics).await?;
+        self.is_classic |= probed != "MN" || told.get("version").is_some_and(|it| is_old(it));
+        let settings = settings(store).await?;
+        let count = |name| settings.get(name)?.parse::<usize>().ok();
+        self.threads = count("num_threads").unwrap_or(1) as u32;
+        let has_cas = settings.get("cas_enabled").is_none_or(|it| it != "no");
+        let overhead = ITEM_OVERHEAD_BYTES + CAS_BYTES * usize::from(has_cas);
+        self.record_bytes_max = count("item_size_max").and_then(|it| it.checked_sub(overhead));
         Ok(())
     }
 
@@ -75,6 +107,12 @@ impl StoreProtocol for Memcached {
             let value = settings.get(name);
             named.extend(value.map(|value| (name.into(), value.clone())));
         }
+        let operations = match (self.has_multi, self.is_classic) {
+            (true, _) => "multi-key get, pipelined set",
+            (false, true) => "pipelined get and set",
+            (false, false) => "pipelined mg and ms",
+        };
+        named.push(("operations".into(), operations.into()));
         Ok(StoreStatus {
             // The store's clock has whole seconds only, and it tells no thread's CPU time.
             unix_nanos: 0,
@@ -98,83 +136,192 @@ impl StoreProtocol for Memcached {
         self.threads
     }
 
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
+    fn joins(&self) -> bool {
+        self.has_multi
+    }
+
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) {
         let key = operation.key();
-        if key.len() > KEY_BYTES_MAX {
-            self.due
-                .push_back(ExpectedReply::Refused(Refusal::KeyTooLong));
-            return Ok(());
+        let refused = self.check(&operation).err();
+        if refused.is_some() || !self.has_multi || !matches!(operation, Operation::Get { .. }) {
+            self.end_frame(false, commands);
         }
-        if key.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
-            return Err(Fault::new(
-                "keys of memcached have no spaces and no control characters",
-            ));
+        if let Some((refusal, reason)) = refused {
+            self.refusal = Some(reason);
+            return self.due.push_back(ExpectedReply::Refused(refusal));
         }
-        let (command, due) = match operation {
-            Operation::Get { .. } => (b"mg ", ExpectedReply::Get),
-            Operation::Put { .. } => (b"ms ", ExpectedReply::Set),
-            Operation::Delete { .. } => (b"md ", ExpectedReply::Delete),
+        let (head, tail, due): (&[u8], &[u8], _) = match (operation, self.is_classic) {
+            (Operation::Get { .. }, false) => (b"mg ", b" v\r\n", ExpectedReply::MetaGet),
+            (Operation::Get { .. }, true) => {
+                self.due_keys.extend(key.iter());
+                match std::mem::replace(&mut self.is_joining, true) {
+                    true => (b" ", b"", ExpectedReply::Value(key.len())),
+                    false => (b"get ", b"", ExpectedReply::Value(key.len())),
+                }
+            }
+            (Operation::Put { .. }, false) => (b"ms ", b" ", ExpectedReply::Set),
+            (Operation::Put { .. }, true) => (b"set ", b" 0 0 ", ExpectedReply::Set),
+            (Operation::Delete { .. }, false) => (b"md ", b"\r\n", ExpectedReply::Delete),
+            (Operation::Delete { .. }, true) => (b"delete ", b"\r\n", ExpectedReply::Delete),
         };
-        commands.extend_from_slice(command);
-        commands.extend_from_slice(&key);
-        match operation {
-            Operation::Get { .. } => commands.extend_from_slice(b" v\r\n"),
-            Operation::Delete { .. } => commands.extend_from_slice(b"\r\n"),
-            Operation::Put { value, .. } => {
-                commands.push(b' ');
-                put_number(value.len(), commands);
-                commands.extend_from_slice(b"\r\n");
-                commands.extend_from_slice(value);
-                commands.extend_from_slice(b"\r\n");
+        for part in [head, &key, tail] {
+            commands.extend_from_slice(part);
+        }
+        if let Operation::Put { value, .. } = operation {
+            put_number(value.len(), commands);
+            for part in [b"\r\n", value, b"\r\n"] {
+                commands.extend_from_slice(part);
             }
         }
         self.due.push_back(due);
-        Ok(())
+    }
+
+    fn end_frame(&mut self, _is_last: bool, commands: &mut Vec<u8>) {
+        if std::mem::take(&mut self.is_joining) {
+            commands.extend_from_slice(b"\r\n");
+            self.due.push_back(ExpectedReply::End);
+        }
     }
 
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>> {
         let due = match self.due.front() {
             None if received.is_empty() => return Ok(None),
-            None => return Err(Fault::foreign("memcached without a command", received)),
+            None => return Err(fault(received)),
             Some(due) => *due,
         };
-        let reply = due.reply(received)?;
+        let reply = self.parse(due, received)?;
         if reply.is_some() {
             self.due.pop_front();
+            if let ExpectedReply::Value(key_bytes) = due {
+                self.due_keys.drain(..key_bytes);
+            }
         }
-        Ok(reply.map(|(used, answer)| (used, Reply::Answer(answer))))
+        Ok(reply)
+    }
+
+    fn take_refusal(&mut self) -> Option<String> {
+        self.refusal.take()
     }
 }
 
-impl ExpectedReply {
-    fn reply(self, received: &[u8]) -> Parsed<Answer<'_>> {
-        if let Self::Refused(reason) = self {
-            return Ok(Some((0, Answer::Refused(reason))));
+impl Memcached {
+    /// Refuses what memcached cannot take. It would answer an oversized put by deleting the old record.
+    fn check(&self, operation: &Operation<'_>) -> Result<(), (Refusal, String)> {
+        let key = operation.key();
+        let is_odd = |byte: &u8| *byte <= b' ' || *byte == 0x7f;
+        if !(1..=KEY_BYTES_MAX).contains(&key.len()) || key.iter().any(is_odd) {
+            let reason = format!(
+                "keys of memcached have 1 to {KEY_BYTES_MAX} bytes, no spaces and no control characters"
+            );
+            return Err((Refusal::KeyTooLong, reason));
+        }
+        match (operation, self.record_bytes_max) {
+            (Operation::Put { value, .. }, Some(limit)) if key.len() + value.len() > limit => {
+                let reason = format!(
+                    "key and value have {} bytes, and this memcached allows {limit}: use shorter values, or raise its -I",
+                    key.len() + value.len()
+                );
+                Err((Refusal::ValueTooLong, reason))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn parse<'a>(&mut self, due: ExpectedReply, received: &'a [u8]) -> Parsed<Reply<'a>> {
+        if let ExpectedReply::Refused(reason) = due {
+            return Ok(Some((0, Reply::Answer(Answer::Refused(reason)))));
         }
         let Some((head, at)) = line(received)? else {
             return Ok(None);
         };
-        let answer = match (self, head) {
-            (Self::Get, b"EN") => Answer::Missing,
-            (Self::Get, [b'V', b'A', b' ', length @ ..]) => {
-                let length = number(length).filter(|length| *length <= VALUE_BYTES_MAX as u64);
-                let length = length.ok_or_else(|| Fault::foreign(NAME, received))?;
-                let found = value(received, at, length as usize)?;
-                return Ok(found.map(|(used, value)| (used, Answer::Value(value))));
+        // Versions before 1.6.18 end some replies with a blank.
+        let answer = match (due, head.trim_ascii_end()) {
+            (ExpectedReply::MetaGet, b"EN") => Answer::Missing,
+            (ExpectedReply::MetaGet, [b'V', b'A', b' ', length @ ..]) => {
+                return found(received, at, length);
             }
-            (Self::Set, b"HD") => Answer::Stored,
-            (Self::Delete, b"HD") => Answer::Deleted { existed: true },
-            (Self::Delete, b"NF") => Answer::Deleted { existed: false },
-            (Self::Set, b"SERVER_ERROR object too large for cache") => {
-                Answer::Refused(Refusal::ValueTooLong)
+            (ExpectedReply::Value(key_bytes), head)
+                if head == b"END" || head.starts_with(b"VALUE ") =>
+            {
+                // VALUE KEY FLAGS LENGTH
+                let mut words = head.split(|byte| *byte == b' ');
+                let is_due = |key: &[u8]| self.due_keys.range(..key_bytes).eq(key);
+                return match words.nth(1).is_some_and(is_due) {
+                    true => found(received, at, words.nth(1).unwrap_or_default()),
+                    false => Ok(Some((0, Reply::Answer(Answer::Missing)))),
+                };
             }
-            (Self::Set, error) if error.starts_with(b"SERVER_ERROR out of memory") => {
-                Answer::Refused(Refusal::OutOfMemory)
-            }
-            _ => return Err(Fault::foreign(NAME, received)),
+            (ExpectedReply::End, b"END") => return Ok(Some((at, Reply::Nothing))),
+            (ExpectedReply::Set, b"HD" | b"STORED") => Answer::Stored,
+            (ExpectedReply::Delete, b"HD" | b"DELETED") => Answer::Deleted { existed: true },
+            (ExpectedReply::Delete, b"NF" | b"NOT_FOUND") => Answer::Deleted { existed: false },
+            (ExpectedReply::Set, error) => self.refused_put(error)?,
+            _ => return Err(fault(received)),
         };
-        Ok(Some((at, answer)))
+        Ok(Some((at, Reply::Answer(answer))))
     }
+
+    /// The answer to a put that found no room. After other errors, such as a proxy's, the outcome is unknown.
+    fn refused_put(&mut self, error: &[u8]) -> Result<Answer<'static>, Fault> {
+        let text = String::from_utf8_lossy(error);
+        let (refusal, cure) = match &*text {
+            "SERVER_ERROR object too large for cache" => (Refusal::ValueTooLong, "raise its -I"),
+            "SERVER_ERROR out of memory storing object" => (Refusal::OutOfMemory, "raise its -m"),
+            _ => return Err(fault(error)),
+        };
+        self.refusal = Some(format!(
+            "memcached answers \"{text}\", and has deleted the key's old record if there was one: {cure}"
+        ));
+        Ok(Answer::Refused(refusal))
+    }
+}
+
+/// The value that follows a head of `at` bytes, which has announced `length`.
+fn found<'a>(received: &'a [u8], at: usize, length: &[u8]) -> Parsed<Reply<'a>> {
+    let length = number(length).filter(|length| *length <= VALUE_BYTES_MAX as u64);
+    let length = length.ok_or_else(|| Fault::foreign(NAME, received))?;
+    let found = value(received, at, length as usize)?;
+    Ok(found.map(|(used, value)| (used, Reply::Answer(Answer::Value(value)))))
+}
+
+/// A reply that is not the expected one.
+fn fault(received: &[u8]) -> Fault {
+    let text = String::from_utf8_lossy(received);
+    let head = text.lines().next().unwrap_or_default();
+    match head.split(' ').next() {
+        Some("ERROR" | "CLIENT_ERROR" | "SERVER_ERROR") => {
+            Fault::new(format!("it answers {head:?}"))
+        }
+        _ => Fault::foreign(NAME, received),
+    }
+}
+
+/// Logs in at a memcached with `-Y`.
+async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+    let (Some(user), Some(password)) = (&endpoint.user, &endpoint.password) else {
+        let text = format!("it answers \"CLIENT_ERROR unauthenticated\": {LOGIN_CURE}");
+        return Err(Fault::new(text));
+    };
+    let login = format!("{user} {password}");
+    let command = format!("set login 0 0 {}\r\n{login}\r\n", login.len());
+    match &*store.ask(command.as_bytes(), text_line).await? {
+        "STORED" => Ok(()),
+        error => Err(Fault::new(format!(
+            "the login failed: {}: {LOGIN_CURE}",
+            fault(error.as_bytes())
+        ))),
+    }
+}
+
+fn is_old(version: &str) -> bool {
+    let numbers = version.split(|letter: char| !letter.is_ascii_digit());
+    let numbers = numbers.map_while(|digits| number(digits.as_bytes()));
+    numbers.lt(META_VERSION_MIN)
+}
+
+fn text_line(received: &[u8]) -> Parsed<String> {
+    let text = |head: &[u8]| String::from_utf8_lossy(head.trim_ascii_end()).into_owned();
+    Ok(line(received)?.map(|(head, used)| (used, text(head))))
 }
 
 async fn settings(store: &mut StoreStream) -> Result<BTreeMap<String, String>, Fault> {
@@ -184,16 +331,43 @@ async fn settings(store: &mut StoreStream) -> Result<BTreeMap<String, String>, F
 /// The lines `STAT NAME VALUE` up to `END`; `None` if they are incomplete.
 fn statistics(received: &[u8]) -> Parsed<BTreeMap<String, String>> {
     let (mut found, mut at) = (BTreeMap::new(), 0);
-    while let Some((text, used)) = line(&received[at..])? {
+    while let Some((used, text)) = text_line(&received[at..])? {
         at += used;
-        let text = String::from_utf8_lossy(text);
         if text == "END" {
             return Ok(Some((at, found)));
         }
         let (name, value) = { text.strip_prefix("STAT ") }
             .map(|rest| rest.split_once(' ').unwrap_or((rest, "")))
-            .ok_or_else(|| Fault::foreign(NAME, received))?;
+            .ok_or_else(|| fault(text.as_bytes()))?;
         found.insert(name.to_owned(), value.to_owned());
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn meta_commands_need_1_6_10() {
+        let versions = ["1.4.25 Ubuntu", "1.6.9", "1.6.10", "1.6.38-rc1", "1.10.0"];
+        assert_eq!(versions.map(is_old), [true, true, false, false, false]);
+    }
+
+    #[test]
+    fn an_oversized_put_is_not_sent() {
+        let mut memcached = Memcached {
+            record_bytes_max: Some(5),
+            ..Memcached::default()
+        };
+        let (key, mut commands) = (b"k".into(), Vec::new());
+        for value in [&b"12345"[..], b"1234"] {
+            memcached.ask(Operation::Put { key, value }, &mut commands);
+        }
+        assert_eq!(commands, b"ms k 4\r\n1234\r\n");
+        let refused = Reply::Answer(Answer::Refused(Refusal::ValueTooLong));
+        assert_eq!(memcached.reply(b""), Ok(Some((0, refused))));
+        let reason = memcached.take_refusal().unwrap_or_default();
+        assert!(reason.contains("6 bytes, and this memcached allows 5"));
+    }
 }

@@ -14,12 +14,15 @@ use crate::store::{Fault, StoreProtocol};
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
+/// The warnings before a run, or why there can be none.
+type Checked = Result<Vec<String>, Fault>;
+
 /// A store's scheme, port and functions.
 pub(crate) struct StoreKind {
     pub(crate) scheme: &'static str,
     pub(crate) port: u16,
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
-    pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
+    pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) serve: fn(Arc<TargetState>, TcpListener, [u8; 16]) -> BoxFuture<()>,
 }
 

@@ -6,7 +6,8 @@ use proptest::prelude::{any, prop, proptest};
 use super::etcd::Etcd;
 use super::memcached::Memcached;
 use super::redis::Redis;
-use crate::store::{Fault, Reply, StoreProtocol};
+use crate::regrouping::Regrouping;
+use crate::store::{Fault, Received, Reply, StoreProtocol};
 
 /// A get and a put of each of two keys, and a delete.
 fn operations() -> [Operation<'static>; 5] {
@@ -27,9 +28,7 @@ fn asked<P: StoreProtocol>(options: &[&str], operations: &[Operation<'_>]) -> (P
     let mut protocol = P::new(&options).expect("the options exist");
     let mut commands = Vec::new();
     for operation in operations {
-        protocol
-            .ask(*operation, &mut commands)
-            .expect("the store has such operations");
+        protocol.ask(*operation, &mut commands);
     }
     protocol.end_frame(true, &mut commands);
     (
@@ -104,27 +103,112 @@ fn a_batch_without_writes_waits_for_no_replica() {
     assert_eq!(told, Ok(vec!["Missing".into(), "confirmed".into()]));
 }
 
-#[test]
-fn a_store_may_go_on_without_a_server_that_does_not_lead() {
-    let is_loss = |told: Result<Vec<String>, Fault>| told.unwrap_err().is_loss;
-    for (reply, lost) in [
-        (
-            &b"-READONLY You can't write against a read only replica.\r\n"[..],
-            true,
+/// What a reply to a put means, and the text that the user gets.
+fn outcome<P: StoreProtocol>(reply: &str) -> String {
+    let (mut protocol, _) = asked::<P>(&[], &operations()[2..3]);
+    match answers(&mut protocol, &[reply.as_bytes()]) {
+        Ok(told) => format!(
+            "{}: {}",
+            told.concat(),
+            protocol.take_refusal().unwrap_or_default()
         ),
-        (b"-NOREPLICAS Not enough good replicas to write.\r\n", true),
-        (b"-MOVED 3999 kv2:6379\r\n", false),
-        (b"+PONG\r\n", false),
-    ] {
-        let (mut redis, _) = asked::<Redis>(&[], &operations()[2..3]);
-        assert_eq!(is_loss(answers(&mut redis, &[reply])), lost, "{reply:?}");
+        Err(fault) if fault.is_loss => format!("lost: {fault}"),
+        Err(fault) => format!("unknown: {fault}"),
     }
-    for (reply, lost) in [
-        (&b"HTTP/1.1 503 Service Unavailable\r\n"[..], true),
-        (b"HTTP/1.1 404 Not Found\r\n", false),
+}
+
+#[track_caller]
+fn assert_outcome(told: &str, outcome: &str, reason: &str, cure: &str) {
+    let fits = told.starts_with(outcome) && told.contains(reason) && told.contains(cure);
+    assert!(fits, "{told}");
+}
+
+#[test]
+fn errors_of_redis_have_their_reason_and_outcome() {
+    for (reason, expected, cure) in [
+        (
+            "OOM command not allowed",
+            "Refused(OutOfMemory)",
+            "maxmemory",
+        ),
+        ("READONLY You can't write", "Refused", "name its primary"),
+        (
+            "NOAUTH Authentication required.",
+            "Refused",
+            "REDISCLI_AUTH",
+        ),
+        ("MISCONF Errors writing to the AOF file", "Refused", ""),
+        ("MOVED 3999 kv2:6379", "Refused", "moved slots"),
+        ("UNBLOCKED force unblock", "lost", ""),
+        ("ERR Connection timed out", "unknown", ""),
     ] {
-        let (mut etcd, _) = asked::<Etcd>(&[], &operations()[..1]);
-        assert_eq!(is_loss(answers(&mut etcd, &[reply])), lost, "{reply:?}");
+        assert_outcome(
+            &outcome::<Redis>(&format!("-{reason}\r\n")),
+            expected,
+            reason,
+            cure,
+        );
+    }
+}
+
+#[test]
+fn errors_of_memcached_have_their_reason_and_outcome() {
+    for (reason, expected, cure) in [
+        (
+            "SERVER_ERROR out of memory storing object",
+            "Refused(OutOfMemory)",
+            "deleted the key's old record",
+        ),
+        (
+            "SERVER_ERROR object too large for cache",
+            "Refused(ValueTooLong)",
+            "deleted the key's old record",
+        ),
+        (
+            "SERVER_ERROR the backend failed, and this text is long",
+            "unknown",
+            "",
+        ),
+    ] {
+        assert_outcome(
+            &outcome::<Memcached>(&format!("{reason}\r\n")),
+            expected,
+            reason,
+            cure,
+        );
+    }
+}
+
+#[test]
+fn errors_of_etcd_have_their_reason_and_outcome() {
+    for (status, reason, expected, cure) in [
+        (
+            429,
+            "etcdserver: mvcc: database space exceeded",
+            "Refused(DiskFull)",
+            "etcdctl compact",
+        ),
+        (
+            400,
+            "etcdserver: too many operations in txn request",
+            "Refused",
+            "txn-ops",
+        ),
+        (
+            400,
+            "etcdserver: user name is empty",
+            "Refused",
+            "USER:PASSWORD",
+        ),
+        (503, "etcdserver: request timed out", "lost", ""),
+        (400, "etcdserver: something new", "unknown", ""),
+    ] {
+        let body = format!(r#"{{"message":"{reason}"}}"#);
+        let (head, length) = ("Transfer-Encoding: chunked\r\n", body.len());
+        let reply = format!(
+            "HTTP/1.1 {status} No\r\n{head}\r\n{length:x}\r\n{body}\r\n0\r\nTrailer: a\r\n\r\n"
+        );
+        assert_outcome(&outcome::<Etcd>(&reply), expected, reason, cure);
     }
 }
 
@@ -132,6 +216,55 @@ fn a_store_may_go_on_without_a_server_that_does_not_lead() {
 fn memcached() {
     let commands = "mg nut v mg fig v ms nut 5 sweet ms fig 5 sweet md nut ";
     speaks::<Memcached>(&[], commands, "VA 5\r\nsweet\r\nEN\r\nHD\r\nHD\r\nHD\r\n");
+    speaks::<Memcached>(
+        &[],
+        commands,
+        "VA 5 \r\nsweet\r\nEN\r\nHD \r\nHD \r\nHD \r\n",
+    );
+    let joined = "get nut fig set nut 0 0 5 sweet set fig 0 0 5 sweet delete nut ";
+    let replies = "VALUE nut 0 5\r\nsweet\r\nEND\r\nSTORED\r\nSTORED\r\nDELETED\r\n";
+    speaks::<Memcached>(&["multi"], joined, replies);
+}
+
+#[test]
+fn a_multi_key_get_gives_each_value_to_its_key() {
+    let told = |reply: &[u8]| {
+        answers(
+            &mut asked::<Memcached>(&["multi"], &operations()[..2]).0,
+            &[reply],
+        )
+    };
+    let second = told(b"VALUE fig 7 5\r\nsweet\r\nEND\r\n");
+    assert_eq!(second, Ok(vec!["Missing".into(), SWEET.into()]));
+    assert!(told(b"VALUE figs 0 5\r\nsweet\r\nEND\r\n").is_err());
+}
+
+#[test]
+fn gets_are_joined_across_the_puts_of_other_keys() {
+    let [get_nut, get_fig, put_nut, put_fig, delete_nut] = operations();
+    let (mut regrouping, mut commands) = (Regrouping::new(), Vec::new());
+    let (mut memcached, _) = asked::<Memcached>(&["multi"], &[]);
+    for operation in [get_nut, put_nut, get_fig, delete_nut, get_nut, put_fig] {
+        assert!(!regrouping.add(operation));
+    }
+    regrouping.end_window(&mut memcached, &mut commands);
+    memcached.end_frame(true, &mut commands);
+    assert_eq!(
+        String::from_utf8_lossy(&commands).replace("\r\n", " "),
+        "get nut fig set nut 0 0 5 sweet delete nut set fig 0 0 5 sweet get nut "
+    );
+    let replies = b"VALUE fig 0 5\r\nsweet\r\nEND\r\nSTORED\r\nDELETED\r\nSTORED\r\nEND\r\n";
+    let (mut received, mut told) = (Received::of(replies), Vec::new());
+    while let Some(Reply::Answer(answer)) = regrouping.reply(&mut memcached, &mut received).unwrap()
+    {
+        told.push(format!("{answer:?}"));
+    }
+    let deleted = "Deleted { existed: true }";
+    assert_eq!(
+        told,
+        ["Missing", "Stored", SWEET, deleted, "Missing", "Stored"]
+    );
+    assert!(received.held().is_empty());
 }
 
 #[test]
@@ -171,12 +304,11 @@ fn an_error_concerns_each_operation_of_its_command() {
 
 #[test]
 fn replies_to_other_commands_are_named() {
-    let faults: [(&[u8], &str); 6] = [
-        (b"-MOVED 3999 kv2:6379\r\n", "moved slots"),
+    let faults: [(&[u8], &str); 5] = [
+        (b"-ERR Connection timed out\r\n", "Connection timed out"),
         (b"+OK\r\n", "out of order"),
         (b"HTTP/1.1 400 Bad Request\r\n", "another protocol"),
         (b"$99999999\r\n", "another protocol"),
-        (b"-NOAUTH Authentication required.\r\n", "REDISCLI_AUTH"),
         (b"$3\r\nsweet\r\n", "longer than its announced length"),
     ];
     for (reply, words) in faults {
@@ -201,7 +333,7 @@ fn survives<P: StoreProtocol>(options: &[&str], pieces: &[Vec<u8>]) {
     assert!(told.len() <= operations().len() + 1, "{told:?}");
 }
 
-const PARTS: [&str; 14] = [
+const PARTS: [&str; 16] = [
     "$5\r\n",
     "sweet\r\n",
     "$-1\r\n",
@@ -211,6 +343,8 @@ const PARTS: [&str; 14] = [
     "-OOM \r\n",
     "VA 5\r\n",
     "EN\r\n",
+    "VALUE fig 0 5\r\n",
+    "END\r\n",
     "HD\r\n",
     "HTTP/1.1 200\r\n\r\n",
     "Content-Length: 18446744073709551615\r\n",
@@ -229,6 +363,7 @@ proptest! {
         survives::<Redis>(&[], &pieces);
         survives::<Redis>(&["multi", "wait=1"], &pieces);
         survives::<Memcached>(&[], &pieces);
+        survives::<Memcached>(&["multi"], &pieces);
         survives::<Etcd>(&[], &pieces);
     }
 }

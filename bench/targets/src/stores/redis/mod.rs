@@ -5,6 +5,7 @@
 //! `MSET`. With `wait=N`, `WAIT N` ends each batch with writes, and its answers wait for that many replicas. Sentinels name the
 //! primary that has the records.
 
+mod errors;
 mod sentinels;
 mod slots;
 mod value;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Operation, Refusal};
 
+use self::errors::{fault, refusal};
 use self::slots::Slots;
 use self::value::{Value, ask};
 use crate::endpoint::Endpoint;
@@ -47,6 +49,9 @@ pub(crate) struct Redis {
     words: Vec<u8>,
     /// Whether the current batch has writes.
     has_writes: bool,
+    /// Whether the address has other servers to go on with.
+    fails_over: bool,
+    refusal: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,6 +141,7 @@ impl StoreProtocol for Redis {
     }
 
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+        self.fails_over = endpoint.fails_over();
         let login = log_in(endpoint, store).await?;
         let database = endpoint.database.as_deref();
         if self.primary.is_none() {
@@ -170,9 +176,16 @@ impl StoreProtocol for Redis {
         }
     }
 
+    async fn warnings(&mut self, _: &mut StoreStream) -> Result<Vec<String>, Fault> {
+        let text = "The option multi has no effect: in a Redis Cluster, an MGET or MSET may have keys of one slot only.";
+        Ok(Vec::from_iter(
+            (self.has_multi && !self.joins()).then(|| text.into()),
+        ))
+    }
+
     async fn status(&mut self, store: &mut StoreStream) -> Result<StoreStatus, Fault> {
-        let mut status = value::status(store, self.has_multi).await?;
-        let operations = match self.has_multi {
+        let mut status = value::status(store, self.joins()).await?;
+        let operations = match self.joins() {
             true => "MGET and MSET",
             false => "pipelined GET and SET",
         };
@@ -218,9 +231,13 @@ impl StoreProtocol for Redis {
         self.replicas > 0
     }
 
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
+    fn joins(&self) -> bool {
         // An MGET or MSET in a cluster may have keys of one slot only.
-        let joins = self.has_multi && self.slots.is_none();
+        self.has_multi && self.slots.is_none()
+    }
+
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) {
+        let joins = self.joins();
         match operation {
             Operation::Get { key } if joins => self.join(Command::MGet, &[&key], commands),
             Operation::Put { key, value } if joins => {
@@ -245,7 +262,6 @@ impl StoreProtocol for Redis {
             }
         }
         self.has_writes |= !matches!(operation, Operation::Get { .. });
-        Ok(())
     }
 
     fn end_frame(&mut self, is_last: bool, commands: &mut Vec<u8>) {
@@ -281,7 +297,14 @@ impl StoreProtocol for Redis {
             self.due.pop_front();
             return Ok(Some((used, Reply::Confirmed)));
         }
-        let reply = due.reply(received)?;
+        let refused = |error: &[u8]| match (refusal(error), fault(error)) {
+            (Some(refusal), fault) if !(fault.is_loss && self.fails_over) => {
+                self.refusal = Some(fault.to_string());
+                Ok(refusal)
+            }
+            (_, fault) => Err(fault),
+        };
+        let reply = due.reply(received, refused)?;
         if let Some((_, Reply::Answer(_))) = reply {
             due.left -= 1;
             if due.left == 0 {
@@ -290,10 +313,19 @@ impl StoreProtocol for Redis {
         }
         Ok(reply)
     }
+
+    fn take_refusal(&mut self) -> Option<String> {
+        self.refusal.take()
+    }
 }
 
 impl ExpectedReplies {
-    fn reply<'a>(&mut self, received: &'a [u8]) -> Parsed<Reply<'a>> {
+    /// `refused` judges an error reply.
+    fn reply<'a>(
+        &mut self,
+        received: &'a [u8],
+        refused: impl FnOnce(&[u8]) -> Result<Refusal, Fault>,
+    ) -> Parsed<Reply<'a>> {
         if let Some(answer) = self.common {
             return Ok(Some((0, Reply::Answer(answer))));
         }
@@ -319,7 +351,7 @@ impl ExpectedReplies {
             (Command::Set | Command::MSet, b"+OK") => Answer::Stored,
             (Command::Del, b":0") => Answer::Deleted { existed: false },
             (Command::Del, b":1") => Answer::Deleted { existed: true },
-            (_, [b'-', error @ ..]) => refusal(error)?,
+            (_, [b'-', error @ ..]) => Answer::Refused(refused(error)?),
             _ => return Err(Fault::foreign(NAME, received)),
         };
         if is_joined && !self.is_begun {
@@ -329,15 +361,27 @@ impl ExpectedReplies {
     }
 }
 
-/// Sends user and password, if there are any. Returns the reply.
+/// Sends user and password, if there are any. Returns the reply, without the password that it may repeat.
 async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<Value, Fault> {
     let variable = env::var(PASSWORD_VARIABLE).ok();
-    let Some(password) = endpoint.password.as_deref().or(variable.as_deref()) else {
+    let password = endpoint.password.as_deref().or(variable.as_deref());
+    // A single word before the @ is a password, as for redis-cli.
+    let login: Vec<&str> = endpoint
+        .user
+        .as_deref()
+        .into_iter()
+        .chain(password)
+        .collect();
+    let Some(password) = login.last() else {
         return Ok(Value::Nothing);
     };
-    let words = ["AUTH"].into_iter().chain(endpoint.user.as_deref());
-    let words: Vec<&str> = words.chain([password]).collect();
-    ask(store, &words).await
+    match ask(store, &[&["AUTH"], &login[..]].concat()).await {
+        Ok(Value::Error(error)) => Ok(Value::Error(errors::without_password(&error, password))),
+        Err(fault) if !fault.is_loss => Err(Fault::new(
+            "its answer to AUTH is not what Redis answers: another protocol",
+        )),
+        reply => reply,
+    }
 }
 
 /// Checks the reply to `WAIT`.
@@ -356,40 +400,6 @@ fn confirmed(received: &[u8], replicas: u64) -> Result<Option<usize>, Fault> {
         ))),
         Some((b'-', error)) => Err(fault(error)),
         _ => Err(Fault::foreign(NAME, received)),
-    }
-}
-
-/// The answer to an operation that the store has refused.
-///
-/// # Errors
-/// When it would refuse the others, too.
-fn refusal(error: &[u8]) -> Result<Answer<'static>, Fault> {
-    match error.starts_with(b"OOM ") {
-        true => Ok(Answer::Refused(Refusal::OutOfMemory)),
-        false => Err(fault(error)),
-    }
-}
-
-/// An error reply, with what to do.
-fn fault(error: &[u8]) -> Fault {
-    let error = String::from_utf8_lossy(error);
-    let code = error.split(' ').next();
-    let cure = match code {
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => {
-            ": give user and password as redis://USER:PASSWORD@HOST:PORT, or the password in REDISCLI_AUTH"
-        }
-        Some("MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN") => {
-            ": the cluster moved slots or lost a server while it was measured"
-        }
-        Some("READONLY") => ": this is a replica, so name its primary",
-        _ => "",
-    };
-    let text = format!("it refuses: {error}{cure}");
-    match code {
-        Some("READONLY" | "NOREPLICAS" | "LOADING" | "MASTERDOWN" | "UNBLOCKED") => {
-            Fault::lost(text)
-        }
-        _ => Fault::new(text),
     }
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use batchkv_protocol::Counters;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
-use super::{fault, put_head, put_word};
+use super::errors::fault;
+use super::{put_head, put_word};
 use crate::store::{Fault, Parsed, Removed, StoreStatus, StoreStream, line, number, value};
 
 /// The settings that decide about speed and durability.

@@ -1,27 +1,29 @@
 //! etcd's transactions as JSON over HTTP: <https://etcd.io/docs/v3.4/dev-guide/api_grpc_gateway/>. The operations of a frame
 //! share transactions.
 
+mod errors;
+mod http;
+
 use std::collections::{HashSet, VecDeque};
 use std::fmt::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use batchkv_protocol::{Answer, Counters, Operation};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use self::errors::COMPACTION;
 use crate::endpoint::Endpoint;
-use crate::store::{Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number};
+use crate::store::{Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream};
 
 const NAME: &str = "etcd";
-/// No response to a transaction is longer.
-const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 /// The default of `--max-txn-ops`.
 const OPERATIONS_DEFAULT: usize = 128;
 /// A transaction is sent at this length. `--max-request-bytes` allows 1.5 MiB by default, without base64.
 const BODY_BYTES: usize = 1 << 20;
 
-/// See the module.
-#[derive(Debug, Clone)]
+/// See the module. It has no `Debug`, which would show the token.
+#[derive(Clone, Default)]
 pub(crate) struct Etcd {
     operations_max: usize,
     /// The transaction that is being built: its operations in JSON, and the keys that it writes.
@@ -33,6 +35,9 @@ pub(crate) struct Etcd {
     /// The answers of the last reply. The first `given` of them were given.
     answers: Vec<Found>,
     given: usize,
+    /// The header with the token of the login, or nothing.
+    authorization: String,
+    refusal: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,10 +93,74 @@ impl Etcd {
             return;
         }
         let body = format!("{{\"success\":[{}]}}", self.body);
-        post("/v3/kv/txn", &body, commands);
+        http::request("POST /v3/kv/txn", &self.authorization, &body, commands);
         self.body.clear();
         self.written.clear();
         self.due.push_back(std::mem::take(&mut self.asked));
+    }
+
+    async fn call(
+        &self,
+        method_and_path: &str,
+        body: &str,
+        store: &mut StoreStream,
+    ) -> Result<http::Response, Fault> {
+        let mut request = Vec::new();
+        http::request(method_and_path, &self.authorization, body, &mut request);
+        store.ask(&request, http::response).await
+    }
+
+    async fn log_in(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+        let (Some(name), Some(password)) = (&endpoint.user, &endpoint.password) else {
+            return Ok(());
+        };
+        let login = json!({"name": name, "password": password}).to_string();
+        let response = self
+            .call("POST /v3/auth/authenticate", &login, store)
+            .await?;
+        let told: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        match (told["token"].as_str(), told["message"].as_str()) {
+            (Some(token), _) => self.authorization = format!("Authorization: {token}\r\n"),
+            (_, Some("etcdserver: authentication is not enabled")) => {}
+            (_, Some(error)) if error.starts_with("etcdserver: ") => {
+                return Err(errors::explained(&response).1);
+            }
+            // Another program's answer may repeat the password.
+            _ => {
+                let status = response.status;
+                return Err(Fault::lost(format!("the login failed with HTTP {status}")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn maintenance_status(&self, store: &mut StoreStream) -> Result<Value, Fault> {
+        let response = self
+            .call("POST /v3/maintenance/status", "{}", store)
+            .await?;
+        if response.status != 200 {
+            return Err(errors::explained(&response).1);
+        }
+        let status: Option<Value> = serde_json::from_slice(&response.body).ok();
+        let status = status.filter(|status| status["header"].is_object());
+        status.ok_or_else(|| Fault::foreign(NAME, &response.body))
+    }
+
+    /// The answers to the oldest transaction, which has these operations.
+    fn answered(
+        &mut self,
+        asked: &[OperationKind],
+        response: &http::Response,
+    ) -> Result<Vec<Found>, Fault> {
+        if response.status == 200 {
+            return answers(asked, &response.body);
+        }
+        let (refusal, fault) = errors::explained(response);
+        let Some(refusal) = refusal else {
+            return Err(fault);
+        };
+        self.refusal = Some(fault.to_string());
+        Ok(vec![Found::Other(Answer::Refused(refusal)); asked.len()])
     }
 }
 
@@ -111,24 +180,43 @@ impl StoreProtocol for Etcd {
         }
         Ok(Self {
             operations_max,
-            body: String::new(),
-            written: HashSet::new(),
-            asked: Vec::new(),
-            due: VecDeque::new(),
-            answers: Vec::new(),
-            given: 0,
+            ..Self::default()
         })
     }
 
-    async fn open(&mut self, _: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
-        match maintenance_status(store).await?["leader"].as_str() {
+    async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+        self.log_in(endpoint, store).await?;
+        match self.maintenance_status(store).await?["leader"].as_str() {
             None | Some("0") => Err(Fault::new("it has no leader")),
             Some(_) => Ok(()),
         }
     }
 
+    async fn warnings(&mut self, store: &mut StoreStream) -> Result<Vec<String>, Fault> {
+        let told = self.maintenance_status(store).await?;
+        let used = told["dbSize"].as_str().and_then(|bytes| bytes.parse().ok());
+        let metrics = self.call("GET /metrics", "", store).await.ok();
+        let quota = metrics.and_then(|it| quota_bytes(&String::from_utf8_lossy(&it.body)));
+        let mebibytes = |bytes: Option<f64>| {
+            bytes.map_or("not told".into(), |bytes| {
+                format!("{:.1} MiB", bytes / f64::from(1 << 20))
+            })
+        };
+        let mut warnings = vec![format!(
+            "etcd keeps every old value until it is compacted, and this client never compacts. Its database has {}, and its quota \
+             is {}. At the quota it refuses the writes of all clients, also after the run. Start it with \
+             --auto-compaction-retention and a higher --quota-backend-bytes, or run {COMPACTION} afterwards.",
+            mebibytes(used),
+            mebibytes(quota)
+        )];
+        let alarms = told["errors"].as_array().into_iter().flatten();
+        let alarms = alarms.filter_map(Value::as_str).map(str::trim);
+        warnings.extend(alarms.map(|alarm| format!("etcd reports {alarm:?} already.")));
+        Ok(warnings)
+    }
+
     async fn status(&mut self, store: &mut StoreStream) -> Result<StoreStatus, Fault> {
-        let told = maintenance_status(store).await?;
+        let told = self.maintenance_status(store).await?;
         let version = told["version"].as_str().unwrap_or("not told");
         let leader = match told["leader"] == told["header"]["member_id"] {
             true => "this member",
@@ -149,7 +237,7 @@ impl StoreProtocol for Etcd {
         })
     }
 
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) {
         let is_write = !matches!(operation, Operation::Get { .. });
         let is_full = self.asked.len() == self.operations_max || self.body.len() > BODY_BYTES;
         // A transaction may write a key once.
@@ -183,7 +271,6 @@ impl StoreProtocol for Etcd {
         };
         written.expect("a string takes all text");
         self.asked.push(asked);
-        Ok(())
     }
 
     fn end_frame(&mut self, _is_last: bool, commands: &mut Vec<u8>) {
@@ -193,17 +280,12 @@ impl StoreProtocol for Etcd {
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>> {
         let mut used = 0;
         if self.given == self.answers.len() {
-            let Some(due) = self.due.front() else {
-                return match received {
-                    [] => Ok(None),
-                    _ => Err(Fault::foreign("etcd without a request", received)),
-                };
-            };
-            let Some((length, body)) = response(received)? else {
+            let Some((length, response)) = http::response(received)? else {
                 return Ok(None);
             };
-            (self.answers, self.given, used) = (answers(due, &body)?, 0, length);
-            self.due.pop_front();
+            let due = self.due.pop_front();
+            let due = due.ok_or_else(|| Fault::foreign("etcd without a request", received))?;
+            (self.answers, self.given, used) = (self.answered(&due, &response)?, 0, length);
         }
         let answer = match &self.answers[self.given] {
             Found::Value(value) => Answer::Value(value),
@@ -211,6 +293,10 @@ impl StoreProtocol for Etcd {
         };
         self.given += 1;
         Ok(Some((used, Reply::Answer(answer))))
+    }
+
+    fn take_refusal(&mut self) -> Option<String> {
+        self.refusal.take()
     }
 }
 
@@ -263,69 +349,9 @@ fn answers(asked: &[OperationKind], body: &[u8]) -> Result<Vec<Found>, Fault> {
     answers.ok_or_else(foreign)
 }
 
-async fn maintenance_status(store: &mut StoreStream) -> Result<Value, Fault> {
-    let mut request = Vec::new();
-    post("/v3/maintenance/status", "{}", &mut request);
-    let body = store.ask(&request, response).await?;
-    let status: Option<Value> = serde_json::from_slice(&body).ok();
-    let status = status.filter(|status| status["header"].is_object());
-    status.ok_or_else(|| Fault::foreign(NAME, &body))
-}
-
-fn post(path: &str, body: &str, out: &mut Vec<u8>) {
-    let length = body.len();
-    let head = format!("POST {path} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {length}\r\n\r\n");
-    out.extend_from_slice(head.as_bytes());
-    out.extend_from_slice(body.as_bytes());
-}
-
-/// The body of the first response in `received`, sent as a whole or in chunks, and the response's length; `None` if it is
-/// incomplete.
-fn response(received: &[u8]) -> Parsed<Vec<u8>> {
-    let foreign = || Fault::foreign(NAME, received);
-    let (mut at, mut length, mut is_chunked) = (0, None, false);
-    loop {
-        let Some((header, used)) = line(&received[at..])? else {
-            return Ok(None);
-        };
-        let header = String::from_utf8_lossy(header).to_ascii_lowercase();
-        if at == 0 && !header.starts_with("http/1.1 200") {
-            return Err(match header.as_bytes().get(9) {
-                // It has no leader, or a new one.
-                Some(b'5') => Fault::lost(format!("it refuses: {header}")),
-                _ => foreign(),
-            });
-        }
-        at += used;
-        if header.is_empty() {
-            break;
-        }
-        if let Some(value) = header.strip_prefix("content-length:") {
-            length = number(value.trim().as_bytes()).filter(|length| *length <= RESPONSE_BYTES_MAX);
-        }
-        is_chunked |= header.starts_with("transfer-encoding:") && header.ends_with("chunked");
-    }
-    if !is_chunked {
-        let end = at + length.ok_or_else(foreign)? as usize;
-        return Ok(received.get(at..end).map(|body| (end, body.to_vec())));
-    }
-    let mut body = Vec::new();
-    loop {
-        let Some((digits, used)) = line(&received[at..])? else {
-            return Ok(None);
-        };
-        let digits = std::str::from_utf8(digits).map_err(|_| foreign())?;
-        let count = u64::from_str_radix(digits, 16).ok();
-        let count = count.filter(|count| *count <= RESPONSE_BYTES_MAX);
-        let count = count.ok_or_else(foreign)? as usize;
-        at += used;
-        let Some(chunk) = received.get(at..at + count + 2) else {
-            return Ok(None);
-        };
-        body.extend_from_slice(&chunk[..count]);
-        at += count + 2;
-        if count == 0 {
-            return Ok(Some((at, body)));
-        }
-    }
+/// The quota in the text of `/metrics`.
+fn quota_bytes(metrics: &str) -> Option<f64> {
+    let mut lines = metrics.lines();
+    let value = lines.find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "))?;
+    value.parse().ok().filter(|bytes| *bytes > 0.0)
 }

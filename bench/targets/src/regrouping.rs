@@ -1,0 +1,174 @@
+//! Sorts the operations of a frame into few runs of gets and of writes, which a store's multi-key commands can join.
+//!
+//! ```text
+//! asked   get a, put b, get c, get b, put d, get e
+//! sent    get a, get c, get e | put b, put d | get b          rounds 0, 1 and 2
+//! ```
+//!
+//! 1. Operations on one key keep their order. All operations of a frame are concurrent, so no other order is promised.
+//! 2. The answers have the order of the frame.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use batchkv_protocol::{Answer, Operation};
+
+use crate::store::{Fault, Received, Reply, StoreProtocol};
+
+/// Most operations that are sorted together: a window.
+const WINDOW_OPERATIONS_MAX: usize = 1024;
+/// A window's answers are held until all have come. It ends when they may have this size, judged by the longest value so far.
+const WINDOW_BYTES: usize = 4 << 20;
+/// Keys are told apart by this many bits of a hash. A collision only keeps more of the order.
+const HASH_BITS: u32 = 12;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Regrouping {
+    /// The window that is being built, and its keys and values.
+    asked: Vec<Asked>,
+    asked_bytes: Vec<u8>,
+    /// By the hash of a key: the round of the window's last operation on it. Even rounds have gets, odd ones writes.
+    rounds: Vec<u16>,
+    value_bytes_max: usize,
+    /// Of each window that was sent: the place of each operation among the sent ones.
+    due: VecDeque<Vec<u16>>,
+    /// The answers to the oldest window as they came, and their values. `given` of them were passed on.
+    answers: Vec<HeldAnswer>,
+    answer_bytes: Vec<u8>,
+    given: usize,
+}
+
+#[derive(Debug)]
+struct Asked {
+    index: usize,
+    round: u16,
+    key: Range<usize>,
+    /// A put's.
+    value: Option<Range<usize>>,
+}
+
+#[derive(Debug)]
+enum HeldAnswer {
+    Value(Range<usize>),
+    Other(Answer<'static>),
+}
+
+impl Regrouping {
+    pub(crate) fn new() -> Self {
+        Self {
+            asked: Vec::new(),
+            asked_bytes: Vec::new(),
+            rounds: vec![0; 1 << HASH_BITS],
+            value_bytes_max: 0,
+            due: VecDeque::new(),
+            answers: Vec::new(),
+            answer_bytes: Vec::new(),
+            given: 0,
+        }
+    }
+
+    /// Adds an operation to the window. Returns whether the window is full.
+    pub(crate) fn add(&mut self, operation: Operation<'_>) -> bool {
+        let key = operation.key();
+        let is_write = !matches!(operation, Operation::Get { .. });
+        let round = &mut self.rounds[hash(&key)];
+        *round += (*round ^ u16::from(is_write)) & 1;
+        let key = append(&key, &mut self.asked_bytes);
+        let value = match operation {
+            Operation::Put { value, .. } => {
+                self.value_bytes_max = self.value_bytes_max.max(value.len());
+                Some(append(value, &mut self.asked_bytes))
+            }
+            _ => None,
+        };
+        self.asked.push(Asked {
+            index: self.asked.len(),
+            round: *round,
+            key,
+            value,
+        });
+        self.asked.len() == WINDOW_OPERATIONS_MAX
+            || self.asked.len() * self.value_bytes_max >= WINDOW_BYTES
+    }
+
+    /// Appends the commands of the window, and begins another.
+    pub(crate) fn end_window(&mut self, protocol: &mut impl StoreProtocol, commands: &mut Vec<u8>) {
+        if self.asked.is_empty() {
+            return;
+        }
+        // The sort is stable, which keeps the writes of one key and round in order.
+        self.asked.sort_by_key(|asked| asked.round);
+        let mut places = vec![0; self.asked.len()];
+        for (place, asked) in self.asked.drain(..).enumerate() {
+            places[asked.index] = place as u16;
+            let key = self.asked_bytes[asked.key].into();
+            let operation = match asked.value.map(|value| &self.asked_bytes[value]) {
+                Some(value) => Operation::Put { key, value },
+                None if asked.round % 2 == 0 => Operation::Get { key },
+                None => Operation::Delete { key },
+            };
+            protocol.ask(operation, commands);
+        }
+        self.due.push_back(places);
+        self.asked_bytes.clear();
+        self.rounds.fill(0);
+    }
+
+    /// The next reply in the order of the frames; `None` until its window has all answers.
+    ///
+    /// # Errors
+    /// Those of [`StoreProtocol::reply`].
+    pub(crate) fn reply(
+        &mut self,
+        protocol: &mut impl StoreProtocol,
+        received: &mut Received,
+    ) -> Result<Option<Reply<'_>>, Fault> {
+        if self.given > 0 && self.given == self.answers.len() {
+            self.due.pop_front();
+            self.answers.clear();
+            self.answer_bytes.clear();
+            self.given = 0;
+        }
+        while self.due.front().map(Vec::len) != Some(self.answers.len()) {
+            match received.reply(protocol)? {
+                None => return Ok(None),
+                Some(Reply::Nothing) => {}
+                Some(Reply::Confirmed) => return Ok(Some(Reply::Confirmed)),
+                Some(Reply::Answer(answer)) => self.hold(answer),
+            }
+        }
+        let place = self.due[0][self.given];
+        self.given += 1;
+        let answer = match &self.answers[usize::from(place)] {
+            HeldAnswer::Value(value) => Answer::Value(&self.answer_bytes[value.clone()]),
+            HeldAnswer::Other(answer) => *answer,
+        };
+        Ok(Some(Reply::Answer(answer)))
+    }
+
+    fn hold(&mut self, answer: Answer<'_>) {
+        self.answers.push(match answer {
+            Answer::Value(value) => {
+                self.value_bytes_max = self.value_bytes_max.max(value.len());
+                HeldAnswer::Value(append(value, &mut self.answer_bytes))
+            }
+            Answer::Stored => HeldAnswer::Other(Answer::Stored),
+            Answer::Deleted { existed } => HeldAnswer::Other(Answer::Deleted { existed }),
+            Answer::Refused(reason) => HeldAnswer::Other(Answer::Refused(reason)),
+            // Stores give no other answers.
+            _ => HeldAnswer::Other(Answer::Missing),
+        });
+    }
+}
+
+fn append(bytes: &[u8], all: &mut Vec<u8>) -> Range<usize> {
+    all.extend_from_slice(bytes);
+    all.len() - bytes.len()..all.len()
+}
+
+/// Fibonacci hashing, a byte at a time.
+fn hash(key: &[u8]) -> usize {
+    let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x9E37_79B9);
+    (key.iter().fold(0, mix) >> (u32::BITS - HASH_BITS)) as usize
+}

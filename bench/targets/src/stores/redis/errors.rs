@@ -1,0 +1,70 @@
+//! What the error replies of Redis mean: for the operation, for a failover, and for the user.
+
+use batchkv_protocol::Refusal;
+
+use crate::store::Fault;
+
+/// batchkv's nearest reason for an error that leaves the records unchanged. After any other error, such as a proxy's timeout,
+/// the outcome is unknown.
+pub(super) fn refusal(error: &[u8]) -> Option<Refusal> {
+    match error.split(|byte| *byte == b' ').next()? {
+        b"OOM" => Some(Refusal::OutOfMemory),
+        b"MISCONF" => Some(Refusal::DiskFailed),
+        b"NOAUTH" | b"NOPERM" | b"READONLY" | b"NOREPLICAS" | b"LOADING" | b"MASTERDOWN"
+        | b"BUSY" | b"WRONGTYPE" | b"MOVED" | b"ASK" | b"TRYAGAIN" | b"CLUSTERDOWN"
+        | b"CROSSSLOT" => Some(Refusal::NotAllowed),
+        _ => { error.starts_with(b"ERR unknown command") }.then_some(Refusal::NotAllowed),
+    }
+}
+
+/// An error reply, with what to do.
+pub(super) fn fault(error: &[u8]) -> Fault {
+    let error = String::from_utf8_lossy(error);
+    let code = error.split(' ').next().unwrap_or_default();
+    let cure = match code {
+        "NOAUTH" | "WRONGPASS" => {
+            ": give user and password as redis://USER:PASSWORD@HOST:PORT, or the password in REDISCLI_AUTH"
+        }
+        "NOPERM" => ": allow it by ACL SETUSER, or log in as another user",
+        "OOM" => ": raise its maxmemory, or store less",
+        "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" => {
+            ": the cluster moved slots or lost a server while it was measured"
+        }
+        "CROSSSLOT" => ": leave out the option multi",
+        "READONLY" => ": this is a replica, so name its primary",
+        _ => "",
+    };
+    let text = format!("it answers {error:?}{cure}");
+    match code {
+        "READONLY" | "NOREPLICAS" | "LOADING" | "MASTERDOWN" | "UNBLOCKED" => Fault::lost(text),
+        _ => Fault::new(text),
+    }
+}
+
+/// An error reply to `AUTH`. A store without that command repeats the beginning of its arguments.
+pub(super) fn without_password(error: &str, password: &str) -> String {
+    let error = error.split(", with args").next().unwrap_or_default();
+    // A gap in a fixed text would show a password that is one of its words.
+    match error.starts_with("WRONGPASS") || password.is_empty() {
+        true => error.to_owned(),
+        false => error.replace(password, "***"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_password;
+
+    #[test]
+    fn no_error_repeats_the_password() {
+        let cut = "ERR unknown command 'AUTH', with args beginning with: 'sesa' ";
+        assert_eq!(
+            without_password(cut, "sesame"),
+            "ERR unknown command 'AUTH'"
+        );
+        assert_eq!(
+            without_password("ERR no AUTH sesame", "sesame"),
+            "ERR no AUTH ***"
+        );
+    }
+}
