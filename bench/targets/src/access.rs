@@ -1,5 +1,6 @@
 //! Connects to a store, and to what is left of it after it has lost a server.
 
+use std::io;
 use std::time::Duration;
 
 use batchkv_security::Credentials;
@@ -104,7 +105,11 @@ impl StoreAccess {
             socket.set_nodelay(true)?;
             let mut stream = StoreStream {
                 host: host.to_owned(),
-                socket: self.credentials.secure(host, socket).await?,
+                socket: self
+                    .credentials
+                    .secure(host, socket)
+                    .await
+                    .map_err(handshake_fault)?,
                 received: Received::default(),
             };
             protocol.open(&self.endpoint, &mut stream).await?;
@@ -121,4 +126,19 @@ impl StoreAccess {
             false => fault,
         })
     }
+}
+
+/// The store has answered, so the port is right.
+fn handshake_fault(error: io::Error) -> Fault {
+    if error.kind() != io::ErrorKind::InvalidData {
+        return error.into();
+    }
+    // TLS 1.2 has no alert of its own for a missing certificate.
+    let cure = match error.to_string().contains("HandshakeFailure") {
+        true => {
+            ": it wants a certificate (--tls-cert and --tls-key), or has no cipher with ECDHE and AEAD"
+        }
+        false => "",
+    };
+    Fault::new(format!("TLS failed: {error}{cure}"))
 }

@@ -34,6 +34,11 @@ impl FromStr for StoreAddress {
             Some((login, place)) => (Some(login), place),
             None => (None, rest),
         };
+        if place.contains('?') {
+            return Err(
+                "an address has no query; allowed is STORE://USER:PASSWORD@HOST:PORT".into(),
+            );
+        }
         let (hosts, database) = match place.split_once('/') {
             Some((hosts, database)) => (hosts, Some(database).filter(|name| !name.is_empty())),
             None => (place, None),
@@ -69,9 +74,8 @@ fn with_port(host: &str, port: u16) -> Result<String, String> {
     let typed = typed.map_or(Ok(port), str::parse);
     match typed {
         Ok(port @ 1..) if !name.is_empty() => Ok(format!("{name}:{port}")),
-        _ => Err(format!(
-            "'{host}' is no HOST:PORT; allowed are ports from 1 to 65535"
-        )),
+        // Where the @ is missing, the host is a password.
+        _ => Err("a server is no HOST:PORT; allowed are ports from 1 to 65535".into()),
     }
 }
 
@@ -145,6 +149,7 @@ mod tests {
             ("redis://kv1:0", "from 1 to 65535"),
             ("redis://", "no HOST:PORT"),
             ("redis://kv1,", "no HOST:PORT"),
+            ("redis://kv1/0?password=a", "no query"),
             ("redis://a%4:b@kv1", "two digits"),
         ] {
             let error = parsed(typed).err().unwrap_or_default();

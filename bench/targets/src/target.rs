@@ -12,10 +12,14 @@ use crate::address::StoreAddress;
 use crate::listener::TargetState;
 use crate::store::Fault;
 
+/// The option that says which name the store's certificate has.
+const TLS_NAME: &str = "tls-name=";
+
 /// A store with its address and options. Clones share what is known of the store.
 #[derive(Clone)]
 pub struct Target {
     address: StoreAddress,
+    options: String,
     state: Arc<TargetState>,
 }
 
@@ -30,14 +34,24 @@ impl Target {
         options: &[String],
         credentials: Credentials,
     ) -> Result<Self, String> {
-        (address.kind.check_options)(options)?;
+        let (names, own): (Vec<String>, _) =
+            { options.iter().cloned() }.partition(|option| option.starts_with(TLS_NAME));
+        (address.kind.check_options)(&own)
+            .map_err(|allowed| format!("{allowed}; with TLS there is also {TLS_NAME}NAME"))?;
+        let name = names.last().map(|option| &option[TLS_NAME.len()..]);
+        if name.is_some_and(|name| name.is_empty() || !address.endpoint.has_tls) {
+            return Err(format!(
+                "{TLS_NAME}NAME needs a name, and an address with TLS, like rediss://"
+            ));
+        }
         let access = StoreAccess {
             endpoint: address.endpoint.clone(),
-            options: options.to_vec(),
-            credentials,
+            options: own,
+            credentials: credentials.for_other_store(name),
         };
         Ok(Self {
             address: address.clone(),
+            options: options.join(","),
             state: Arc::new(TargetState::new(access)),
         })
     }
@@ -45,7 +59,7 @@ impl Target {
     /// The options, with commas between.
     #[must_use]
     pub fn options(&self) -> String {
-        self.state.access.options.join(",")
+        self.options.clone()
     }
 
     /// Connects to the store and logs in, to find faults early. Returns what a user should know before a run, as sentences.

@@ -14,7 +14,7 @@ use clap::{Arg, Command, ValueHint};
 use toml::{Table, Value};
 
 use crate::flag_spelling::{find, innermost, is_switch, opposite};
-use crate::{home, text_file};
+use crate::{home, passwords, text_file};
 
 const FLAG: &str = "config";
 
@@ -44,7 +44,8 @@ pub(crate) fn insert(command: &Command, mut typed: Vec<OsString>) -> Result<Vec<
         .and_then(|path| text_file::read(&path).map_err(|error| error.to_string()));
     let (inner, place) = innermost(command, &typed);
     let words = text.and_then(|text| words(command, &inner, &text));
-    let mut words = words.map_err(|error| format!("--config {name}: {error}"))?;
+    let mut words = words
+        .map_err(|error| passwords::masked_line(&format!("--config {name}")) + ": " + &error)?;
     // clap would add a typed list to the file's, and prefer the value that is nearer to the last subcommand.
     let flag_of = |word: &str| find(&inner, word.strip_prefix("--")?.split('=').next()?);
     let flags = typed.iter().take_while(|word| *word != "--");
@@ -74,7 +75,15 @@ fn path(typed: &[OsString]) -> Option<OsString> {
 /// Converts the file's flags to words for `inner`, which is `program` or a subcommand. A subcommand skips the flags of the main
 /// task, so that one file serves both.
 fn words(program: &Command, inner: &Command, text: &str) -> Result<Vec<String>, String> {
-    let table: Table = text.parse().map_err(|error| format!("{error}"))?;
+    let table: Table = text.parse().map_err(|error: toml::de::Error| {
+        // The lines after the first quote the file, which may have a password.
+        let text = error.to_string();
+        format!(
+            "{}: {}",
+            text.lines().next().unwrap_or_default(),
+            error.message()
+        )
+    })?;
     let applies = |key: &str| flag(inner, key).is_some() || flag(program, key).is_none();
     let entries = table.iter().filter(|(key, _)| applies(key));
     entries
@@ -89,6 +98,7 @@ fn flag<'a>(command: &'a Command, key: &str) -> Option<&'a Arg> {
 }
 
 fn word(command: &Command, key: &str, value: &Value) -> Result<String, String> {
+    let shown = passwords::masked_line(&value.to_string());
     match (flag(command, key), value) {
         (None, _) => Err(unknown(command, key)),
         (Some(flag), Value::Boolean(on)) if is_switch(flag) => Ok(match on {
@@ -96,12 +106,12 @@ fn word(command: &Command, key: &str, value: &Value) -> Result<String, String> {
             false => format!("--{}", opposite(key)),
         }),
         (Some(flag), _) if is_switch(flag) => {
-            Err(format!("{key} is {value}; allowed are true and false"))
+            Err(format!("{key} is {shown}; allowed are true and false"))
         }
         _ => scalars(value).map_or_else(
             || {
                 let allowed = "a number, a text and a list of these";
-                Err(format!("{key} is {value}; allowed are {allowed}"))
+                Err(format!("{key} is {shown}; allowed are {allowed}"))
             },
             |text| Ok(format!("--{key}={text}")),
         ),
@@ -179,9 +189,12 @@ mod tests {
             ("theta = true", "theta is true; allowed are a number"),
             ("theta = { a = 1 }", "allowed are a number"),
             ("theta 1", "line 1"),
+            ("hosts = redis://:sesame@kv1", "line 1"),
+            ("hosts = { a = 'redis://:sesame@kv1' }", "redis://***@kv1"),
         ] {
             let error = words(&example(), &example(), text).unwrap_err();
             assert!(error.contains(named), "{text}: {error}");
+            assert!(!error.contains("sesame"), "{error}");
         }
     }
 

@@ -7,6 +7,7 @@
 //! terminal         output for people                      stop_signals    SIGINT and SIGTERM
 //! home             `~` in paths                           text_file       text files from any editor
 //! open_file_limit  the limit of open files        credentials     the flags for servers with TLS and users
+//! passwords        no message repeats the login of a URL
 //! ```
 //! Start at [`parse_with_config`]. Apart from those of `credentials`, the crate knows no flag of any program.
 
@@ -17,6 +18,7 @@ mod flag_spelling;
 pub mod home;
 pub mod listen_address;
 pub mod open_file_limit;
+mod passwords;
 pub mod stop_signals;
 pub mod terminal;
 pub mod value_parsers;
@@ -70,7 +72,21 @@ where
     read(command, typed)
 }
 
-fn read<Args: FromArgMatches>(
+fn read<Args: FromArgMatches>(command: clap::Command, typed: Vec<OsString>) -> Result<Args, Error> {
+    let masked = passwords::masked_words(&typed);
+    if masked == typed {
+        return matched(command, typed);
+    }
+    matched(command.clone(), typed.clone()).map_err(|error| {
+        // An error may quote any piece of a word, so it is that of the masked words, unless the login itself is wrong.
+        matched::<Args>(command, masked).err().unwrap_or_else(|| {
+            let text = passwords::masked_text(error.to_string(), &typed);
+            Error::raw(error.kind(), text.trim_start_matches("error: "))
+        })
+    })
+}
+
+fn matched<Args: FromArgMatches>(
     mut command: clap::Command,
     typed: Vec<OsString>,
 ) -> Result<Args, Error> {
@@ -93,6 +109,28 @@ fn shown(text: String) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_usage_error_shows_a_password() {
+        #[derive(Debug, clap::Parser)]
+        struct Args {
+            #[arg(long, value_delimiter = ',')]
+            counts: Vec<u8>,
+            #[arg(long, value_parser = |url: &str| if url.contains('%') { Err("no %") } else { Ok(0_u8) })]
+            url: Option<u8>,
+        }
+        for (line, words) in [
+            ("x redis://:sesame@kv1", "'redis://***@kv1'"),
+            ("x --counts redis://:sesame,b@kv1", "'redis://***@kv1'"),
+            ("x --url=redis://:sesame%@kv1", "no %"),
+            ("x --url redis://:open sesame@kv1", "'***@kv1'"),
+        ] {
+            let error = parse::<Args>(line.split(' ')).unwrap_err();
+            let text = error.to_string();
+            assert!(text.contains(words) && !text.contains("sesame"), "{text}");
+            assert_eq!(error.exit_code(), 2);
+        }
+    }
 
     #[test]
     fn a_text_is_shown_as_it_is() {

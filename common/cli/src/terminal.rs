@@ -23,8 +23,10 @@ pub fn show(bytes: &[u8]) {
 
 /// Prints an error message of the program with this name.
 pub fn complain(program: &str, line: impl Display) {
+    let typed: Vec<_> = std::env::args_os().collect();
+    let text = crate::passwords::masked_text(format!("{program}: {line}\n"), &typed);
     // In one piece: other programs may write to the same file or terminal.
-    let _ = io::stderr().write_all(format!("{program}: {line}\n").as_bytes());
+    let _ = io::stderr().write_all(text.as_bytes());
 }
 
 /// Prints an event of the program with this name, and the time. For long-running programs.

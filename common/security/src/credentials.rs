@@ -95,6 +95,17 @@ impl Credentials {
         }
     }
 
+    /// The same files for a store that is not batchkv. It may speak TLS 1.2, and its certificate may be self-signed or of X.509
+    /// version 1, if the authority has signed it. With `name`, the certificate must have that name instead of the host's, and may
+    /// have it as its common name.
+    #[must_use]
+    pub fn for_other_store(mut self, name: Option<&str>) -> Self {
+        if let Source::Files(side) = &mut self.source {
+            *side = side.for_other_store(name);
+        }
+        self
+    }
+
     /// Whether the program connects without TLS.
     #[must_use]
     pub fn is_plain(&self) -> bool {

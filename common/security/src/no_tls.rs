@@ -67,6 +67,10 @@ impl ClientSide {
         Err(absent(ca))
     }
 
+    pub(crate) fn for_other_store(&self, _: Option<&str>) -> Self {
+        match *self {}
+    }
+
     pub(crate) fn session(&self, _: &str) -> io::Result<TlsSession> {
         match *self {}
     }

@@ -40,6 +40,9 @@ impl fmt::Display for ClientPosition {
 /// # Errors
 /// When one is not `HOST:PORT`, or occurs twice.
 pub(crate) fn hosts(typed: &str) -> Result<Hosts, String> {
+    if typed.contains("://") {
+        return Err("allowed are HOST:PORT, separated by commas; a URL belongs to --target".into());
+    }
     let hosts: Vec<String> = typed.split(',').map(|host| host.trim().into()).collect();
     for (i, host) in hosts.iter().enumerate() {
         if !is_address(host) {
@@ -82,6 +85,6 @@ pub(crate) fn place(typed: &str) -> Result<ClientPosition, String> {
 
 fn is_address(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0)
+        !host.is_empty() && !host.contains('@') && port.parse::<u16>().is_ok_and(|port| port != 0)
     })
 }

@@ -1,32 +1,88 @@
-//! Reads when a certificate ends.
+//! Reads the fields of a certificate that rustls does not show.
 //!
 //! ```text
-//! Certificate := SEQUENCE { SEQUENCE { [0] version, serial, algorithm, issuer, SEQUENCE { begin, end }, ... }, ... }   (RFC 5280)
+//! Certificate := SEQUENCE { signed, algorithm, signature }     (RFC 5280)
+//! signed      := SEQUENCE { [0] version, serial, algorithm, issuer, SEQUENCE { begin, end }, subject, key, ... }
+//! subject     := SEQUENCE { SET { SEQUENCE { attribute, text } }, ... }
+//! key         := SEQUENCE { kind, bits }
 //! element     := tag: u8 | length | content     (DER)
 //! time        := UTCTime YYMMDDHHMMSSZ | GeneralizedTime YYYYMMDDHHMMSSZ
 //! ```
 
-const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xA0;
 const UTC_TIME: u8 = 0x17;
+/// The attribute 2.5.4.3.
+const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+
+/// The contents of a certificate's elements.
+pub(super) struct Fields<'a> {
+    /// With tag and length, as is `key_element`.
+    pub(super) signed: &'a [u8],
+    pub(super) algorithm: &'a [u8],
+    pub(super) signature: &'a [u8],
+    pub(super) is_version_1: bool,
+    pub(super) issuer: &'a [u8],
+    /// In seconds since 1970, as is `end`.
+    pub(super) begin: u64,
+    pub(super) end: u64,
+    pub(super) subject: &'a [u8],
+    pub(super) key: &'a [u8],
+    pub(super) key_element: &'a [u8],
+}
+
+impl<'a> Fields<'a> {
+    /// `None` if the certificate is malformed.
+    pub(super) fn of(certificate: &'a [u8]) -> Option<Self> {
+        let (_, certificate, _) = element(certificate)?;
+        let (_, mut fields, after_signed) = element(certificate)?;
+        let (algorithm, signature) = kind_and_bits(after_signed)?;
+        let is_version_1 = fields.first() != Some(&VERSION);
+        for _version_serial_algorithm in usize::from(is_version_1)..3 {
+            fields = element(fields)?.2;
+        }
+        let (_, issuer, fields) = element(fields)?;
+        let (_, validity, fields) = element(fields)?;
+        let (_, subject, fields) = element(fields)?;
+        let (_, key, after_key) = element(fields)?;
+        let (begin_kind, begin, validity) = element(validity)?;
+        let (end_kind, end, _) = element(validity)?;
+        Some(Self {
+            signed: &certificate[..certificate.len() - after_signed.len()],
+            algorithm,
+            signature,
+            is_version_1,
+            issuer,
+            // A time before 1970 has no number.
+            begin: seconds(begin_kind, begin).unwrap_or(0),
+            end: seconds(end_kind, end)?,
+            subject,
+            key,
+            key_element: &fields[..fields.len() - after_key.len()],
+        })
+    }
+
+    pub(super) fn common_name(&self) -> Option<&'a str> {
+        let mut rest = self.subject;
+        loop {
+            let (_, set, after) = element(rest)?;
+            let (_, attribute, text) = element(element(set)?.1)?;
+            if attribute == COMMON_NAME {
+                return std::str::from_utf8(element(text)?.1).ok();
+            }
+            rest = after;
+        }
+    }
+}
 
 /// The end of a certificate's validity, in seconds since 1970. `None` if the certificate is malformed.
 pub(super) fn end(certificate: &[u8]) -> Option<u64> {
-    let (_, certificate, _) = element(certificate)?;
-    let (_, mut fields, _) = element(certificate)?;
-    if fields.first() == Some(&VERSION) {
-        fields = element(fields)?.2;
-    }
-    for _serial_algorithm_issuer in 0..3 {
-        fields = element(fields)?.2;
-    }
-    let (tag, validity, _) = element(fields)?;
-    let (_, _, after_begin) = element(validity)?;
-    let (kind, text, _) = element(after_begin)?;
-    match tag == SEQUENCE {
-        true => seconds(kind, text),
-        false => None,
-    }
+    Some(Fields::of(certificate)?.end)
+}
+
+/// An algorithm and the string of whole bytes after it: a key or a signature.
+pub(super) fn kind_and_bits(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (_, kind, rest) = element(bytes)?;
+    Some((kind, element(rest)?.1.strip_prefix(&[0])?))
 }
 
 /// The tag and the content of the first element, and the bytes after it.

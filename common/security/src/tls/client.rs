@@ -8,19 +8,23 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
 use super::identity::{Authority, Chain, check_signed};
+use super::other_store::OtherStoreVerifier;
 use super::session::{TlsSession, explained};
 use super::{PEER_PROTOCOL, provider};
 use crate::file_error::FileError;
 
 /// The settings of connections that a program opens.
 #[derive(Debug, Clone)]
-pub(crate) struct ClientSide(Arc<ClientConfig>);
+pub(crate) struct ClientSide {
+    config: Arc<ClientConfig>,
+    roots: Arc<RootCertStore>,
+}
 
 impl ClientSide {
     /// Accepts servers with a certificate of the authority in `ca` for the name by which they are reached.
@@ -32,7 +36,29 @@ impl ClientSide {
             chain.with_key(key)
         });
         let config = config(verifier(&authority)?, identity.transpose()?);
-        Ok(Self(Arc::new(config)))
+        Ok(Self {
+            config: Arc::new(config),
+            roots: authority.roots,
+        })
+    }
+
+    /// The same authority and identity for another store: see [`OtherStoreVerifier`].
+    pub(crate) fn for_other_store(&self, name: Option<&str>) -> Self {
+        let verifier = OtherStoreVerifier {
+            roots: self.roots.clone(),
+            algorithms: provider().signature_verification_algorithms,
+            name: name.map(str::to_owned),
+        };
+        let config = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13, &TLS12])
+            .expect("the provider has the ciphers of both versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_client_cert_resolver(self.config.client_auth_cert_resolver.clone());
+        Self {
+            config: Arc::new(config),
+            roots: self.roots.clone(),
+        }
     }
 
     /// Shows this server's certificate, and accepts any server with a certificate of the same authority: the servers of a
@@ -44,7 +70,10 @@ impl ClientSide {
         let (roots, signatures) = (authority.roots.clone(), verifier(authority)?);
         let mut config = config(Arc::new(AnyName { roots, signatures }), Some(identity));
         config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
-        Ok(Self(Arc::new(config)))
+        Ok(Self {
+            config: Arc::new(config),
+            roots: authority.roots.clone(),
+        })
     }
 
     /// A session with the server at `host`, a name or an IP address.
@@ -54,7 +83,7 @@ impl ClientSide {
                 format!("'{host}' is no host name, which the server's certificate could have");
             io::Error::new(io::ErrorKind::InvalidInput, reason)
         })?;
-        let connection = ClientConnection::new(self.0.clone(), name);
+        let connection = ClientConnection::new(self.config.clone(), name);
         let connection = connection.map_err(|error| io::Error::other(explained(&error)))?;
         Ok(TlsSession::new(connection))
     }

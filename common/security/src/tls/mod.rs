@@ -1,8 +1,9 @@
-//! TLS 1.3 by rustls, and the users that a server knows. No other module knows rustls.
+//! TLS 1.3 by rustls (to other stores also 1.2), and the users that a server knows. No other module knows rustls.
 
 mod certificate;
 mod client;
 mod identity;
+mod other_store;
 mod server;
 mod session;
 pub mod users;

@@ -166,6 +166,7 @@ pub(super) fn explained(error: &Error) -> String {
             AlertDescription::ProtocolVersion => "it has no TLS 1.3".to_owned(),
             alert => format!("it ends the connection with the TLS alert {alert:?}"),
         },
+        Error::General(text) => text.clone(),
         error => error.to_string(),
     }
 }

@@ -1,0 +1,135 @@
+//! Checks the certificates of other stores, which are often made by a few `openssl` commands: self-signed, of X.509 version 1,
+//! or with the name only in the common name. Each must still be signed by the authority, in its time, and have the expected name.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{
+    CertificateDer, ServerName, SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
+};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use super::certificate::Fields;
+use super::identity::check_signed;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct OtherStoreVerifier {
+    pub(super) roots: Arc<RootCertStore>,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+    /// Expected instead of the host's name, and accepted as the common name, too.
+    pub(super) name: Option<String>,
+}
+
+impl OtherStoreVerifier {
+    /// For the certificates that rustls does not take as a server's. No intermediate may have signed them.
+    fn check_signed_by_root(&self, fields: &Fields<'_>, now: UnixTime) -> Result<(), Error> {
+        let has_signed = |root: &TrustAnchor<'_>| {
+            let algorithms = self.algorithms.all.iter().copied();
+            let algorithms = algorithms.filter(|it| *it.signature_alg_id() == *fields.algorithm);
+            let key = &root.subject_public_key_info;
+            *root.subject == *fields.issuer
+                && root.name_constraints.is_none()
+                && verifies(algorithms, key, fields.signed, fields.signature)
+        };
+        match now.as_secs() {
+            _ if !self.roots.roots.iter().any(has_signed) => Err(CertificateError::UnknownIssuer),
+            now if now < fields.begin => Err(CertificateError::NotValidYet),
+            now if now > fields.end => Err(CertificateError::Expired),
+            _ => Ok(()),
+        }
+        .map_err(Error::from)
+    }
+
+    fn check_name(
+        &self,
+        certificate: &CertificateDer<'_>,
+        common_name: Option<&str>,
+        host: &ServerName<'_>,
+    ) -> Result<(), Error> {
+        let host = host.to_str();
+        let expected = self.name.as_deref().unwrap_or(&host);
+        let parsed = ParsedCertificate::try_from(certificate).ok();
+        let checked = parsed.zip(ServerName::try_from(expected).ok());
+        let checked = checked.map(|(parsed, name)| verify_server_name(&parsed, &name));
+        match (checked, common_name) {
+            (Some(Ok(())), _) => Ok(()),
+            (_, Some(name)) if self.name.as_deref() == Some(name) => Ok(()),
+            (_, Some(name)) => Err(Error::General(format!(
+                "its certificate does not list {expected} in subjectAltName, and its common name is {name:?}: if that is the \
+                 store, add --target-options tls-name=NAME with this name"
+            ))),
+            (Some(error), None) => error,
+            (None, None) => Err(CertificateError::NotValidForName.into()),
+        }
+    }
+}
+
+impl ServerCertVerifier for OtherStoreVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let fields = fields(certificate)?;
+        match fields.is_version_1 || fields.issuer == fields.subject {
+            true => self.check_signed_by_root(&fields, now)?,
+            false => check_signed(&self.roots, certificate, intermediates, now)?,
+        }
+        self.check_name(certificate, fields.common_name(), host)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let schemes = self.algorithms.mapping.iter();
+        let schemes = schemes.filter(|(scheme, _)| *scheme == signature.scheme);
+        let algorithms = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
+        let key = fields(certificate)?.key;
+        match verifies(algorithms, key, message, signature.signature()) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => Err(CertificateError::BadSignature.into()),
+        }
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = fields(certificate)?.key_element.into();
+        crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn fields(certificate: &[u8]) -> Result<Fields<'_>, Error> {
+    Fields::of(certificate).ok_or_else(|| CertificateError::BadEncoding.into())
+}
+
+/// Whether one of the algorithms finds the signature right. `key` is the content of a `SubjectPublicKeyInfo`.
+fn verifies(
+    algorithms: impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm>,
+    key: &[u8],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    super::certificate::kind_and_bits(key).is_some_and(|(kind, key)| {
+        let mut fitting = algorithms.filter(|it| *it.public_key_alg_id() == *kind);
+        fitting.any(|it| it.verify_signature(key, message, signature).is_ok())
+    })
+}
