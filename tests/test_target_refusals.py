@@ -1,0 +1,136 @@
+"""Real stores as people run them: with limits, logins and certificates from `openssl`."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from own_machine import until
+from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
+
+from bench.launcher.preflight import local_ports
+
+pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
+SHORT = "--records 2000 --tasks 4 --batch-size 64 --secs 1 --warmup-secs 0"
+MEMCACHED = "memcached -l 127.0.0.1 -p {port} -u root"
+REDIS = "redis-server --bind 127.0.0.1 --port {port}"
+ETCD = (
+    "etcd --listen-client-urls http://127.0.0.1:{port} --advertise-client-urls http://127.0.0.1:{port} "
+    "--listen-peer-urls http://127.0.0.1:{peer}"
+)
+
+
+@contextmanager
+def store(command: str, directory: Path) -> Iterator[str]:
+    """Runs a store in a directory, and yields its address."""
+    port, peer = local_ports(2)
+    words = command.format(port=port, peer=peer).split()
+    if not shutil.which(words[0]):
+        pytest.skip(f"{words[0]} is not installed")
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with subprocess.Popen(words, cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        try:
+            until(listens, words[0])
+            yield f"127.0.0.1:{port}"
+        finally:
+            server.kill()
+
+
+def client(line: str, code: int | None = 0, stdin: str = "") -> str:
+    """All that the client prints. No test's password may be in it."""
+    command = [str(PROGRAMS / "batchkv-client"), *line.split()]
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    said = done.stdout + done.stderr
+    assert code in (None, done.returncode), said
+    assert "sesame" not in said
+    return said
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--target mongo://me:sesame@kv1",
+        "--target redis://:sesame%@kv1",
+        "--target redis://:sesame",
+        "--target redis://:open sesame@kv1",
+        "--target redis://kv1/0?password=sesame",
+        "--hosts redis://:sesame,a@kv1:1",
+        "--hosts me:sesame@kv1:1",
+        "--targt=redis://:sesame@kv1",
+        "redis://:a/sesame@kv1",
+        "--target redis://kv1 --target-options redis://:sesame@kv1",
+    ],
+)
+def test_a_usage_error_has_no_password(words: str) -> None:
+    client(f"--check {words}", code=2)
+
+
+@pytest.mark.parametrize("command", [MEMCACHED, REDIS])
+def test_joined_gets_pass_all_checks(command: str, tmp_path: Path) -> None:
+    with store(command, tmp_path) as address:
+        target = f"--target {command.split()[0].removesuffix('-server')}://{address} --target-options multi"
+        client(f"{SHORT} {target} --workload A --audit --check-linearizability 1 --output {tmp_path}/a")
+        client(f"{SHORT} {target} --mix read=0.5,update=0.3,insert=0.1,delete=0.1 --chooser latest")
+    assert json.loads((tmp_path / "a/summary.json").read_text())["flags"]["target-options"] == "multi"
+
+
+def test_memcached_has_a_login_and_keeps_a_record_after_an_oversized_put(tmp_path: Path) -> None:
+    (tmp_path / "users").write_text("me:sesame\n")
+    with store(f"{MEMCACHED} -Y users", tmp_path) as address:
+        assert "unauthenticated" in client(f"get k --target memcached://{address}", 1)
+        assert "authentication failure" in client(f"get k --target memcached://me:sesame2@{address}", 1)
+        target, longest = f"--target memcached://me:sesame@{address}", "v" * (2**20 - 60)
+        client(f"put k - {target}", stdin=longest)
+        assert "raise its -I" in client(f"put k - {target}", 1, longest + "v")
+        assert len(client(f"get k {target}")) == len(longest)
+
+
+@pytest.mark.parametrize(("flags", "reason"), [("--maxmemory 1", "OOM command"), ("--replicaof 127.0.0.1 0", "READONLY")])
+def test_redis_says_why_it_refuses(flags: str, reason: str, tmp_path: Path) -> None:
+    with store(f"{REDIS} --requirepass sesame {flags}", tmp_path) as address:
+        target = f"--target redis://:sesame@{address}"
+        assert f'refused: it answers "{reason}' in client(f"put k v {target}", 1)
+        assert reason in client(f"{SHORT} {target} --output {tmp_path}/run", 1)
+    assert not [file for file in (tmp_path / "run").iterdir() if b"sesame" in file.read_bytes()]
+
+
+def test_etcd_warns_and_says_why_it_refuses(tmp_path: Path) -> None:
+    with store(f"{ETCD} --quota-backend-bytes 104858", tmp_path) as address:
+        target = f"--target etcd://{address}"
+        until(lambda: "there is no key" in client(f"get k {target}", None), "etcd's leader")
+        assert "too many operations" in client(f"{SHORT} {target} --target-options txn-ops=200 --batch-size 200 --value-bytes 32", 1)
+        said = client(f"{SHORT} {target} --records 20000", 1)
+        assert "its quota is 0.1 MiB" in said
+        assert "database space exceeded" in said
+        assert "refused: " in client(f"put k v {target}", 1)
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
+@pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
+@pytest.mark.parametrize("certificate", ["ca", "signed"])
+def test_a_certificate_with_only_a_common_name(protocol: str, certificate: str, tmp_path: Path) -> None:
+    new = "req -newkey rsa:2048 -nodes -subj /CN=kv1"
+    for line in (
+        f"{new} -x509 -keyout ca.key -out ca.pem",
+        f"{new} -x509 -keyout other.key -out other.pem",
+        f"{new}/O=servers -keyout signed.key -out request",
+        "x509 -req -in request -CA ca.pem -CAkey ca.key -CAcreateserial -out signed.pem",
+    ):
+        subprocess.run(["openssl", *line.split()], cwd=tmp_path, capture_output=True, check=True)
+    files = f"--tls-cert-file {certificate}.pem --tls-key-file {certificate}.key --tls-protocols {protocol}"
+    with store(f"{REDIS} --port 0 --tls-port {{port}} --tls-auth-clients no {files}", tmp_path) as address:
+        put = f"put k v --target rediss://{address} --tls-ca {tmp_path}"
+        assert 'its common name is "kv1"' in client(f"{put}/ca.pem", 1)
+        assert "does not list kv2" in client(f"{put}/ca.pem --target-options tls-name=kv2", 1)
+        assert "not signed by the authority" in client(f"{put}/other.pem --target-options tls-name=kv1", 1)
+        client(f"{put}/ca.pem --target-options tls-name=kv1")
