@@ -143,7 +143,8 @@ pub(crate) struct HostsArgs {
     /// so on with TLS and --tls-ca. Of several HOST:PORT,... the client uses the first that answers, for example a sentinel
     #[arg(long, value_name = "URL", conflicts_with = "hosts")]
     pub(crate) target: Option<StoreAddress>,
-    /// Options of the store at --target: multi and wait=REPLICAS for redis, txn-ops=COUNT for etcd
+    /// Options of the store at --target: multi for redis and memcached, wait=REPLICAS for redis, txn-ops=COUNT for etcd,
+    /// tls-name=NAME for a certificate with another name than the host's, or only a common name
     #[arg(
         long,
         value_name = "OPTION,...",

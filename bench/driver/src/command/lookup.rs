@@ -46,7 +46,8 @@ pub(crate) async fn look_up(command: &KeyCommand) -> anyhow::Result<bool> {
     let mut options = Options::default();
     options.connect.credentials = batchkv_cli::credentials::credentials();
     let Hosts(mut hosts) = servers.hosts.clone();
-    if let Some(target) = target(servers)? {
+    let target = target(servers)?;
+    if let Some(target) = &target {
         target.check().await.with_context(|| target.to_string())?;
         let id = u128::from(random_run()).to_le_bytes();
         options.connect.client_id = Some(id);
@@ -54,7 +55,11 @@ pub(crate) async fn look_up(command: &KeyCommand) -> anyhow::Result<bool> {
         hosts = vec![target.serve(id).await?.to_string()];
     }
     let client = Client::connect(&hosts, options).await?;
-    show(command, key, &client.execute(batch).await)
+    let answers = client.execute(batch).await;
+    match target.and_then(|target| target.last_refusal()) {
+        Some(reason) => Err(anyhow!("refused: {reason}")),
+        None => show(command, key, &answers),
+    }
 }
 
 /// The command's operation, its key, and the servers to ask.

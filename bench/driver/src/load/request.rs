@@ -356,7 +356,10 @@ impl Request {
         self.ticket = None;
         let mut stats = self.worker.stats.borrow_mut();
         stats.example(|| match &answer {
-            Answer::Refused(reason) => format!("record {record}: {reason}"),
+            Answer::Refused(reason) => {
+                let reason = self.worker.store_refusal().unwrap_or(reason.to_string());
+                format!("record {record}: {reason}")
+            }
             other => format!("record {record}: {other:?}"),
         });
         drop(stats);

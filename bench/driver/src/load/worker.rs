@@ -14,6 +14,7 @@ use batchkv_protocol::{Answer, Ownership, Refusal};
 use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::cluster::Trouble;
 use batchkv_report::measurement::counts::Kinds;
+use batchkv_targets::Target;
 use batchkv_workload::random::Random;
 use batchkv_workload::{Inserts, KeyStyle, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer};
 use tokio::sync::mpsc::UnboundedSender;
@@ -46,6 +47,7 @@ const WATCH_STREAM: u64 = 0x7761_7463;
 pub(crate) struct Worker {
     pub(crate) spec: Spec,
     pub(crate) key_style: KeyStyle,
+    target: Option<Target>,
     /// Present where the servers are members of a cluster.
     pub(crate) cluster: Option<Rc<ClusterStats>>,
     /// Who owns which partition, as the connections learn it.
@@ -120,6 +122,7 @@ impl Worker {
         Self {
             spec: config.spec.clone(),
             key_style: config.spec.key_style(),
+            target: config.target.clone(),
             seed: config.seed,
             client: config.member.client,
             run,
@@ -401,9 +404,17 @@ impl Worker {
         }
     }
 
+    /// Another store's own reason for its latest refusal.
+    pub(crate) fn store_refusal(&self) -> Option<String> {
+        self.target.as_ref()?.last_refusal()
+    }
+
     /// A put of the load was refused.
     #[cold]
     pub(crate) fn load_refused(&self, server: usize, answer: &Answer<'_>) {
+        if let Some(reason) = self.store_refusal() {
+            return self.load_failed(&format!("the store refused one: {reason}"));
+        }
         let (reason, cure) = match answer {
             Answer::Refused(Refusal::OutOfMemory) => {
                 let records = grouped(self.spec.records());

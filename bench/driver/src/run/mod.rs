@@ -65,7 +65,9 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
     let config = Arc::new(config);
     if let Some(target) = &config.target {
         let checked = target.check().await;
-        checked.with_context(|| format!("{target} cannot be measured"))?;
+        for warning in checked.with_context(|| format!("{target} cannot be measured"))? {
+            say(format_args!("warning: {warning}"));
+        }
     }
     let metrics = bind_metrics(&config).await?;
     let mut run = Run::start(Arc::clone(&config), id, signals, barrier)?;

@@ -191,7 +191,7 @@ fn faults_of_a_store_are_found() {
         (Lie::DamagesValues, "checksum does not fit"),
         (Lie::LosesKeys, "gets found nothing"),
         (Lie::DropsOverwrites, "stale read of record"),
-        (Lie::RefusesPuts, "memory limit is reached"),
+        (Lie::RefusesPuts, "OOM command not allowed"),
         (Lie::Evicts, "of them during the run"),
         (Lie::Dies, "it was lost: connection to redis://"),
     ] {
