@@ -134,3 +134,13 @@ def test_a_certificate_with_only_a_common_name(protocol: str, certificate: str, 
         assert "does not list kv2" in client(f"{put}/ca.pem --target-options tls-name=kv2", 1)
         assert "not signed by the authority" in client(f"{put}/other.pem --target-options tls-name=kv1", 1)
         client(f"{put}/ca.pem --target-options tls-name=kv1")
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
+@pytest.mark.parametrize("options", ["tls-name=kv1", "tls-name=kv1,multi"])
+def test_memcached_answers_pipelines_of_several_tls_records(options: str, tmp_path: Path) -> None:
+    line = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=kv1 -keyout key -out pem"
+    subprocess.run(line.split(), cwd=tmp_path, capture_output=True, check=True)
+    with store(f"{MEMCACHED} -Z -o ssl_chain_cert=pem,ssl_key=key", tmp_path) as address:
+        target = f"--target memcacheds://{address} --tls-ca {tmp_path}/pem --target-options {options}"
+        client(f"{SHORT} {target} --records 20000 --batch-size 512 --workload A")

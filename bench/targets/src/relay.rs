@@ -80,7 +80,10 @@ impl<P: StoreProtocol> StoreConnection<P> {
         if waiting.is_empty() {
             return Ok(false);
         }
-        match Pin::new(&mut self.stream.socket).poll_write(context, waiting) {
+        let count = self
+            .protocol
+            .write_bytes(waiting.len(), self.commands.len());
+        match Pin::new(&mut self.stream.socket).poll_write(context, &waiting[..count]) {
             Poll::Pending => Ok(false),
             Poll::Ready(count) => {
                 self.sent += count?;

@@ -173,6 +173,11 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
         false
     }
 
+    /// How many of the `waiting` bytes of commands one write may have. `all` includes those that were written.
+    fn write_bytes(&self, waiting: usize, _all: usize) -> usize {
+        waiting
+    }
+
     /// Whether consecutive operations of a kind share a command, so that long runs of them pay.
     fn joins(&self) -> bool {
         false

@@ -24,6 +24,8 @@ const META_VERSION_MIN: [u64; 3] = [1, 6, 10];
 const ITEM_OVERHEAD_BYTES: usize = 48 + 1 + 2;
 /// Unless memcached runs with `-C`, an item has a version, too.
 const CAS_BYTES: usize = 8;
+/// Commands up to this length fit one TLS record, and memcached's read buffer of 16 KiB.
+const SINGLE_READ_BYTES: usize = 8 << 10;
 const LOGIN_CURE: &str = "give user and password as memcached://USER:PASSWORD@HOST:PORT";
 
 /// See the module.
@@ -32,6 +34,7 @@ pub(crate) struct Memcached {
     has_multi: bool,
     /// Whether the commands are `get`, `set` and `delete`.
     is_classic: bool,
+    has_tls: bool,
     threads: u32,
     /// The most that key and value have together, if the store tells it.
     record_bytes_max: Option<usize>,
@@ -73,6 +76,7 @@ impl StoreProtocol for Memcached {
     }
 
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+        self.has_tls = endpoint.has_tls;
         let mut probed = store.ask(b"mn\r\n", text_line).await?;
         // A login is a `set`, so a store that needs none would keep the password as a record.
         if probed == "CLIENT_ERROR unauthenticated" {
@@ -134,6 +138,11 @@ impl StoreProtocol for Memcached {
 
     fn threads(&self) -> u32 {
         self.threads
+    }
+
+    /// memcached 1.6.18 hangs if it has read only a part of the last TLS record. So the last byte gets a record of its own.
+    fn write_bytes(&self, waiting: usize, all: usize) -> usize {
+        waiting - usize::from(self.has_tls && all > SINGLE_READ_BYTES && waiting > 1)
     }
 
     fn joins(&self) -> bool {
