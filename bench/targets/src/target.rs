@@ -12,10 +12,14 @@ use crate::address::StoreAddress;
 use crate::listener::TargetState;
 use crate::store::Fault;
 
+/// The option that says which name the store's certificate has.
+const TLS_NAME: &str = "tls-name=";
+
 /// A store with its address and options. Clones share what is known of the store.
 #[derive(Clone)]
 pub struct Target {
     address: StoreAddress,
+    options: String,
     state: Arc<TargetState>,
 }
 
@@ -30,14 +34,24 @@ impl Target {
         options: &[String],
         credentials: Credentials,
     ) -> Result<Self, String> {
-        (address.kind.check_options)(options)?;
+        let (names, own): (Vec<String>, _) =
+            { options.iter().cloned() }.partition(|option| option.starts_with(TLS_NAME));
+        (address.kind.check_options)(&own)
+            .map_err(|allowed| format!("{allowed}; with TLS there is also {TLS_NAME}NAME"))?;
+        let name = names.last().map(|option| &option[TLS_NAME.len()..]);
+        if name.is_some_and(|name| name.is_empty() || !address.endpoint.has_tls) {
+            return Err(format!(
+                "{TLS_NAME}NAME needs a name, and an address with TLS, like rediss://"
+            ));
+        }
         let access = StoreAccess {
             endpoint: address.endpoint.clone(),
-            options: options.to_vec(),
-            credentials,
+            options: own,
+            credentials: credentials.for_other_store(name),
         };
         Ok(Self {
             address: address.clone(),
+            options: options.join(","),
             state: Arc::new(TargetState::new(access)),
         })
     }
@@ -45,14 +59,14 @@ impl Target {
     /// The options, with commas between.
     #[must_use]
     pub fn options(&self) -> String {
-        self.state.access.options.join(",")
+        self.options.clone()
     }
 
-    /// Connects to the store and logs in, to find faults early.
+    /// Connects to the store and logs in, to find faults early. Returns what a user should know before a run, as sentences.
     ///
     /// # Errors
     /// When there is no such store, or it does not let this program in.
-    pub async fn check(&self) -> Result<(), Fault> {
+    pub async fn check(&self) -> Result<Vec<String>, Fault> {
         (self.address.kind.check)(Arc::clone(&self.state)).await
     }
 
@@ -70,6 +84,12 @@ impl Target {
             client_id,
         ));
         Ok(address)
+    }
+
+    /// The store's own reason for its latest refusal, with the cure. The driver's answer has only batchkv's nearest reason.
+    #[must_use]
+    pub fn last_refusal(&self) -> Option<String> {
+        self.state.last_refusal.lock().clone()
     }
 
     /// What the store did since it was first asked that makes the figures wrong, as sentences.
