@@ -94,7 +94,7 @@ RESERVED_SERVER_FLAGS = (
     "--server-index", "--servers", "--stats-file", "--resources-file",
     "--cluster", "--bootstrap", "--join", "--replicas", "--peer-listen",
 )  # fmt: skip
-RESERVED_CLIENT_FLAGS = ("--hosts", "--client", "--barrier", "--output", "--strict")
+RESERVED_CLIENT_FLAGS = ("--hosts", "--target", "--client", "--barrier", "--output", "--strict")
 RESERVED_FLAGS = (*RESERVED_SERVER_FLAGS, *RESERVED_CLIENT_FLAGS, "--listen", "--port")
 
 

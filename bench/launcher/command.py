@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 
 from bench.launcher import kubernetes, launch, properties
@@ -30,7 +31,8 @@ def execute(argv: list[str]) -> int:
         run = kubernetes.run if config.kubernetes else launch.run
         return run(config, repeatable(argv, config))
     except LaunchError as error:
-        warn(str(error))
+        # A message may quote a URL with a password.
+        warn(re.sub(r"://.*@", "://***@", str(error)))
         return error.exit_code
     except KeyboardInterrupt:
         warn("interrupted; everything that was started has been stopped")

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from bench.launcher import preflight, tools
+from bench.launcher import preflight, properties, tools
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.nodes import parse_hosts_file
 from bench.launcher.plan import CLIENT_BINARY, flag_value
@@ -67,6 +67,9 @@ def main(argv: list[str]) -> int:
             raise UsageError(f"{name} is set by stores for each run: leave it out, or measure a store of your own with compare")
     if alone := [name for name in typed.stores if typed.event and STORES[name].members == 1]:
         raise UsageError(f"--event: {alone[0]} has a single member; take a replicated store")
+    # The client's host may lack YCSB's files.
+    files, pairs, others = properties.split(flags)
+    flags = [*properties.expand(files, pairs, Path), *others]
     hosts = parse_hosts_file(typed.hosts_file) if typed.hosts_file else []
     members = max((STORES[name].members for name in typed.stores), default=1 if 0 < len(hosts) <= 3 and not typed.event else 3)
     with prepared(measurement.programs(typed), members, hosts, typed.ssh_option) as machines:
