@@ -5,6 +5,7 @@
     tools       missing tools, the build, the virtual environment
     nodes       the machines: hosts file, CloudLab, this machine
     testbeds    the experiments that --testbed rehearses on this machine
+    properties  YCSB's property files as words for the clients
     placement   the owner of each partition: dealt by load, or as the data directories have it
     plan        pure: nodes, addresses and ports -> the command of each node
     scripts     pure: the bash scripts that run on nodes
@@ -23,6 +24,7 @@
     run_record  run.json: the outcome of the run, for programs to read
     signals     keeps signals out of the starts of threads and programs
     sudo_user   builds as the user who called sudo, and gives that user the results
+    passwords   pure: hides the passwords of URLs
     terminal    output for people
     launch      one run, from Config to exit code
     kubernetes  one run on the servers of deploy/kubernetes, which are the pods of stateful_set

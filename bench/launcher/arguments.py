@@ -347,4 +347,6 @@ def _refuse(flag: str, words: tuple[str, ...], reserved: tuple[str, ...]) -> Non
         long_form = "-" + word if word.startswith("-") and not word.startswith("--") else word
         if long_form.partition("=")[0] in reserved:
             where = f" in {flag}" if flag else ""
+            if long_form.partition("=")[0] == "--target":
+                raise UsageError(f"--target{where}: run-cluster.sh starts batchkv's servers; use batchkv-client or run-study.sh stores")
             raise UsageError(f"{word!r}{where} is set by run-cluster.sh itself: leave it out")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 
 from bench.launcher import kubernetes, launch, properties
 from bench.launcher.arguments import USAGE, Config, parse
 from bench.launcher.errors import LaunchError, reason
+from bench.launcher.passwords import hidden
 from bench.launcher.terminal import say, warn
 
 
@@ -31,8 +31,7 @@ def execute(argv: list[str]) -> int:
         run = kubernetes.run if config.kubernetes else launch.run
         return run(config, repeatable(argv, config))
     except LaunchError as error:
-        # A message may quote a URL with a password.
-        warn(re.sub(r"://.*@", "://***@", str(error)))
+        warn(hidden(str(error)))
         return error.exit_code
     except KeyboardInterrupt:
         warn("interrupted; everything that was started has been stopped")

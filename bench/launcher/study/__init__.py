@@ -8,7 +8,6 @@
     description pure: a run's summary -> its settings; compares them with its label and with other runs
     labels      pure: applies that to the runs of a study
     programs    the identity of the programs that ran
-    passwords   pure: hides the passwords of URLs
     outcome     the files of a run -> its verdict
     metrics     pure: a run's summary -> its figures
     intervals   pure: the figures of several runs -> a median and its interval

@@ -25,11 +25,11 @@ from statistics import median
 
 from bench.launcher import tools
 from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.passwords import hidden
 from bench.launcher.study import description, measurement, turns_page
 from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate
 from bench.launcher.study.description import Labelled, Mislabelled
 from bench.launcher.study.measurement import Summary
-from bench.launcher.study.passwords import hidden
 from bench.launcher.terminal import say
 
 # As many as a summary has.

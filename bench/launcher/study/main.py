@@ -12,6 +12,7 @@ from bench.launcher import isolation, launch, sudo_user, tools
 from bench.launcher.arguments import Config
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import LaunchError, UsageError, reason
+from bench.launcher.passwords import hidden
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.study import (
     arguments,
@@ -29,7 +30,6 @@ from bench.launcher.study import (
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.description import Mislabelled
 from bench.launcher.study.outcome import COUNTED, VERDICTS
-from bench.launcher.study.passwords import hidden
 from bench.launcher.study.plan import Definition
 from bench.launcher.study.progress import Progress, describe
 from bench.launcher.study.report import complain, report

@@ -14,9 +14,9 @@ from typing import Any, NoReturn
 
 from bench.launcher import results, tools
 from bench.launcher.errors import LaunchError
+from bench.launcher.passwords import hidden
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag_value
 from bench.launcher.study.outcome import complaint
-from bench.launcher.study.passwords import hidden
 from bench.launcher.study.programs import digests
 from bench.launcher.terminal import say
 

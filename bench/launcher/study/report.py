@@ -6,7 +6,7 @@ from pathlib import Path
 
 from bench.launcher import results, tools
 from bench.launcher.errors import LaunchError
-from bench.launcher.study.passwords import hidden
+from bench.launcher.passwords import hidden
 from bench.launcher.terminal import say, warn
 
 NAME = "run-study.sh"

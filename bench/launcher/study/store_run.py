@@ -11,11 +11,11 @@ from pathlib import Path
 from bench.launcher import results
 from bench.launcher.errors import LaunchError
 from bench.launcher.events import Event
+from bench.launcher.passwords import hidden
 from bench.launcher.plan import CLIENT_BINARY, flag_value
 from bench.launcher.study import measurement, servers
 from bench.launcher.study.faults import Faults
 from bench.launcher.study.measurement import Summary, WindowHook
-from bench.launcher.study.passwords import hidden
 from bench.launcher.study.store_catalog import Form, Store
 from bench.launcher.study.store_nodes import Machines
 from bench.launcher.study.store_tables import Run

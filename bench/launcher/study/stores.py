@@ -21,13 +21,13 @@ from statistics import median
 from bench.launcher import preflight, properties, tools
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.nodes import parse_hosts_file
+from bench.launcher.passwords import hidden
 from bench.launcher.plan import CLIENT_BINARY, flag_value
 from bench.launcher.run_record import write_whole
 from bench.launcher.study import measurement, servers, store_forms, store_tables, turns_page
 from bench.launcher.study.description import Labelled, Mislabelled, check_label, check_no_more, describe, label_of
 from bench.launcher.study.faults import parse_event
 from bench.launcher.study.measurement import Summary
-from bench.launcher.study.passwords import hidden
 from bench.launcher.study.report import report
 from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form
 from bench.launcher.study.store_nodes import Machines, prepared

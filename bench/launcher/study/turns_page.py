@@ -8,11 +8,11 @@ import tempfile
 import time
 from pathlib import Path
 
+from bench.launcher.passwords import hidden
 from bench.launcher.run_record import write_whole
 from bench.launcher.study.course import Table
 from bench.launcher.study.description import describe, differing
 from bench.launcher.study.measurement import Summary
-from bench.launcher.study.passwords import hidden
 from bench.launcher.study.report import report
 
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from bench.launcher.passwords import hidden
 from bench.launcher.study import arguments, compare, description, labels, measurement, presets, turns_page
 from bench.launcher.study.description import Labelled, Mislabelled
-from bench.launcher.study.passwords import hidden
 
 
 def run(words: str, chooser: str = "zipf", theta: str = "0.99", commit: str = "abc", **flags: str) -> Labelled:
