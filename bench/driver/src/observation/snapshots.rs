@@ -27,6 +27,8 @@ pub(crate) struct Snapshots {
     servers: Vec<ObservedServer>,
     looks: Vec<StatusSample>,
     probes: Probes,
+    /// After a lost connection the counters may be those of another server.
+    has_reconnected: bool,
     /// The operations that the first server has counted during the whole run.
     pub(crate) executed: Option<Kinds>,
 }
@@ -84,6 +86,7 @@ impl Snapshots {
             if let Some(asked) = line {
                 said = status::status(asked).await;
                 if said.is_none() {
+                    self.has_reconnected = true;
                     *line = status::open(host, self.client_id, &self.credentials)
                         .await
                         .map(Arc::new);
@@ -128,7 +131,7 @@ impl Snapshots {
     pub(crate) async fn look_at_totals(&mut self) {
         let line = self.servers.first().and_then(|it| it.line.as_ref());
         let first = self.looks.first().and_then(|it| it.servers.first());
-        if let (Some(line), Some(Some(first))) = (line, first) {
+        if let (Some(line), Some(Some(first)), false) = (line, first, self.has_reconnected) {
             let last = status::status(line).await;
             self.executed = last.and_then(|last| last.executed_since(first));
         }

@@ -177,7 +177,7 @@ fn unknown_outcomes_make_the_run_invalid() {
     let mut groups = 0;
     let world = FakeCluster::start(2, move |_, _, options| {
         groups += u32::from(options.sequence.is_some());
-        match groups > 300 && options.sequence.is_some() {
+        match groups > 100 && options.sequence.is_some() {
             true => Act::Unsettle,
             false => Act::Serve,
         }

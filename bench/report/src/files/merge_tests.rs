@@ -539,6 +539,16 @@ fn files_of_another_run_or_client_are_named() {
 }
 
 #[test]
+fn files_without_run_ids_are_not_compared() {
+    let run = Run::new("no-ids");
+    run.write_server_of("", 0, "5700,5700,300,0,0");
+    run.write_server_of("", 1, "0,0,0,0,0");
+    let checked = run.merge().summary.checked;
+    let line = checked.iter().find(|it| it.rule == "files-do-not-fit");
+    assert_eq!(line.unwrap().outcome, CheckOutcome::NotAsked);
+}
+
+#[test]
 fn broken_samples_are_named() {
     let run = Run::new("samples");
     fs::write(run.client(1).join(RESOURCES_FILE), "nonsense\n").unwrap();
