@@ -541,8 +541,10 @@ fn files_of_another_run_or_client_are_named() {
 #[test]
 fn files_without_run_ids_are_not_compared() {
     let run = Run::new("no-ids");
-    run.write_server_of("", 0, "5700,5700,300,0,0");
-    run.write_server_of("", 1, "0,0,0,0,0");
+    let text = "unix_time,gets,hits,puts,deletes,refused\n5,0,0,0,0,0\n";
+    for file in ["server-node0.csv", "server-node1.csv"] {
+        fs::write(run.0.join(file), text).unwrap();
+    }
     let checked = run.merge().summary.checked;
     let line = checked.iter().find(|it| it.rule == "files-do-not-fit");
     assert_eq!(line.unwrap().outcome, CheckOutcome::NotAsked);
