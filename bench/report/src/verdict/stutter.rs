@@ -54,7 +54,7 @@ fn is_loaded(facts: &Facts, delays: &Delays) -> bool {
     };
     let late_share = delays.late as f64 / delays.probes as f64;
     let is_busy = |busy| late_share <= factor * busy + LATE_MAX;
-    latency_secs > LATE_SECS && delays.busy.is_none_or(is_busy)
+    factor * latency_secs > LATE_SECS && delays.busy.is_none_or(is_busy)
 }
 
 fn is_stuttering(delays: &Delays) -> bool {
@@ -132,6 +132,8 @@ mod tests {
             (Some(0.2), 1e6, false, 1),
             (Some(0.2), 1e6, true, 0),
             (Some(0.6), 1e6, false, 0),
+            (Some(0.9), 12e3, true, 0),
+            (Some(0.9), 12e3, false, 1),
             (None, 1e3, true, 1),
             (None, 1e6, true, 0),
         ] {
