@@ -48,7 +48,7 @@ mod old_names;
 mod routing;
 mod wire;
 
-pub use api::{answers, batch, client, operation_error};
+pub use api::{answers, batch, client, key_pages, operation_error};
 pub use net::{connect, connection, connection_pool, dial, io_task, system_limits};
 pub use routing::{grouping, host_checks, routing_table};
 pub use wire::{operation_kind, pipelined_request, session};
@@ -57,14 +57,19 @@ pub use api::answers::{Answers, Outcome};
 pub use api::batch::{Batch, BatchError};
 pub use api::client::{Client, Options};
 pub use api::client_builder::ClientBuilder;
+pub use api::key_pages::KeyPage;
 pub use api::operation_error::{OperationError, ServerFailures};
 pub use api::single_operations::VersionedValue;
+pub use api::updates::UpdateOutcome;
 pub use cluster::{Reads, Retries};
 pub use error::{ConnectError, ConnectionError};
 
 /// The type of returned values.
 pub use bytes::Bytes;
 
+pub use batchkv_protocol::record::{
+    Change, Expiry, Returns, Update, UpdateAnswer, UpdateStatus, When,
+};
 pub use batchkv_protocol::{Ack, Refusal};
 pub use batchkv_security::{CredentialFiles, Credentials, FileError};
 

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
+use crate::executor::sweeper::Sweeper;
 use crate::executor::{Executor, ImmediateExecutor};
 use crate::handle::{Handle, Observer};
 use crate::native::session::ServerIdentity;
@@ -106,6 +107,7 @@ pub async fn serve_with<X: Executor>(
 ) -> io::Result<Snapshot> {
     let map = Arc::new(SharedMap::new(&config.map, config.addresses.clone()));
     let executor = Arc::new(executor(map.clone()));
+    let _sweeper = Sweeper::start(executor.clone(), config.map.partitioning().partitions())?;
     let stats = Arc::new(Stats::new(config.threads));
     let budget = Arc::new(Budget::new(config.buffer_bytes_max));
     let observer = Observer {

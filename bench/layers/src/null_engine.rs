@@ -26,6 +26,7 @@ impl Engine for NullEngine {
                 Operation::Delete { .. } => {
                     (Answer::Deleted { existed: false }, &mut counters.deletes)
                 }
+                _ => unreachable!("only plain operations are sent"),
             };
             if !answers.answer(placed.position, answer) {
                 return applied;

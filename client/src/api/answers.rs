@@ -6,6 +6,7 @@ use crate::api::value_buffer::ValueBuffer;
 use crate::error::ConnectionError;
 use crate::wire::operation_kind::OperationKind;
 use batchkv_protocol::partition_map::Ownership;
+use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, Records, Refusal};
 use std::fmt;
 use std::hint::black_box;
@@ -33,7 +34,7 @@ pub enum Outcome<'a> {
     Value(&'a [u8]),
     /// The get found no record.
     Missing,
-    /// A [get with its version](crate::Batch::get_with_version) returned this record.
+    /// A [get with its version](crate::Batch::get_with_version) returned this record, or an update this value.
     Versioned {
         /// The value.
         value: &'a [u8],
@@ -42,7 +43,7 @@ pub enum Outcome<'a> {
     },
     /// The put took effect.
     Stored,
-    /// The [conditional put](crate::Batch::put_if) took effect.
+    /// The [conditional put](crate::Batch::put_if) took effect, or an update that returns no value.
     StoredAs {
         /// The record's new version.
         version: u64,
@@ -64,6 +65,19 @@ pub enum Outcome<'a> {
     /// The operation was not sent, because there was no connection, or an earlier request of the batch has an unknown outcome.
     /// It was certainly not applied.
     NotSent,
+}
+
+impl<'a> From<UpdateAnswer<'a>> for Outcome<'a> {
+    fn from(answer: UpdateAnswer<'a>) -> Self {
+        let (version, existed) = (answer.meta.version, answer.existed);
+        match (answer.status, answer.value) {
+            (UpdateStatus::Unmet, _) => Self::Refused(Refusal::VersionMismatch { found: version }),
+            (UpdateStatus::Deleted, _) => Self::Deleted { existed },
+            (_, Some(value)) => Self::Versioned { value, version },
+            (UpdateStatus::Unchanged, None) if !existed => Self::Missing,
+            (_, None) => Self::StoredAs { version },
+        }
+    }
 }
 
 impl fmt::Debug for Outcome<'_> {
@@ -178,6 +192,10 @@ enum OwnedOutcome {
         at: usize,
         bytes: u32,
     },
+    Updated {
+        at: usize,
+        bytes: u32,
+    },
     /// The place of the reason in `refusals`.
     Refused(u32),
     WrongOwner {
@@ -238,6 +256,20 @@ impl Answers {
     pub fn get(&self, index: usize) -> Option<Outcome<'_>> {
         let slot = self.slots.get(index)?;
         Some(self.replies[slot.reply as usize].outcome(slot.index as usize))
+    }
+
+    /// The whole answer to the [update](Batch::update) at `index`, even if its condition does not hold. `None` if it has no
+    /// answer; [`get`](Self::get) then says why.
+    #[must_use]
+    pub fn update(&self, index: usize) -> Option<UpdateAnswer<'_>> {
+        let slot = self.slots.get(index)?;
+        let reply = &self.replies[slot.reply as usize];
+        match *reply.kept.get(slot.index as usize)? {
+            OwnedOutcome::Updated { at, bytes } => {
+                UpdateAnswer::decode(reply.value(at, bytes)).ok()
+            }
+            _ => None,
+        }
     }
 
     /// The operations that reached a server which does not own their partition, each with the owner that the server named.
@@ -342,7 +374,7 @@ impl RequestOutcomes {
     #[inline]
     pub(crate) fn take(&mut self, index: usize, answer: Answer<'_>) {
         let kept = match answer {
-            Answer::Value(value) => return self.take_value(index, value),
+            Answer::Value(value) | Answer::Keys(value) => return self.take_value(index, value),
             Answer::Missing => OwnedOutcome::Missing,
             Answer::Stored => OwnedOutcome::Stored,
             Answer::StoredAs { version } => OwnedOutcome::StoredAs(version),
@@ -352,6 +384,11 @@ impl RequestOutcomes {
                 self.values.extend_from_slice(records);
                 let bytes = records.len() as u32;
                 OwnedOutcome::Records { at, bytes }
+            }
+            Answer::Updated(answer) => {
+                let (at, bytes) = (self.values.len(), answer.len() as u32);
+                self.values.extend_from_slice(answer);
+                OwnedOutcome::Updated { at, bytes }
             }
             Answer::Refused(reason) => {
                 if self.refusals.last() != Some(&reason) {
@@ -411,6 +448,11 @@ impl RequestOutcomes {
         if self.values.is_empty() {
             self.values = ValueBuffer::with_capacity(value_bytes * (self.operations - index));
         }
+    }
+
+    /// Marks an update whose answer the cluster has forgotten. It may have taken effect.
+    pub(crate) fn forget(&mut self, index: usize) {
+        self.kept_from(index)[0] = OwnedOutcome::Unknown;
     }
 
     /// Stores a value with its version, which is 8 bytes as received.
@@ -481,6 +523,9 @@ impl RequestOutcomes {
                 let records = Records::parse(self.value(at, bytes));
                 Outcome::Records(records.expect("records were kept there"))
             }
+            OwnedOutcome::Updated { at, bytes } => UpdateAnswer::decode(self.value(at, bytes))
+                .expect("an answer was kept there")
+                .into(),
             OwnedOutcome::Refused(reason) => Outcome::Refused(self.refusals[reason as usize]),
             OwnedOutcome::WrongOwner { owner, epoch } => {
                 Outcome::WrongOwner(Ownership { owner, epoch })

@@ -4,10 +4,11 @@ use crate::api::readable_bytes::ReadableBytes;
 use crate::wire::operation_kind::OperationKind;
 use batchkv_protocol::group_options::{ANY_VERSION, RESTORED, VERSION_BYTES};
 use batchkv_protocol::limits::{KEY_BYTES_MAX, SCAN_RECORDS_MAX, VALUE_BYTES_MAX};
+use batchkv_protocol::record::{Change, Expiry, Update, When};
 use batchkv_protocol::{Key, Operation};
 use std::fmt;
 
-/// Gets, puts, deletes and scans, in any order. The batch copies keys and values.
+/// Gets, puts, deletes, updates and scans, in any order. The batch copies keys and values.
 ///
 /// A batch is not atomic: a part of it may take effect. Its operations on the same key apply in the order of the batch.
 ///
@@ -36,6 +37,7 @@ struct BatchContents {
     has_writes: bool,
     has_scans: bool,
     has_versions: bool,
+    has_updates: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -123,7 +125,7 @@ impl Batch {
         self.push(OperationKind::Get, key, &[])
     }
 
-    /// Adds a get of `key` that also returns the record's version. Only clusters have versions.
+    /// Adds a get of `key` that also returns the record's version.
     ///
     /// ```no_run
     /// # async fn example(client: &batchkv_client::Client) -> Result<(), batchkv_client::BatchError> {
@@ -152,7 +154,7 @@ impl Batch {
     /// - 0: there must be no record.
     /// - [`ANY_VERSION`](batchkv_protocol::group_options::ANY_VERSION): the put is unconditional.
     ///
-    /// The answer has the record's new version. Only clusters have versions.
+    /// The answer has the record's new version.
     ///
     /// # Errors
     /// As [`put`](Self::put).
@@ -218,6 +220,56 @@ impl Batch {
         self.push(OperationKind::Delete, key, &[])
     }
 
+    /// Adds an update of `key`. [`Answers::update`](crate::Answers::update) has its whole answer.
+    ///
+    /// ```
+    /// use batchkv_client::{Batch, Expiry, Update};
+    ///
+    /// # fn main() -> Result<(), batchkv_client::BatchError> {
+    /// let mut batch = Batch::new();
+    /// batch.update(b"visits", Update::increment(1))?;
+    /// batch.update(b"session", Update::put(b"alice").expiry(Expiry::In(30_000)))?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`put`](Self::put).
+    pub fn update(&mut self, key: &[u8], update: Update<'_>) -> Result<&mut Self, BatchError> {
+        if let Some(bytes) = update
+            .added_bytes()
+            .filter(|bytes| *bytes > VALUE_BYTES_MAX)
+        {
+            return Err(BatchError::Value { bytes });
+        }
+        self.push(OperationKind::Update, key, &[])?;
+        let start = self.bytes.len();
+        update.encode(&mut self.bytes);
+        if let Some(entry) = self.entries.last_mut() {
+            entry.value_bytes = (self.bytes.len() - start) as u32;
+        }
+        self.contents.has_writes |= update.is_write();
+        Ok(self)
+    }
+
+    /// The same batch for a server outside a cluster, which has no groups with versions.
+    pub(crate) fn versions_as_updates(self) -> Self {
+        if !self.has_versions() {
+            return self;
+        }
+        let mut batch = self.empty_of_same_size();
+        for index in 0..self.len() {
+            let (operation, key) = (self.operation(index), self.key(index));
+            let added = match self.scan_records(index) {
+                Some(records) => batch.scan(&key, records),
+                None if self.has_version(index) => batch.update(&key, versioned_update(operation)),
+                None => batch.add(&operation),
+            };
+            added.expect("a batch has accepted the operation");
+        }
+        batch
+    }
+
     /// Adds a scan: it returns up to `records` records with keys from `start` on, in the order of the keys' bytes. `records` is
     /// from 1 to [`SCAN_RECORDS_MAX`]; a scan also ends after about 1 MiB.
     ///
@@ -262,6 +314,14 @@ impl Batch {
             Operation::Get { key } => self.get(key),
             Operation::Put { key, value } => self.put(key, value),
             Operation::Delete { key } => self.delete(key),
+            Operation::Update { key, update } => {
+                let bytes = update.len();
+                self.update(
+                    key,
+                    Update::decode(update).map_err(|_| BatchError::Value { bytes })?,
+                )
+            }
+            Operation::List { key, listing } => self.push(OperationKind::List, key, listing),
         }
     }
 
@@ -294,6 +354,7 @@ impl Batch {
             OperationKind::Get => {}
             OperationKind::Put | OperationKind::Delete => self.contents.has_writes = true,
             OperationKind::Scan => self.contents.has_scans = true,
+            OperationKind::Update | OperationKind::List => self.contents.has_updates = true,
         }
         Ok(self)
     }
@@ -335,14 +396,22 @@ impl Batch {
     #[must_use]
     pub fn operation(&self, index: usize) -> Operation<'_> {
         let (entry, key) = (&self.entries[index], self.key(index));
-        let value_at = entry.at + key.len();
+        let value = || &self.bytes[entry.at + key.len()..][..entry.value_bytes as usize];
         match entry.kind {
             OperationKind::Get | OperationKind::Scan => Operation::Get { key },
             OperationKind::Put => Operation::Put {
                 key,
-                value: &self.bytes[value_at..value_at + entry.value_bytes as usize],
+                value: value(),
             },
             OperationKind::Delete => Operation::Delete { key },
+            OperationKind::Update => Operation::Update {
+                key,
+                update: value(),
+            },
+            OperationKind::List => Operation::List {
+                key,
+                listing: value(),
+            },
         }
     }
 
@@ -360,9 +429,14 @@ impl Batch {
         (entry.kind == OperationKind::Scan).then_some(entry.value_bytes)
     }
 
-    /// Whether any operation is a put or a delete.
+    /// Whether any operation is a write.
     pub(crate) fn has_writes(&self) -> bool {
         self.contents.has_writes
+    }
+
+    /// Whether any operation is an update or a listing.
+    pub(crate) fn has_updates(&self) -> bool {
+        self.contents.has_updates
     }
 
     /// Whether any operation is a scan.
@@ -385,6 +459,25 @@ impl Batch {
     #[inline]
     pub(crate) fn kind(&self, index: usize) -> OperationKind {
         self.entries[index].kind
+    }
+}
+
+/// The update that equals a get or a put with a version.
+fn versioned_update(operation: Operation<'_>) -> Update<'_> {
+    let Operation::Put { value, .. } = operation else {
+        return Update::get();
+    };
+    let (value, version) = value
+        .split_last_chunk()
+        .expect("a version follows the value");
+    match u64::from_le_bytes(*version) {
+        ANY_VERSION => Update::put(value),
+        version @ ..RESTORED => Update::put(value).when(When::Version(version)),
+        restored => Update::new(Change::Restore {
+            value,
+            version: restored - RESTORED,
+        })
+        .expiry(Expiry::Never),
     }
 }
 
@@ -416,6 +509,8 @@ impl fmt::Debug for DebugOperation<'_> {
             (None, Operation::Get { .. }) => f.debug_tuple("Get"),
             (None, Operation::Put { .. }) => f.debug_tuple("Put"),
             (None, Operation::Delete { .. }) => f.debug_tuple("Delete"),
+            (None, Operation::Update { .. }) => f.debug_tuple("Update"),
+            (None, Operation::List { .. }) => f.debug_tuple("List"),
         };
         tuple.field(&ReadableBytes(operation.key().bytes()));
         if let Some(records) = batch.scan_records(index) {
@@ -425,6 +520,11 @@ impl fmt::Debug for DebugOperation<'_> {
             let version_bytes = usize::from(batch.has_version(index)) * VERSION_BYTES;
             let (value, _version) = value.split_at(value.len() - version_bytes);
             tuple.field(&ReadableBytes(value));
+        }
+        if let Operation::Update { update, .. } = operation
+            && let Ok(update) = Update::decode(update)
+        {
+            tuple.field(&update);
         }
         tuple.finish()
     }

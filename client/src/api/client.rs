@@ -145,8 +145,7 @@ impl Client {
     ///
     /// Dropping the future does not cancel the batch: requests that were submitted are executed.
     ///
-    /// Only a cluster has versions, and only a server outside a cluster has scans. A batch that needs the missing feature is
-    /// refused as a whole and not sent.
+    /// A cluster has no scans: a batch with one is refused as a whole and not sent.
     ///
     /// ```no_run
     /// # async fn example(client: &batchkv_client::Client) -> Result<(), batchkv_client::BatchError> {
@@ -198,13 +197,10 @@ impl ClientShared {
     /// See [`Client::execute`].
     pub(crate) async fn execute(&self, batch: Batch) -> Answers {
         match &self.path {
-            SendPath::AtMostOnce(_) if batch.has_versions() => {
-                Answers::refused(&batch, Refusal::NoCluster)
-            }
             SendPath::ExactlyOnce(_) if batch.has_scans() => {
                 Answers::refused(&batch, Refusal::NoScans)
             }
-            SendPath::AtMostOnce(path) => path.execute(batch).await,
+            SendPath::AtMostOnce(path) => path.execute(batch.versions_as_updates()).await,
             SendPath::ExactlyOnce(path) => path.execute(batch).await,
         }
     }

@@ -12,9 +12,14 @@ pub(crate) enum Kind {
     /// A put or a delete.
     Put,
     PutIf,
+    /// Updates that need the role `read`, the role `write`, or both.
+    ReadingUpdate,
+    WritingUpdate,
+    Update,
 }
 
-const KINDS: usize = 4;
+/// Rounded up to a power of two.
+const KINDS: usize = 8;
 
 /// The queues of a client: one for each kind and each destination.
 #[derive(Debug)]

@@ -84,7 +84,7 @@ impl Client {
         })
     }
 
-    /// The value and the version of `key`, or `None` if there is no record. Only clusters have versions.
+    /// The value and the version of `key`, or `None` if there is no record.
     ///
     /// # Errors
     /// See [`OperationError`].
@@ -129,7 +129,7 @@ impl Client {
     }
 
     /// Stores `value` under `key` if the record has this `version`, or if `version` is 0 and there is no record. Returns the
-    /// record's new version. Only clusters have versions.
+    /// record's new version.
     ///
     /// ```no_run
     /// # async fn example(client: &batchkv_client::Client) -> Result<(), batchkv_client::OperationError> {
@@ -189,14 +189,24 @@ impl Client {
         value: &[u8],
         push: impl FnOnce(&mut Batch, &[u8], &[u8]) -> Result<(), BatchError>,
     ) -> Result<OperationFuture, OperationError> {
+        self.ask_sized(kind, key, value.len(), |batch| push(batch, key, value))
+    }
+
+    pub(super) fn ask_sized(
+        &self,
+        kind: Kind,
+        key: &[u8],
+        value_bytes: usize,
+        push: impl FnOnce(&mut Batch) -> Result<(), BatchError>,
+    ) -> Result<OperationFuture, OperationError> {
         let client = &self.shared;
-        if key.len() + value.len() > SHARED_BYTES_MAX {
+        if key.len() + value_bytes > SHARED_BYTES_MAX {
             let mut batch = Batch::new();
-            push(&mut batch, key, value)?;
+            push(&mut batch)?;
             return Ok(OperationFuture::alone(client, batch, None));
         }
         let queue = client.queues.queue(client.routes(), key, kind);
-        Ok(match queue.admit(|batch| push(batch, key, value))? {
+        Ok(match queue.admit(push)? {
             Admission::Alone(batch, lone) => OperationFuture::alone(client, batch, Some(lone)),
             Admission::Queued(pending, sender) => {
                 if let Some(sender) = sender {
@@ -208,7 +218,7 @@ impl Client {
     }
 
     /// Reads the outcome of an operation that is over. `read` returns `None` for an error.
-    fn read<T>(
+    pub(super) fn read<T>(
         &self,
         operation: &OperationFuture,
         kind: Kind,
@@ -227,7 +237,7 @@ impl Client {
     }
 
     #[cold]
-    fn error(
+    pub(super) fn error(
         &self,
         outcome: Option<Outcome<'_>>,
         cause: Option<&Arc<ConnectionError>>,
@@ -248,7 +258,8 @@ impl Client {
             }
             (Some(Outcome::Refused(reason)), _) => OperationError::Refused(reason),
             (Some(Outcome::WrongOwner(known)), _) => OperationError::WrongOwner(known),
-            (Some(Outcome::NotSent), _) | (_, Kind::Get | Kind::GetWithVersion) => {
+            (Some(Outcome::NotSent), _)
+            | (_, Kind::Get | Kind::GetWithVersion | Kind::ReadingUpdate) => {
                 OperationError::Unavailable(failures())
             }
             _ => OperationError::Unknown(failures()),
@@ -257,7 +268,7 @@ impl Client {
 }
 
 /// An operation under way. It is small, because many tasks may hold one. The future completes when the operation is over.
-enum OperationFuture {
+pub(super) enum OperationFuture {
     /// In a batch of its own.
     Alone(Pin<Box<dyn Future<Output = Answers> + Send>>),
     /// Its batch is over.
@@ -277,7 +288,7 @@ impl OperationFuture {
     }
 
     /// The answers to the operation's batch, if there are any, and its index there. Call it when the operation is over.
-    fn answers(&self) -> (Option<&Answers>, usize) {
+    pub(super) fn answers(&self) -> (Option<&Answers>, usize) {
         match self {
             Self::Alone(_) => (None, 0),
             Self::Over(answers) => (Some(answers), 0),

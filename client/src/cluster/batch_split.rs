@@ -7,6 +7,7 @@
 use crate::api::answers::AnswerSlot;
 use crate::api::batch::Batch;
 use crate::wire::operation_kind::OperationKind;
+use batchkv_protocol::record::Update;
 use batchkv_protocol::request::{EncodedOperations, GROUP_BYTES_MAX};
 use batchkv_protocol::{Operation, Partitioning, RequestCursor, key_placement};
 
@@ -23,16 +24,32 @@ pub(super) struct GroupKind {
     only_writes: bool,
     /// Whether all operations ask for versions; if not, none does.
     pub(super) versions: bool,
+    /// Old servers refuse these, so plain parts keep apart from them.
+    pub(super) has_updates: bool,
+    pub(super) has_listings: bool,
+}
+
+impl GroupKind {
+    /// The kind of an empty part.
+    fn new(partition: u32, versions: bool) -> Self {
+        Self {
+            only_reads: true,
+            partition,
+            only_writes: true,
+            versions,
+            has_updates: false,
+            has_listings: false,
+        }
+    }
 }
 
 /// One part of a batch. It fits a group, unless it is a single operation.
 #[derive(Debug)]
 pub(super) struct PartitionBatch {
-    pub(super) partition: u32,
-    pub(super) versions: bool,
+    group_kind: GroupKind,
     pub(super) operations: EncodedOperations,
     /// The operations that are no gets, each with its index in the part.
-    writes: Vec<(u16, OperationKind)>,
+    others: Vec<(u16, OperationKind)>,
     /// The part before this one in its lane, and the one after it.
     pub(super) previous: Option<usize>,
     pub(super) next: Option<usize>,
@@ -83,7 +100,7 @@ fn push(
 ) -> u32 {
     let (operation, versions) = (batch.operation(index), batch.has_version(index));
     let has_room = |part: &PartitionBatch| {
-        part.versions == versions && fits(part.operations.bytes() + operation.bytes())
+        part.group_kind.versions == versions && fits(part.operations.bytes() + operation.bytes())
     };
     if !parts.get(last).is_some_and(has_room) {
         let previous = (last < parts.len()).then_some(last);
@@ -92,10 +109,9 @@ fn push(
             parts[previous].next = Some(last);
         }
         parts.push(PartitionBatch {
-            partition,
-            versions,
+            group_kind: GroupKind::new(partition, versions),
             operations: EncodedOperations::with_capacity(previous.map_or(room, |_| 0)),
-            writes: Vec::new(),
+            others: Vec::new(),
             previous,
             next: None,
         });
@@ -114,31 +130,53 @@ impl PartitionBatch {
     #[inline]
     fn push(&mut self, operation: Operation<'_>, kind: OperationKind) {
         if kind != OperationKind::Get {
-            self.writes.push((self.operations.count() as u16, kind));
+            self.others.push((self.operations.count() as u16, kind));
+            self.group_kind.only_reads &= !operation.is_write();
+            self.group_kind.has_updates |= kind == OperationKind::Update;
+            self.group_kind.has_listings |= kind == OperationKind::List;
         }
         self.operations.push(operation);
     }
 
+    fn decoded(&self) -> impl Iterator<Item = Operation<'_>> {
+        let bytes = self.operations.as_bytes();
+        let mut cursor = RequestCursor::of_group(self.operations.count() as u16, bytes.len());
+        std::iter::from_fn(move || {
+            let next = cursor.next_operation(bytes);
+            next.expect("the client has encoded these operations")
+        })
+    }
+
+    /// Whether each operation is a write of this kind. An update counts as a put if it stores a value.
+    pub(super) fn are_writes(&self, kind: OperationKind) -> impl Iterator<Item = bool> {
+        self.decoded().map(move |operation| {
+            let is_put = match operation {
+                Operation::Update { update, .. } => {
+                    Update::decode(update).is_ok_and(|it| it.added_bytes().is_some())
+                }
+                other => matches!(other, Operation::Put { .. }),
+            };
+            operation.is_write() && is_put == (kind == OperationKind::Put)
+        })
+    }
+
     /// Whether the part has a write of this kind.
     pub(super) fn has_write(&self, kind: OperationKind) -> bool {
-        self.writes.iter().any(|(_, write)| *write == kind)
+        self.are_writes(kind).any(|is_write| is_write)
     }
 
     /// The part without its writes of this kind.
     pub(super) fn without(&self, removed: OperationKind) -> Self {
         let mut rest = Self {
+            group_kind: GroupKind::new(self.group_kind.partition, self.group_kind.versions),
             operations: EncodedOperations::default(),
-            writes: Vec::new(),
+            others: Vec::new(),
             ..*self
         };
-        let bytes = self.operations.as_bytes();
-        let mut cursor = RequestCursor::of_group(self.operations.count() as u16, bytes.len());
-        let operations = std::iter::from_fn(|| {
-            let next = cursor.next_operation(bytes);
-            next.expect("the client has encoded these operations")
-        });
-        for (index, operation) in operations.enumerate() {
-            if self.kind(index) != removed {
+        for (index, (operation, is_removed)) in
+            self.decoded().zip(self.are_writes(removed)).enumerate()
+        {
+            if !is_removed {
                 rest.push(operation, self.kind(index));
             }
         }
@@ -147,31 +185,29 @@ impl PartitionBatch {
 
     pub(super) fn group_kind(&self) -> GroupKind {
         GroupKind {
-            only_reads: self.writes.is_empty(),
-            partition: self.partition,
-            only_writes: self.writes.len() == self.operations.count(),
-            versions: self.versions,
+            only_writes: self.others.len() == self.operations.count(),
+            ..self.group_kind
         }
     }
 
     /// The kind of operation `index`.
     #[inline]
     pub(super) fn kind(&self, index: usize) -> OperationKind {
-        let write = self.next_write(index).filter(|(at, _)| *at == index);
+        let write = self.next_other(index).filter(|(at, _)| *at == index);
         write.map_or(OperationKind::Get, |(_, kind)| kind)
     }
 
     /// How many gets follow each other from operation `index` on.
     #[inline]
     pub(super) fn gets_from(&self, index: usize) -> usize {
-        let write = self.next_write(index);
+        let write = self.next_other(index);
         write.map_or(self.operations.count(), |(at, _)| at) - index
     }
 
     #[inline]
-    fn next_write(&self, index: usize) -> Option<(usize, OperationKind)> {
+    fn next_other(&self, index: usize) -> Option<(usize, OperationKind)> {
         let before = |(at, _): &(u16, _)| usize::from(*at) < index;
-        let (at, kind) = self.writes.get(self.writes.partition_point(before))?;
+        let (at, kind) = self.others.get(self.others.partition_point(before))?;
         Some((usize::from(*at), *kind))
     }
 }
@@ -238,7 +274,7 @@ mod tests {
         let mut expected = EncodedOperations::default();
         for (at, &index) in indices.iter().enumerate() {
             expected.push(batch.operation(index));
-            assert_eq!(batch.has_version(index), part.versions);
+            assert_eq!(batch.has_version(index), part.group_kind.versions);
             assert_eq!(batch.kind(index), part.kind(at));
             let is_get = |index: &&usize| batch.kind(**index) == OperationKind::Get;
             let gets = indices[at..].iter().take_while(is_get);
@@ -277,7 +313,7 @@ mod tests {
             let (parts, slots) = split(&batch, partitioning);
             for (at, (part, indices)) in parts.iter().zip(indices(&parts, &slots)).enumerate() {
                 check_part(&batch, part, &indices);
-                prop_assert!(indices.iter().all(|&index| partitioning.of(batch.key(index)) == part.partition));
+                prop_assert!(indices.iter().all(|&index| partitioning.of(batch.key(index)) == part.group_kind.partition));
                 prop_assert!(part.next.is_none_or(|next| parts[next].previous == Some(at)));
             }
             let lanes = lanes(&parts, &slots);

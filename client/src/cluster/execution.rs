@@ -108,7 +108,7 @@ impl Execution {
             let may_be_sent = part.previous.is_none_or(|previous| has_ended[previous]);
             let sent = if may_be_sent { operations } else { 0 };
             let mut outcomes = RequestOutcomes::with_operations(operations);
-            outcomes.lose(sent, no_answer(part.partition));
+            outcomes.lose(sent, no_answer(part.group_kind().partition));
             outcomes
         };
         let replies = ended.into_iter().zip(&self.parts);
@@ -146,12 +146,12 @@ impl DuePart {
     pub(super) fn end(mut self, mut outcomes: RequestOutcomes) -> Option<Self> {
         if let Some(remainder) = self.remainder.take() {
             let whole = self.part();
-            let kinds = (0..whole.operations.count()).map(|index| whole.kind(index));
             let keeps_deletes = remainder.has_write(OperationKind::Delete);
-            let are_refused = kinds.map(|kind| match kind {
-                OperationKind::Delete => !keeps_deletes,
-                kind => kind == OperationKind::Put,
-            });
+            let writes = whole
+                .are_writes(OperationKind::Put)
+                .zip(whole.are_writes(OperationKind::Delete));
+            let are_refused =
+                writes.map(|(is_put, is_delete)| is_put || is_delete && !keeps_deletes);
             outcomes.insert_refused(are_refused, Refusal::OutOfMemory);
         }
         loop {

@@ -161,6 +161,8 @@ enum Missing {
     Number(NoNumber),
     /// A connection to the partition's leader.
     Connection(Ownership),
+    /// A server that knows updates.
+    Updates,
 }
 
 /// Work of a [`GroupSender`] that waits for something: spawn [`run`](Self::run) on a tokio runtime with time enabled.
@@ -292,6 +294,9 @@ impl<G: PartitionGroup> GroupSender<G> {
         let Some(connection) = any.or_else(leaders) else {
             return Err((group, Missing::Connection(leader)));
         };
+        if !connection.has_updates() && group.group.has_updates() {
+            return Err((group, Missing::Updates));
+        }
         let options = GroupOptions {
             sequence,
             any: reads_any.then_some(0),
@@ -441,7 +446,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         true
     }
 
-    /// Waits until the group may have what it lacks, or returns the reason why it will get no session.
+    /// Waits until the group may have what it lacks, or returns the reason why it never will.
     async fn wait_for(
         &self,
         missing: &Missing,
@@ -449,6 +454,7 @@ impl<G: PartitionGroup> GroupSender<G> {
     ) -> Result<(), Refusal> {
         let (partition, deadline) = (group.needs.partition, group.deadline);
         let is_there = match missing {
+            Missing::Updates => return Err(Refusal::NoUpdates),
             Missing::Number(NoNumber::Full) => {
                 let session = self.session(partition);
                 session.wait_for_number(&mut group.numbered).await;

@@ -9,7 +9,7 @@ use super::group_request::GroupRequest;
 use super::group_sender::{GroupSender, SenderTask};
 use super::partition_group::{GroupRequirements, PartitionGroup};
 use crate::api::answers::RequestOutcomes;
-use crate::api::options::Options;
+use crate::api::options::{Options, Reads};
 use crate::net::connection_pool::ConnectionPool;
 use crate::wire::operation_kind::{AnswerMismatch, OperationKind};
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
@@ -154,7 +154,12 @@ impl PartitionGroup for SharedGroup {
             partition: self.kind.partition,
             writes: !self.kind.only_reads,
             versions: self.kind.versions,
-            reads: options.reads,
+            // Each replica has its own order of keys.
+            reads: if self.kind.has_listings {
+                Reads::Linearizable
+            } else {
+                options.reads
+            },
             ack: options.ack,
             bytes_max: self.bytes,
             deadline: options.deadline,
@@ -170,6 +175,10 @@ impl PartitionGroup for SharedGroup {
             member.outcomes.take(index, refusal);
             self.out_of_memory += usize::from(refusal == Answer::Refused(Refusal::OutOfMemory));
         }
+    }
+
+    fn has_updates(&self) -> bool {
+        self.kind.has_updates || self.kind.has_listings
     }
 
     fn is_wanted(&self) -> bool {
@@ -207,6 +216,9 @@ impl PipelinedRequest for SharedGroup {
             Answer::Refused(Refusal::OutOfMemory) => {
                 member.outcomes.take(index, answer);
                 self.out_of_memory += 1;
+            }
+            Answer::Refused(Refusal::Forgotten) if kind == OperationKind::Update => {
+                member.outcomes.forget(index)
             }
             answer => member.outcomes.take(index, answer),
         }

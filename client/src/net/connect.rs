@@ -11,7 +11,7 @@ use crate::wire::handshake::{self, HandshakeOffer};
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::control::{
     FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
-    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS,
+    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_UPDATES,
 };
 use batchkv_protocol::{Control, Login, PartitionMap, ReceiveBuffer, SendBuffer, ServerHello};
 use batchkv_retry::FutureSet;
@@ -70,7 +70,7 @@ impl ConnectOptions {
         HandshakeOffer {
             client_id: self.client_id.unwrap_or_else(random_id),
             required: dedup_answers | server_time,
-            optional: status | maps | cluster | FEATURE_SCANS,
+            optional: status | maps | cluster | FEATURE_SCANS | FEATURE_UPDATES,
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::api::batch::Batch;
 use crate::backoff::Backoff;
 use crate::net::connection_pool::ConnectionPool;
 use crate::routing::router::{BatchRequest, RoutedBatch};
+use batchkv_protocol::Refusal;
 use batchkv_retry::FutureSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -84,6 +85,9 @@ impl AtMostOnce {
             };
             let (request, reply) = BatchRequest::new(Arc::clone(routed), range.clone());
             let reply = match connection {
+                Ok(connection) if routed.batch.has_updates() && !connection.has_updates() => {
+                    RequestOutcomes::refused(range.len(), Refusal::NoUpdates)
+                }
                 Ok(connection) => {
                     connection.submit(request);
                     reply.await.expect("a request is always told its end")

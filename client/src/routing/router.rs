@@ -27,7 +27,7 @@ pub(crate) struct RoutingPlan {
 #[derive(Debug)]
 pub(crate) struct RoutedBatch {
     plan: Arc<RoutingPlan>,
-    batch: Arc<Batch>,
+    pub(crate) batch: Arc<Batch>,
     /// The places of the partitions' ranks; `None` if there is only one partition.
     grouping: Option<Grouping>,
     /// The operations in send order.

@@ -1,5 +1,6 @@
 //! Counts answers by kind.
 
+use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, Counters};
 
 /// The answers of one frame by kind. Each answer costs one increment; the sums are made once per frame.
@@ -11,13 +12,14 @@ impl AnswerCounts {
     pub(crate) fn add(&mut self, answer: &Answer<'_>) {
         let kind = match answer {
             Answer::Value(_) => 0,
-            Answer::Missing => 1,
+            Answer::Missing | Answer::Keys(_) => 1,
             Answer::Stored => 2,
             Answer::Deleted { .. } => 3,
             Answer::Refused(_) => 4,
             Answer::WrongOwner(_) => 5,
             Answer::Opened { .. } => 6,
             Answer::StoredAs { .. } => 7,
+            Answer::Updated(answer) => update_kind(answer),
             // A scan counts as a get, and as a hit if it returned records.
             Answer::Records(records) => usize::from(records.is_empty()),
         };
@@ -51,5 +53,15 @@ impl AnswerCounts {
             refused,
             wrong_owner,
         };
+    }
+}
+
+/// As [`Counters::count_update`] counts it.
+fn update_kind(answer: &[u8]) -> usize {
+    match UpdateAnswer::decode(answer).map(|it| (it.status, it.existed)) {
+        Ok((UpdateStatus::Stored, _)) => 2,
+        Ok((UpdateStatus::Deleted, _)) => 3,
+        Ok((_, true)) => 0,
+        _ => 1,
     }
 }

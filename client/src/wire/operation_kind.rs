@@ -24,6 +24,10 @@ pub enum OperationKind {
     Delete,
     /// Reads records in the order of their keys.
     Scan,
+    /// Reads or changes a record atomically.
+    Update,
+    /// Lists keys.
+    List,
 }
 
 impl OperationKind {
@@ -38,6 +42,8 @@ impl OperationKind {
             | (Self::Put, Answer::Stored)
             | (Self::Delete, Answer::Deleted { .. })
             | (Self::Scan, Answer::Records(_))
+            | (Self::Update, Answer::Updated(_))
+            | (Self::List, Answer::Keys(_))
             | (_, Answer::Refused(_) | Answer::WrongOwner(_)) => Ok(()),
             _ => Err(AnswerMismatch {
                 asked: self.name(),
@@ -75,6 +81,8 @@ impl OperationKind {
             Self::Put => "put",
             Self::Delete => "delete",
             Self::Scan => "scan",
+            Self::Update => "record update",
+            Self::List => "listing",
         }
     }
 }
@@ -97,6 +105,8 @@ fn answer_name(answer: &Answer<'_>) -> &'static str {
         Answer::Opened { .. } => "the name of a session",
         Answer::StoredAs { .. } => "\"stored\" with a version",
         Answer::Records(_) => "records",
+        Answer::Updated(_) => "the answer to an update",
+        Answer::Keys(_) => "keys",
     }
 }
 

@@ -1,6 +1,6 @@
 //! A buffer for answers that are sent later: it stores them as bytes until they are written to a frame.
 
-use crate::answer::{Answer, Position, Records, Refusal, VERSION_MISMATCH};
+use crate::answer::{Answer, Position, Records, Refusal};
 use crate::answer_sink::AnswerSink;
 use crate::limits::VERSIONED_VALUE_BYTES_MAX;
 use crate::partition_map::Ownership;
@@ -47,7 +47,7 @@ enum AnswerKind {
     Deleted {
         existed: bool,
     },
-    /// The reason's code. For a version mismatch, the bytes are the version found.
+    /// The reason's code. The bytes are its number, or 0.
     Refused(u8),
     /// Owner, then epoch.
     WrongOwner,
@@ -57,6 +57,12 @@ enum AnswerKind {
     StoredAs,
     /// The records that the scan found.
     Records {
+        bytes: u32,
+    },
+    Updated {
+        bytes: u32,
+    },
+    Keys {
         bytes: u32,
     },
 }
@@ -174,6 +180,12 @@ impl AnswerBuffer {
         Some(&mut self.bytes[start..end])
     }
 
+    /// Adds an entry with these bytes, if it fits. `kind` gets their length.
+    fn copy(&mut self, position: Position, bytes: &[u8], kind: fn(u32) -> AnswerKind) -> bool {
+        let room = self.push(position, kind(bytes.len() as u32), 0);
+        room.map(|room| room.copy_from_slice(bytes)).is_some()
+    }
+
     /// Extends the used bytes to `end`, and returns where the new ones begin.
     #[inline]
     fn grow_to(&mut self, end: usize) -> usize {
@@ -193,9 +205,11 @@ impl AnswerKind {
                 has_record,
             } => value_bytes as usize + usize::from(has_record) * RECORD_BYTES,
             Self::WrongOwner => OWNERSHIP_BYTES,
-            Self::Opened | Self::StoredAs | Self::Refused(VERSION_MISMATCH) => NUMBER_BYTES,
-            Self::Records { bytes } => bytes as usize,
-            Self::Missing | Self::Stored | Self::Deleted { .. } | Self::Refused(_) => 0,
+            Self::Opened | Self::StoredAs | Self::Refused(_) => NUMBER_BYTES,
+            Self::Records { bytes } | Self::Updated { bytes } | Self::Keys { bytes } => {
+                bytes as usize
+            }
+            Self::Missing | Self::Stored | Self::Deleted { .. } => 0,
         }
     }
 }
@@ -226,6 +240,8 @@ impl BufferedAnswer {
                 version: read_number(bytes),
             },
             AnswerKind::WrongOwner => Answer::WrongOwner(read_ownership(bytes)),
+            AnswerKind::Updated { .. } => Answer::Updated(bytes),
+            AnswerKind::Keys { .. } => Answer::Keys(bytes),
             AnswerKind::Records { .. } => {
                 Answer::Records(Records::parse(bytes).expect("the bytes of records"))
             }
@@ -273,12 +289,15 @@ impl AnswerSink for AnswerBuffer {
                 return room.map(|room| room.copy_from_slice(value)).is_some();
             }
             Answer::Records(records) => {
-                let bytes = records.as_bytes();
-                let kind = AnswerKind::Records {
-                    bytes: bytes.len() as u32,
-                };
-                let room = self.push(position, kind, 0);
-                return room.map(|room| room.copy_from_slice(bytes)).is_some();
+                return self.copy(position, records.as_bytes(), |bytes| AnswerKind::Records {
+                    bytes,
+                });
+            }
+            Answer::Updated(answer) => {
+                return self.copy(position, answer, |bytes| AnswerKind::Updated { bytes });
+            }
+            Answer::Keys(page) => {
+                return self.copy(position, page, |bytes| AnswerKind::Keys { bytes });
             }
             Answer::Missing => AnswerKind::Missing,
             Answer::Stored => AnswerKind::Stored,
@@ -297,9 +316,12 @@ impl AnswerSink for AnswerBuffer {
                 owner.copy_from_slice(&known.owner.to_le_bytes());
                 epoch.copy_from_slice(&known.epoch.to_le_bytes());
             }
-            Answer::Refused(Refusal::VersionMismatch { found: number })
-            | Answer::Opened { stream: number }
-            | Answer::StoredAs { version: number } => room.copy_from_slice(&number.to_le_bytes()),
+            Answer::Refused(reason) => {
+                room.copy_from_slice(&reason.number().unwrap_or(0).to_le_bytes())
+            }
+            Answer::Opened { stream: number } | Answer::StoredAs { version: number } => {
+                room.copy_from_slice(&number.to_le_bytes())
+            }
             _ => {}
         }
         true

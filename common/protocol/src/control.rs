@@ -36,6 +36,7 @@ use crate::join::{JoinAnswer, JoinRequest};
 use crate::limits::{self, ADDRESS_BYTES_MAX, FRAME_BYTES, FRAME_BYTES_MAX, SERVERS_MAX};
 use crate::operator::{ClusterStatus, OperatorAnswer, OperatorRequest};
 use crate::partition_map::{Ownership, PartitionMap};
+use crate::record::{UpdateAnswer, UpdateStatus};
 use wincode::config::{Config, Configuration};
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -58,10 +59,13 @@ pub const FEATURE_DETAILED_STATUS: u64 = 256;
 /// The server accepts groups that [scan](crate::group_options), and a scan covers all its records.
 pub const FEATURE_SCANS: u64 = 64;
 
+/// The server knows [updates](crate::record) and [listings](crate::listing). Others close the connection when they get one.
+pub const FEATURE_UPDATES: u64 = 512;
+
 /// Number of operations by kind and outcome, over the whole life of a connection or a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Counters {
-    /// Gets and scans that were executed.
+    /// Gets, scans and listings that were executed.
     pub gets: u64,
     /// Gets that found a value, and scans that found a record.
     pub hits: u64,
@@ -80,6 +84,19 @@ impl Counters {
     #[must_use]
     pub fn executed(&self) -> u64 {
         self.gets + self.puts + self.deletes
+    }
+
+    /// Counts an update by what it has done. One that has changed nothing counts as a get.
+    #[inline]
+    pub fn count_update(&mut self, answer: &UpdateAnswer<'_>) {
+        match answer.status {
+            UpdateStatus::Stored => self.puts += 1,
+            UpdateStatus::Deleted => self.deletes += 1,
+            UpdateStatus::Unmet | UpdateStatus::Unchanged => {
+                self.gets += 1;
+                self.hits += u64::from(answer.existed);
+            }
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! Where to start:
 //! - [`frame`]: how the byte stream is divided into frames, and the tags of frames.
 //! - [`request`] and [`answer`]: operations and their answers, encoded and decoded by hand.
+//! - [`record`]: what each operation does to a record.
 //! - [`group_options`]: the options that a cluster offers for groups.
 //! - [`mod@hello`]: the handshake, with the roles of peers.
 //! - [`join`]: how a server joins a cluster.
@@ -36,13 +37,16 @@ pub mod join;
 pub mod key;
 pub mod key_placement;
 pub mod limits;
+pub mod listing;
 #[doc(hidden)]
 mod old_names;
 pub mod operator;
 pub mod ownership_table;
 pub mod partition_map;
+pub mod record;
 pub mod request;
 pub mod snapshot;
+mod update_bytes;
 mod value_dedup;
 mod wire;
 

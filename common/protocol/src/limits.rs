@@ -12,6 +12,21 @@ pub const VERSION_BYTES: usize = size_of::<u64>();
 /// Longest value together with its version, as clusters store and send it, in bytes.
 pub const VERSIONED_VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX + VERSION_BYTES;
 
+/// Longest update, listing, or answer to one of them, in bytes: the longest value and the fields before it.
+pub const UPDATE_BYTES_MAX: usize = VALUE_BYTES_MAX + 32;
+
+/// Longest value of a counter, in bytes.
+pub const NUMBER_BYTES_MAX: usize = "-9223372036854775808".len();
+
+/// Latest deadline, in milliseconds since 1970.
+pub const DEADLINE_MILLIS_MAX: u64 = i64::MAX as u64;
+
+/// Most keys in a page of a listing.
+pub const LIST_KEYS_MAX: u32 = 10_000;
+
+/// Most bytes of values that the updates of one group return in a cluster. Each replica holds them in memory.
+pub const RETURNED_BYTES_MAX: usize = 64 << 20;
+
 /// Longest frame with more than one answer, including the length prefix. It is small enough to stay in the second-level
 /// cache while it is processed. Frames of 16 KiB cost a third of the throughput.
 pub const FRAME_BYTES: usize = 64 << 10;
@@ -21,8 +36,7 @@ pub const REQUEST_FRAME_BYTES: usize = 16 << 10;
 /// Most bytes in a frame besides the key and value of a single operation or answer.
 pub const FRAME_OVERHEAD_BYTES_MAX: usize = 96;
 /// Longest frame: a single operation with the longest key and value.
-pub const FRAME_BYTES_MAX: usize =
-    KEY_BYTES_MAX + VERSIONED_VALUE_BYTES_MAX + FRAME_OVERHEAD_BYTES_MAX;
+pub const FRAME_BYTES_MAX: usize = KEY_BYTES_MAX + UPDATE_BYTES_MAX + FRAME_OVERHEAD_BYTES_MAX;
 
 /// Most operations in one request, over all its frames.
 pub const OPERATIONS_PER_REQUEST_MAX: usize = 1 << 16;

@@ -59,6 +59,17 @@ impl Partitioning {
     pub fn of_placement(self, placement: u64) -> u32 {
         placement as u32 & self.mask
     }
+
+    /// A key that routes a [listing](crate::Operation::List) to `partition`.
+    ///
+    /// # Panics
+    /// When there is no such partition.
+    #[must_use]
+    pub fn any_key_of(self, partition: u32) -> [u8; 4] {
+        let mut keys = (0..1 << 20).map(u32::to_le_bytes);
+        keys.find(|key| self.of(key) == partition)
+            .expect("each partition has hundreds of these keys")
+    }
 }
 
 /// Owner and epoch of each partition at one moment. [`OwnershipTable`](crate::OwnershipTable) is the table that changes.

@@ -5,6 +5,8 @@
 //! snapshot := "bkvi" | format: 1 byte, 1 | record .. record | end
 //! record   := 1 | key: 2 bytes | stored: 4 bytes | key | stored value      the key has this value
 //!           | 2 | key: 2 bytes | key                                       the key is absent
+//!           | 4 | deadline: 8 bytes | the fields of kind 1                  the key has this value until the deadline
+//!           | 5 | time: 8 bytes                                             the partition's time, if it has one
 //! end      := 3 | applied: 8 bytes | version: 8 bytes | table: 4 bytes | table of the clients' sessions
 //! ```
 //!
@@ -14,6 +16,7 @@
 use crate::frame::{Malformed, within};
 use crate::group_options::VERSION_BYTES;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::record::Record;
 
 /// Longest table of client sessions, in bytes.
 pub const TABLE_BYTES_MAX: usize = 32 << 20;
@@ -24,6 +27,8 @@ const FORMAT: u8 = 1;
 const STORED: u8 = 1;
 const REMOVED: u8 = 2;
 const END: u8 = 3;
+const EXPIRING: u8 = 4;
+const TIME: u8 = 5;
 
 /// Appends the start of a snapshot.
 pub fn write_begin(out: &mut Vec<u8>) {
@@ -33,7 +38,19 @@ pub fn write_begin(out: &mut Vec<u8>) {
 
 /// Appends a record. Its lengths must be within the limits.
 pub fn write_stored(out: &mut Vec<u8>, key: &[u8], stored: &[u8]) {
-    out.push(STORED);
+    write_record(out, key, Record::plain(stored));
+}
+
+/// Appends a record whose value is a stored value, and which may have a deadline.
+pub fn write_record(out: &mut Vec<u8>, key: &[u8], record: Record<'_>) {
+    let stored = record.value;
+    match record.meta.deadline {
+        0 => out.push(STORED),
+        deadline => {
+            out.push(EXPIRING);
+            out.extend_from_slice(&deadline.to_le_bytes());
+        }
+    }
     out.extend_from_slice(&(key.len() as u16).to_le_bytes());
     out.extend_from_slice(&(stored.len() as u32).to_le_bytes());
     out.extend_from_slice(key);
@@ -45,6 +62,12 @@ pub fn write_removed(out: &mut Vec<u8>, key: &[u8]) {
     out.push(REMOVED);
     out.extend_from_slice(&(key.len() as u16).to_le_bytes());
     out.extend_from_slice(key);
+}
+
+/// Appends the partition's time, in milliseconds since 1970.
+pub fn write_time(out: &mut Vec<u8>, millis: u64) {
+    out.push(TIME);
+    out.extend_from_slice(&millis.to_le_bytes());
 }
 
 /// Appends the end: the last log entry and the last version that the records include, and the table of sessions.
@@ -67,7 +90,11 @@ pub enum Part<'a> {
         key: &'a [u8],
         /// Its value, followed by its version.
         stored: &'a [u8],
+        /// Its deadline; 0 = none.
+        deadline: u64,
     },
+    /// The partition's time, in milliseconds since 1970.
+    Time(u64),
     /// There is no record with this key.
     Removed {
         /// The key.
@@ -152,14 +179,16 @@ impl<'a> Reader<'a> {
     fn record(&mut self) -> Result<Option<Part<'a>>, Malformed> {
         match self.slice(1) {
             None => Ok(None),
-            Some([STORED]) => self.stored(),
+            Some([STORED]) => self.stored(0),
+            Some([EXPIRING]) => self.integer(8).map_or(Ok(None), |at| self.stored(at)),
+            Some([TIME]) => Ok(self.integer(8).map(Part::Time)),
             Some([REMOVED]) => self.removed(),
             Some([END]) => self.end(),
             Some(found) => Err(unknown("kind of record in a snapshot:", found[0])),
         }
     }
 
-    fn stored(&mut self) -> Result<Option<Part<'a>>, Malformed> {
+    fn stored(&mut self, deadline: u64) -> Result<Option<Part<'a>>, Malformed> {
         let (Some(key_bytes), Some(stored_bytes)) = (self.integer(2), self.integer(4)) else {
             return Ok(None);
         };
@@ -173,9 +202,11 @@ impl<'a> Reader<'a> {
             stored_bytes_max,
         )?;
         let (key, stored) = (self.slice(key_bytes), self.slice(stored_bytes));
-        Ok(key
-            .zip(stored)
-            .map(|(key, stored)| Part::Stored { key, stored }))
+        Ok(key.zip(stored).map(|(key, stored)| Part::Stored {
+            key,
+            stored,
+            deadline,
+        }))
     }
 
     fn removed(&mut self) -> Result<Option<Part<'a>>, Malformed> {

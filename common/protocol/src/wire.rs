@@ -134,6 +134,13 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// A byte string of at most `bytes_max` bytes.
+    #[inline(always)]
+    pub(crate) fn string(&mut self, bytes_max: usize) -> Result<&'a [u8], Malformed> {
+        let bytes = self.count(bytes_max, "value length")?;
+        self.slice(bytes, "value")
+    }
+
     /// An integer of 8 bytes.
     pub(crate) fn number(&mut self, what: &'static str) -> Result<u64, Malformed> {
         Ok(u64::from_le_bytes(self.array(what)?))

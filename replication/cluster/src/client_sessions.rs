@@ -43,6 +43,9 @@ const FORMAT: u8 = 1;
 /// allocator's overhead.
 const GROUP_BYTES: usize = 64;
 
+/// Answers to updates up to this length are never forgotten. That includes each answer with a counter's value.
+const SHORT_ANSWER_BYTES: usize = 64;
+
 /// How a group is to be handled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admission {
@@ -214,6 +217,9 @@ fn bytes_of(outcomes: &[WriteOutcome]) -> usize {
 fn without_values(outcomes: &[WriteOutcome]) -> WriteOutcomes {
     let kept = |outcome: &WriteOutcome| match outcome {
         WriteOutcome::Value { .. } => WriteOutcome::Forgotten,
+        WriteOutcome::Updated(answer) if answer.len() > SHORT_ANSWER_BYTES => {
+            WriteOutcome::Forgotten
+        }
         other => other.clone(),
     };
     outcomes.iter().map(kept).collect()

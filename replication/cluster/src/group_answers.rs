@@ -3,9 +3,10 @@
 
 use crate::limits::VERSION_BYTES;
 use crate::outcome::WriteOutcome;
-use crate::versioned_values::Unversioned;
+use crate::replica_reader::ReplicaReader;
+use batchkv_protocol::record::UpdateAnswer;
 use batchkv_protocol::{Answer, AnswerBuffer, AnswerSink, Counters, Operation, Position};
-use batchkv_store::{Engine, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
 
 /// The applied writes of a group, with their outcomes.
 #[derive(Debug, Clone, Copy)]
@@ -24,10 +25,10 @@ pub struct AppliedWrites<'a> {
 /// whose location `group` contains. `refuse` answers an outcome that the protocol has no answer for.
 ///
 /// The records must contain the group's writes, and none of the connection's later groups.
-pub fn answer_group<'g, E: Engine>(
+pub fn answer_group<'g, E: Exportable>(
     group: impl Iterator<Item = WindowOperation<'g>>,
     written: AppliedWrites<'_>,
-    engine: &E,
+    mut reader: ReplicaReader<'_, E>,
     refuse: impl Fn(&WriteOutcome) -> Answer<'static>,
 ) -> (AnswerBuffer, Counters) {
     let (mut kept, mut counters) = (AnswerBuffer::new(usize::MAX), Counters::default());
@@ -60,10 +61,7 @@ pub fn answer_group<'g, E: Engine>(
     }
     let mut left = gets.len();
     for window in gets.chunks(WINDOW_OPERATIONS) {
-        match written.versions {
-            true => engine.apply(window, &mut kept, &mut counters),
-            false => engine.apply(window, &mut Unversioned(&mut kept), &mut counters),
-        };
+        reader.read(window, written.versions, &mut kept, &mut counters);
         left -= window.len();
         kept.expect(left);
     }
@@ -136,7 +134,10 @@ fn as_answer(outcome: &WriteOutcome) -> Option<Answer<'_>> {
         WriteOutcome::Deleted { existed } => Some(Answer::Deleted { existed: *existed }),
         WriteOutcome::Value { value, .. } => Some(Answer::Value(value)),
         WriteOutcome::Missing => Some(Answer::Missing),
-        WriteOutcome::Mismatch { .. } | WriteOutcome::Forgotten => None,
+        WriteOutcome::Updated(answer) => Some(Answer::Updated(answer)),
+        WriteOutcome::Mismatch { .. } | WriteOutcome::Forgotten | WriteOutcome::Refused { .. } => {
+            None
+        }
     }
 }
 
@@ -150,7 +151,14 @@ fn count(outcome: &WriteOutcome, counters: &mut Counters) {
             counters.hits += 1;
         }
         WriteOutcome::Missing => counters.gets += 1,
-        WriteOutcome::Mismatch { .. } | WriteOutcome::Forgotten => counters.refused += 1,
+        WriteOutcome::Updated(answer) => {
+            if let Ok(answer) = UpdateAnswer::decode(answer) {
+                counters.count_update(&answer);
+            }
+        }
+        WriteOutcome::Mismatch { .. } | WriteOutcome::Forgotten | WriteOutcome::Refused { .. } => {
+            counters.refused += 1
+        }
     }
 }
 

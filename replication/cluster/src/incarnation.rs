@@ -7,6 +7,7 @@
 
 use crate::limits::PARTITIONS_MAX;
 use batchkv_protocol::limits::EPOCH_MAX;
+pub use batchkv_protocol::record::unused_versions;
 
 /// Maximum number of incarnations of a partition, including the first.
 pub const INCARNATIONS_MAX: u64 = 1 << 14;
@@ -63,40 +64,4 @@ pub fn before_entries(incarnation: u64) -> u64 {
 #[must_use]
 pub fn before_versions(incarnation: u64) -> u64 {
     incarnation << VERSION_BITS
-}
-
-/// A version above all versions of the incarnation that `version` belongs to. A restored partition has versions of
-/// another cluster, which may belong to a later incarnation than its own.
-#[must_use]
-pub fn above_versions(version: u64) -> u64 {
-    ((version >> VERSION_BITS) + 1) << VERSION_BITS
-}
-
-/// The version from which a partition continues after a loss. `known` is the last version in the remaining data.
-///
-/// That data cannot tell which versions lost replicas, or earlier recoveries from the same data, have assigned. The time
-/// can: each recovery continues from it, and no partition assigns more than one version per nanosecond. If the clock is
-/// behind `known`, it still keeps two recoveries apart.
-#[must_use]
-pub fn unused_versions(known: u64, unix_nanos: u64) -> u64 {
-    match unix_nanos > known {
-        true => unix_nanos,
-        false => above_versions(known) + unix_nanos % (1 << VERSION_BITS),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn group_ids_are_unique_per_incarnation(partition in 0..PARTITIONS_MAX, incarnation in 0..INCARNATIONS_MAX) {
-            let number = group(partition, incarnation);
-            prop_assert_eq!(of_group(number), (partition, incarnation));
-            prop_assert_eq!(of_directory(number), None);
-            prop_assert_eq!(of_directory(directory(incarnation)), Some(incarnation));
-        }
-    }
 }

@@ -42,6 +42,7 @@ pub mod ownership;
 pub mod placement;
 pub mod proposal;
 pub mod replica;
+mod replica_reader;
 pub mod state_machines;
 pub mod versioned_values;
 
@@ -53,3 +54,4 @@ pub use directory::Directory;
 pub use outcome::{GroupRefusal, WriteOutcome, WriteOutcomes};
 pub use proposal::{Proposal, Write, WriteSet};
 pub use replica::{ProposalAnswer, Replica};
+pub use replica_reader::ReplicaReader;

@@ -30,16 +30,28 @@ pub enum WriteOutcome {
     },
     /// The get found nothing.
     Missing,
-    /// The get was answered once, with a value that was too long to remember. The writes of its group have taken
+    /// The get or update was answered once, with a value that was too long to remember. The writes of its group have taken
     /// effect.
     Forgotten,
+    /// The [encoded](batchkv_protocol::record::UpdateAnswer::encode) answer to an update.
+    Updated(Box<[u8]>),
+    /// The update has changed nothing, for [this reason](batchkv_protocol::Refusal::of).
+    Refused {
+        /// The reason's code.
+        code: u8,
+        /// Its number, or 0.
+        number: u64,
+    },
 }
+
+// The table of sessions counts this size, so members of all versions must agree on it.
+const _: () = assert!(size_of::<WriteOutcome>() == 32);
 
 impl WriteOutcome {
     /// Its size in memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let value_bytes = match self {
-            Self::Value { value, .. } => value.len(),
+            Self::Value { value, .. } | Self::Updated(value) => value.len(),
             _ => 0,
         };
         size_of::<Self>() + value_bytes

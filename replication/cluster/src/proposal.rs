@@ -16,12 +16,14 @@
 //!           | format 1 | 1 | sequence | number of writes | write .. writes of a group
 //!           | format 1 | 2                                          consistency marker
 //!           | format 1 | 3 version                                  later writes get versions above this one
+//!           | format 1 | 4 time | the fields of kind 1               writes at the leader's time, or only that time
 //! sequence := 0 | 1 session number floor
 //! write    := 0 key value            put
 //!           | 1 key                  delete
 //!           | 2 key value version    put, if the key's version is this one; 0 = absent
 //!           | 3 key                  get
 //!           | 4 key value version    put with this version, unless the key has it or a later one
+//!           | 5 key update           update
 //! ```
 //!
 //! Integers are variable-length, as in client frames. Keys and values are their length, then their bytes. Bytes after
@@ -30,6 +32,7 @@
 use crate::codec::{self, Malformed, RESERVE_BYTES_MAX, within};
 use crate::limits::{KEY_BYTES_MAX, OPERATIONS_PER_GROUP_MAX, PROPOSAL_BYTES_MAX, VALUE_BYTES_MAX};
 use ahash::HashMap;
+use batchkv_protocol::record::{Change, Expiry, Update, When};
 use batchkv_protocol::{Key, Operation, Sequence};
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -56,6 +59,15 @@ pub enum Proposal<'a> {
     RaiseVersions {
         /// The version.
         version: u64,
+    },
+    /// As [`Writes`](Self::Writes), but it first advances the partition's time, and may have no writes.
+    TimedWrites {
+        /// The leader's time, in milliseconds since 1970.
+        time: u64,
+        /// Identifies the group, if its client may resend it.
+        sequence: Option<Sequence>,
+        /// The writes, in the group's order.
+        writes: Vec<Write<'a>>,
     },
 }
 
@@ -97,16 +109,24 @@ pub enum Write<'a> {
         /// The original version; no new write gets it.
         version: u64,
     },
+    /// Execute an update.
+    Update {
+        /// The key.
+        key: &'a [u8],
+        /// The [encoded](Update::encode) update.
+        update: &'a [u8],
+    },
 }
 
 impl<'a> Write<'a> {
-    /// Converts an operation that writes; `None` for a get.
+    /// Converts an operation that may write; `None` for a get or a listing.
     fn of(operation: &Operation<'a>) -> Option<Self> {
         let key = operation.key().bytes();
         match *operation {
             Operation::Put { value, .. } => Some(Self::Put { key, value }),
             Operation::Delete { .. } => Some(Self::Delete { key }),
-            Operation::Get { .. } => None,
+            Operation::Update { update, .. } => Some(Self::Update { key, update }),
+            Operation::Get { .. } | Operation::List { .. } => None,
         }
     }
 
@@ -119,6 +139,7 @@ impl<'a> Write<'a> {
             | Self::Delete { key }
             | Self::PutIf { key, .. }
             | Self::Get { key }
+            | Self::Update { key, .. }
             | Self::Restore { key, .. } => key,
         }
     }
@@ -130,8 +151,36 @@ impl<'a> Write<'a> {
             Self::Put { value, .. } | Self::PutIf { value, .. } | Self::Restore { value, .. } => {
                 Some(value)
             }
-            Self::Delete { .. } | Self::Get { .. } => None,
+            Self::Delete { .. } | Self::Get { .. } | Self::Update { .. } => None,
         }
+    }
+
+    /// Whether engines execute it directly.
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        matches!(
+            self,
+            Self::Put { .. } | Self::Delete { .. } | Self::Get { .. }
+        )
+    }
+
+    /// The same operation as an update.
+    pub(crate) fn to_update(self) -> Result<Update<'a>, Malformed> {
+        Ok(match self {
+            Self::Put { value, .. } => Update::put(value),
+            Self::Delete { .. } => Update::delete(),
+            Self::Get { .. } => Update::get(),
+            Self::PutIf { value, version, .. } => Update::put(value).when(When::Version(version)),
+            Self::Restore { value, version, .. } => {
+                Update::new(Change::Restore { value, version }).expiry(Expiry::Never)
+            }
+            Self::Update { update, .. } => {
+                Update::decode(update).map_err(|error| Malformed::Content {
+                    what: "update",
+                    reason: error.to_string(),
+                })?
+            }
+        })
     }
 
     fn check(&self) -> Result<(), Malformed> {
@@ -166,13 +215,15 @@ impl<'a> Proposal<'a> {
     }
 
     fn check(&self) -> Result<(), Malformed> {
-        let Self::Writes { writes, .. } = self else {
-            return Ok(());
+        let (writes, min) = match self {
+            Self::Writes { writes, .. } => (writes, 1),
+            Self::TimedWrites { writes, .. } => (writes, 0),
+            _ => return Ok(()),
         };
         within(
             "number of writes",
             writes.len(),
-            1,
+            min,
             OPERATIONS_PER_GROUP_MAX,
         )?;
         writes.iter().try_for_each(Write::check)
@@ -218,6 +269,7 @@ impl<'a> WriteSet<'a> {
             };
             let write = match (Write::of(operation), known.answering_write) {
                 (Some(write), _) => write,
+                (None, _) if !operation.is_plain() => continue,
                 (None, Some(answering_write)) if !conditional => {
                     set.answered_gets.push((position, answering_write));
                     continue;
@@ -226,7 +278,7 @@ impl<'a> WriteSet<'a> {
                     key: operation.key().bytes(),
                 },
             };
-            known.answering_write = Some(set.writes.len() as u16);
+            known.answering_write = write.is_plain().then_some(set.writes.len() as u16);
             set.writes.push(write);
             set.positions.push(position);
         }
@@ -256,7 +308,7 @@ impl<'a> WrittenKeys<'a> {
             filter: [0; 16],
         };
         for (last, operation) in (0..).zip(operations) {
-            if !matches!(operation, Operation::Get { .. }) {
+            if !matches!(operation, Operation::Get { .. } | Operation::List { .. }) {
                 let (word, bit) = Self::bit(operation.key());
                 written.filter[word] |= bit;
                 let known = WrittenKey {

@@ -118,6 +118,7 @@ impl From<Refusal> for Fault {
             Refusal::UnknownFlag | Refusal::NoCluster | Refusal::NoScans => FaultKind::Unsupported,
             Refusal::DiskFailed => FaultKind::Broken,
             Refusal::NotAllowed => FaultKind::NotAllowed,
+            _ => FaultKind::Invalid,
         };
         Self::new(kind, refusal.to_string())
     }

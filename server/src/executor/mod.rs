@@ -13,23 +13,27 @@ pub mod pending;
 pub mod replicated;
 pub(crate) mod request_reader;
 pub mod shared_map;
+pub(crate) mod sweeper;
+mod updates;
 
 use std::sync::Arc;
 
 use batchkv_protocol::group_options::{self, GroupOptions};
+use batchkv_protocol::record::Update;
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{
     Answer, AnswerSink, Counters, Found, Freshness, Malformed, Operation, Ownership, Refusal,
     RequestCursor,
 };
 use batchkv_security::Rights;
-use batchkv_store::{Engine, Exportable, Usage, WindowOperation};
+use batchkv_store::{Engine, Exportable, KeyLister, Usage, WindowOperation};
 
 use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::pending::PendingGroup;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 use crate::executor::shared_map::SharedMap;
+use crate::executor::updates::{NoLog, Updater, Versions};
 
 /// One group of a request: its header, and its operations in their wire format.
 #[derive(Debug, Clone, Copy)]
@@ -76,20 +80,25 @@ impl<'a> Group<'a> {
     #[cold]
     pub(crate) fn needed_rights(&self) -> Rights {
         let rights = self.operations().map(|operation| match operation {
-            Operation::Get { .. } => Rights::READ,
+            Operation::Get { .. } | Operation::List { .. } => Rights::READ,
+            Operation::Update { update, .. } => match Update::decode(update) {
+                Ok(update) if !update.is_write() => Rights::READ,
+                Ok(update) if !update.is_read() => Rights::WRITE,
+                _ => Rights::READ.and(Rights::WRITE),
+            },
             Operation::Put { .. } | Operation::Delete { .. } => Rights::WRITE,
         });
         rights.fold(Rights::NONE, Rights::and)
     }
 
-    /// Whether at least one of the operations is not a get.
+    /// Whether at least one of the operations is a write.
     #[must_use]
     pub fn writes(&self) -> bool {
         let mut cursor = self.cursor();
         loop {
             while cursor.next_short_get(self.bytes).is_some() {}
             match cursor.next_operation(self.bytes) {
-                Ok(Some(Operation::Get { .. })) => {}
+                Ok(Some(operation)) if !operation.is_write() => {}
                 other => return matches!(other, Ok(Some(_))),
             }
         }
@@ -273,6 +282,8 @@ pub struct ImmediateExecutor<E> {
     map: Arc<SharedMap>,
     server_index: u32,
     records: Option<fn(&E) -> &dyn Exportable>,
+    versions: Versions,
+    lister: KeyLister,
 }
 
 impl<E: Engine> ImmediateExecutor<E> {
@@ -285,6 +296,8 @@ impl<E: Engine> ImmediateExecutor<E> {
             map,
             server_index,
             records: None,
+            versions: Versions::after(0),
+            lister: KeyLister::new(None),
         }
     }
 }
@@ -350,7 +363,15 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.engine.apply(window, answers, counters)
+        let updater = &mut Updater {
+            engine: &self.engine,
+            records: self.records(),
+            lister: &self.lister,
+            versions: &self.versions,
+            log: &NoLog,
+            now: None,
+        };
+        self.engine.apply_with(window, answers, counters, updater)
     }
 
     fn usage(&self) -> Usage {

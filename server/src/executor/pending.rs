@@ -18,7 +18,7 @@ use std::time::Instant;
 use batchkv_protocol::limits::PARKED_BYTES_MAX;
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{
-    Answer, AnswerBuffer, AnswerSink as _, Control, Counters, Freshness, Position, Refusal,
+    Answer, AnswerBuffer, AnswerSink as _, Control, Counters, Freshness, Position,
 };
 use tokio::sync::Notify;
 
@@ -62,8 +62,7 @@ impl<R> PendingGroupData<R> {
 /// The outcome of a pending group, or the answer to an admin request.
 #[derive(Debug)]
 pub(crate) enum Completion<R> {
-    /// The last field counts the operations that were refused for another reason than lack of memory.
-    Answered(PendingGroupData<R>, AnswerBuffer, Counters, u64),
+    Answered(PendingGroupData<R>, AnswerBuffer, Counters),
     Resumed(PendingGroupData<R>, R),
     /// The outcome of a group of this request is unknown.
     Abandoned(u64),
@@ -131,13 +130,9 @@ impl<R> PendingGroup<R> {
 
     /// Completes the group with an answer for each of its operations, in their order, and with their counters. Does
     /// nothing if the connection is closed.
-    pub fn answer(self, answers: AnswerBuffer, counters: Counters) {
-        self.complete(answers, counters, counters.refused);
-    }
-
-    fn complete(mut self, answers: AnswerBuffer, counters: Counters, ruled_out: u64) {
+    pub fn answer(mut self, answers: AnswerBuffer, counters: Counters) {
         self.taken.charge.grow(answers.bytes() as u64);
-        let completion = Completion::Answered(self.taken, answers, counters, ruled_out);
+        let completion = Completion::Answered(self.taken, answers, counters);
         self.reply.notify(completion);
     }
 
@@ -172,9 +167,7 @@ impl<R> PendingGroup<R> {
             Answer::Opened { .. } => {}
             _ => counters.refused = count,
         }
-        let is_short = answer == Answer::Refused(Refusal::OutOfMemory);
-        let ruled_out = if is_short { 0 } else { counters.refused };
-        self.complete(kept, counters, ruled_out);
+        self.answer(kept, counters);
     }
 
     /// Makes the connection's thread execute the group now with

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use batchkv_protocol::control::{
     FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
-    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, MAGIC, VERSION,
+    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_UPDATES, MAGIC, VERSION,
 };
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::{
@@ -21,7 +21,8 @@ const FEATURES: u64 = FEATURE_STATUS
     | FEATURE_FULL_STATUS
     | FEATURE_DETAILED_STATUS
     | FEATURE_REFERENCES
-    | FEATURE_SERVER_TIME;
+    | FEATURE_SERVER_TIME
+    | FEATURE_UPDATES;
 
 /// Returns a status in which the [full](DetailedStatus::full) one is empty.
 pub struct StatusDetails(pub Box<dyn Fn() -> DetailedStatus + Send + Sync>);

@@ -57,7 +57,7 @@ pub(crate) struct ResponseWriter {
     /// Set if answers report the server's time. It is read for each frame of answers.
     pub(crate) clock: Option<fn() -> Instant>,
     pub(crate) counters: Counters,
-    /// The number of operations that the executor's decision refused. The engine refused the other ones.
+    /// The number of operations that were refused, but not for lack of memory.
     pub(crate) ruled_out: u64,
 }
 
@@ -80,17 +80,14 @@ impl ResponseWriter {
         let mut writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh());
         let stop = loop {
             let fits = if cursor.is_refused() {
-                let before = self.counters.refused;
-                let fits = cursor.answer_refused(&mut writer, &mut self.counters);
-                self.ruled_out += self.counters.refused - before;
-                fits
+                cursor.answer_refused(&mut writer, &mut self.counters)
             } else if cursor.is_held() {
                 let (found, counters) = (&mut turn.scratch.found, &mut self.counters);
                 let frame = (&mut writer, frame_bytes);
                 match cursor.answer_scans(executor, body, frame, found, counters)? {
                     Some(fits) => fits,
                     None => {
-                        finish(writer, false, head, clock, fresh());
+                        self.ruled_out += finish(writer, false, head, clock, fresh());
                         break StopReason::Later;
                     }
                 }
@@ -99,7 +96,7 @@ impl ResponseWriter {
                 window.clear();
                 cursor.fill(executor, body, &mut window)?;
                 if window.is_empty() && !cursor.is_held() {
-                    finish(writer, is_last(), head, clock, fresh());
+                    self.ruled_out += finish(writer, is_last(), head, clock, fresh());
                     break StopReason::End;
                 }
                 let counters = &mut self.counters;
@@ -115,7 +112,7 @@ impl ResponseWriter {
                 fits
             };
             if !fits {
-                finish(writer, false, head, clock, fresh());
+                self.ruled_out += finish(writer, false, head, clock, fresh());
                 if turn.is_full() {
                     break StopReason::Full;
                 }
@@ -141,10 +138,10 @@ impl ResponseWriter {
         loop {
             let mut writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh);
             if kept.hand_on(cursor, &mut writer) {
-                finish(writer, is_last, head, clock, fresh);
+                self.ruled_out += finish(writer, is_last, head, clock, fresh);
                 return StopReason::End;
             }
-            finish(writer, false, head, clock, fresh);
+            self.ruled_out += finish(writer, false, head, clock, fresh);
             if turn.is_full() {
                 return StopReason::Full;
             }
@@ -172,7 +169,7 @@ fn begin<'a>(
     }
 }
 
-/// Ends a frame. A frame without answers is discarded.
+/// Ends a frame. A frame without answers is discarded. Returns its [refusals](AnswerWriter::ruled_out).
 #[inline]
 fn finish(
     mut writer: AnswerWriter<'_>,
@@ -180,10 +177,11 @@ fn finish(
     head: FrameHeader,
     clock: Option<fn() -> Instant>,
     fresh: Option<Freshness>,
-) {
+) -> u64 {
     if writer.is_empty() {
         debug_assert!(!last, "a request's last answer is in a frame");
-        return writer.discard();
+        writer.discard();
+        return 0;
     }
     if let Some(clock) = clock {
         // A caller that drives a session without a socket may not set the time when its input was read.
@@ -193,5 +191,7 @@ fn finish(
     if let Some(fresh) = fresh {
         writer.freshen(fresh);
     }
+    let ruled_out = writer.ruled_out();
     writer.finish(last);
+    ruled_out
 }

@@ -177,7 +177,7 @@ impl<R: Send + 'static> Session<R> {
         self.answering.counters
     }
 
-    /// Operations that were refused so far without a call to the engine.
+    /// Operations that were refused so far, but not for lack of memory.
     pub(crate) fn ruled_out(&self) -> u64 {
         self.answering.ruled_out
     }
@@ -461,12 +461,12 @@ impl<R: Send + 'static> Session<R> {
                 Ok(None)
             }
             None => Ok(None),
-            Some(Completion::Answered(taken, kept, counters, ruled_out)) => {
+            Some(Completion::Answered(taken, kept, counters)) => {
                 if kept.len() != usize::from(taken.group().header.operations) {
                     return Err(ProtocolError::Abandoned(taken.request));
                 }
                 self.answering.counters += counters;
-                self.answering.ruled_out += ruled_out;
+
                 let cursor = AnswerBufferCursor::default();
                 Ok(Some(CompletedGroup::Answered(taken, kept, cursor)))
             }

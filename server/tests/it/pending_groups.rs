@@ -248,6 +248,7 @@ fn a_group_resumes_with_the_outcomes_of_its_writes() {
             Operation::Get { .. } => None,
             Operation::Put { .. } => Some(Answer::Stored),
             Operation::Delete { .. } => Some(Answer::Deleted { existed: true }),
+            _ => unreachable!("only plain operations are sent"),
         });
         if outcomes[operation as usize].is_some() {
             assert_eq!(store.apply(&[placed], &mut kept, &mut counters), 1);

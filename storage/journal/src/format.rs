@@ -20,8 +20,12 @@
 //!
 //! FIRST and SEQUENCE are written with 20 digits, so that names sort like numbers.
 
-/// Version of both formats.
-pub const VERSION: u32 = 1;
+use crate::durability::MEMBER;
+
+/// Highest version of both formats. A single server writes it, so that programs without deadlines refuse its directory.
+pub const VERSION: u32 = 2;
+/// The same layout. A member writes it, because its cluster decides when older programs are refused.
+const FIRST_VERSION: u32 = 1;
 /// Bytes of a header.
 pub const HEADER_BYTES: usize = 40;
 /// Bytes of a record or block in addition to its body.
@@ -95,7 +99,12 @@ impl Header {
     pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(self.kind.magic());
-        bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        let version = if self.store.ends_with(&MEMBER) {
+            FIRST_VERSION
+        } else {
+            VERSION
+        };
+        bytes[8..12].copy_from_slice(&version.to_le_bytes());
         bytes[12..28].copy_from_slice(&self.store);
         bytes[28..36].copy_from_slice(&self.sequence.to_le_bytes());
         let crc = crc32c::crc32c(&bytes[..36]);
@@ -109,7 +118,7 @@ impl Header {
             return Err(NoHeader::Damaged);
         }
         match u32_at(bytes, 8) {
-            VERSION => Ok(Self {
+            FIRST_VERSION | VERSION => Ok(Self {
                 kind,
                 store: bytes[12..28].try_into().map_err(|_| NoHeader::Damaged)?,
                 sequence: u64_at(bytes, 28),

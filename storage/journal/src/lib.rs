@@ -54,7 +54,7 @@ pub use self::error::{Damage, JournalFault, OpenError, is_no_room};
 pub use self::group_commit::{
     CommitRules, CommitSignals, GroupCommit, LogMark, LogProgress, ReleaseDecision,
 };
-pub use self::log_row::LogRow;
+pub use self::log_row::{LastVersion, LogRow};
 pub use self::recovery::{check, open};
 pub use self::recovery_progress::Progress;
 pub use self::replay::{RecoveryReport, Replay};

@@ -1,12 +1,14 @@
 //! The baseline engine: one sharded hash map for each partition, with boxed keys and values and one lookup per operation.
 
+use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
-    Engine, ExportCursor, Exportable, OutOfMemory, Usage, WindowOperation, answer_delete,
-    answer_put,
+    Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
+    WindowOperation, answer_delete, answer_put,
 };
 use ::dashmap::DashMap;
 use ::dashmap::mapref::entry::Entry;
-use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position};
+use batchkv_protocol::record::{Effect, Meta, Record};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -18,7 +20,40 @@ const MAP_SHARDS_MIN: usize = 2;
 /// 7/16 and 7/8 full, and the allocator's overhead for two allocations.
 const RECORD_OVERHEAD_BYTES: u64 = 80;
 
-type Map = DashMap<Box<[u8]>, Box<[u8]>, ahash::RandomState>;
+/// The memory of a version and a deadline, with their allocation.
+const META_BYTES: u64 = 48;
+
+type Map = DashMap<Box<[u8]>, OwnedRecord, ahash::RandomState>;
+
+/// A record in a map. A plain one is no larger than the box of its value.
+#[derive(Debug)]
+enum OwnedRecord {
+    Plain(Box<[u8]>),
+    WithMeta(Box<(Box<[u8]>, Meta)>),
+}
+
+const _: () = assert!(size_of::<OwnedRecord>() == size_of::<Box<[u8]>>());
+
+impl OwnedRecord {
+    #[inline]
+    fn new(Record { value, meta }: Record<'_>) -> Self {
+        match meta == Meta::default() {
+            true => Self::Plain(value.into()),
+            false => Self::WithMeta(Box::new((value.into(), meta))),
+        }
+    }
+
+    #[inline]
+    fn record(&self) -> Record<'_> {
+        match self {
+            Self::Plain(value) => Record::plain(value),
+            Self::WithMeta(both) => Record {
+                value: &both.0,
+                meta: both.1,
+            },
+        }
+    }
+}
 
 /// The engine `dashmap`.
 ///
@@ -26,6 +61,7 @@ type Map = DashMap<Box<[u8]>, Box<[u8]>, ahash::RandomState>;
 #[derive(Debug)]
 pub struct Dashmap {
     maps: Box<[Map]>,
+    deadlines: Box<[EarliestDeadline]>,
     memory_bytes: AtomicU64,
     memory_bytes_max: u64,
 }
@@ -40,6 +76,7 @@ impl Dashmap {
         let map = |_| DashMap::with_capacity_and_hasher_and_shard_amount(0, hash.clone(), shards);
         Self {
             maps: (0..partitions).map(map).collect(),
+            deadlines: EarliestDeadline::for_each(partitions, None),
             memory_bytes: AtomicU64::new(0),
             memory_bytes_max: memory_bytes_max.unwrap_or(u64::MAX),
         }
@@ -49,21 +86,28 @@ impl Dashmap {
         &self.maps[partition as usize]
     }
 
-    fn get(
+    fn get<A: AnswerSink>(
         &self,
-        map: &Map,
-        position: Position,
+        placed: &WindowOperation<'_>,
         key: &[u8],
-        answers: &mut impl AnswerSink,
+        answers: &mut A,
         counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
     ) -> bool {
-        let found = map.get(key);
-        let answer = found
-            .as_ref()
-            .map_or(Answer::Missing, |value| Answer::Value(value));
-        let fits = answers.answer(position, answer);
+        let found = self.map(placed.partition).get(key);
+        let value = match found.as_deref().map(OwnedRecord::record) {
+            Some(record) if delegate.is_expired(record.meta) => {
+                drop(found);
+                return delegate.execute(placed, answers, counters);
+            }
+            record => record.map(|record| record.value),
+        };
+        let fits = answers.answer(
+            placed.position,
+            value.map_or(Answer::Missing, Answer::Value),
+        );
         counters.gets += u64::from(fits);
-        if let (true, Some(value)) = (fits, found) {
+        if let (true, Some(value)) = (fits, value) {
             counters.hits += 1;
             answers.refer(value.as_ptr().addr() as u64);
         }
@@ -73,41 +117,61 @@ impl Dashmap {
     fn put(&self, map: &Map, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
         // An overwrite borrows its key; only a new record allocates one.
         if let Some(mut present) = map.get_mut(key) {
-            self.exchange_bytes(present.len() as u64, value.len() as u64)?;
-            *present = value.into();
-            return Ok(());
+            return self.replace(&mut present, Record::plain(value));
         }
-        match map.entry(key.into()) {
-            Entry::Occupied(mut present) => {
-                self.exchange_bytes(present.get().len() as u64, value.len() as u64)?;
-                present.insert(value.into());
-            }
+        self.store(map.entry(key.into()), Record::plain(value))
+    }
+
+    fn store(
+        &self,
+        entry: Entry<'_, Box<[u8]>, OwnedRecord>,
+        record: Record<'_>,
+    ) -> Result<(), OutOfMemory> {
+        match entry {
+            Entry::Occupied(mut present) => self.replace(present.get_mut(), record),
             Entry::Vacant(vacant) => {
-                self.exchange_bytes(0, record_bytes(key, value))?;
-                vacant.insert(value.into());
+                self.exchange_bytes(0, record_bytes(vacant.key(), record), self.memory_bytes_max)?;
+                vacant.insert(OwnedRecord::new(record));
+                Ok(())
             }
         }
+    }
+
+    #[inline]
+    fn replace(&self, present: &mut OwnedRecord, new: Record<'_>) -> Result<(), OutOfMemory> {
+        let old = present.record();
+        let grows = new.value.len() > old.value.len();
+        let bytes_max = if grows {
+            self.memory_bytes_max
+        } else {
+            u64::MAX
+        };
+        self.exchange_bytes(record_bytes(b"", old), record_bytes(b"", new), bytes_max)?;
+        *present = OwnedRecord::new(new);
         Ok(())
     }
 
-    fn remove(&self, map: &Map, key: &[u8]) -> bool {
-        let removed = map.remove(key);
-        if let Some((key, value)) = &removed {
-            self.memory_bytes
-                .fetch_sub(record_bytes(key, value), Relaxed);
-        }
-        removed.is_some()
+    /// Stops counting a removed record, and returns its version and deadline.
+    fn release(&self, key: &[u8], removed: &OwnedRecord) -> Meta {
+        self.memory_bytes
+            .fetch_sub(record_bytes(key, removed.record()), Relaxed);
+        removed.record().meta
     }
 
-    /// Counts `new_bytes` instead of `old_bytes`, unless that would exceed the memory limit.
-    fn exchange_bytes(&self, old_bytes: u64, new_bytes: u64) -> Result<(), OutOfMemory> {
+    /// Counts `new_bytes` instead of `old_bytes`, unless the sum would grow beyond `bytes_max`.
+    fn exchange_bytes(
+        &self,
+        old_bytes: u64,
+        new_bytes: u64,
+        bytes_max: u64,
+    ) -> Result<(), OutOfMemory> {
         if new_bytes <= old_bytes {
             self.memory_bytes.fetch_sub(old_bytes - new_bytes, Relaxed);
             return Ok(());
         }
         let more = new_bytes - old_bytes;
         let used = self.memory_bytes.fetch_add(more, Relaxed);
-        if used + more > self.memory_bytes_max {
+        if used + more > bytes_max {
             self.memory_bytes.fetch_sub(more, Relaxed);
             return Err(OutOfMemory);
         }
@@ -115,8 +179,10 @@ impl Dashmap {
     }
 }
 
-fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
-    (key.len() + value.len()) as u64 + RECORD_OVERHEAD_BYTES
+#[inline]
+fn record_bytes(key: &[u8], record: Record<'_>) -> u64 {
+    let meta_bytes = u64::from(record.meta != Meta::default()) * META_BYTES;
+    (key.len() + record.value.len()) as u64 + RECORD_OVERHEAD_BYTES + meta_bytes
 }
 
 impl Engine for Dashmap {
@@ -126,15 +192,29 @@ impl Engine for Dashmap {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
+        self.apply_with(window, answers, counters, &mut PlainOnly { now: 0 })
+    }
+
+    fn apply_with<A: AnswerSink>(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut A,
+        counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
+    ) -> usize {
         let mut fits = |placed: &WindowOperation<'_>| {
             let (map, position) = (self.map(placed.partition), placed.position);
             match placed.operation {
-                Operation::Get { key } => self.get(map, position, &key, answers, counters),
+                Operation::Get { key } => self.get(placed, &key, answers, counters, delegate),
                 Operation::Put { key, value } => {
                     answer_put(position, answers, counters, || self.put(map, &key, value))
                 }
-                Operation::Delete { key } => {
-                    answer_delete(position, answers, counters, || self.remove(map, &key))
+                Operation::Delete { key } => answer_delete(position, answers, counters, || {
+                    let removed = map.remove(key.bytes());
+                    removed.is_some_and(|(key, old)| !delegate.is_expired(self.release(&key, &old)))
+                }),
+                Operation::Update { .. } | Operation::List { .. } => {
+                    delegate.execute(placed, answers, counters)
                 }
             }
         };
@@ -142,6 +222,32 @@ impl Engine for Dashmap {
             .iter()
             .position(|placed| !fits(placed))
             .unwrap_or(window.len())
+    }
+
+    fn modify<'b>(
+        &self,
+        partition: u32,
+        key: Key<'_>,
+        buffer: &'b mut Vec<u8>,
+        decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        let entry = self.map(partition).entry(key.bytes().into());
+        let old = match &entry {
+            Entry::Occupied(present) => Some(present.get().record().copy_into(buffer)),
+            Entry::Vacant(_) => None,
+        };
+        match (decide(old), entry) {
+            (Effect::Write(record), entry) => {
+                self.store(entry, record)?;
+                self.earliest_deadline(partition)
+                    .cover(record.meta.deadline);
+            }
+            (Effect::Remove, Entry::Occupied(present)) => {
+                self.release(&key, &present.remove());
+            }
+            (Effect::Keep | Effect::Remove, _) => {}
+        }
+        Ok(())
     }
 
     fn usage(&self) -> Usage {
@@ -163,28 +269,56 @@ impl Exportable for Dashmap {
         partition: u32,
         cursor: &ExportCursor,
         limit_bytes: usize,
-        sink: &mut dyn FnMut(&[u8], &[u8]),
+        sink: &mut dyn FnMut(&[u8], Record<'_>),
     ) -> Option<ExportCursor> {
         let map = self.map(partition);
-        let (keys, next) = first_keys(map, cursor.hash(), limit_bytes);
+        let (keys, next) = first_keys(map, cursor.hash(), limit_bytes, |key, record| {
+            key.len() + record.value.len()
+        });
         let (mut value, mut bytes, mut last) = (Vec::new(), 0, None);
         for (hash, key) in keys {
             // The value is copied, so that no shard is locked while the sink works. A missing key was removed meanwhile.
             let Some(present) = map.get(&key) else {
                 continue;
             };
-            value.clear();
-            value.extend_from_slice(&present);
+            let record = present.record().copy_into(&mut value);
             drop(present);
             // The record may have grown since it was chosen. No cursor lies between keys with equal hashes.
-            bytes += key.len() + value.len();
+            bytes += key.len() + record.value.len();
             if bytes > limit_bytes && last.is_some_and(|last| last != hash) {
                 return Some(ExportCursor::at_hash(hash));
             }
-            sink(&key, &value);
+            sink(&key, record);
             last = Some(hash);
         }
         next.map(ExportCursor::at_hash)
+    }
+
+    fn keys(
+        &self,
+        partition: u32,
+        cursor: &ExportCursor,
+        page: &mut KeyPage<'_>,
+    ) -> Result<Option<ExportCursor>, Refusal> {
+        let map = self.map(partition);
+        let (keys, next) = first_keys(map, cursor.hash(), page.keys_max, |key, record| {
+            page.wants(key, record.meta).into()
+        });
+        let mut last = None;
+        for (hash, key) in keys {
+            if page.is_full() && last != Some(hash) {
+                return Ok(Some(ExportCursor::at_hash(hash)));
+            }
+            if let Some(present) = map.get(&key) {
+                page.offer(&key, present.record().meta);
+            }
+            last = Some(hash);
+        }
+        Ok(next.map(ExportCursor::at_hash))
+    }
+
+    fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline {
+        &self.deadlines[partition as usize]
     }
 
     fn import(&self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
@@ -197,8 +331,7 @@ impl Exportable for Dashmap {
 
     fn clear(&self, partition: u32) {
         self.map(partition).retain(|key, value| {
-            self.memory_bytes
-                .fetch_sub(record_bytes(key, value), Relaxed);
+            self.release(key, value);
             false
         });
         self.map(partition).shrink_to_fit();
@@ -208,20 +341,28 @@ impl Exportable for Dashmap {
 /// A key with its hash before it.
 type HashedKey = (u64, Box<[u8]>);
 
-/// Returns the keys with the lowest hashes from `from` on, each with its hash: as many as have records of `limit_bytes` together,
-/// and at least one. Also returns the next hash, `None` if there are no more.
-fn first_keys(map: &Map, from: u64, limit_bytes: usize) -> (Vec<HashedKey>, Option<u64>) {
+/// Returns the keys with the lowest hashes from `from` on, each with its hash: as many as weigh `limit` together, and at least
+/// one. It skips records that weigh 0. Also returns the next hash, `None` if there are no more.
+fn first_keys(
+    map: &Map,
+    from: u64,
+    limit: usize,
+    mut weigh: impl FnMut(&[u8], Record<'_>) -> usize,
+) -> (Vec<HashedKey>, Option<u64>) {
     let mut first = BTreeMap::<HashedKey, usize>::new();
-    let (mut bytes, mut next) = (0, None);
+    let (mut sum, mut next) = (0, None);
     for record in map {
         let hash = map.hasher().hash_one(record.key());
         if hash < from || next.is_some_and(|next| hash >= next) {
             continue;
         }
-        let record_bytes = record.key().len() + record.value().len();
-        first.insert((hash, record.key().clone()), record_bytes);
-        bytes += record_bytes;
-        while bytes > limit_bytes
+        let weight = weigh(record.key(), record.record());
+        if weight == 0 {
+            continue;
+        }
+        first.insert((hash, record.key().clone()), weight);
+        sum += weight;
+        while sum > limit
             && let (Some(((lowest, _), _)), Some(((highest, _), _))) =
                 (first.first_key_value(), first.last_key_value())
             && lowest != highest
@@ -230,7 +371,7 @@ fn first_keys(map: &Map, from: u64, limit_bytes: usize) -> (Vec<HashedKey>, Opti
             while let Some(last) = first.last_entry()
                 && next == Some(last.key().0)
             {
-                bytes -= last.remove();
+                sum -= last.remove();
             }
         }
     }

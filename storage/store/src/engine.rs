@@ -1,6 +1,8 @@
 //! The traits that a storage engine implements, and the types that callers pass to it.
 
-use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position, Refusal};
+use crate::earliest_deadline::EarliestDeadline;
+use batchkv_protocol::record::{Effect, Meta, Record};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
 use std::io;
 
 /// The most operations in a window: enough for their cache misses to overlap. Windows of 32 or fewer are slower.
@@ -39,7 +41,7 @@ pub trait Engine: Send + Sync + 'static {
     /// operations in `counters`.
     ///
     /// The caller guarantees that keys and values keep the protocol's limits, and that every `partition` is below the number of
-    /// partitions that the engine was created for.
+    /// partitions that the engine was created for. The call ignores deadlines, and refuses updates and listings.
     fn apply(
         &self,
         window: &[WindowOperation<'_>],
@@ -48,6 +50,45 @@ pub trait Engine: Send + Sync + 'static {
     ) -> usize
     where
         Self: Sized;
+
+    /// As [`apply`](Self::apply), but `delegate` executes updates, listings, and gets of expired records.
+    fn apply_with<A: AnswerSink>(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut A,
+        counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
+    ) -> usize
+    where
+        Self: Sized,
+    {
+        let _ = delegate;
+        self.apply(window, answers, counters)
+    }
+
+    /// Locks the key, passes its record to `decide`, and applies the effect. The value is a copy in `buffer`. `decide` must not call
+    /// the engine. A record with a version may exceed the memory limit if its value does not grow.
+    ///
+    /// # Errors
+    /// Why the record stays as it is.
+    fn modify<'b>(
+        &self,
+        partition: u32,
+        key: Key<'_>,
+        buffer: &'b mut Vec<u8>,
+        decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal>
+    where
+        Self: Sized,
+    {
+        let _ = (partition, key, buffer, decide);
+        Err(Refusal::NoUpdates)
+    }
+
+    /// Begins to load the records of at most one window into the processor's cache.
+    fn prefetch(&self, window: &[WindowOperation<'_>]) {
+        let _ = window;
+    }
 
     /// Counts the records and the memory; exact while no operation is being applied.
     fn usage(&self) -> Usage;
@@ -59,9 +100,103 @@ pub trait Engine: Send + Sync + 'static {
     }
 }
 
+/// The part of a window that needs a clock, versions or a log. The engine holds no lock while the delegate executes.
+pub trait Delegate<A> {
+    /// The time for deadlines, in milliseconds since 1970. The engine asks only when it meets a deadline.
+    fn now(&mut self) -> u64;
+
+    /// Executes an update, a listing, or a get that has found an expired record. Returns `false` if the window ends before it.
+    fn execute(
+        &mut self,
+        placed: &WindowOperation<'_>,
+        answers: &mut A,
+        counters: &mut Counters,
+    ) -> bool;
+}
+
+impl<A> dyn Delegate<A> + '_ {
+    #[inline]
+    pub(crate) fn is_expired(&mut self, meta: Meta) -> bool {
+        meta.deadline != 0 && meta.is_expired(self.now())
+    }
+}
+
+/// Hides expired records, and refuses updates and listings.
+#[derive(Debug, Clone, Copy)]
+pub struct PlainOnly {
+    /// The time for deadlines. At 0 no record is expired.
+    pub now: u64,
+}
+
+impl<A: AnswerSink> Delegate<A> for PlainOnly {
+    fn now(&mut self) -> u64 {
+        self.now
+    }
+
+    fn execute(
+        &mut self,
+        placed: &WindowOperation<'_>,
+        answers: &mut A,
+        counters: &mut Counters,
+    ) -> bool {
+        if !placed.operation.is_plain() {
+            return answer_refused(placed.position, Refusal::NoUpdates, answers, counters);
+        }
+        let fits = answers.answer(placed.position, Answer::Missing);
+        counters.gets += u64::from(fits);
+        fits
+    }
+}
+
+/// Collects the keys that [`Exportable::keys`] finds.
+pub struct KeyPage<'a> {
+    pub(crate) prefix: &'a [u8],
+    pub(crate) keys_max: usize,
+    is_wanted: &'a mut dyn FnMut(Meta) -> bool,
+    bytes: usize,
+    /// The keys so far.
+    pub keys: Vec<(Box<[u8]>, Meta)>,
+}
+
+impl<'a> KeyPage<'a> {
+    /// A page is full with this many bytes of keys. With one more key and a cursor it still fits an answer.
+    const FULL_BYTES: usize = 256 << 10;
+
+    /// An empty page for up to `keys_max` keys that begin with `prefix`. `is_wanted` may see a record more than once.
+    pub fn new(
+        prefix: &'a [u8],
+        keys_max: usize,
+        is_wanted: &'a mut dyn FnMut(Meta) -> bool,
+    ) -> Self {
+        Self {
+            prefix,
+            keys_max,
+            is_wanted,
+            bytes: 0,
+            keys: Vec::new(),
+        }
+    }
+
+    pub(crate) fn wants(&mut self, key: &[u8], meta: Meta) -> bool {
+        key.starts_with(self.prefix) && (self.is_wanted)(meta)
+    }
+
+    /// Adds the key if it is wanted.
+    pub(crate) fn offer(&mut self, key: &[u8], meta: Meta) {
+        if self.wants(key, meta) {
+            self.bytes += key.len();
+            self.keys.push((key.into(), meta));
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.keys.len() >= self.keys_max || self.bytes >= Self::FULL_BYTES
+    }
+}
+
 /// An engine whose partitions can be moved and saved while it serves.
 pub trait Exportable: Engine {
-    /// Passes the records of `partition` to `sink`, key and value, from `cursor` on. The engine's order of records never changes.
+    /// Passes the records of `partition` to `sink`, expired ones too, from `cursor` on. The engine's order of records never changes.
     /// A call passes as many records as have `limit_bytes` together, and at least one if it finds any. Returns the cursor to
     /// continue from, `None` after the last record.
     ///
@@ -74,8 +209,22 @@ pub trait Exportable: Engine {
         partition: u32,
         cursor: &ExportCursor,
         limit_bytes: usize,
-        sink: &mut dyn FnMut(&[u8], &[u8]),
+        sink: &mut dyn FnMut(&[u8], Record<'_>),
     ) -> Option<ExportCursor>;
+
+    /// As [`export`](Self::export), but fills `page` with keys, and copies no value.
+    ///
+    /// # Errors
+    /// When the engine's files cannot be read.
+    fn keys(
+        &self,
+        partition: u32,
+        cursor: &ExportCursor,
+        page: &mut KeyPage<'_>,
+    ) -> Result<Option<ExportCursor>, Refusal>;
+
+    /// A lower bound on the deadlines in `partition`.
+    fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline;
 
     /// Puts one record as an operation would, but without an answer or a count.
     ///
@@ -122,7 +271,7 @@ pub trait DiskEngine: Send + Sync {
     /// The longest key that the files can hold, in bytes. The engine refuses puts of longer keys.
     fn key_bytes_max(&self) -> usize;
 
-    /// Passes the records of `partition` to `sink`, key and value, in the order of their keys from `start` on, until `sink`
+    /// Passes the records of `partition` to `sink`, expired ones too, in the order of their keys from `start` on, until `sink`
     /// returns `false`. Other operations continue meanwhile: each record is as it was at some moment of the call.
     ///
     /// # Errors
@@ -131,7 +280,7 @@ pub trait DiskEngine: Send + Sync {
         &self,
         partition: u32,
         start: &[u8],
-        sink: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        sink: &mut dyn FnMut(&[u8], Record<'_>) -> bool,
     ) -> io::Result<()>;
 }
 
@@ -146,7 +295,6 @@ impl ExportCursor {
         Self(place.into())
     }
 
-    #[cfg(feature = "lsm")]
     pub(crate) fn place(&self) -> &[u8] {
         &self.0
     }
@@ -167,6 +315,24 @@ impl ExportCursor {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the store's memory limit is reached")]
 pub struct OutOfMemory;
+
+impl From<OutOfMemory> for Refusal {
+    fn from(_: OutOfMemory) -> Self {
+        Self::OutOfMemory
+    }
+}
+
+/// Refuses an operation and counts it; returns `false` if the answer has no room.
+pub fn answer_refused(
+    position: Position,
+    reason: Refusal,
+    answers: &mut impl AnswerSink,
+    counters: &mut Counters,
+) -> bool {
+    let fits = answers.answer(position, Answer::Refused(reason));
+    counters.refused += u64::from(fits);
+    fits
+}
 
 /// Applies a put through `store` if its answer fits; returns `false` if it does not.
 #[inline]

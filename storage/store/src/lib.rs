@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  window of operations -> Engine::apply -> AnswerSink: a response frame, or a buffer of answers
+//!  an update            -> Delegate -> Engine::modify: the record under its lock, and an effect
 //!  a partition's records <- Exportable::export, import, clear: used to move and to save a partition
 //! ```
 //!
@@ -10,22 +11,28 @@
 //! The test suites `tests/engine/conformance.rs` and `moving.rs` run on all engines.
 
 mod dashmap;
+mod earliest_deadline;
 mod engine;
+mod key_listing;
 #[cfg(feature = "lsm")]
 mod lsm;
 pub mod memory_limit;
 mod partitioned;
+mod sweep;
 #[cfg_attr(feature = "loom", path = "system_loom.rs")]
 mod system;
 
 pub use self::dashmap::Dashmap;
+pub use self::earliest_deadline::EarliestDeadline;
 pub use self::engine::{
-    DiskEngine, Engine, ExportCursor, Exportable, OutOfMemory, Usage, WINDOW_OPERATIONS,
-    WindowOperation,
+    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
+    WINDOW_OPERATIONS, WindowOperation, answer_refused,
 };
+pub use self::key_listing::KeyLister;
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;
+pub use self::sweep::Sweep;
 
 /// Earlier name of [`Exportable`].
 #[doc(hidden)]

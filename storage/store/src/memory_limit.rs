@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::record::Update;
 use batchkv_protocol::{Operation, Refusal};
 
 use crate::Engine;
@@ -43,7 +44,11 @@ pub fn is_full(room_bytes: u64, max_bytes: u64) -> bool {
 pub fn put_bytes<'a>(operations: impl Iterator<Item = Operation<'a>>) -> u64 {
     let bytes = |operation| match operation {
         Operation::Put { key, value } => block_bytes(key.len() + value.len()),
-        Operation::Get { .. } | Operation::Delete { .. } => 0,
+        Operation::Update { key, update } => {
+            let added = Update::decode(update).ok().and_then(|it| it.added_bytes());
+            added.map_or(0, |added| block_bytes(key.len() + added))
+        }
+        Operation::Get { .. } | Operation::Delete { .. } | Operation::List { .. } => 0,
     };
     operations.map(bytes).sum()
 }

@@ -9,6 +9,7 @@
     reason = "a test stops at the first thing that fails"
 )]
 
+use batchkv_protocol::record::Record;
 use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, SendBuffer,
 };
@@ -265,9 +266,11 @@ fn two_writers_of_a_bucket_lose_nothing() {
 fn export(store: &Store) -> Vec<(u8, Vec<u8>)> {
     let (mut records, mut next) = (Vec::new(), Some(ExportCursor::default()));
     while let Some(cursor) = next {
-        next = store.0.export(0, &cursor, usize::MAX, &mut |key, value| {
-            records.push((key[0], value.to_vec()));
-        });
+        next = store
+            .0
+            .export(0, &cursor, usize::MAX, &mut |key, Record { value, .. }| {
+                records.push((key[0], value.to_vec()));
+            });
     }
     records
 }

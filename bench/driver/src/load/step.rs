@@ -47,6 +47,7 @@ impl StepKind {
             OperationKind::Get | OperationKind::Scan => &mut kinds.gets,
             OperationKind::Put => &mut kinds.puts,
             OperationKind::Delete => &mut kinds.deletes,
+            _ => unreachable!("only plain operations are sent"),
         } += 1;
     }
 }

@@ -160,6 +160,9 @@ impl StoreProtocol for Memcached {
             return self.due.push_back(ExpectedReply::Refused(refusal));
         }
         let (head, tail, due): (&[u8], &[u8], _) = match (operation, self.is_classic) {
+            (Operation::Update { .. } | Operation::List { .. }, _) => {
+                unreachable!("the driver sends none")
+            }
             (Operation::Get { .. }, false) => (b"mg ", b" v\r\n", ExpectedReply::MetaGet),
             (Operation::Get { .. }, true) => {
                 self.due_keys.extend(key.iter());

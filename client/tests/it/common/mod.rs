@@ -203,5 +203,6 @@ fn apply<'a>(
             let existed = found.is_some();
             Answer::Deleted { existed }
         }
+        _ => unreachable!("only plain operations are sent"),
     }
 }

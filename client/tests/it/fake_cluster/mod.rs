@@ -299,7 +299,7 @@ impl Partition {
             }
         }
         let mut applied = None;
-        let taken = |answer| applied = Some(answer);
+        let taken = |answer, _| applied = Some(answer);
         self.replica.apply(index, 0, [&bytes[..]], taken).unwrap();
         match applied.unwrap() {
             Applied::Opened { stream } => Err(Answer::Opened { stream }),
@@ -349,6 +349,7 @@ fn write<'a>(operation: &Operation<'a>, options: &GroupOptions) -> Write<'a> {
             }
         }
         Operation::Put { value, .. } => Write::Put { key, value },
+        _ => unreachable!("only plain operations are sent"),
     }
 }
 
@@ -409,6 +410,7 @@ fn answer_of<'a>(outcome: &'a WriteOutcome, versions: bool, room: &'a mut Vec<u8
         }
         WriteOutcome::Missing => Answer::Missing,
         WriteOutcome::Forgotten => Answer::Refused(Refusal::Forgotten),
+        _ => unreachable!("only plain operations are sent"),
     }
 }
 
@@ -424,5 +426,6 @@ fn count(answer: Answer<'_>, counters: &mut Counters) {
         Answer::Refused(_) => counters.refused += 1,
         Answer::WrongOwner(_) => counters.wrong_owner += 1,
         Answer::Opened { .. } | Answer::Records(_) => {}
+        _ => unreachable!("only plain operations are sent"),
     }
 }

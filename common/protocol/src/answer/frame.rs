@@ -1,14 +1,18 @@
 //! Reads frames of answers.
 
 use super::{
-    Answer, Freshness, Position, Records, TAG_DELETED, TAG_MISSING, TAG_OPENED, TAG_RECORDS,
-    TAG_REFERENCE, TAG_REFUSED, TAG_STORED, TAG_STORED_AS, TAG_VALUE, TAG_WRONG_OWNER, refusal,
+    Answer, Freshness, Position, Records, TAG_DELETED, TAG_KEYS, TAG_MISSING, TAG_OPENED,
+    TAG_RECORDS, TAG_REFERENCE, TAG_REFUSED, TAG_STORED, TAG_STORED_AS, TAG_UPDATED, TAG_VALUE,
+    TAG_WRONG_OWNER, refusal,
 };
 use crate::frame::{Malformed, TAG_ANSWER, TAG_FRESH_ANSWER, TAG_TIMED_ANSWER, within};
 use crate::limits::{
-    FRAME_BYTES, GROUPS_PER_REQUEST_MAX, OPERATIONS_PER_GROUP_MAX, VERSIONED_VALUE_BYTES_MAX,
+    FRAME_BYTES, GROUPS_PER_REQUEST_MAX, OPERATIONS_PER_GROUP_MAX, UPDATE_BYTES_MAX,
+    VERSIONED_VALUE_BYTES_MAX,
 };
+use crate::listing::ListedKeys;
 use crate::partition_map::Ownership;
+use crate::record::UpdateAnswer;
 use crate::wire::Reader;
 use std::ops::Range;
 use std::time::Duration;
@@ -257,6 +261,14 @@ impl<'a> AnswerFrame<'a> {
                 version: self.reader.varint("version")?,
             },
             TAG_RECORDS => Answer::Records(Records::read(&mut self.reader)?),
+            TAG_UPDATED => {
+                let bytes = self.reader.string(UPDATE_BYTES_MAX)?;
+                UpdateAnswer::decode(bytes).map(|_| Answer::Updated(bytes))?
+            }
+            TAG_KEYS => {
+                let bytes = self.reader.string(UPDATE_BYTES_MAX)?;
+                ListedKeys::decode(bytes).map(|_| Answer::Keys(bytes))?
+            }
             tag => {
                 return Err(Malformed::Unknown {
                     what: "answer tag",

@@ -7,13 +7,15 @@
 //!         | 1                    missing: the get found no record
 //!         | 2                    stored
 //!         | 3 existed: 0 or 1    deleted, with or without effect
-//!         | 4 reason: 1 byte     refused; reason 9 is followed by the version found, see [`Refusal`]
+//!         | 4 reason: 1 byte     refused; some reasons are followed by a number, see [`Refusal`]
 //!         | 5 owner epoch        wrong owner, certainly not applied
 //!         | 6 distance           the get's value: that of the answer whose first byte is `distance`
 //!                                bytes before the first byte of this one, in the same frame and with tag 0
 //!         | 7 session            the session is open under this name
 //!         | 8 version            stored, as this version of the record
 //!         | 9 records            the records that the scan found, see [`Records`]
+//!         | 10 answer            the answer to an update, as a byte string
+//!         | 11 page              the answer to a listing, as a byte string
 //! ```
 //!
 //! Tags 7 to 9 answer groups with [options](crate::group_options): groups that open a session, ask for versions, or scan.
@@ -51,7 +53,6 @@ mod refusal;
 pub use frame::{AnswerFrame, Piece, References};
 pub use records::{Found, Records};
 pub use refusal::Refusal;
-pub(crate) use refusal::VERSION_MISMATCH;
 
 use crate::buffer::SendBuffer;
 use crate::frame::{LENGTH_BYTES, TAG_ANSWER, TAG_FRESH_ANSWER, TAG_TIMED_ANSWER};
@@ -71,6 +72,8 @@ const TAG_REFERENCE: u8 = 6;
 const TAG_OPENED: u8 = 7;
 const TAG_STORED_AS: u8 = 8;
 const TAG_RECORDS: u8 = 9;
+const TAG_UPDATED: u8 = 10;
+const TAG_KEYS: u8 = 11;
 
 const PIECES_BYTES: usize = 2;
 const SERVER_TIME_BYTES: usize = 8;
@@ -110,6 +113,10 @@ pub enum Answer<'a> {
     },
     /// The records that the scan found.
     Records(Records<'a>),
+    /// The [encoded](crate::record::UpdateAnswer::decode) answer to an update.
+    Updated(&'a [u8]),
+    /// The [encoded](crate::listing::ListedKeys::decode) answer to a listing.
+    Keys(&'a [u8]),
 }
 
 /// How fresh the data was from which a replica answered a group.
@@ -147,6 +154,7 @@ pub struct AnswerWriter<'a> {
     frame_end: usize,
     pieces_at: usize,
     state: WriterState,
+    ruled_out: u64,
 }
 
 /// All state that changes while answers are written, so that the writer can undo answers.
@@ -200,6 +208,7 @@ impl<'a> AnswerWriter<'a> {
             frame_end: frame_start + FRAME_BYTES,
             pieces_at,
             state,
+            ruled_out: 0,
         }
     }
 
@@ -361,12 +370,15 @@ impl<'a> AnswerWriter<'a> {
     /// Writes any answer; a value is copied.
     #[inline]
     pub fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
-        if let Answer::Value(value) = answer {
-            let room = self.value(position, value.len());
-            return room.map(|room| room.copy_from_slice(value)).is_some();
-        }
-        if let Answer::Records(records) = answer {
-            return self.records(position, records);
+        match answer {
+            Answer::Value(value) => {
+                let room = self.value(position, value.len());
+                return room.map(|room| room.copy_from_slice(value)).is_some();
+            }
+            Answer::Records(records) => return self.records(position, records),
+            Answer::Updated(bytes) => return self.string(position, TAG_UPDATED, bytes),
+            Answer::Keys(bytes) => return self.string(position, TAG_KEYS, bytes),
+            _ => {}
         }
         if !self.make_room(position, STATUS_BYTES_MAX) {
             return false;
@@ -374,17 +386,19 @@ impl<'a> AnswerWriter<'a> {
         let at = self.state.filled as usize;
         let bytes = &mut self.out.bytes;
         let filled = match answer {
-            Answer::Value(_) | Answer::Records(_) | Answer::Missing => {
-                put2(bytes, at, TAG_MISSING, None)
-            }
+            Answer::Value(_)
+            | Answer::Records(_)
+            | Answer::Updated(_)
+            | Answer::Keys(_)
+            | Answer::Missing => put2(bytes, at, TAG_MISSING, None),
             Answer::Stored => put2(bytes, at, TAG_STORED, None),
             Answer::Deleted { existed } => put2(bytes, at, TAG_DELETED, Some(existed.into())),
             Answer::Refused(reason) => {
+                self.ruled_out += u64::from(reason != Refusal::OutOfMemory);
                 let at = put2(bytes, at, TAG_REFUSED, Some(reason.code()));
-                match reason {
-                    Refusal::VersionMismatch { found } => crate::wire::put_varint(bytes, at, found),
-                    _ => at,
-                }
+                reason
+                    .number()
+                    .map_or(at, |number| crate::wire::put_varint(bytes, at, number))
             }
             Answer::Opened { stream: number } => put_number(bytes, at, TAG_OPENED, number),
             Answer::StoredAs { version: number } => put_number(bytes, at, TAG_STORED_AS, number),
@@ -398,6 +412,19 @@ impl<'a> AnswerWriter<'a> {
         true
     }
 
+    fn string(&mut self, position: Position, tag: u8, string: &[u8]) -> bool {
+        let length = string.len() as u64;
+        let fits = self.make_room(position, 1 + varint_bytes(length) + string.len());
+        if fits {
+            let bytes = &mut self.out.bytes;
+            let at = put2(bytes, self.state.filled as usize, tag, None);
+            let at = crate::wire::put_varint(bytes, at, length);
+            bytes[at..at + string.len()].copy_from_slice(string);
+            self.state.filled = (at + string.len()) as u32;
+        }
+        fits
+    }
+
     #[cold]
     fn records(&mut self, position: Position, records: Records<'_>) -> bool {
         let bytes = records.as_bytes();
@@ -409,6 +436,12 @@ impl<'a> AnswerWriter<'a> {
             self.state.filled += answer.len() as u32;
         }
         fits
+    }
+
+    /// Number of refusals so far, without those for lack of memory.
+    #[must_use]
+    pub fn ruled_out(&self) -> u64 {
+        self.ruled_out
     }
 
     /// Length of the frame so far, in bytes.

@@ -1,11 +1,8 @@
 //! The reasons why servers refuse operations.
 
 use crate::frame::Malformed;
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{DEADLINE_MILLIS_MAX, RETURNED_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::wire::Reader;
-
-/// The reason that is followed by a version.
-pub(crate) const VERSION_MISMATCH: u8 = 9;
 
 /// Why the server refused an operation. The operation was certainly not applied this time, except for
 /// [`Unsettled`](Self::Unsettled).
@@ -72,11 +69,59 @@ pub enum Refusal {
     /// The user lacks the role `read` or `write`, which an operation of the group needs.
     #[error("the user may not do that: gets need the role read, puts and deletes the role write")]
     NotAllowed,
+    /// The server, or another member of its cluster, does not know updates and listings.
+    #[error(
+        "a server is too old for deadlines, counters, conditions and listings: upgrade all servers"
+    )]
+    NoUpdates,
+    /// The time to live or the deadline is 0, or too far away.
+    #[error(
+        "a time of {millis} ms: allowed is at least 1 ms, and a deadline up to {DEADLINE_MILLIS_MAX} ms after 1970"
+    )]
+    InvalidTime {
+        /// The time.
+        millis: u64,
+    },
+    /// The increment found a value that is not a [number](crate::record::parse_number).
+    #[error(
+        "the record's value of {bytes} bytes is not a decimal integer from {} to {}: put one, or delete the record",
+        i64::MIN,
+        i64::MAX
+    )]
+    NotANumber {
+        /// The value's length.
+        bytes: u64,
+    },
+    /// The sum of an increment does not fit 64 bits.
+    #[error(
+        "the increment of {found} would overflow: a counter holds {} to {}",
+        i64::MIN,
+        i64::MAX
+    )]
+    Overflow {
+        /// The counter's value.
+        found: i64,
+    },
+    /// The append would make the value too long.
+    #[error("the append would make a value of {bytes} bytes: allowed are up to {VALUE_BYTES_MAX}")]
+    AppendTooLong {
+        /// The length that the value would have.
+        bytes: u64,
+    },
+    /// The cursor of a listing is damaged, or belongs to another store or prefix.
+    #[error("this store has not returned the cursor for this prefix: list again without a cursor")]
+    InvalidCursor,
+    /// Earlier updates of the group have used up the memory for returned values.
+    #[error(
+        "the batch's updates return more than {RETURNED_BYTES_MAX} bytes from one partition: send smaller batches"
+    )]
+    TooMuchReturned,
 }
 
 impl Refusal {
     /// The reason's code in a frame.
-    pub(crate) fn code(self) -> u8 {
+    #[must_use]
+    pub fn code(self) -> u8 {
         match self {
             Self::OutOfMemory => 0,
             Self::UnknownFlag => 1,
@@ -87,7 +132,7 @@ impl Refusal {
             Self::SessionExpired => 6,
             Self::Answered => 7,
             Self::TooFarAhead => 8,
-            Self::VersionMismatch { .. } => VERSION_MISMATCH,
+            Self::VersionMismatch { .. } => 9,
             Self::Forgotten => 10,
             Self::ValueTooLong => 11,
             Self::DiskFull => 12,
@@ -95,11 +140,31 @@ impl Refusal {
             Self::KeyTooLong => 14,
             Self::NoScans => 15,
             Self::NotAllowed => 16,
+            Self::NoUpdates => 17,
+            Self::InvalidTime { .. } => 18,
+            Self::NotANumber { .. } => 19,
+            Self::Overflow { .. } => 20,
+            Self::AppendTooLong { .. } => 21,
+            Self::InvalidCursor => 22,
+            Self::TooMuchReturned => 23,
         }
     }
 
-    /// The reason with this code. `found` is the version, for the reason that has one.
-    pub(crate) fn of(code: u8, found: u64) -> Option<Self> {
+    /// The number after the code, if the reason has one.
+    #[must_use]
+    pub fn number(self) -> Option<u64> {
+        match self {
+            Self::VersionMismatch { found } => Some(found),
+            Self::InvalidTime { millis } => Some(millis),
+            Self::NotANumber { bytes } | Self::AppendTooLong { bytes } => Some(bytes),
+            Self::Overflow { found } => Some(found as u64),
+            _ => None,
+        }
+    }
+
+    /// The reason with this code, and with this [number](Self::number) if it has one.
+    #[must_use]
+    pub fn of(code: u8, number: u64) -> Option<Self> {
         Some(match code {
             0 => Self::OutOfMemory,
             1 => Self::UnknownFlag,
@@ -110,7 +175,7 @@ impl Refusal {
             6 => Self::SessionExpired,
             7 => Self::Answered,
             8 => Self::TooFarAhead,
-            VERSION_MISMATCH => Self::VersionMismatch { found },
+            9 => Self::VersionMismatch { found: number },
             10 => Self::Forgotten,
             11 => Self::ValueTooLong,
             12 => Self::DiskFull,
@@ -118,6 +183,15 @@ impl Refusal {
             14 => Self::KeyTooLong,
             15 => Self::NoScans,
             16 => Self::NotAllowed,
+            17 => Self::NoUpdates,
+            18 => Self::InvalidTime { millis: number },
+            19 => Self::NotANumber { bytes: number },
+            20 => Self::Overflow {
+                found: number as i64,
+            },
+            21 => Self::AppendTooLong { bytes: number },
+            22 => Self::InvalidCursor,
+            23 => Self::TooMuchReturned,
             _ => return None,
         })
     }
@@ -132,14 +206,14 @@ impl Refusal {
     }
 }
 
-/// Reads a reason, and the version after it if there is one.
+/// Reads a reason, and the number after it if there is one.
 pub(super) fn read(reader: &mut Reader<'_>) -> Result<Refusal, Malformed> {
     let code = reader.byte("refusal reason")?;
-    let found = match code {
-        VERSION_MISMATCH => reader.varint("version found")?,
-        _ => 0,
+    let number = match Refusal::of(code, 0).and_then(Refusal::number) {
+        Some(_) => reader.varint("number of a refusal")?,
+        None => 0,
     };
-    Refusal::of(code, found).ok_or(Malformed::Unknown {
+    Refusal::of(code, number).ok_or(Malformed::Unknown {
         what: "refusal reason",
         value: code.into(),
     })

@@ -1,7 +1,7 @@
 //! Operations that are encoded before their group is known.
 
 use super::writer::{GROUP_BYTES_MAX, write_key};
-use super::{Operation, TAG_DELETE, TAG_GET, TAG_PUT};
+use super::{Operation, TAG_GET};
 use crate::buffer::SendBuffer;
 use crate::key::Key;
 
@@ -31,14 +31,11 @@ impl EncodedOperations {
             let spare = GROUP_BYTES_MAX.saturating_sub(out.filled);
             out.reserve(bytes.max(spare.min(out.filled + SHORT_GET_BYTES_MAX)));
         }
-        match operation {
-            Operation::Get { key } => write_key(out, TAG_GET, key),
-            Operation::Delete { key } => write_key(out, TAG_DELETE, key),
-            Operation::Put { key, value } => {
-                write_key(out, TAG_PUT, key);
-                out.put_varint(value.len() as u64);
-                out.put(value);
-            }
+        let (tag, value) = operation.fields();
+        write_key(out, tag, operation.key());
+        if let Some(value) = value {
+            out.put_varint(value.len() as u64);
+            out.put(value);
         }
         self.count += 1;
     }

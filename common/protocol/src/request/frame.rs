@@ -1,14 +1,18 @@
 //! Reads frames of requests.
 
-use super::{GroupHeader, OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_PUT};
+use super::{
+    GroupHeader, OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_LIST, TAG_PUT, TAG_UPDATE,
+};
 use crate::frame::{LENGTH_BYTES, Malformed, TAG_REQUEST, within};
 use crate::group_options::{self, GroupOptions, VERSION_BYTES};
 use crate::key::Key;
 use crate::limits::{
-    KEY_BYTES_MAX, OPERATIONS_PER_GROUP_MAX, REQUEST_FRAME_BYTES, VALUE_BYTES_MAX,
-    VERSIONED_VALUE_BYTES_MAX,
+    KEY_BYTES_MAX, OPERATIONS_PER_GROUP_MAX, REQUEST_FRAME_BYTES, UPDATE_BYTES_MAX,
+    VALUE_BYTES_MAX, VERSIONED_VALUE_BYTES_MAX,
 };
+use crate::listing::Listing;
 use crate::partition_map::Partitioning;
+use crate::record::Update;
 use crate::wire::Reader;
 
 /// One frame of a request.
@@ -85,6 +89,11 @@ impl<'a> RequestFrame<'a> {
                     break;
                 };
                 check_partition(partitioning.of(operation.key()), group.partition)?;
+                match operation {
+                    Operation::Update { update, .. } => Update::decode(update).map(drop)?,
+                    Operation::List { listing, .. } => Listing::decode(listing).map(drop)?,
+                    _ => {}
+                }
             }
         }
         if self.body.len() + LENGTH_BYTES > REQUEST_FRAME_BYTES {
@@ -266,9 +275,17 @@ impl RequestCursor {
             TAG_GET => Operation::Get { key },
             TAG_PUT => Operation::Put {
                 key,
-                value: read_value(&mut reader)?,
+                value: reader.string(VERSIONED_VALUE_BYTES_MAX)?,
             },
             TAG_DELETE => Operation::Delete { key },
+            TAG_UPDATE => Operation::Update {
+                key,
+                update: reader.string(UPDATE_BYTES_MAX)?,
+            },
+            TAG_LIST => Operation::List {
+                key,
+                listing: reader.string(UPDATE_BYTES_MAX)?,
+            },
             tag => {
                 return Err(Malformed::Unknown {
                     what: "operation tag",
@@ -331,10 +348,4 @@ fn read_key<'a>(reader: &mut Reader<'a>) -> Result<Key<'a>, Malformed> {
     let key_bytes = reader.count(KEY_BYTES_MAX, "key length")?;
     within("key length", key_bytes, 1, KEY_BYTES_MAX)?;
     reader.key(key_bytes)
-}
-
-#[inline]
-fn read_value<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
-    let value_bytes = reader.count(VERSIONED_VALUE_BYTES_MAX, "value length")?;
-    reader.slice(value_bytes, "value")
 }

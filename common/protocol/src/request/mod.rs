@@ -6,6 +6,8 @@
 //! operation := 0 key            get
 //!            | 1 key value      put
 //!            | 2 key            delete
+//!            | 4 key update     an update, as a byte string
+//!            | 5 key listing    a page of the keys of this key's partition, as a byte string
 //! ```
 //!
 //! Integers without a width are variable-length. Keys and values are byte strings (see `wire`). Integers with a width are
@@ -31,11 +33,14 @@ pub use frame::{FrameContent, RequestCursor, RequestFrame};
 pub use writer::{GROUP_BYTES_MAX, RequestWriter};
 
 use crate::key::Key;
+use crate::record::Update;
 use crate::wire::varint_bytes;
 
 const TAG_GET: u8 = 0;
 const TAG_PUT: u8 = 1;
 const TAG_DELETE: u8 = 2;
+const TAG_UPDATE: u8 = 4;
+const TAG_LIST: u8 = 5;
 
 /// The tag, the length, and a key of one byte.
 const OPERATION_BYTES_MIN: usize = 3;
@@ -60,6 +65,20 @@ pub enum Operation<'a> {
         /// The key.
         key: Key<'a>,
     },
+    /// Read or change the key's record atomically.
+    Update {
+        /// The key.
+        key: Key<'a>,
+        /// An [encoded](Update::encode) update.
+        update: &'a [u8],
+    },
+    /// List keys of a partition.
+    List {
+        /// Any key of the partition. It only routes the operation.
+        key: Key<'a>,
+        /// An [encoded](crate::listing::Listing::encode) listing.
+        listing: &'a [u8],
+    },
 }
 
 impl<'a> Operation<'a> {
@@ -68,7 +87,41 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn key(&self) -> Key<'a> {
         match self {
-            Self::Get { key } | Self::Put { key, .. } | Self::Delete { key } => *key,
+            Self::Get { key }
+            | Self::Put { key, .. }
+            | Self::Delete { key }
+            | Self::Update { key, .. }
+            | Self::List { key, .. } => *key,
+        }
+    }
+
+    /// Whether the operation can change a value or a deadline.
+    #[inline]
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        match self {
+            Self::Get { .. } | Self::List { .. } => false,
+            Self::Put { .. } | Self::Delete { .. } => true,
+            Self::Update { update, .. } => Update::decode(update).is_ok_and(|it| it.is_write()),
+        }
+    }
+
+    /// Whether it is a get, a put or a delete. All others need [`FEATURE_UPDATES`](crate::control::FEATURE_UPDATES).
+    #[inline]
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        !matches!(self, Self::Update { .. } | Self::List { .. })
+    }
+
+    /// The operation's tag, and the byte string after its key.
+    #[inline]
+    fn fields(&self) -> (u8, Option<&'a [u8]>) {
+        match *self {
+            Self::Get { .. } => (TAG_GET, None),
+            Self::Put { value, .. } => (TAG_PUT, Some(value)),
+            Self::Delete { .. } => (TAG_DELETE, None),
+            Self::Update { update, .. } => (TAG_UPDATE, Some(update)),
+            Self::List { listing, .. } => (TAG_LIST, Some(listing)),
         }
     }
 
@@ -77,10 +130,7 @@ impl<'a> Operation<'a> {
     #[must_use]
     pub fn bytes(&self) -> usize {
         let field_bytes = |bytes: usize| varint_bytes(bytes as u64) + bytes;
-        let value_bytes = match self {
-            Self::Put { value, .. } => field_bytes(value.len()),
-            Self::Get { .. } | Self::Delete { .. } => 0,
-        };
+        let value_bytes = self.fields().1.map_or(0, |value| field_bytes(value.len()));
         1 + field_bytes(self.key().len()) + value_bytes
     }
 }

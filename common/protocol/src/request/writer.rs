@@ -1,6 +1,8 @@
 //! Writes frames of requests.
 
-use super::{EncodedOperations, OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_PUT};
+use super::{
+    EncodedOperations, OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_PUT, TAG_UPDATE,
+};
 use crate::buffer::SendBuffer;
 use crate::frame::{LENGTH_BYTES, TAG_REQUEST};
 use crate::group_options::{GroupOptions, OPENING, OPTIONS_BYTES_MAX};
@@ -143,12 +145,35 @@ impl<'a> RequestWriter<'a> {
         key: impl Into<Key<'k>>,
         value_bytes: usize,
     ) -> Option<&mut [u8]> {
-        let key = key.into();
+        self.with_value(TAG_PUT, partition, epoch, key.into(), value_bytes)
+    }
+
+    /// Adds an update of `key`. Returns the space for its [bytes](crate::record::Update::encode), which the caller fills.
+    #[inline]
+    pub fn update<'k>(
+        &mut self,
+        partition: u32,
+        epoch: u64,
+        key: impl Into<Key<'k>>,
+        update_bytes: usize,
+    ) -> Option<&mut [u8]> {
+        self.with_value(TAG_UPDATE, partition, epoch, key.into(), update_bytes)
+    }
+
+    #[inline(always)]
+    fn with_value(
+        &mut self,
+        tag: u8,
+        partition: u32,
+        epoch: u64,
+        key: Key<'_>,
+        value_bytes: usize,
+    ) -> Option<&mut [u8]> {
         let length_bytes = varint_bytes(value_bytes as u64);
         if !self.make_room(partition, epoch, key.len(), length_bytes + value_bytes) {
             return None;
         }
-        write_key(self.out, TAG_PUT, key);
+        write_key(self.out, tag, key);
         self.out.put_varint(value_bytes as u64);
         let value_at = self.out.filled;
         self.out.filled += value_bytes;
@@ -158,11 +183,10 @@ impl<'a> RequestWriter<'a> {
     /// Adds an operation of any kind in `partition`.
     #[inline]
     pub fn operation(&mut self, partition: u32, epoch: u64, operation: Operation<'_>) -> bool {
-        match operation {
-            Operation::Get { key } => self.get(partition, epoch, key),
-            Operation::Delete { key } => self.delete(partition, epoch, key),
-            Operation::Put { key, value } => self
-                .put(partition, epoch, key, value.len())
+        match operation.fields() {
+            (tag, None) => self.key_only(tag, partition, epoch, operation.key()),
+            (tag, Some(value)) => self
+                .with_value(tag, partition, epoch, operation.key(), value.len())
                 .map(|room| room.copy_from_slice(value))
                 .is_some(),
         }

@@ -25,6 +25,7 @@ mod admin;
 mod admission;
 mod backup;
 mod backup_snapshots;
+mod cluster_clock;
 mod cluster_view;
 mod consistency_check;
 mod copy_options;
@@ -55,6 +56,7 @@ mod status;
 mod system;
 mod unsafe_recovery;
 
+pub use self::cluster_clock::ClusterClock;
 pub use self::consistency_check::COUNT_ONLY;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
@@ -146,6 +148,18 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     #[must_use]
     pub fn disk_is_full(&self) -> &Arc<AtomicBool> {
         &self.shared.disk_is_full
+    }
+
+    /// The cluster's id.
+    #[must_use]
+    pub fn cluster(&self) -> u128 {
+        self.shared.identity.lock().cluster
+    }
+
+    /// The time for deadlines.
+    #[must_use]
+    pub fn clock(&self) -> &Arc<ClusterClock> {
+        &self.shared.clock
     }
 
     /// The memory that puts may still take.

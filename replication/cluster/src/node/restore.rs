@@ -212,7 +212,7 @@ impl<E: Exportable, F: EngineFactory<E>> Restore for RestoredServer<E, F> {
         let (partition, slot) = store.place(group);
         let new = || (group, Replica::new(Arc::clone(&store.engine), slot));
         let (_, replica) = store.replicas.entry(partition).or_insert_with(new);
-        let applied = replica.apply(entry.index, entry.time_millis, proposals, |_| {});
+        let applied = replica.apply(entry.index, entry.time_millis, proposals, |_, _| {});
         applied.map_err(|fault| fault.to_string())
     }
 

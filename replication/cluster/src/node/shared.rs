@@ -1,6 +1,7 @@
 //! The state of a running member, which its event loop, its tasks and the holders of the node share.
 
 use super::backup_snapshots::Snapshots;
+use super::cluster_clock::ClusterClock;
 use super::cluster_view::ClusterView;
 use super::election_rate::ElectionRate;
 use super::identity::Identity;
@@ -61,6 +62,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) identity: Mutex<Identity>,
     pub(super) engine: Arc<E>,
     pub(super) room: Arc<Room<E>>,
+    pub(super) clock: Arc<ClusterClock>,
     pub(super) slots: Arc<PartitionSlots>,
     pub(super) workers: Arc<Workers>,
     pub(super) groups: Arc<LocalGroups<E, P>>,

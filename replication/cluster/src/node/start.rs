@@ -67,6 +67,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         directory_receiver,
         identity: Mutex::new(identity),
         room: Arc::new(Room::new(Arc::clone(&store.engine), partitions)),
+        clock: Arc::default(),
         engine: store.engine,
         slots: store.slots,
         workers: Arc::new(Workers::start(settings.workers)?),

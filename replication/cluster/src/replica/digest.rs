@@ -6,10 +6,18 @@ use batchkv_protocol::key_placement;
 pub use batchkv_protocol::operator::Digest;
 use batchkv_store::{ExportCursor, Exportable};
 
+/// Without a time nothing is added, so that members without deadlines compute the same digest.
+fn add_time(bytes: &mut Vec<u8>, millis: u64) {
+    if millis != 0 {
+        bytes.extend_from_slice(&millis.to_le_bytes());
+    }
+}
+
 impl ReplicaState {
     fn hash(&self) -> u64 {
         let mut bytes = self.version.to_le_bytes().to_vec();
         bytes.extend_from_slice(&self.sessions.encode());
+        add_time(&mut bytes, self.time);
         key_placement(&bytes)
     }
 }
@@ -33,7 +41,8 @@ impl<E: Exportable> Replica<E> {
                     record.clear();
                     record.extend_from_slice(&(key.len() as u16).to_le_bytes());
                     record.extend_from_slice(key);
-                    record.extend_from_slice(stored);
+                    record.extend_from_slice(stored.value);
+                    add_time(&mut record, stored.meta.deadline);
                     digest.records += 1;
                     digest.content = digest.content.wrapping_add(key_placement(&record));
                 });

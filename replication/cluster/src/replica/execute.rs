@@ -1,22 +1,28 @@
 //! Executes writes on the engine, in windows of operations, so that their cache misses overlap.
 
-use super::ReplicaFault;
 use super::snapshot::SnapshotCursors;
+use super::{ReplicaFault, ReplicaState};
 use crate::limits::VERSION_BYTES;
 use crate::outcome::{WriteOutcome, WriteOutcomes};
 use crate::proposal::Write;
-use crate::versioned_values::split;
-use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position};
-use batchkv_store::{Engine, WINDOW_OPERATIONS, WindowOperation};
+use crate::versioned_values::{record_of, split, stored_as};
+use batchkv_protocol::limits::RETURNED_BYTES_MAX;
+use batchkv_protocol::record::{Effect, Record, UpdateAnswer, UpdateStatus, decide};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position, Refusal};
+use batchkv_store::{Engine, PlainOnly, WINDOW_OPERATIONS, WindowOperation};
 
 /// The execution of one group's writes.
 pub(super) struct Execution<'e, E> {
     engine: &'e E,
     partition: u32,
-    version: &'e mut u64,
+    state: &'e mut ReplicaState,
     snapshots: &'e mut SnapshotCursors,
     /// The values of a window's puts as they are stored, each with its version.
     values: Vec<u8>,
+    /// The old and the computed value of an update.
+    buffers: [Vec<u8>; 2],
+    /// The length of the values in the answers to updates so far.
+    returned_bytes: usize,
     outcomes: Vec<WriteOutcome>,
 }
 
@@ -24,14 +30,16 @@ impl<'e, E: Engine> Execution<'e, E> {
     pub(super) fn new(
         engine: &'e E,
         partition: u32,
-        version: &'e mut u64,
+        state: &'e mut ReplicaState,
         snapshots: &'e mut SnapshotCursors,
     ) -> Self {
         Self {
             engine,
             partition,
-            version,
+            state,
             snapshots,
+            buffers: Default::default(),
+            returned_bytes: 0,
             values: Vec::new(),
             outcomes: Vec::new(),
         }
@@ -40,46 +48,57 @@ impl<'e, E: Engine> Execution<'e, E> {
     /// Executes the writes in order, and returns their outcomes.
     pub(super) fn run(mut self, writes: &[Write<'_>]) -> Result<WriteOutcomes, ReplicaFault> {
         self.outcomes.reserve(writes.len());
-        // A condition depends on all earlier writes, so it begins a new window.
-        let is_conditional =
-            |write: &Write<'_>| matches!(write, Write::PutIf { .. } | Write::Restore { .. });
-        for mut writes in writes.chunk_by(|_, next| !is_conditional(next)) {
-            if let Some(found) = self.mismatch(&writes[0])? {
-                self.outcomes.push(WriteOutcome::Mismatch { found });
-                writes = &writes[1..];
-            }
-            for window in writes.chunks(WINDOW_OPERATIONS) {
+        let runs = writes.chunk_by(|one, next| one.is_plain() == next.is_plain());
+        for window in runs.flat_map(|run| run.chunks(WINDOW_OPERATIONS)) {
+            if window[0].is_plain() {
                 self.execute(window)?;
+                continue;
             }
+            let gets = window.iter().map(|write| Operation::Get {
+                key: write.key().into(),
+            });
+            self.engine.prefetch(&placed(self.partition, gets));
+            window.iter().try_for_each(|write| self.update(*write))?;
         }
         Ok(self.outcomes.into())
     }
 
-    /// The key's version, if the write has a condition that it does not meet.
-    fn mismatch(&self, write: &Write<'_>) -> Result<Option<u64>, ReplicaFault> {
-        Ok(match *write {
-            Write::PutIf { key, version, .. } => {
-                Some(self.version_of(key)?).filter(|found| *found != version)
-            }
-            // A version that is still to be assigned would be assigned twice.
-            Write::Restore { key, version, .. } => Some(self.version_of(key)?)
-                .filter(|found| *found >= version || version > *self.version),
-            Write::Put { .. } | Write::Delete { .. } | Write::Get { .. } => None,
-        })
+    /// Executes a write that depends on its record, and adds its effect to the snapshots.
+    fn update(&mut self, write: Write<'_>) -> Result<(), ReplicaFault> {
+        let (key, update) = (write.key(), write.to_update()?);
+        let ([old, new], values) = (&mut self.buffers, &mut self.values);
+        let applied = self
+            .engine
+            .modify(self.partition, key.into(), old, |stored| {
+                let (now, next_version) = (self.state.time, self.state.version + 1);
+                let decided = decide(update, stored.map(record_of), now, next_version, new)
+                    .and_then(|(effect, answer)| {
+                        self.returned_bytes += answer.value.map_or(0, <[u8]>::len);
+                        match answer.value.is_some() && self.returned_bytes > RETURNED_BYTES_MAX {
+                            true => Err(Refusal::TooMuchReturned),
+                            false => Ok((effect, answer)),
+                        }
+                    });
+                self.outcomes
+                    .push(outcome(write, decided.map(|(_, answer)| answer), values));
+                match decided.map_or(Effect::Keep, |(effect, _)| effect) {
+                    Effect::Keep => Effect::Keep,
+                    Effect::Remove => {
+                        self.snapshots.removed(key);
+                        Effect::Remove
+                    }
+                    Effect::Write(record) => {
+                        self.state.version = self.state.version.max(record.meta.version);
+                        let stored = stored_as(record, values);
+                        self.snapshots.stored(key, stored);
+                        Effect::Write(stored)
+                    }
+                }
+            });
+        applied.map_err(|_| ReplicaFault::OutOfMemory)
     }
 
-    /// The key's version; 0 if the key is absent.
-    fn version_of(&self, key: &[u8]) -> Result<u64, ReplicaFault> {
-        let get = placed(self.partition, [Operation::Get { key: key.into() }]);
-        let mut found = Vec::new();
-        run(self.engine, &get, &mut found)?;
-        match found.pop() {
-            Some(WriteOutcome::Value { value, .. }) => Ok(version_in(&value)?.1),
-            _ => Ok(0),
-        }
-    }
-
-    /// Executes a window of writes whose conditions are met, then adds them to the snapshots.
+    /// Executes a window of plain writes, then adds them to the snapshots.
     fn execute(&mut self, writes: &[Write<'_>]) -> Result<(), ReplicaFault> {
         self.add_versions(writes);
         let mut values = &self.values[..];
@@ -96,12 +115,12 @@ impl<'e, E: Engine> Execution<'e, E> {
             }
         });
         let (window, first) = (placed(self.partition, operations), self.outcomes.len());
-        run(self.engine, &window, &mut self.outcomes)?;
+        run(self.engine, &window, self.state.time, &mut self.outcomes)?;
         for (placed, outcome) in window.iter().zip(&mut self.outcomes[first..]) {
             match (&placed.operation, outcome) {
                 (Operation::Put { key, value }, WriteOutcome::Stored { version }) => {
                     *version = version_in(value)?.1;
-                    self.snapshots.stored(key, value);
+                    self.snapshots.stored(key, Record::plain(value));
                 }
                 (Operation::Delete { key }, _) => self.snapshots.removed(key),
                 (_, WriteOutcome::Value { version, value }) => {
@@ -123,19 +142,40 @@ impl<'e, E: Engine> Execution<'e, E> {
         self.values
             .reserve(values.map(|value| value.len() + VERSION_BYTES).sum());
         for write in writes {
-            let version = match write {
-                Write::Get { .. } => continue,
-                Write::Restore { version, .. } => *version,
-                Write::Put { .. } | Write::PutIf { .. } | Write::Delete { .. } => {
-                    *self.version += 1;
-                    *self.version
-                }
-            };
+            self.state.version += u64::from(!matches!(write, Write::Get { .. }));
             if let Some(value) = write.value() {
                 self.values.extend_from_slice(value);
-                self.values.extend_from_slice(&version.to_le_bytes());
+                self.values
+                    .extend_from_slice(&self.state.version.to_le_bytes());
             }
         }
+    }
+}
+
+/// The outcome of an update, or of a conditional put.
+fn outcome(
+    write: Write<'_>,
+    answer: Result<UpdateAnswer<'_>, Refusal>,
+    buffer: &mut Vec<u8>,
+) -> WriteOutcome {
+    match (answer, write) {
+        (Err(reason), _) => WriteOutcome::Refused {
+            code: reason.code(),
+            number: reason.number().unwrap_or(0),
+        },
+        (Ok(answer), Write::Update { .. }) => {
+            buffer.clear();
+            answer.encode(buffer);
+            WriteOutcome::Updated(buffer[..].into())
+        }
+        (Ok(UpdateAnswer { status, meta, .. }), _) => match status {
+            UpdateStatus::Stored => WriteOutcome::Stored {
+                version: meta.version,
+            },
+            _ => WriteOutcome::Mismatch {
+                found: meta.version,
+            },
+        },
     }
 }
 
@@ -167,13 +207,19 @@ pub(super) fn placed<'o>(
 pub(super) fn run<E: Engine>(
     engine: &E,
     window: &[WindowOperation<'_>],
+    now: u64,
     outcomes: &mut Vec<WriteOutcome>,
 ) -> Result<(), ReplicaFault> {
     let mut answers = EngineAnswers {
         outcomes,
         is_refused: false,
     };
-    let applied = engine.apply(window, &mut answers, &mut Counters::default());
+    let applied = engine.apply_with(
+        window,
+        &mut answers,
+        &mut Counters::default(),
+        &mut PlainOnly { now },
+    );
     debug_assert_eq!(applied, window.len(), "there is always room");
     match answers.is_refused {
         true => Err(ReplicaFault::OutOfMemory),

@@ -12,6 +12,8 @@
 //! 4. A replica that cannot apply a committed entry stops for good ([`ReplicaFault`]): its state would differ from the
 //!    others. It is cleared and copied again. Everything that can be refused is refused before it is proposed: for
 //!    example, the server checks its memory before it proposes a write.
+//! 5. Records expire by the partition's time: the latest that a leader has proposed. It is 0 until the first update.
+//! 6. Versions are at least that proposed time in nanoseconds. So they do not return after a cluster has lost its latest writes.
 //!
 //! Reads bypass this module: a server that has a read index executes them on the engine.
 
@@ -40,6 +42,9 @@ use std::sync::Arc;
 /// Bits of a session's name that hold the position of its proposal within the entry; the entry's index is in the bits
 /// above.
 const PLACE_BITS: u32 = 16;
+
+/// No clock raises the versions beyond this, so that they keep below 2^63.
+const TIMED_VERSION_MAX: u64 = 1 << 62;
 const _: () = assert!(batchkv_consensus::limits::ROUND_PROPOSALS_MAX <= 1 << PLACE_BITS);
 
 /// Result of a proposal.
@@ -97,6 +102,8 @@ struct ReplicaState {
     /// The last version that was assigned.
     version: u64,
     sessions: ClientSessions,
+    /// Milliseconds since 1970.
+    time: u64,
 }
 
 impl<E: Engine> Replica<E> {
@@ -129,6 +136,12 @@ impl<E: Engine> Replica<E> {
         self.state.version
     }
 
+    /// The partition's time, in milliseconds since 1970.
+    #[must_use]
+    pub fn time(&self) -> u64 {
+        self.state.time
+    }
+
     /// Why the replica has stopped, if it has.
     #[must_use]
     pub fn fault(&self) -> Option<&ReplicaFault> {
@@ -145,6 +158,7 @@ impl<E: Engine> Replica<E> {
             version: incarnation::before_versions(incarnation)
                 .max(incarnation::unused_versions(self.state.version, unix_nanos)),
             sessions: ClientSessions::default(),
+            time: self.state.time,
         };
         Self::with_state(Arc::clone(&self.engine), self.partition, state)
     }
@@ -158,7 +172,7 @@ impl<E: Engine> Replica<E> {
 
 impl<E: Exportable> Replica<E> {
     /// Applies the entry `index`, with the group's log time and the bytes of its proposals. `answer` is called with the
-    /// result of each proposal before the next one is applied.
+    /// result of each proposal and the partition's time, before the next one is applied.
     ///
     /// # Errors
     /// Why the replica has stopped, now or earlier; `answer` is not called any more.
@@ -167,7 +181,7 @@ impl<E: Exportable> Replica<E> {
         index: u64,
         time_millis: u64,
         proposals: impl IntoIterator<Item = &'p [u8]>,
-        mut answer: impl FnMut(ProposalAnswer),
+        mut answer: impl FnMut(ProposalAnswer, u64),
     ) -> Result<(), ReplicaFault> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
@@ -175,13 +189,16 @@ impl<E: Exportable> Replica<E> {
         if index <= self.state.applied {
             proposals
                 .into_iter()
-                .for_each(|_| answer(ProposalAnswer::Unknown));
+                .for_each(|_| answer(ProposalAnswer::Unknown, self.state.time));
             return Ok(());
         }
         self.state.sessions.advance(time_millis);
         for (place, bytes) in (0..).zip(proposals) {
             let applied = self.apply_one(index << PLACE_BITS | place, bytes);
-            answer(applied.inspect_err(|fault| self.fault = Some(fault.clone()))?);
+            answer(
+                applied.inspect_err(|fault| self.fault = Some(fault.clone()))?,
+                self.state.time,
+            );
         }
         self.state.applied = index;
         Ok(())
@@ -193,14 +210,24 @@ impl<E: Exportable> Replica<E> {
                 Ok(()) => ProposalAnswer::Opened { stream: name },
                 Err(refused) => ProposalAnswer::Refused(refused),
             }),
-            Proposal::Writes {
-                sequence: None,
+            Proposal::Writes { sequence, writes } => self.apply_once(sequence, &writes),
+            Proposal::TimedWrites {
+                time,
+                sequence,
                 writes,
-            } => self.execute(&writes).map(ProposalAnswer::Applied),
-            Proposal::Writes {
-                sequence: Some(sequence),
-                writes,
-            } => self.apply_once(sequence, &writes),
+            } => {
+                let state = &mut self.state;
+                if state.time != 0
+                    || writes
+                        .iter()
+                        .any(|write| matches!(write, Write::Update { .. }))
+                {
+                    state.time = state.time.max(time);
+                }
+                let nanos = time.saturating_mul(1_000_000);
+                state.version = state.version.max(nanos.min(TIMED_VERSION_MAX));
+                self.apply_once(sequence, &writes)
+            }
             Proposal::RaiseVersions { version } => {
                 self.state.version = self.state.version.max(version);
                 Ok(ProposalAnswer::Applied([].into()))
@@ -218,13 +245,14 @@ impl<E: Exportable> Replica<E> {
 
     fn apply_once(
         &mut self,
-        sequence: Sequence,
+        sequence: Option<Sequence>,
         writes: &[Write<'_>],
     ) -> Result<ProposalAnswer, ReplicaFault> {
         #[cfg(feature = "mutants")]
-        if mutant::is(Mutant::SequencesIgnored) {
+        let sequence = sequence.filter(|_| !mutant::is(Mutant::SequencesIgnored));
+        let Some(sequence) = sequence else {
             return self.execute(writes).map(ProposalAnswer::Applied);
-        }
+        };
         match self.state.sessions.admit(sequence) {
             Admission::Repeat(outcomes) => Ok(ProposalAnswer::Applied(outcomes)),
             Admission::Refuse(refused) => Ok(ProposalAnswer::Refused(refused)),
@@ -237,7 +265,12 @@ impl<E: Exportable> Replica<E> {
     }
 
     fn execute(&mut self, writes: &[Write<'_>]) -> Result<WriteOutcomes, ReplicaFault> {
-        let version = &mut self.state.version;
-        Execution::new(&*self.engine, self.partition, version, &mut self.snapshots).run(writes)
+        Execution::new(
+            &*self.engine,
+            self.partition,
+            &mut self.state,
+            &mut self.snapshots,
+        )
+        .run(writes)
     }
 }

@@ -20,6 +20,7 @@
 
 use super::{Replica, ReplicaState};
 use crate::limits::{CHUNK_BYTES, SNAPSHOT_BYTES_MAX};
+use batchkv_protocol::record::Record;
 use batchkv_protocol::snapshot;
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
@@ -67,8 +68,8 @@ struct SnapshotCursor {
 
 impl SnapshotCursors {
     #[inline]
-    pub(super) fn stored(&mut self, key: &[u8], stored: &[u8]) {
-        self.add(|waiting| snapshot::write_stored(waiting, key, stored));
+    pub(super) fn stored(&mut self, key: &[u8], stored: Record<'_>) {
+        self.add(|waiting| snapshot::write_record(waiting, key, stored));
     }
 
     pub(super) fn removed(&mut self, key: &[u8]) {
@@ -111,7 +112,7 @@ impl SnapshotCursor {
             let room = CHUNK_BYTES - (self.waiting.len() - self.fetched);
             let waiting = &mut self.waiting;
             self.cursor = engine.export(partition, &cursor, room, &mut |key, stored| {
-                snapshot::write_stored(waiting, key, stored);
+                snapshot::write_record(waiting, key, stored);
             });
             if self.cursor.is_none() {
                 let table = state.sessions.encode();
@@ -120,6 +121,9 @@ impl SnapshotCursor {
                     true => crate::ClientSessions::default().encode(),
                     false => table,
                 };
+                if state.time != 0 {
+                    snapshot::write_time(&mut self.waiting, state.time);
+                }
                 snapshot::write_end(&mut self.waiting, state.applied, state.version, &table);
             }
         }

@@ -5,6 +5,7 @@ use super::{Replica, ReplicaState};
 use crate::client_sessions::ClientSessions;
 use crate::codec;
 use batchkv_protocol::Operation;
+use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::snapshot::{self, Expected, Part};
 use batchkv_store::{Exportable, WINDOW_OPERATIONS};
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub struct ReplicaImport<E> {
     expected: Expected,
     /// The start of a part that has not arrived completely.
     begun: Vec<u8>,
+    time: u64,
     state: Option<ReplicaState>,
 }
 
@@ -48,6 +50,7 @@ impl<E: Exportable> ReplicaImport<E> {
             partition,
             expected: Expected::Begin,
             begun: Vec::new(),
+            time: 0,
             state: None,
         }
     }
@@ -66,10 +69,23 @@ impl<E: Exportable> ReplicaImport<E> {
             self.expected = Expected::Record;
             match part {
                 Part::Begin => {}
-                Part::Stored { key, stored } => window.push(Operation::Put {
+                Part::Time(time) => self.time = time,
+                Part::Stored {
+                    key,
+                    stored,
+                    deadline: 0,
+                } => window.push(Operation::Put {
                     key: key.into(),
                     value: stored,
                 }),
+                Part::Stored {
+                    key,
+                    stored,
+                    deadline,
+                } => {
+                    self.store(&mut window)?;
+                    self.store_expiring(key, stored, deadline)?;
+                }
                 Part::Removed { key } => window.push(Operation::Delete { key: key.into() }),
                 Part::End {
                     applied,
@@ -81,6 +97,7 @@ impl<E: Exportable> ReplicaImport<E> {
                     self.state = Some(ReplicaState {
                         applied,
                         version,
+                        time: self.time,
                         sessions,
                     });
                 }
@@ -109,9 +126,20 @@ impl<E: Exportable> ReplicaImport<E> {
         Ok(Replica::with_state(self.engine, self.partition, state))
     }
 
+    fn store_expiring(&self, key: &[u8], value: &[u8], deadline: u64) -> Result<(), ImportError> {
+        let meta = Meta {
+            version: 0,
+            deadline,
+        };
+        let write = |_| Effect::Write(Record { value, meta });
+        self.engine
+            .modify(self.partition, key.into(), &mut Vec::new(), write)
+            .map_err(|_| ImportError::OutOfMemory)
+    }
+
     fn store(&self, window: &mut Vec<Operation<'_>>) -> Result<(), ImportError> {
         let window = placed(self.partition, window.drain(..));
-        let stored = run(&*self.engine, &window, &mut Vec::new());
+        let stored = run(&*self.engine, &window, 0, &mut Vec::new());
         stored.map_err(|_| ImportError::OutOfMemory)
     }
 }

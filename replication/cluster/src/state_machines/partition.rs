@@ -36,6 +36,8 @@ pub struct AppliedPosition {
     pub slot: u32,
     /// Index of the entry that contains the proposal.
     pub index: u64,
+    /// The partition's time after the proposal.
+    pub time: u64,
 }
 
 /// No context.
@@ -94,6 +96,8 @@ struct ReplicaMember<E> {
     max_bytes: OnceLock<Arc<OnceLock<u64>>>,
     /// Index of the newest entry whose effects the records may show. It is raised before the entry is applied.
     newest: AtomicU64,
+    /// The partition's time. It is raised after the records have changed, and before a proposal is answered.
+    time: AtomicU64,
 }
 
 impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
@@ -118,7 +122,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
         slots: Arc<PartitionSlots>,
         workers: Arc<Workers>,
     ) -> Self {
-        let newest = replica.applied();
+        let (newest, time) = (replica.applied(), replica.time());
         Self {
             member: Arc::new(ReplicaMember {
                 partition,
@@ -130,6 +134,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 imports: AtomicUsize::new(0),
                 max_bytes: OnceLock::new(),
                 newest: AtomicU64::new(newest),
+                time: AtomicU64::new(time),
             }),
             context: PhantomData,
         }
@@ -185,6 +190,20 @@ impl<E: Exportable> PartitionView<E> {
         self.0.newest.load(Ordering::Relaxed)
     }
 
+    /// The partition's time, as far as it is applied here.
+    #[must_use]
+    pub fn time(&self) -> u64 {
+        self.0.time.load(Ordering::Acquire)
+    }
+
+    /// Runs `work` on the partition's worker, between two entries; `None` if the worker has ended.
+    pub async fn on_worker<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        self.0.workers.run(self.0.partition, work).await
+    }
+
     /// Starts a snapshot, which is read while the replica continues; `None` if the partition's worker has ended.
     pub(crate) async fn snapshot(&self) -> Option<PartitionSnapshot<E>> {
         let id = self.0.work(Replica::begin_snapshot).await?;
@@ -208,7 +227,7 @@ impl<E: Exportable> PartitionView<E> {
             for entry in last {
                 let proposals = entry.proposals.iter().map(|proposal| &proposal.bytes[..]);
                 // A replica that has stopped by a fault keeps the state that it has.
-                let _fault = replica.apply(entry.index, entry.time_millis, proposals, |_| {});
+                let _fault = replica.apply(entry.index, entry.time_millis, proposals, |_, _| {});
             }
             replica.reincarnate(incarnation, unix_nanos)
         };
@@ -245,11 +264,12 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
         if let Some(last) = entries.last() {
             self.member.newest.fetch_max(last.index, Ordering::Relaxed);
         }
+        let member = Arc::clone(&self.member);
         let work = move |replica: &mut Replica<E>| {
             let mut done = Vec::new();
             let applied = entries
                 .into_iter()
-                .map(|entry| apply(replica, entry, slot, &mut done))
+                .map(|entry| apply(replica, entry, slot, &member.time, &mut done))
                 .fold(Ok(()), Result::and);
             applied.map(|()| done)
         };
@@ -294,6 +314,7 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
             member.newest.fetch_max(newest, Ordering::Relaxed);
             *replica = imported;
             let old = member.slots.swap(member.partition);
+            member.time.store(replica.time(), Ordering::Release);
             member.engine.clear(old);
             Ok(())
         };
@@ -308,6 +329,7 @@ fn apply<E: Exportable, P: ProposalContext>(
     replica: &mut Replica<E>,
     entry: CommittedEntry<P>,
     slot: u32,
+    published_time: &AtomicU64,
     done: &mut Vec<P::Done>,
 ) -> Result<(), ReplicaFault> {
     let (bytes, context): (Vec<Bytes>, Vec<Option<P>>) = entry
@@ -317,16 +339,19 @@ fn apply<E: Exportable, P: ProposalContext>(
         .unzip();
     let index = entry.index;
     let mut context = context.into_iter();
-    let mut answer = |answer| {
+    let mut answer = |answer, time| {
+        published_time.store(time, Ordering::Release);
         let context = context.next().flatten();
         done.extend(
-            context.map(|context| context.applied(answer, AppliedPosition { slot, index })),
+            context.map(|context| context.applied(answer, AppliedPosition { slot, index, time })),
         );
     };
     let proposals = bytes.iter().map(|bytes| &bytes[..]);
     let applied = replica.apply(entry.index, entry.time_millis, proposals, &mut answer);
     if applied.is_err() {
-        bytes.iter().for_each(|_| answer(ProposalAnswer::Unknown));
+        bytes
+            .iter()
+            .for_each(|_| answer(ProposalAnswer::Unknown, replica.time()));
     }
     applied
 }

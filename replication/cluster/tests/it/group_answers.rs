@@ -1,14 +1,17 @@
 //! Compares groups that are executed through their write sets with groups that are executed directly, on each engine.
 
+use batchkv_cluster::ReplicaReader;
 use batchkv_cluster::group_answers::{AppliedWrites, answer_group, answer_writes};
 use batchkv_cluster::{Proposal, ProposalAnswer as Applied, Replica, WriteOutcome, WriteSet};
 use batchkv_protocol::{
     Answer, AnswerBuffer, AnswerBufferCursor, AnswerSink, Counters, Operation, Position, Refusal,
 };
+use batchkv_store::KeyLister;
 use batchkv_store::{Dashmap, Engine, Exportable, Partitioned, WindowOperation};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
 use std::sync::Arc;
+use std::sync::LazyLock;
 
 /// An answer that owns its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +44,7 @@ impl AnswerSink for Kept {
             Answer::Opened { stream } => Owned::Other(Answer::Opened { stream }),
             Answer::StoredAs { version } => Owned::Other(Answer::StoredAs { version }),
             Answer::Records(records) => Owned::Value(records.as_bytes().to_vec()),
+            _ => unreachable!("only plain operations are sent"),
         };
         self.0.push((position, owned));
         true
@@ -99,7 +103,7 @@ fn replicated<E: Exportable>(
         };
         let bytes = proposal.encode().unwrap();
         let index = replica.applied() + 1;
-        let applied = replica.apply(index, 0, [&bytes[..]], |answer| outcomes = Some(answer));
+        let applied = replica.apply(index, 0, [&bytes[..]], |answer, _| outcomes = Some(answer));
         applied.unwrap();
     }
     let outcomes = match &outcomes {
@@ -120,7 +124,7 @@ fn replicated<E: Exportable>(
     handed_on(answer_group(
         placed.into_iter(),
         written,
-        &**engine,
+        reader(&**engine),
         refused,
     ))
 }
@@ -185,9 +189,24 @@ fn operations_without_an_answer_are_refused() {
     };
     let placed: Vec<WindowOperation<'_>> = (0..).zip(&operations).map(place).collect();
     let engine = Dashmap::new(4, None);
-    let (kept, counters) = handed_on(answer_group(placed.into_iter(), written, &engine, refused));
+    let (kept, counters) = handed_on(answer_group(
+        placed.into_iter(),
+        written,
+        reader(&engine),
+        refused,
+    ));
     let refused = Owned::Other(Answer::Refused(Refusal::UnknownFlag));
     let answers: Vec<&Owned> = kept.0.iter().map(|(_, answer)| answer).collect();
     assert_eq!(answers, [&refused; 3]);
     assert_eq!(counters.refused, 3);
+}
+
+fn reader<E>(engine: &E) -> ReplicaReader<'_, E> {
+    static LISTER: LazyLock<KeyLister> = LazyLock::new(|| KeyLister::new(None));
+    ReplicaReader {
+        engine,
+        lister: &LISTER,
+        partition: 0,
+        time: 0,
+    }
 }

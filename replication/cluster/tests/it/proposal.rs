@@ -150,7 +150,8 @@ proptest! {
                 Operation::Put { value, .. } => Some(value),
                 Operation::Delete { .. } => None,
                 Operation::Get { .. } => found[answering_write].flatten(),
-            });
+            _ => unreachable!("only plain operations are sent"),
+});
         }
         for (at, answer) in found.iter_mut().enumerate() {
             let is_get = matches!(operations[at], Operation::Get { .. });
@@ -171,6 +172,7 @@ fn execute<'a>(
         Operation::Get { .. } => state.get(key).copied(),
         Operation::Put { value, .. } => state.insert(key, value).and(None),
         Operation::Delete { .. } => state.remove(key),
+        _ => unreachable!("only plain operations are sent"),
     }
 }
 

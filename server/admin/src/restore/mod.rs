@@ -1,6 +1,6 @@
 //! Restores a backup into a cluster, which may have any numbers of servers and partitions.
 //!
-//! 1. The records of a cluster's backup keep their versions. Those of a single server's backup have none, and get new ones.
+//! 1. The records of a cluster's backup keep their versions. Those of a single server's backup get new ones. All keep their deadlines.
 //! 2. No partition assigns a version again that a lost cluster may have assigned, so a conditional put keeps its meaning.
 //! 3. A record that already has a later version stays. A restore may therefore be repeated, and clients may write meanwhile.
 //! 4. Clients' sessions are not restored: the outcome of operations that the lost cluster did not answer stays unknown.
@@ -14,6 +14,7 @@ use anyhow::{Context, bail};
 use batchkv_client::{Batch, BatchError, Client, Options, Outcome};
 use batchkv_journal::is_cluster_backup;
 use batchkv_protocol::group_options::VERSION_BYTES;
+use batchkv_protocol::record::{Change, Expiry, Update, unused_versions};
 use batchkv_protocol::snapshot::Part;
 use batchkv_protocol::{OperatorRequest, Refusal};
 use tokio::task::JoinSet;
@@ -30,8 +31,6 @@ const FILES_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two attempts.
 const TRY_TIME: Duration = Duration::from_millis(500);
-/// More versions than a partition assigns in its life.
-const VERSIONS_SKIPPED: u64 = 1 << 48;
 
 /// Puts the records of the backup in `from` into the cluster. Returns a closing message.
 pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::Result<String> {
@@ -76,16 +75,6 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
     ))
 }
 
-/// The version from which all partitions continue; `known` is the backup's last one. The backup cannot tell which versions were
-/// assigned after it, or after earlier restores. The time can: each restore continues from it, and no partition assigns more than
-/// one version per nanosecond. If the clock is behind `known`, it still keeps two restores apart.
-fn unused_versions(known: u64, unix_nanos: u64) -> u64 {
-    match unix_nanos > known {
-        true => unix_nanos,
-        false => known + VERSIONS_SKIPPED + unix_nanos % VERSIONS_SKIPPED,
-    }
-}
-
 /// Puts the records of all files. Returns the number of records that were put.
 async fn put_all(files: impl Iterator<Item = PathBuf>, client: &Client) -> anyhow::Result<u64> {
     let (mut putting, mut restored) = (JoinSet::new(), 0);
@@ -126,15 +115,24 @@ async fn put_file(client: &Client, path: &Path) -> anyhow::Result<u64> {
 /// Adds the operation that restores this part of a snapshot.
 fn add(batch: &mut Batch, part: Part<'_>) -> Result<(), BatchError> {
     match part {
-        Part::Stored { key, stored } => {
+        Part::Stored {
+            key,
+            stored,
+            deadline,
+        } => {
             if let Some((value, version)) = stored.split_last_chunk::<VERSION_BYTES>() {
-                batch.restore(key, value, u64::from_le_bytes(*version))?;
+                let version = u64::from_le_bytes(*version);
+                let restore = Update::new(Change::Restore { value, version });
+                match deadline {
+                    0 => batch.restore(key, value, version)?,
+                    _ => batch.update(key, restore.expiry(Expiry::At(deadline)))?,
+                };
             }
         }
         Part::Removed { key } => {
             batch.delete(key)?;
         }
-        Part::Begin | Part::End { .. } => {}
+        Part::Begin | Part::Time(_) | Part::End { .. } => {}
     }
     Ok(())
 }

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::{env, fs, io, mem, process};
 
 use anyhow::{Context, anyhow, bail};
-use batchkv_client::Batch;
+use batchkv_client::{Batch, Expiry, Update, When};
 use batchkv_journal::{
-    Disk, IN_FILES, LogRow, MEMBER, Replay, make_new_files_private, open_for_backup,
+    Disk, IN_FILES, LastVersion, LogRow, MEMBER, Replay, make_new_files_private, open_for_backup,
 };
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_store::{ExportCursor, Exportable as _, Lsm, LsmFiles, LsmMemory};
@@ -23,8 +23,8 @@ const BATCH_RECORDS: usize = 1 << 14;
 /// The memory of the engine `lsm`, which reads each block once.
 const ENGINE_BYTES: u64 = 16 << 20;
 
-/// The last value of each key in the log; `None` if the key was deleted.
-type LoggedValues = HashMap<Vec<u8>, Option<Vec<u8>>>;
+/// The last value of each key in the log, and its deadline; `None` if the key was deleted.
+type LoggedValues = HashMap<Vec<u8>, (Option<Vec<u8>>, u64)>;
 
 /// Checks that the directory is a single server's, and complete.
 pub(super) fn check(path: &Path) -> anyhow::Result<()> {
@@ -48,13 +48,20 @@ pub(super) fn restore(
     let disk = Disk::read(path)?;
     let mut logged = LoggedValues::new();
     read_rows(&disk, Source::Log, |row| {
-        logged.insert(row.key.to_vec(), row.value.map(<[u8]>::to_vec));
+        logged.insert(
+            row.key.to_vec(),
+            (row.value.map(<[u8]>::to_vec), row.deadline),
+        );
         Ok(())
     })?;
     let (mut batch, mut bytes, mut restored) = (Batch::new(), 0, 0);
     let mut put = |row: LogRow<'_>| -> anyhow::Result<()> {
         if let Some(value) = row.value {
-            batch.put_if(row.key, value, 0)?;
+            let create = Update::put(value).when(When::Absent);
+            match row.deadline {
+                0 => batch.put_if(row.key, value, 0)?,
+                deadline => batch.update(row.key, create.expiry(Expiry::At(deadline)))?,
+            };
             bytes += row.key.len() + value.len();
         }
         if bytes >= BATCH_BYTES || batch.len() >= BATCH_RECORDS {
@@ -69,9 +76,11 @@ pub(super) fn restore(
             false => put(row),
         }
     })?;
-    for (key, value) in &logged {
-        let value = value.as_deref();
-        put(LogRow { key, value })?;
+    for (key, (value, deadline)) in logged {
+        put(LogRow {
+            deadline,
+            ..LogRow::plain(&key, value.as_deref())
+        })?;
     }
     Ok(restored + send(batch)?)
 }
@@ -101,7 +110,7 @@ struct RowReader<'a, F> {
 
 impl<F: FnMut(LogRow<'_>) -> anyhow::Result<()>> RowReader<'_, F> {
     fn read(&mut self, source: Source, mut body: &[u8]) -> anyhow::Result<()> {
-        if source != self.source {
+        if source != self.source || LastVersion::decode(body).is_some() {
             return Ok(());
         }
         if body == IN_FILES {
@@ -138,10 +147,13 @@ impl<F: FnMut(LogRow<'_>) -> anyhow::Result<()>> RowReader<'_, F> {
         for partition in 0..partitions {
             let (mut cursor, mut taken) = (Some(ExportCursor::default()), Ok(()));
             while let Some(from) = cursor.filter(|_| taken.is_ok()) {
-                cursor = engine.export(partition, &from, BATCH_BYTES, &mut |key, value| {
+                cursor = engine.export(partition, &from, BATCH_BYTES, &mut |key, record| {
                     if taken.is_ok() {
-                        let value = Some(value);
-                        taken = (self.take)(LogRow { key, value });
+                        let deadline = record.meta.deadline;
+                        taken = (self.take)(LogRow {
+                            deadline,
+                            ..LogRow::plain(key, Some(record.value))
+                        });
                     }
                 });
             }

@@ -12,13 +12,13 @@ use std::thread::{Builder, JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
 use batchkv_journal::{
-    CheckpointTrigger, CheckpointWriter, CommitSignals as _, Disk, IN_FILES, LogMark,
+    CheckpointTrigger, CheckpointWriter, CommitSignals as _, Disk, IN_FILES, LastVersion, LogMark,
     ReleaseDecision,
 };
 use batchkv_store::{ExportCursor, Exportable};
 
 use super::DurableShared;
-use super::log_record::LogRow;
+use super::log_record;
 
 /// Length of a block.
 const BLOCK_BYTES: usize = 256 << 10;
@@ -173,6 +173,7 @@ impl<E: Exportable> DurableStore<E> {
     /// Writes a checkpoint, and returns its length. An engine with files flushes all writes up to `sequence` to them.
     fn save(&self, sequence: u64) -> io::Result<u64> {
         let mut checkpoint = CheckpointWriter::begin(&self.disk, self.id, sequence)?;
+        checkpoint.block(&LastVersion(self.shared.versions.last()).encode())?;
         match self.shared.engine.on_disk() {
             Some(files) => {
                 files.flush(sequence)?;
@@ -191,12 +192,10 @@ impl<E: Exportable> DurableStore<E> {
         for partition in 0..self.partitions {
             let mut cursor = Some(ExportCursor::default());
             while let Some(from) = cursor {
-                let mut add = |key: &[u8], value: &[u8]| {
-                    let value = Some(value);
-                    LogRow { key, value }.write(&mut block);
-                };
                 let engine = &self.shared.engine;
-                cursor = engine.export(partition, &from, BLOCK_BYTES, &mut add);
+                cursor = engine.export(partition, &from, BLOCK_BYTES, &mut |key, record| {
+                    log_record::row(key, record).write(&mut block);
+                });
                 if self.stop.load(Ordering::Relaxed) {
                     return Err(io::Error::other("the server is stopping"));
                 }

@@ -62,6 +62,11 @@ impl KeyLocks {
         self.lock_all(&wanted.key_locks[..wanted.count], work);
     }
 
+    /// Locks one key. The caller holds no other of these locks.
+    pub(super) fn lock(&self, key: Key<'_>) -> MutexGuard<'_, ()> {
+        lock(&self.0[usize::from(stripe(&key))])
+    }
+
     fn lock_all(&self, wanted: &[u16], work: &mut dyn FnMut()) {
         let Some((&first, rest)) = wanted.split_first() else {
             return work();

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Thread;
 
 use batchkv_journal::{
-    CommitRules, CommitSignals, Directory, GroupCommit, Journal, LogMark, SyncPolicy,
+    CommitRules, CommitSignals, Directory, GroupCommit, Journal, LogMark, LogRow, SyncPolicy,
 };
-use batchkv_protocol::{Operation, Refusal};
+use batchkv_protocol::Refusal;
 use tokio::sync::Notify;
 
 use super::log_record;
@@ -91,16 +91,13 @@ impl<D: Directory> Log<D> {
         self.fault().is_some() && self.lost.get_or_init(lost).contains(key)
     }
 
-    /// Appends the writes among `operations`, of which there is at least one. The caller executes the operations after
+    /// Appends `rows`, of which there is at least one. The caller executes their operations after
     /// that, and before any later write of their keys is appended.
     ///
     /// # Errors
     /// If the log has failed. The operations must not be executed then.
-    pub(super) fn append<'a>(
-        &self,
-        operations: impl Iterator<Item = Operation<'a>>,
-    ) -> Result<(), Refusal> {
-        let write = |body: &mut Vec<u8>| log_record::write_all(operations, body);
+    pub(super) fn append<'a>(&self, rows: impl Iterator<Item = LogRow<'a>>) -> Result<(), Refusal> {
+        let write = |body: &mut Vec<u8>| rows.for_each(|row| row.write(body));
         let appended = self.commits.append(write);
         appended.map(|_| ()).ok_or(Refusal::DiskFailed)
     }

@@ -2,25 +2,28 @@
 
 pub(super) use batchkv_journal::LogRow;
 use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use batchkv_protocol::record::{Meta, Record};
 use batchkv_protocol::{Key, Operation};
 
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize && VALUE_BYTES_MAX <= u32::MAX as usize);
 
-/// Appends the rows of the operations that write.
+/// The row of a plain put or delete.
 #[inline]
-pub(super) fn write_all<'a>(operations: impl Iterator<Item = Operation<'a>>, out: &mut Vec<u8>) {
-    for operation in operations {
-        match operation {
-            Operation::Get { .. } => {}
-            Operation::Put { key, value } => {
-                let (key, value) = (key.bytes(), Some(value));
-                LogRow { key, value }.write(out);
-            }
-            Operation::Delete { key } => {
-                let key = key.bytes();
-                LogRow { key, value: None }.write(out);
-            }
-        }
+pub(super) fn row_of(write: Operation<'_>) -> LogRow<'_> {
+    match write {
+        Operation::Put { key, value } => LogRow::plain(key.bytes(), Some(value)),
+        _ => LogRow::plain(write.key().bytes(), None),
+    }
+}
+
+/// The row of a key that has this record.
+pub(super) fn row<'a>(key: &'a [u8], record: Record<'a>) -> LogRow<'a> {
+    let Meta { version, deadline } = record.meta;
+    LogRow {
+        key,
+        value: Some(record.value),
+        version,
+        deadline,
     }
 }
 
@@ -62,8 +65,8 @@ mod tests {
             cut in any::<prop::sample::Index>(),
         ) {
             let mut bytes = Vec::new();
-            let rows: Vec<_> = rows.iter().map(|(key, value)| LogRow { key, value: value.as_deref() }).collect();
-            write_all(rows.iter().copied().map(operation), &mut bytes);
+            let rows: Vec<_> = rows.iter().map(|(key, value)| LogRow::plain(key, value.as_deref())).collect();
+            rows.iter().for_each(|row| row_of(operation(*row)).write(&mut bytes));
             prop_assert!(keys(&bytes).eq(rows.iter().map(|row| row.key)));
             let mut rest = &bytes[..];
             for row in &rows {
@@ -77,12 +80,18 @@ mod tests {
     }
 
     #[test]
-    fn gets_leave_nothing() {
-        let mut bytes = Vec::new();
-        let get = Operation::Get {
-            key: Key::from(&b"k"[..]),
+    fn a_row_keeps_version_and_deadline() {
+        let meta = Meta {
+            version: 7,
+            deadline: 9,
         };
-        write_all([get].into_iter(), &mut bytes);
-        assert!(bytes.is_empty());
+        let (written, mut bytes) = (row(b"k", Record { value: b"v", meta }), Vec::new());
+        written.write(&mut bytes);
+        assert_eq!(
+            bytes,
+            b"\x03\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\0\x01\0\x01\0\0\0kv"
+        );
+        assert_eq!(next(&mut &bytes[..]), Some(written));
+        assert!((0..bytes.len()).all(|end| next(&mut &bytes[..end]).is_none()));
     }
 }

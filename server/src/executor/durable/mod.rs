@@ -25,6 +25,7 @@
 //!    and refuses reads of them from then on. It serves all other reads.
 //! 5. A put is admitted by [`memory_limit`] before it is appended, so the log has no refused put.
 //! 6. A checkpoint (`checkpoint`) begins at a record that is executed, as are all earlier ones.
+//! 7. An update is logged by its effect, in a record of its own, so a replay cannot count it twice. So is an expiry.
 
 mod assignment;
 mod checkpoint;
@@ -37,14 +38,19 @@ mod service;
 #[cfg(test)]
 mod tests;
 
-use std::slice;
 use std::sync::Arc;
+use std::{iter, slice};
 
 pub use batchkv_journal::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, SyncPolicy};
-use batchkv_journal::{Directory, Disk};
-use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Operation, Refusal, group_options};
+use batchkv_journal::{Directory, Disk, LogRow};
+use batchkv_protocol::record::{Effect, Record, Update};
+use batchkv_protocol::{
+    Answer, AnswerSink, Counters, Found, Key, Operation, Refusal, group_options,
+};
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
-use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{
+    Delegate, Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
+};
 
 pub use self::assignment::StoredAssignment;
 use self::key_locks::{KeyLocks, WindowLocks};
@@ -52,6 +58,7 @@ use self::log::Log;
 pub use self::service::{DurableError, run_durable};
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::shared_map::SharedMap;
+use crate::executor::updates::{EffectLog, Updater, Versions, unix_millis};
 use crate::executor::{Executor, Group, GroupDecision, owner_check};
 
 /// Executes operations and appends their writes to the log.
@@ -70,13 +77,36 @@ struct DurableShared<E: Exportable, D: Directory> {
     reservations: Reservations,
     key_locks: KeyLocks,
     log: Log<D>,
+    versions: Versions,
+    lister: KeyLister,
 }
 
-fn is_write(operation: &Operation<'_>) -> bool {
-    !matches!(operation, Operation::Get { .. })
+fn is_plain_write(placed: &WindowOperation<'_>) -> bool {
+    matches!(
+        placed.operation,
+        Operation::Put { .. } | Operation::Delete { .. }
+    )
 }
 
-/// The writes of a window. They are found without branches, because a branch on the kind of operation would be
+/// Ends a logged window before the get of an expired record: its removal must precede the window's later writes in the log.
+#[derive(Default)]
+struct StopAtExpiry {
+    now: Option<u64>,
+    has_stopped: bool,
+}
+
+impl<A> Delegate<A> for StopAtExpiry {
+    fn now(&mut self) -> u64 {
+        *self.now.get_or_insert_with(unix_millis)
+    }
+
+    fn execute(&mut self, _: &WindowOperation<'_>, _: &mut A, _: &mut Counters) -> bool {
+        self.has_stopped = true;
+        false
+    }
+}
+
+/// The operations of a window that are not gets. They are found without branches, because a branch on the kind of operation would be
 /// unpredictable.
 #[derive(Clone, Copy)]
 struct WindowWrites<'a> {
@@ -91,7 +121,7 @@ impl<'a> WindowWrites<'a> {
     #[inline]
     fn of(window: &'a [WindowOperation<'a>]) -> Self {
         let bit = |(place, one): (usize, &WindowOperation<'_>)| {
-            u64::from(is_write(&one.operation)) << place
+            u64::from(!matches!(one.operation, Operation::Get { .. })) << place
         };
         let bits = window.iter().enumerate().map(bit);
         let places = bits.fold(0, |places, bit| places | bit);
@@ -126,7 +156,7 @@ where
             return if scans { GroupDecision::Scan } else { ruling };
         }
         let refusal = self.shared.log.refusal();
-        let refusal = refusal.filter(|_| group.operations().any(|one| is_write(&one)));
+        let refusal = refusal.filter(|_| group.operations().any(|one| one.is_write()));
         match refusal.or_else(|| self.shared.too_long(group)) {
             Some(reason) => GroupDecision::Refuse(Answer::Refused(reason)),
             None => ruling,
@@ -154,7 +184,7 @@ where
         let refuse = |operation: &Operation<'_>| {
             let is_long = operation.key().len() > shared.key_bytes_max;
             let reason = reason.or(is_long.then_some(Refusal::KeyTooLong));
-            reason.filter(|_| is_write(operation))
+            reason.filter(|_| operation.is_write())
         };
         let is_refused = |one: &WindowOperation<'_>| refuse(&one.operation).is_some();
         // A failed disk makes some reads impossible, too: `apply` knows them.
@@ -177,13 +207,25 @@ where
     /// After a failure of the log no scan is served: it could return records that may not survive.
     fn scan(&self, partition: u32, start: &[u8], found: &mut Found) -> Result<(), Refusal> {
         let files = self.shared.engine.on_disk().ok_or(Refusal::NoScans)?;
-        let mut take = |key: &[u8], value: &[u8]| found.push(key, value);
-        match self.shared.log.refusal() {
-            Some(Refusal::DiskFailed) => Err(Refusal::DiskFailed),
-            _ => files
-                .scan(partition, start, &mut take)
-                .map_err(|_| Refusal::DiskFailed),
+        if self.shared.log.refusal() == Some(Refusal::DiskFailed) {
+            return Err(Refusal::DiskFailed);
         }
+        let (mut updater, now, mut removed) = (self.shared.updater(), unix_millis(), Ok(true));
+        let mut take = |key: &[u8], record: Record<'_>| {
+            if !record.meta.is_expired(now) {
+                return found.push(key, record.value);
+            }
+            let mut continues = true;
+            removed = updater.update(partition, key.into(), Update::get(), |read, _| {
+                continues = read.value.is_none_or(|value| found.push(key, value));
+                true
+            });
+            continues && removed.is_ok()
+        };
+        let scanned = files.scan(partition, start, &mut take);
+        scanned
+            .map_err(|_| Refusal::DiskFailed)
+            .and(removed.map(drop))
     }
 
     fn usage(&self) -> Usage {
@@ -200,7 +242,35 @@ where
     }
 }
 
+impl<E: Exportable, D: Directory> EffectLog for DurableShared<E, D> {
+    fn lock(&self, key: Key<'_>) -> impl Sized {
+        self.key_locks.lock(key)
+    }
+
+    fn append(&self, key: Key<'_>, effect: Effect<'_>, is_write: bool) -> Result<(), Refusal> {
+        let row = match (effect, self.log.refusal().filter(|_| !is_write)) {
+            // Without room on the disk a read still assigns a version. After a restart the record gets a later one.
+            (Effect::Keep, _) | (Effect::Write(_), Some(_)) => return Ok(()),
+            (Effect::Remove, Some(reason)) => return Err(reason),
+            (Effect::Write(record), None) => log_record::row(key.bytes(), record),
+            (Effect::Remove, None) => LogRow::plain(key.bytes(), None),
+        };
+        self.log.append(iter::once(row))
+    }
+}
+
 impl<E: Exportable, D: Directory> DurableShared<E, D> {
+    fn updater(&self) -> Updater<'_, E, Self> {
+        Updater {
+            engine: &self.engine,
+            records: Some(&*self.engine),
+            lister: &self.lister,
+            versions: &self.versions,
+            log: self,
+            now: None,
+        }
+    }
+
     fn apply(
         &self,
         window: &[WindowOperation<'_>],
@@ -212,10 +282,15 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         }
         let writes = WindowWrites::of(window);
         if writes.places == 0 {
-            return self.engine.apply(window, answers, counters);
+            return self
+                .engine
+                .apply_with(window, answers, counters, &mut self.updater());
         }
         match self.reserve(writes) {
-            Ok(_memory) => self.apply_logged(writes, answers, counters),
+            Ok(_memory) if { writes }.all(is_plain_write) => {
+                self.apply_logged(writes, answers, counters)
+            }
+            Ok(_memory) => self.apply_runs(window, answers, counters),
             Err(_) => self.apply_each(window, answers, counters, |_| None),
         }
     }
@@ -224,12 +299,34 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     #[inline]
     fn too_long(&self, group: &Group<'_>) -> Option<Refusal> {
         let is_short = group.bytes.len() <= self.key_bytes_max;
-        let is_long = |one: Operation<'_>| is_write(&one) && one.key().len() > self.key_bytes_max;
+        let is_long = |one: Operation<'_>| one.is_write() && one.key().len() > self.key_bytes_max;
         let has_long = !is_short && group.operations().any(is_long);
         has_long.then_some(Refusal::KeyTooLong)
     }
 
-    /// Applies a window that writes.
+    /// Applies any window in runs: plain writes, which are logged ahead, and other operations, which log their effects.
+    #[inline(never)]
+    fn apply_runs(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        let (mut updater, mut done) = (self.updater(), 0);
+        for run in window.chunk_by(|one, next| is_plain_write(one) == is_plain_write(next)) {
+            let applied = match is_plain_write(&run[0]) {
+                true => self.apply_logged(WindowWrites::of(run), answers, counters),
+                false => self.engine.apply_with(run, answers, counters, &mut updater),
+            };
+            done += applied;
+            if applied < run.len() {
+                break;
+            }
+        }
+        done
+    }
+
+    /// Applies a window of plain operations that writes.
     fn apply_logged(
         &self,
         writes: WindowWrites<'_>,
@@ -238,14 +335,20 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     ) -> usize {
         let window = writes.window;
         let wanted = WindowLocks::of(writes);
-        let mut applied = None;
+        let (mut applied, mut stop) = (None, StopAtExpiry::default());
         self.key_locks.within(&wanted, &mut || {
-            let operations = writes.map(|placed| placed.operation);
-            if self.log.append(operations).is_ok() {
-                applied = Some(self.engine.apply(window, answers, counters));
+            let rows = writes.map(|placed| log_record::row_of(placed.operation));
+            if self.log.append(rows).is_ok() {
+                applied = Some(self.engine.apply_with(window, answers, counters, &mut stop));
             }
         });
-        applied.unwrap_or_else(|| self.apply_failed(window, answers, counters))
+        match applied {
+            Some(done) if stop.has_stopped => {
+                done + self.apply_runs(&window[done..], answers, counters)
+            }
+            Some(done) => done,
+            None => self.apply_failed(window, answers, counters),
+        }
     }
 
     /// Applies a window after the log has failed: writes are refused.
@@ -257,7 +360,9 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         counters: &mut Counters,
     ) -> usize {
         self.apply_each(window, answers, counters, |operation| {
-            let is_refused = is_write(operation) || self.log.is_lost(&operation.key());
+            let is_refused = operation.is_write()
+                || matches!(operation, Operation::List { .. })
+                || self.log.is_lost(&operation.key());
             is_refused.then_some(Refusal::DiskFailed)
         })
     }
@@ -274,15 +379,8 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         let mut one_by_one = |one: &WindowOperation<'_>| {
             let writes = WindowWrites::of(slice::from_ref(one));
             match refuse(&one.operation).map_or_else(|| self.reserve_in_turn(writes), Err) {
-                Err(reason) => {
-                    let fits = answers.answer(one.position, Answer::Refused(reason));
-                    counters.refused += u64::from(fits);
-                    fits
-                }
-                Ok(_memory) if writes.places != 0 => {
-                    self.apply_logged(writes, answers, counters) == 1
-                }
-                Ok(_) => self.engine.apply(writes.window, answers, counters) == 1,
+                Err(reason) => answer_refused(one.position, reason, answers, counters),
+                Ok(_memory) => self.apply_runs(writes.window, answers, counters) == 1,
             }
         };
         window.iter().take_while(|one| one_by_one(one)).count()

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use batchkv_journal::{IN_FILES, Progress, Replay};
+use batchkv_journal::{IN_FILES, LastVersion, Progress, Replay};
+use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerBuffer, Counters, PartitionMap, Position};
 use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
 
@@ -16,6 +17,8 @@ pub(super) struct LogReplay<'a, E> {
     /// The server whose records are expected.
     server: StoreOwner,
     progress: Progress,
+    /// The highest version so far.
+    pub(super) last_version: u64,
 }
 
 impl<'a, E: Exportable> LogReplay<'a, E> {
@@ -30,6 +33,7 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
             map,
             server,
             progress: Progress::new(notice),
+            last_version: 0,
         }
     }
 
@@ -37,6 +41,16 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
         let mut window = Vec::with_capacity(WINDOW_OPERATIONS);
         while !bytes.is_empty() {
             let row = log_record::next(&mut bytes).ok_or("it contains an invalid row")?;
+            if let Some(value) = row.value.filter(|_| row.version != 0) {
+                self.execute(&window)?;
+                window.clear();
+                let meta = Meta {
+                    version: row.version,
+                    deadline: row.deadline,
+                };
+                self.store(row.key, Record { value, meta })?;
+                continue;
+            }
             let operation = log_record::operation(row);
             window.push(WindowOperation {
                 position: Position {
@@ -57,12 +71,28 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
     fn execute(&mut self, window: &[WindowOperation<'_>]) -> Result<(), String> {
         let (mut counters, mut kept) = (Counters::default(), AnswerBuffer::new(usize::MAX));
         self.engine.apply(window, &mut kept, &mut counters);
-        match (counters.refused, self.engine.on_disk()) {
-            (0, _) => Ok(()),
-            (_, None) => {
-                Err("the records need more memory than --max-memory allows: allow more".to_owned())
-            }
-            (_, Some(_)) => Err("the engine's files cannot be read".to_owned()),
+        match counters.refused {
+            0 => Ok(()),
+            _ => Err(self.refusal()),
+        }
+    }
+
+    fn store(&mut self, key: &[u8], record: Record<'_>) -> Result<(), String> {
+        self.last_version = self.last_version.max(record.meta.version);
+        let partition = self.map.partition_of(key);
+        let stored = self
+            .engine
+            .modify(partition, key.into(), &mut Vec::new(), |_| {
+                Effect::Write(record)
+            });
+        stored.map_err(|_| self.refusal())
+    }
+
+    /// Why the engine has refused a row.
+    fn refusal(&self) -> String {
+        match self.engine.on_disk() {
+            None => "the records need more memory than --max-memory allows: allow more".to_owned(),
+            Some(_) => "the engine's files cannot be read".to_owned(),
         }
     }
 }
@@ -74,6 +104,10 @@ impl<E: Exportable> Replay for LogReplay<'_, E> {
     }
 
     fn block(&mut self, body: &[u8]) -> Result<(), String> {
+        if let Some(LastVersion(version)) = LastVersion::decode(body) {
+            self.last_version = version;
+            return Ok(());
+        }
         match (self.engine.on_disk(), body == IN_FILES) {
             (None, false) => self.rows(body),
             (Some(_), true) => Ok(()),

@@ -12,8 +12,8 @@ use batchkv_journal::{
     OpenError, Options, RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
-use batchkv_store::Exportable;
 use batchkv_store::memory_limit::Reservations;
+use batchkv_store::{Exportable, KeyLister};
 use tokio::sync::oneshot;
 
 use super::assignment::{self, StoreOwner};
@@ -25,6 +25,7 @@ use super::restore::LogReplay;
 use super::{DurableExecutor, DurableShared};
 use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
+use crate::executor::updates::Versions;
 use crate::handle::Handle;
 use crate::net::listeners::Listeners;
 use crate::service::serve_with;
@@ -191,7 +192,7 @@ fn start<E: Exportable>(
             cause,
         })?;
     let engine = engine(&directory.join(ENGINE_FILES), partitions).map_err(refused)?;
-    let (journal, recovered) = read(config, &durability, &disk, &engine)?;
+    let (journal, recovered, versions) = read(config, &durability, &disk, &engine)?;
     check_files(&engine, recovered.checkpoint).map_err(refused)?;
     assignment::keep(&disk, journal.store(), &config.map).map_err(refused)?;
     let Durability {
@@ -210,6 +211,8 @@ fn start<E: Exportable>(
         max_memory_bytes: config.max_memory_bytes,
         reservations: Reservations::default(),
         key_locks: KeyLocks::new(),
+        versions,
+        lister: KeyLister::new(Some(u128::from_le_bytes(id))),
         log: Log::new(journal, sync, segment_bytes),
     });
     let store = Arc::new(DurableStore {
@@ -236,7 +239,7 @@ fn read(
     durability: &Durability,
     disk: &Arc<Disk>,
     engine: &impl Exportable,
-) -> Result<(Journal<Arc<Disk>>, RecoveryReport), DurableError> {
+) -> Result<(Journal<Arc<Disk>>, RecoveryReport, Versions), DurableError> {
     let (directory, notice) = (&durability.directory, &durability.notice);
     let server = StoreOwner::new(config.server_index, &config.map);
     let options = Options {
@@ -263,7 +266,7 @@ fn read(
             began.elapsed().as_secs_f64()
         ));
     }
-    Ok((journal, recovered))
+    Ok((journal, recovered, Versions::after(restore.last_version)))
 }
 
 /// Checks that an engine's files contain the records that the log no longer has.

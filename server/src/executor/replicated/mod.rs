@@ -16,6 +16,7 @@
 mod admin_handler;
 mod any_replica_reads;
 pub(crate) mod connection_order;
+mod expiry;
 mod host_load;
 mod read_index;
 mod service;
@@ -25,14 +26,16 @@ mod writes;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use batchkv_cluster::node::{LocalGroup, LocalGroups, Node, Room};
+use batchkv_cluster::ReplicaReader;
+use batchkv_cluster::node::{ClusterClock, LocalGroup, LocalGroups, Node, Room};
 use batchkv_cluster::state_machines::{PartitionSlots, PartitionView};
-use batchkv_cluster::versioned_values::Unversioned;
 use batchkv_consensus::LeaderCheck;
 use batchkv_protocol::group_options;
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
-use batchkv_store::{Exportable, Usage, WINDOW_OPERATIONS, WindowOperation, memory_limit};
+use batchkv_store::{
+    Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation, memory_limit,
+};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -76,6 +79,8 @@ struct ReplicatedShared<E: Exportable> {
     map: Arc<SharedMap>,
     server_index: u32,
     room: Arc<Room<E>>,
+    clock: Arc<ClusterClock>,
+    lister: KeyLister,
     disk_is_full: Arc<AtomicBool>,
     /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
     runtime: Handle,
@@ -131,9 +136,12 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             map,
             server_index,
             room: Arc::clone(member.room()),
+            clock: Arc::clone(member.clock()),
+            lister: KeyLister::new(Some(member.cluster())),
             disk_is_full: Arc::clone(member.disk_is_full()),
             runtime: Handle::current(),
         });
+        tokio::spawn(Arc::clone(&shared).sweep_all(partitions));
         let partition = |number| {
             let (queue, groups) = mpsc::unbounded_channel();
             let partition = Arc::new(ReplicatedPartition {
@@ -211,7 +219,13 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         let is_there = || shared.groups.with(partition, is_same) == Some(true);
         loop {
             let (slot, mut counted) = (shared.slots.of(partition), *counters);
-            let read = shared.read(window, (slot, resumption.versions), answers, &mut counted);
+            let read = shared.read(
+                window,
+                &resumption.replica,
+                (slot, resumption.versions),
+                answers,
+                &mut counted,
+            );
             let is_moved = shared.slots.of(partition) != slot;
             if !is_moved && is_there() {
                 *counters = counted;
@@ -247,12 +261,15 @@ impl<E: Exportable> ReplicatedShared<E> {
     fn read(
         &self,
         window: &[WindowOperation<'_>],
+        replica: &PartitionView<E>,
         (slot, versions): (u32, bool),
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        if window.first().is_none_or(|first| first.partition == slot) {
-            return self.execute(window, versions, answers, counters);
+        let partition = window.first().map_or(slot, |first| first.partition);
+        let mut reader = self.reader(partition, replica.time());
+        if partition == slot {
+            return reader.read(window, versions, answers, counters);
         }
         // An array on the stack: an allocation would take longer than the copy.
         let placed: [WindowOperation<'_>; WINDOW_OPERATIONS] =
@@ -261,21 +278,15 @@ impl<E: Exportable> ReplicatedShared<E> {
                 ..window[at.min(window.len() - 1)]
             });
         let placed = &placed[..window.len().min(WINDOW_OPERATIONS)];
-        self.execute(placed, versions, answers, counters)
+        reader.read(placed, versions, answers, counters)
     }
 
-    fn execute(
-        &self,
-        placed: &[WindowOperation<'_>],
-        versions: bool,
-        answers: &mut impl AnswerSink,
-        counters: &mut Counters,
-    ) -> usize {
-        match versions {
-            true => self.engine.apply(placed, answers, counters),
-            false => self
-                .engine
-                .apply(placed, &mut Unversioned(answers), counters),
+    fn reader(&self, partition: u32, time: u64) -> ReplicaReader<'_, E> {
+        ReplicaReader {
+            engine: &self.engine,
+            lister: &self.lister,
+            partition,
+            time,
         }
     }
 

@@ -51,7 +51,21 @@ impl<E: Exportable> ReadIndexQueue<E> {
             while let Ok(more) = queue.try_recv() {
                 groups.push(more);
             }
-            let led = self.point().await;
+            let mut led = self.point().await;
+            if let Some((_, replica)) = &led {
+                let reads = groups
+                    .iter()
+                    .flat_map(|(group, _)| group.group().operations());
+                led = match self.shared.time_for(self.partition, replica, reads) {
+                    Ok(None) => led,
+                    Ok(Some(now)) => self
+                        .shared
+                        .commit_time(self.partition, now, &[])
+                        .await
+                        .and(led),
+                    Err(_) => None,
+                };
+            }
             for (group, turn) in groups {
                 // A group of an earlier epoch may follow writes of its connection that were refused.
                 match &led {

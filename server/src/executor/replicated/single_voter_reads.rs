@@ -37,6 +37,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
         group.header.flags & !OF_WRITES == 0
             && is_single_voter()
             && is_all_applied()
+            && self.shared.expiry_time(number) == Ok(None)
             && !writes(group)
     }
 
@@ -69,7 +70,9 @@ impl<E: Exportable> ReplicatedExecutor<E> {
         let read = self.shared.groups.with(partition, |running| {
             let term = running.handle.single_voter_term()?;
             let (slot, mut counted) = (self.shared.slots.of(partition), *counters);
-            let read = self.shared.read(gets, (slot, false), answers, &mut counted);
+            let read =
+                self.shared
+                    .read(gets, &running.replica, (slot, false), answers, &mut counted);
             (running.handle.single_voter_term() == Some(term)).then_some((read, counted))
         });
         match read.flatten() {

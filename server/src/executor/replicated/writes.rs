@@ -9,7 +9,7 @@ use batchkv_cluster::ownership;
 use batchkv_cluster::state_machines::{self, AppliedPosition};
 use batchkv_cluster::versioned_values::split;
 use batchkv_cluster::{
-    GroupRefusal, Proposal, ProposalAnswer as Applied, Sequence, Write, WriteOutcome, WriteSet,
+    GroupRefusal, Proposal, ProposalAnswer as Applied, Write, WriteOutcome, WriteSet,
 };
 use batchkv_consensus::{GroupHandle, ProposeError, StateMachine};
 use batchkv_protocol::group_options::{ANY_VERSION, Ack, GroupOptions, RESTORED};
@@ -90,7 +90,12 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     if is_full && needs_this_disk(&handle) {
         return group.refuse(Answer::Refused(Refusal::DiskFull));
     }
-    let Some((bytes, positions, answered_gets)) = proposal(&group, &options) else {
+    let time = match shared.clock.now() {
+        Ok(now) => Some(now),
+        Err(Refusal::NoUpdates) if group.group().operations().all(|it| it.is_plain()) => None,
+        Err(reason) => return group.refuse(Answer::Refused(reason)),
+    };
+    let Some((bytes, positions, answered_gets)) = proposal(&group, &options, time) else {
         return group.refuse(Answer::Refused(Refusal::ValueTooLong));
     };
     let is_acked_by_leader = options.ack == Ack::Leader && only_stores(&group);
@@ -136,6 +141,7 @@ type ProposalParts = (Vec<u8>, Vec<u16>, Vec<(u16, u16)>);
 fn proposal<E: Exportable>(
     group: &PendingReplicated<E>,
     options: &GroupOptions,
+    time: Option<u64>,
 ) -> Option<ProposalParts> {
     if options.opens {
         return Some((Proposal::OpenSession.encode().ok()?, Vec::new(), Vec::new()));
@@ -151,12 +157,15 @@ fn proposal<E: Exportable>(
     if options.versions {
         writes.iter_mut().try_for_each(make_conditional)?;
     }
-    let sequence = options.sequence.map(|sequence| Sequence {
-        stream: sequence.stream,
-        number: sequence.number,
-        floor: sequence.floor,
-    });
-    let proposal = Proposal::Writes { sequence, writes };
+    let sequence = options.sequence;
+    let proposal = match time {
+        Some(time) => Proposal::TimedWrites {
+            time,
+            sequence,
+            writes,
+        },
+        None => Proposal::Writes { sequence, writes },
+    };
     Some((proposal.encode().ok()?, positions, answered_gets))
 }
 
@@ -216,7 +225,7 @@ impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
         };
         let answer = match answer {
             Applied::Applied(outcomes) => {
-                let (answers, counters) = self.answers(group, &outcomes, place.slot);
+                let (answers, counters) = self.answers(group, &outcomes, place);
                 return self.answer(answers, counters, place.index);
             }
             Applied::Refused(reason) => Answer::Refused(refusal(reason)),
@@ -285,7 +294,7 @@ impl<E: Exportable> ProposedGroup<E> {
         &self,
         group: &PendingReplicated<E>,
         outcomes: &[WriteOutcome],
-        slot: u32,
+        applied: AppliedPosition,
     ) -> (AnswerBuffer, Counters) {
         let written = AppliedWrites {
             positions: &self.positions,
@@ -302,12 +311,16 @@ impl<E: Exportable> ProposedGroup<E> {
                 group: group.number,
                 operation: number,
             },
-            partition: slot,
+            partition: applied.slot,
             operation,
         };
         let placed = (0..).zip(group.operations()).map(place);
-        let engine = &*self.turn.partition.shared.engine;
-        answer_group(placed, written, engine, refuse)
+        let reader = self
+            .turn
+            .partition
+            .shared
+            .reader(group.header.partition, applied.time);
+        answer_group(placed, written, reader, refuse)
     }
 }
 
@@ -324,6 +337,9 @@ async fn held_by_all<S: StateMachine>(group: Option<GroupHandle<S>>, index: u64)
 fn refuse(outcome: &WriteOutcome) -> Answer<'static> {
     Answer::Refused(match outcome {
         WriteOutcome::Mismatch { found } => Refusal::VersionMismatch { found: *found },
+        WriteOutcome::Refused { code, number } => {
+            Refusal::of(*code, *number).unwrap_or(Refusal::Forgotten)
+        }
         _ => Refusal::Forgotten,
     })
 }

@@ -327,6 +327,7 @@ pub fn own(answer: Answer<'_>) -> Answered {
         Answer::Opened { stream } => Answered::Other(Answer::Opened { stream }),
         Answer::StoredAs { version } => Answered::Other(Answer::StoredAs { version }),
         Answer::Records(records) => Answered::Value(records.as_bytes().to_vec()),
+        _ => unreachable!("only plain operations are sent"),
     }
 }
 

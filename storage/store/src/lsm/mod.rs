@@ -17,7 +17,9 @@
 
 mod compaction;
 mod files;
+mod mark;
 mod record_cache;
+mod stored_value;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -26,22 +28,24 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use batchkv_protocol::limits::PARTITIONS_MAX;
-use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Refusal};
+use batchkv_protocol::record::{Effect, Meta, Record};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal};
 use lsm_tree::config::RestartIntervalPolicy;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, Guard, SeqNo, SequenceNumberCounter, Slice};
 
 use self::compaction::Compactor;
 pub use self::files::{FilesReport, LsmFiles, check};
+use self::mark::{MARK_KEY, Mark};
 use self::record_cache::RecordCache;
+use self::stored_value::MetaTag;
+use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
-    DiskEngine, Engine, ExportCursor, Exportable, OutOfMemory, Usage, WindowOperation,
+    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
+    WindowOperation,
 };
 
-/// The tree key of the engine's own data: the sequence of the last flush as 8 bytes, and the number of partitions as 4 bytes,
-/// both little-endian. If the number is missing, it is [`PARTITIONS_UNTOLD`].
-const MARK_KEY: [u8; 2] = [0xff; 2];
-/// The number of partitions in files of the first version, which do not contain it.
-const PARTITIONS_UNTOLD: u32 = 256;
+/// The most bytes of records that one call reads for a page of keys.
+const PAGE_READ_BYTES_MAX: usize = 1 << 20;
 /// Up to this length, partition and key are joined without an allocation.
 const SHORT_KEY_BYTES: usize = 64;
 /// The longest key of the tree has 65,535 bytes.
@@ -64,6 +68,8 @@ pub struct Lsm {
     tree: AnyTree,
     partitions: u32,
     numbers: SequenceNumberCounter,
+    tag: MetaTag,
+    deadlines: Box<[EarliestDeadline]>,
     stripes: Box<[Mutex<()>]>,
     hasher: RandomState,
     recent: RecordCache,
@@ -111,7 +117,8 @@ impl Lsm {
         let cache_bytes = memory.cache_bytes / 2;
         let blocks = Arc::new(Cache::with_capacity_bytes(cache_bytes));
         let tree = open_tree(directory, &blocks, &numbers)?;
-        check_partitions(&tree, partitions)?;
+        let mark = mark(&tree)?;
+        check_partitions(mark, partitions)?;
         numbers.set(
             tree.get_highest_persisted_seqno()
                 .map_or(1, |last| last + 1),
@@ -121,6 +128,11 @@ impl Lsm {
             tree,
             partitions,
             numbers,
+            tag: mark.map_or_else(MetaTag::random, |mark| mark.tag),
+            deadlines: EarliestDeadline::for_each(
+                partitions,
+                mark.and_then(|mark| mark.earliest_deadline),
+            ),
             stripes: (0..STRIPES).map(|_| Mutex::new(())).collect(),
             hasher: RandomState::new(),
             recent: RecordCache::within(cache_bytes),
@@ -157,39 +169,58 @@ impl Lsm {
     }
 
     fn put(&self, key: Slice, value: &[u8]) {
-        let value = Slice::new(value);
+        let stored = self.tag.encode(Record::plain(value));
         let _locked = self.lock(&key);
+        self.insert(key, stored);
+    }
+
+    /// Removes a record, and returns its version and deadline.
+    fn remove(&self, key: Slice) -> io::Result<Option<Meta>> {
+        let _locked = self.lock(&key);
+        let found = self.find(&key)?;
+        if found.is_some() {
+            self.insert_tombstone(key);
+        }
+        Ok(found.map(|stored| self.tag.decode(&stored).meta))
+    }
+
+    /// The caller of this and of the next two functions has locked the key.
+    fn find(&self, key: &Slice) -> io::Result<Option<Slice>> {
+        self.recent
+            .get(key)
+            .map_or_else(|| self.search(key), |recent| Ok(Some(recent)))
+    }
+
+    fn insert(&self, key: Slice, stored: Slice) {
         let number = self.numbers.next();
-        let (bytes, _) = self.tree.insert(key.clone(), value.clone(), number);
-        self.recent.put(key, value);
+        let (bytes, _) = self.tree.insert(key.clone(), stored.clone(), number);
+        self.recent.put(key, stored);
         self.unflushed_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// Removes a record; returns whether it existed.
-    fn remove(&self, key: Slice) -> io::Result<bool> {
-        let _locked = self.lock(&key);
-        let existed = self.recent.get(&key).is_some() || self.search(&key)?.is_some();
-        if existed {
-            self.recent.remove(&key);
-            let (bytes, _) = self.tree.remove(key, self.numbers.next());
-            self.unflushed_bytes.fetch_add(bytes, Relaxed);
-        }
-        Ok(existed)
+    fn insert_tombstone(&self, key: Slice) {
+        self.recent.remove(&key);
+        let (bytes, _) = self.tree.remove(key, self.numbers.next());
+        self.unflushed_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// Applies one operation and passes its answer to `answers`; returns `false` if the answer has no room there.
-    fn execute(
+    fn execute<A: AnswerSink>(
         &self,
         placed: &WindowOperation<'_>,
-        answers: &mut impl AnswerSink,
+        answers: &mut A,
         counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
     ) -> bool {
+        if !placed.operation.is_plain() {
+            return delegate.execute(placed, answers, counters);
+        }
         let key = placed.operation.key();
         if key.len() > KEY_BYTES_MAX {
             let answer = match placed.operation {
                 Operation::Get { .. } => Answer::Missing,
                 Operation::Put { .. } => Answer::Refused(Refusal::KeyTooLong),
-                Operation::Delete { .. } => Answer::Deleted { existed: false },
+                _ => Answer::Deleted { existed: false },
             };
             return answers.answer(placed.position, answer) && count(answer, counters);
         }
@@ -197,7 +228,12 @@ impl Lsm {
         if let Operation::Get { .. } = placed.operation {
             let found = self.get(key);
             let answer = match &found {
-                Ok(Some(value)) => Answer::Value(value),
+                Ok(Some(stored)) => match self.tag.decode(stored) {
+                    record if delegate.is_expired(record.meta) => {
+                        return delegate.execute(placed, answers, counters);
+                    }
+                    record => Answer::Value(record.value),
+                },
                 Ok(None) => Answer::Missing,
                 Err(_) => Answer::Refused(Refusal::DiskFailed),
             };
@@ -214,7 +250,9 @@ impl Lsm {
                 Answer::Stored
             }
             _ => match self.remove(key) {
-                Ok(existed) => Answer::Deleted { existed },
+                Ok(old) => Answer::Deleted {
+                    existed: old.is_some_and(|old| !delegate.is_expired(old)),
+                },
                 Err(_) => Answer::Refused(Refusal::DiskFailed),
             },
         };
@@ -249,18 +287,17 @@ fn open_tree(
 
 /// The sequence of a tree's last flush.
 fn flushed(tree: &AnyTree) -> io::Result<u64> {
+    Ok(mark(tree)?.map_or(0, |mark| mark.sequence))
+}
+
+fn mark(tree: &AnyTree) -> io::Result<Option<Mark>> {
     let mark = tree.get(MARK_KEY, SeqNo::MAX).map_err(system)?;
-    let mark = mark.and_then(|mark| mark.first_chunk().copied());
-    Ok(mark.map_or(0, u64::from_le_bytes))
+    Ok(mark.as_deref().map(Mark::decode))
 }
 
 /// Checks the number of partitions: tree keys begin with the partition, so with another number no key would be found.
-fn check_partitions(tree: &AnyTree, partitions: u32) -> io::Result<()> {
-    let Some(mark) = tree.get(MARK_KEY, SeqNo::MAX).map_err(system)? else {
-        return Ok(());
-    };
-    let found = mark.get(size_of::<u64>()..).and_then(<[u8]>::first_chunk);
-    match found.map_or(PARTITIONS_UNTOLD, |found| u32::from_le_bytes(*found)) {
+fn check_partitions(mark: Option<Mark>, partitions: u32) -> io::Result<()> {
+    match mark.map_or(partitions, |mark| mark.partitions) {
         found if found == partitions => Ok(()),
         found => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -313,8 +350,47 @@ impl Engine for Lsm {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let mut fits = |placed: &WindowOperation<'_>| self.execute(placed, answers, counters);
+        self.apply_with(window, answers, counters, &mut PlainOnly { now: 0 })
+    }
+
+    fn apply_with<A: AnswerSink>(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut A,
+        counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
+    ) -> usize {
+        let mut fits =
+            |placed: &WindowOperation<'_>| self.execute(placed, answers, counters, delegate);
         window.iter().take_while(|placed| fits(placed)).count()
+    }
+
+    fn modify<'b>(
+        &self,
+        partition: u32,
+        key: Key<'_>,
+        buffer: &'b mut Vec<u8>,
+        decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        if key.len() > KEY_BYTES_MAX {
+            return match decide(None) {
+                Effect::Write(_) => Err(Refusal::KeyTooLong),
+                Effect::Keep | Effect::Remove => Ok(()),
+            };
+        }
+        let key = tree_key(partition, &key);
+        let _locked = self.lock(&key);
+        let found = self.find(&key).map_err(|_| Refusal::DiskFailed)?;
+        match decide(found.map(|stored| self.tag.decode(&stored).copy_into(buffer))) {
+            Effect::Keep => {}
+            Effect::Remove => self.insert_tombstone(key),
+            Effect::Write(record) => {
+                self.insert(key, self.tag.encode(record));
+                self.earliest_deadline(partition)
+                    .cover(record.meta.deadline);
+            }
+        }
+        Ok(())
     }
 
     fn usage(&self) -> Usage {
@@ -335,7 +411,7 @@ impl Exportable for Lsm {
         partition: u32,
         cursor: &ExportCursor,
         limit_bytes: usize,
-        sink: &mut dyn FnMut(&[u8], &[u8]),
+        sink: &mut dyn FnMut(&[u8], Record<'_>),
     ) -> Option<ExportCursor> {
         let mut bytes = 0;
         for record in self.records_from(partition, tree_key(partition, cursor.place())) {
@@ -346,9 +422,39 @@ impl Exportable for Lsm {
             if bytes > limit_bytes && !is_first {
                 return Some(ExportCursor::at(key));
             }
-            sink(key, &value);
+            sink(key, self.tag.decode(&value));
         }
         None
+    }
+
+    fn keys(
+        &self,
+        partition: u32,
+        cursor: &ExportCursor,
+        page: &mut KeyPage<'_>,
+    ) -> Result<Option<ExportCursor>, Refusal> {
+        let (mut bytes, mut next) = (0, None);
+        let scanned = self.scan(
+            partition,
+            cursor.place().max(page.prefix),
+            &mut |key, record| {
+                if !key.starts_with(page.prefix) {
+                    return false;
+                }
+                if page.is_full() || bytes > PAGE_READ_BYTES_MAX {
+                    next = Some(ExportCursor::at(key));
+                    return false;
+                }
+                bytes += key.len() + record.value.len();
+                page.offer(key, record.meta);
+                true
+            },
+        );
+        scanned.map(|()| next).map_err(|_| Refusal::DiskFailed)
+    }
+
+    fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline {
+        &self.deadlines[partition as usize]
     }
 
     /// # Panics
@@ -381,9 +487,17 @@ impl Exportable for Lsm {
 impl DiskEngine for Lsm {
     fn flush(&self, sequence: u64) -> io::Result<()> {
         let settling = self.tree.get_flush_lock();
-        let mut mark = sequence.to_le_bytes().to_vec();
-        mark.extend(self.partitions.to_le_bytes());
-        self.put(MARK_KEY.into(), &mark);
+        let mark = Mark {
+            sequence,
+            partitions: self.partitions,
+            tag: self.tag,
+            earliest_deadline: self
+                .deadlines
+                .iter()
+                .filter_map(EarliestDeadline::get)
+                .min(),
+        };
+        self.insert(MARK_KEY.into(), mark.encode().into());
         self.tree.rotate_memtable();
         let flushed = self.tree.flush(&settling, NO_SNAPSHOT).map_err(system)?;
         self.unflushed_bytes
@@ -412,14 +526,14 @@ impl DiskEngine for Lsm {
         &self,
         partition: u32,
         start: &[u8],
-        sink: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        sink: &mut dyn FnMut(&[u8], Record<'_>) -> bool,
     ) -> io::Result<()> {
         // Where `start` is too long for the tree, its first bytes alone may be a key before it.
         let from = &start[..start.len().min(KEY_BYTES_MAX)];
         for record in self.records_from(partition, tree_key(partition, from)) {
             let (key, value) = record?;
             let key = &key[size_of::<u16>()..];
-            if key >= start && !sink(key, &value) {
+            if key >= start && !sink(key, self.tag.decode(&value)) {
                 break;
             }
         }

@@ -17,7 +17,9 @@ use super::slab::Slab;
 use super::table::Table;
 use super::words::{Line, copy_out};
 use super::{DISTURBED_MAX, Partitioned};
+use crate::engine::KeyPage;
 use batchkv_protocol::limits::KEY_BYTES_MAX;
+use batchkv_protocol::record::{Meta, Record};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The most buckets that one call reads, so that a call that finds only empty buckets also ends.
@@ -27,11 +29,20 @@ const BUCKETS_PER_CALL_MAX: usize = 4096;
 #[derive(Debug)]
 struct Copies {
     bytes: Vec<u8>,
-    /// The length of each key and of each value, in bytes.
-    lengths: Vec<(usize, usize)>,
+    records: Vec<CopiedRecord>,
+    /// Otherwise all values are empty.
+    has_values: bool,
     limit_bytes: usize,
     /// The contents of the bucket that is being copied, by reversed hash.
     contents: Vec<Content>,
+}
+
+#[derive(Debug)]
+struct CopiedRecord {
+    reversed_hash: u64,
+    key_bytes: usize,
+    value_bytes: usize,
+    meta: Meta,
 }
 
 /// How much of a bucket was copied.
@@ -51,9 +62,9 @@ impl Partitioned {
         table: &Table,
         from: u64,
         limit_bytes: usize,
-        sink: &mut dyn FnMut(&[u8], &[u8]),
+        sink: &mut dyn FnMut(&[u8], Record<'_>),
     ) -> Option<u64> {
-        let mut copies = Copies::new(limit_bytes);
+        let mut copies = Copies::new(limit_bytes, true);
         let mut next = Some(from);
         for _ in 0..BUCKETS_PER_CALL_MAX {
             let Some(from) = next else {
@@ -65,8 +76,43 @@ impl Partitioned {
                 break;
             }
         }
-        copies.hand_over(sink);
+        copies.iter().for_each(|(_, key, record)| sink(key, record));
         next
+    }
+
+    /// Fills `page` with the keys of a partition from the cursor `from` on, and returns the cursor to continue from.
+    pub(super) fn fill_page(
+        &self,
+        partition: u32,
+        mut from: u64,
+        page: &mut KeyPage<'_>,
+    ) -> Option<u64> {
+        let (mut copies, mut last) = (Copies::new(usize::MAX, false), None);
+        for _ in 0..BUCKETS_PER_CALL_MAX {
+            copies.bytes.clear();
+            copies.records.clear();
+            let table = self.table(partition, from.reverse_bits());
+            let (reached, _) = self.copy_bucket(table, from, &mut copies);
+            for (reversed_hash, key, record) in copies.iter() {
+                if page.is_full() && last != Some(reversed_hash) {
+                    return Some(reversed_hash);
+                }
+                page.offer(key, record.meta);
+                last = Some(reversed_hash);
+            }
+            from = self.next_cursor(from, reached)?;
+        }
+        Some(from)
+    }
+
+    /// The cursor after a read from `from` on that has `reached` a reversed hash, or the end of its table. With their bits
+    /// reversed, all hashes of a table end in the same bits, so those of a cursor identify the table.
+    pub(super) fn next_cursor(&self, from: u64, reached: Option<u64>) -> Option<u64> {
+        let mask = self.table_mask();
+        match reached {
+            Some(next) => Some(next | from & mask),
+            None => Some((from & mask) + 1).filter(|next| *next <= mask),
+        }
     }
 
     /// Copies the records from `from` on out of their bucket. Returns the hash to continue from, and whether the limit is
@@ -99,10 +145,11 @@ impl Partitioned {
 }
 
 impl Copies {
-    fn new(limit_bytes: usize) -> Self {
+    fn new(limit_bytes: usize, has_values: bool) -> Self {
         Self {
             bytes: Vec::new(),
-            lengths: Vec::new(),
+            records: Vec::new(),
+            has_values,
             limit_bytes,
             contents: Vec::new(),
         }
@@ -117,7 +164,7 @@ impl Copies {
         version: u64,
         from: u64,
     ) -> CopyExtent {
-        let before = (self.bytes.len(), self.lengths.len());
+        let before = (self.bytes.len(), self.records.len());
         let mut contents = std::mem::take(&mut self.contents);
         contents.clear();
         let mut copied = CopyExtent::Disturbed;
@@ -130,7 +177,7 @@ impl Copies {
         }
         if let CopyExtent::Disturbed = copied {
             self.bytes.truncate(before.0);
-            self.lengths.truncate(before.1);
+            self.records.truncate(before.1);
         }
         copied
     }
@@ -150,7 +197,7 @@ impl Copies {
         for content in contents {
             let next = reversed(content);
             // Records with equal hashes stay together, because no cursor lies between them.
-            if !self.add_record(slab, *content, last == Some(next)) {
+            if !self.add_record(slab, *content, next, last == Some(next)) {
                 return CopyExtent::To(next);
             }
             last = Some(next);
@@ -160,7 +207,13 @@ impl Copies {
 
     /// Copies one record. Returns `false` if it exceeds the limit, unless it is the first one or `must` be copied. If the record
     /// is being changed, the copy may contain anything.
-    fn add_record(&mut self, slab: &Slab, (word, locator): Content, must: bool) -> bool {
+    fn add_record(
+        &mut self,
+        slab: &Slab,
+        (word, locator): Content,
+        reversed_hash: u64,
+        must: bool,
+    ) -> bool {
         let block = locator.block();
         let words = block.map_or(&[][..], |block| slab.words(block.unit));
         let (key_bytes, value_at) = match (locator.form() as usize, words.first()) {
@@ -172,28 +225,36 @@ impl Copies {
             (key_bytes, _) => (key_bytes, 0),
         };
         let start = self.bytes.len();
-        let end = start + key_bytes + locator.value_bytes();
-        if end > self.limit_bytes && !self.lengths.is_empty() && !must {
+        let value_bytes = usize::from(self.has_values) * locator.value_bytes();
+        let end = start + key_bytes + value_bytes;
+        if end > self.limit_bytes && !self.records.is_empty() && !must {
             return false;
         }
         self.bytes.resize(end, 0);
-        self.lengths.push((key_bytes, locator.value_bytes()));
+        let (meta, value_words) = locator.record(slab, value_at);
+        self.records.push(CopiedRecord {
+            reversed_hash,
+            key_bytes,
+            value_bytes,
+            meta,
+        });
         let (key, value) = self.bytes[start..].split_at_mut(key_bytes);
         match value_at {
             0 => key.copy_from_slice(&word.to_le_bytes()[..key_bytes]),
             _ => copy_out(words.get(1..).unwrap_or(&[]), key),
         }
-        copy_out(words.get(value_at..).unwrap_or(&[]), value);
+        copy_out(value_words, value);
         true
     }
 
-    fn hand_over(&self, sink: &mut dyn FnMut(&[u8], &[u8])) {
+    /// Each record with its reversed hash and its key.
+    fn iter(&self) -> impl Iterator<Item = (u64, &[u8], Record<'_>)> {
         let mut rest = &self.bytes[..];
-        for (key_bytes, value_bytes) in &self.lengths {
-            let (key, behind) = rest.split_at(*key_bytes);
-            let (value, behind) = behind.split_at(*value_bytes);
-            sink(key, value);
-            rest = behind;
-        }
+        self.records.iter().map(move |copied| {
+            let (key, value, meta);
+            (key, rest) = rest.split_at(copied.key_bytes);
+            ((value, rest), meta) = (rest.split_at(copied.value_bytes), copied.meta);
+            (copied.reversed_hash, key, Record { value, meta })
+        })
     }
 }

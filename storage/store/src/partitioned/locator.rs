@@ -1,7 +1,39 @@
 //! The second word of a slot: it says where the record's block is, and what the block contains.
 
 use super::key::Key;
-use super::slab::Block;
+use super::slab::{Block, Slab};
+use super::words::{WORD_BYTES, copy_in};
+use crate::system::AtomicU64;
+use batchkv_protocol::limits::VERSIONED_VALUE_BYTES_MAX;
+use batchkv_protocol::record::{Meta, Record};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The version and the deadline, before the value of a record that has either.
+const META_WORDS: usize = 2;
+/// In the length field of such a record: no plain value is that long.
+const HAS_META: usize = 0b11 << 19;
+/// The rest of that field has the low bits of the record's length. The class gives the high bits, because such a record always
+/// has the smallest block that holds it.
+const LOW_BITS: usize = (1 << 19) - 1;
+
+const _: () = assert!(VERSIONED_VALUE_BYTES_MAX < HAS_META);
+
+/// The bytes of a record in its block, without the key.
+#[inline(always)]
+pub(super) fn stored_bytes(record: Record<'_>) -> usize {
+    record.value.len() + usize::from(record.meta != Meta::default()) * META_WORDS * WORD_BYTES
+}
+
+/// Writes a record into the words after its key.
+#[inline(always)]
+pub(super) fn write_record(record: Record<'_>, mut words: &[AtomicU64]) {
+    if record.meta != Meta::default() {
+        words[0].store(record.meta.version, Relaxed);
+        words[1].store(record.meta.deadline, Relaxed);
+        words = &words[META_WORDS..];
+    }
+    copy_in(record.value, words);
+}
 
 /// Where a record's block is and what is in it, in one word; 0 for an empty slot.
 ///
@@ -19,14 +51,13 @@ impl Locator {
     pub(super) const EMPTY: Self = Self(0);
 
     #[inline]
-    pub(super) fn new(block: Option<Block>, value_bytes: usize, key: &Key<'_>) -> Self {
+    pub(super) fn new(block: Option<Block>, record: Record<'_>, key: &Key<'_>) -> Self {
+        let length = match record.meta == Meta::default() {
+            true => record.value.len(),
+            false => HAS_META | stored_bytes(record) & LOW_BITS,
+        };
         let (unit, class) = block.map_or((0, 0), |block| (block.unit, block.class));
-        Self(
-            u64::from(unit)
-                | (value_bytes as u64) << 32
-                | u64::from(class) << 53
-                | key.form() << 60,
-        )
+        Self(u64::from(unit) | (length as u64) << 32 | u64::from(class) << 53 | key.form() << 60)
     }
 
     #[inline]
@@ -48,8 +79,41 @@ impl Locator {
     }
 
     #[inline]
-    pub(super) fn value_bytes(self) -> usize {
+    fn length(self) -> usize {
         (self.0 >> 32 & 0x1F_FFFF) as usize
+    }
+
+    #[inline(always)]
+    pub(super) fn has_meta(self) -> bool {
+        self.length() >= HAS_META
+    }
+
+    /// The record's [`stored_bytes`], if they are less than 512 KiB. That is enough for a prefetch.
+    #[inline(always)]
+    pub(super) fn short_bytes(self) -> usize {
+        self.length() & LOW_BITS
+    }
+
+    #[inline(always)]
+    pub(super) fn value_bytes(self) -> usize {
+        if !self.has_meta() {
+            return self.length();
+        }
+        let block_bytes = self.block().map_or(0, Block::bytes);
+        let other_bytes = (block_bytes - self.short_bytes()) & LOW_BITS;
+        block_bytes - other_bytes - META_WORDS * WORD_BYTES
+    }
+
+    /// The record's version and deadline, and the words from its value on. Its block begins with `key_words`.
+    #[inline(always)]
+    pub(super) fn record(self, slab: &Slab, key_words: usize) -> (Meta, &[AtomicU64]) {
+        match slab.words_after(self.unit(), key_words) {
+            [version, deadline, value @ ..] if self.has_meta() => {
+                let (version, deadline) = (version.load(Relaxed), deadline.load(Relaxed));
+                (Meta { version, deadline }, value)
+            }
+            value => (Meta::default(), value),
+        }
     }
 
     /// See [`Key::form`].

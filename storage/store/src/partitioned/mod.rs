@@ -14,8 +14,8 @@
 //!   |                    loc = block, class, value bytes, inline key bytes; 0 = empty slot
 //!   |                     |
 //!   |                     v
-//!   +- slab: Slab      block: | key bytes | key, padded | value ... |      see slab.rs
-//!                             '--- only of a long key --'
+//!   +- slab: Slab      block: | key bytes | key, padded | version | deadline | value ... |      see slab.rs
+//!                             '--- only of a long key --'-- if it has one --'
 //! ```
 //!
 //! A lookup of a short key reads one line of the table and the lines of its value. A value of 128 bytes has a block of two
@@ -64,11 +64,14 @@ mod table;
 mod window;
 mod words;
 
+use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
-    Engine, ExportCursor, Exportable, OutOfMemory, Usage, WINDOW_OPERATIONS, WindowOperation,
+    Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
+    WINDOW_OPERATIONS, WindowOperation,
 };
 use crate::system::TABLES_MIN;
-use batchkv_protocol::{AnswerSink, Counters};
+use batchkv_protocol::record::{Effect, Record};
+use batchkv_protocol::{AnswerSink, Counters, Refusal};
 use compaction::Compaction;
 use key::{Key, Secrets};
 use slab::Slab;
@@ -87,6 +90,7 @@ pub struct Partitioned {
     slab: Slab,
     secrets: Secrets,
     compaction: Compaction,
+    deadlines: Box<[EarliestDeadline]>,
 }
 
 impl Partitioned {
@@ -107,6 +111,7 @@ impl Partitioned {
             slab,
             secrets: Secrets::random(),
             compaction: Compaction::default(),
+            deadlines: EarliestDeadline::for_each(partitions, None),
         }
     }
 
@@ -135,11 +140,21 @@ impl Engine for Partitioned {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
+        self.apply_with(window, answers, counters, &mut PlainOnly { now: 0 })
+    }
+
+    fn apply_with<A: AnswerSink>(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut A,
+        counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
+    ) -> usize {
         let mut applied = 0;
         for window in window.chunks(WINDOW_OPERATIONS) {
             let executed = match answers.takes_repeats() {
-                true => self.apply_repeating(window, answers, counters),
-                false => self.apply_window(window, answers, counters),
+                true => self.apply_repeating(window, answers, counters, delegate),
+                false => self.apply_window(window, answers, counters, delegate),
             };
             applied += executed;
             if executed < window.len() {
@@ -147,6 +162,25 @@ impl Engine for Partitioned {
             }
         }
         applied
+    }
+
+    #[inline]
+    fn modify<'b>(
+        &self,
+        partition: u32,
+        key: batchkv_protocol::Key<'_>,
+        buffer: &'b mut Vec<u8>,
+        decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        let key = Key::new(key, &self.secrets);
+        let mut lookup = Lookup::new(&self.slab, self.table(partition, key.hash), key);
+        let deadline = self.modify_record(&mut lookup, buffer, decide)?;
+        self.deadlines[partition as usize].cover(deadline);
+        Ok(())
+    }
+
+    fn prefetch(&self, window: &[WindowOperation<'_>]) {
+        self.stage(window.iter(), &mut [None; WINDOW_OPERATIONS]);
     }
 
     fn usage(&self) -> Usage {
@@ -167,16 +201,27 @@ impl Exportable for Partitioned {
         partition: u32,
         cursor: &ExportCursor,
         limit_bytes: usize,
-        sink: &mut dyn FnMut(&[u8], &[u8]),
+        sink: &mut dyn FnMut(&[u8], Record<'_>),
     ) -> Option<ExportCursor> {
-        // With their bits reversed, all hashes of a table end in the same bits, so those of the cursor identify the table.
-        let (from, mask) = (cursor.hash(), self.table_mask());
+        let from = cursor.hash();
         let table = self.table(partition, from.reverse_bits());
-        let next = match self.export_table(table, from, limit_bytes, sink) {
-            Some(next) => Some(next | from & mask),
-            None => Some((from & mask) + 1).filter(|next| *next <= mask),
-        };
-        next.map(ExportCursor::at_hash)
+        let reached = self.export_table(table, from, limit_bytes, sink);
+        self.next_cursor(from, reached).map(ExportCursor::at_hash)
+    }
+
+    fn keys(
+        &self,
+        partition: u32,
+        cursor: &ExportCursor,
+        page: &mut KeyPage<'_>,
+    ) -> Result<Option<ExportCursor>, Refusal> {
+        Ok(self
+            .fill_page(partition, cursor.hash(), page)
+            .map(ExportCursor::at_hash))
+    }
+
+    fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline {
+        &self.deadlines[partition as usize]
     }
 
     fn import(&self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {

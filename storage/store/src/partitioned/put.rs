@@ -1,13 +1,14 @@
-//! Puts and deletes: each changes one bucket while it holds the bucket's lock.
+//! Puts, deletes and the effects of updates: each changes one bucket while it holds the bucket's lock.
 
 use super::Partitioned;
-use super::bucket::{self, Slot};
+use super::bucket::{self, Guard, Slot};
 use super::key::Key;
-use super::locator::Locator;
-use super::slab::Block;
+use super::locator::{Locator, stored_bytes, write_record};
+use super::slab::{Block, Limit};
 use super::table::{Finding, Lookup};
-use super::words::copy_in;
+use super::words::{copy_in, copy_out};
 use crate::engine::OutOfMemory;
+use batchkv_protocol::record::{Effect, Meta, Record};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Blocks larger than this are written before the bucket is locked, so that readers wait only for the change of a reference.
@@ -19,17 +20,62 @@ impl Partitioned {
         lookup: &mut Lookup<'s, '_>,
         value: &[u8],
     ) -> Result<(), OutOfMemory> {
-        let (table, key) = (lookup.table, lookup.key);
+        let (key, record) = (lookup.key, Record::plain(value));
         let is_long = key.block_bytes(value.len()) >= LONG_BLOCK_BYTES_MIN;
         // Without memory for a new block, the value may still fit into the old one.
         let written = if is_long {
-            self.write_block(&key, value).unwrap_or(None)
+            self.write_block(&key, record, Limit::Enforced)
+                .unwrap_or(None)
         } else {
             None
         };
         let guard = lookup.lock(&self.slab);
+        self.store(lookup, guard, record, written)
+    }
+
+    /// See [`Engine::modify`](crate::Engine::modify). Returns the deadline that it has written, or 0.
+    #[inline]
+    pub(super) fn modify_record<'s, 'b>(
+        &'s self,
+        lookup: &mut Lookup<'s, '_>,
+        buffer: &'b mut Vec<u8>,
+        decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<u64, OutOfMemory> {
+        let guard = lookup.lock(&self.slab);
+        let mut old = None;
+        if let Finding::Present(Slot { locator, .. }) = lookup.finding {
+            let (meta, words) = locator.record(&self.slab, lookup.key.block_words());
+            buffer.resize(locator.value_bytes(), 0);
+            copy_out(words, buffer);
+            old = Some(Record {
+                value: buffer,
+                meta,
+            });
+        }
+        match decide(old) {
+            Effect::Keep => {}
+            Effect::Remove => drop(self.remove_found(lookup, guard)),
+            Effect::Write(record) => {
+                self.store(lookup, guard, record, None)?;
+                return Ok(record.meta.deadline);
+            }
+        }
+        Ok(0)
+    }
+
+    /// Stores the record in the locked bucket, as the block `written` if there is one.
+    // Inlined with its parts, so that a plain put has no code for versions and deadlines.
+    #[inline(always)]
+    fn store(
+        &self,
+        lookup: &Lookup<'_, '_>,
+        guard: Guard<'_>,
+        record: Record<'_>,
+        written: Option<Block>,
+    ) -> Result<(), OutOfMemory> {
+        let (table, key) = (lookup.table, lookup.key);
         if let Finding::Present(slot) = lookup.finding {
-            let old = self.replace(&key, &slot, value, written)?;
+            let old = self.replace(&key, &slot, record, written)?;
             drop(guard);
             if old.is_some() {
                 self.reclaim(old);
@@ -38,9 +84,9 @@ impl Partitioned {
         }
         let block = match written {
             Some(block) => Some(block),
-            None => self.write_block(&key, value)?,
+            None => self.write_block(&key, record, Limit::Enforced)?,
         };
-        let content = (key.word, Locator::new(block, value.len(), &key));
+        let content = (key.word, Locator::new(block, record, &key));
         let pushed = bucket::push(&self.slab, lookup.head, content);
         if pushed.is_ok() {
             table.record_added();
@@ -53,75 +99,90 @@ impl Partitioned {
         pushed
     }
 
-    /// Replaces the value in `slot`, by the block `written` if there is one. Returns the block that the record no longer
-    /// uses. The caller has locked the bucket.
-    #[inline]
+    /// Replaces the record in `slot`, by the block `written` if there is one. Returns the block that has become unused. The
+    /// caller has locked the bucket.
+    #[inline(always)]
     fn replace(
         &self,
         key: &Key<'_>,
         slot: &Slot<'_>,
-        value: &[u8],
+        record: Record<'_>,
         written: Option<Block>,
     ) -> Result<Option<Block>, OutOfMemory> {
-        let bytes = key.block_bytes(value.len());
+        let bytes = key.block_bytes(stored_bytes(record));
         let old = slot.locator.block();
         if let (None, Some(old)) = (written, old)
             && bytes > 0
             && old.suits(bytes)
         {
-            self.overwrite(key, slot, old, value);
+            self.overwrite(key, slot, old, record);
             return Ok(None);
         }
+        let is_plain = record.meta == Meta::default();
+        let limit = match is_plain || record.value.len() > slot.locator.value_bytes() {
+            true => Limit::Enforced,
+            false => Limit::Ignored,
+        };
         let new = match (written, old) {
             (Some(block), _) => Some(block),
-            (None, old) => match (self.write_block(key, value), old) {
+            (None, old) => match (self.write_block(key, record, limit), old) {
                 (Ok(block), _) => block,
                 // Without memory for a new block, an old one that is too large is acceptable.
-                (Err(OutOfMemory), Some(old)) if old.holds(bytes) => {
-                    self.overwrite(key, slot, old, value);
+                (Err(OutOfMemory), Some(old)) if is_plain && old.holds(bytes) => {
+                    self.overwrite(key, slot, old, record);
                     return Ok(None);
                 }
                 (Err(OutOfMemory), _) => return Err(OutOfMemory),
             },
         };
-        slot.set_locator(Locator::new(new, value.len(), key));
+        slot.set_locator(Locator::new(new, record, key));
         Ok(old)
     }
 
-    /// Writes a value into the record's present block. The caller has locked the bucket.
-    #[inline]
-    fn overwrite(&self, key: &Key<'_>, slot: &Slot<'_>, block: Block, value: &[u8]) {
-        copy_in(value, &self.slab.words(block.unit)[key.block_words()..]);
-        slot.set_locator(Locator::new(Some(block), value.len(), key));
+    /// Writes a record into its present block. The caller has locked the bucket.
+    #[inline(always)]
+    fn overwrite(&self, key: &Key<'_>, slot: &Slot<'_>, block: Block, record: Record<'_>) {
+        write_record(record, &self.slab.words(block.unit)[key.block_words()..]);
+        slot.set_locator(Locator::new(Some(block), record, key));
     }
 
-    /// Allocates and writes a block for the value, and for the key if it is long; returns none if both need no block.
-    fn write_block(&self, key: &Key<'_>, value: &[u8]) -> Result<Option<Block>, OutOfMemory> {
-        let bytes = key.block_bytes(value.len());
+    /// Allocates and writes a block for the record, and for the key if it is long; returns none if both need no block.
+    fn write_block(
+        &self,
+        key: &Key<'_>,
+        record: Record<'_>,
+        limit: Limit,
+    ) -> Result<Option<Block>, OutOfMemory> {
+        let bytes = key.block_bytes(stored_bytes(record));
         if bytes == 0 {
             return Ok(None);
         }
-        let block = self.slab.allocate(bytes)?;
-        let (key_words, value_words) = self.slab.words(block.unit).split_at(key.block_words());
+        let block = self.slab.allocate_with(bytes, limit)?;
+        let (key_words, record_words) = self.slab.words(block.unit).split_at(key.block_words());
         if let [length, key_words @ ..] = key_words {
             length.store(key.bytes.len() as u64, Relaxed);
             copy_in(key.bytes, key_words);
         }
-        copy_in(value, value_words);
+        write_record(record, record_words);
         Ok(Some(block))
     }
 
-    pub(super) fn remove<'s>(&'s self, lookup: &mut Lookup<'s, '_>) -> bool {
-        let table = lookup.table;
+    /// Removes a record, and returns its version and deadline.
+    pub(super) fn remove<'s>(&'s self, lookup: &mut Lookup<'s, '_>) -> Option<Meta> {
         let guard = lookup.lock(&self.slab);
+        self.remove_found(lookup, guard)
+    }
+
+    fn remove_found(&self, lookup: &Lookup<'_, '_>, guard: Guard<'_>) -> Option<Meta> {
         let Finding::Present(slot) = lookup.finding else {
-            return false;
+            return None;
         };
+        let (meta, _) = slot.locator.record(&self.slab, lookup.key.block_words());
         bucket::remove(&self.slab, lookup.head, &slot);
         drop(guard);
-        table.records_removed(1);
+        lookup.table.records_removed(1);
         self.reclaim(slot.locator.block());
-        table.shrink(&self.slab);
-        true
+        lookup.table.shrink(&self.slab);
+        Some(meta)
     }
 }

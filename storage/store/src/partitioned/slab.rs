@@ -31,7 +31,7 @@ const IDLE_BYTES_MAX: usize = 32 << 20;
 const _: () = {
     use batchkv_protocol::limits::{KEY_BYTES_MAX, VERSIONED_VALUE_BYTES_MAX};
     let block_bytes_max =
-        VERSIONED_VALUE_BYTES_MAX + KEY_BYTES_MAX.next_multiple_of(8) + WORD_BYTES;
+        VERSIONED_VALUE_BYTES_MAX + KEY_BYTES_MAX.next_multiple_of(8) + 3 * WORD_BYTES;
     assert!(class_of(block_bytes_max) < CLASSES);
 };
 
@@ -65,7 +65,7 @@ impl Block {
         Self { unit, class }
     }
 
-    fn bytes(self) -> usize {
+    pub(super) fn bytes(self) -> usize {
         class_units(self.class.into()) * UNIT_BYTES
     }
 
@@ -79,6 +79,13 @@ impl Block {
     pub(super) fn holds(self, bytes: usize) -> bool {
         usize::from(self.class) >= class_of(bytes)
     }
+}
+
+/// Whether the memory limit applies to an allocation.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Limit {
+    Enforced,
+    Ignored,
 }
 
 /// The store's blocks.
@@ -182,6 +189,10 @@ impl Slab {
 
     /// A block for `bytes` >= 1, with arbitrary content. A block for a line's bytes is exactly one cache line.
     pub(super) fn allocate(&self, bytes: usize) -> Result<Block, OutOfMemory> {
+        self.allocate_with(bytes, Limit::Enforced)
+    }
+
+    pub(super) fn allocate_with(&self, bytes: usize, limit: Limit) -> Result<Block, OutOfMemory> {
         let class = class_of(bytes);
         let mut spans = self.classes[class].0.lock().map_err(|_| OutOfMemory)?;
         loop {
@@ -189,8 +200,11 @@ impl Slab {
                 return Ok(self.count_block(unit, class as u8));
             }
             // Near the limit a span leaves half of the room to other classes.
-            let units = spans.next_span_units(self.room_bytes() / UNIT_BYTES / 2);
-            spans.add(self.take_units(units, |space| space.take(units))?, units);
+            let units = spans.next_span_units(self.room_bytes(limit) / UNIT_BYTES / 2);
+            spans.add(
+                self.take_units(units, limit, |space| space.take(units))?,
+                units,
+            );
         }
     }
 
@@ -257,7 +271,9 @@ impl Slab {
     /// Allocates a later segment, whose versions are zero: the retired one at `first`, or a new one if `first` is 0.
     pub(super) fn take_segment(&self, first: u32, lines: usize) -> Result<u32, OutOfMemory> {
         let units = lines * LINE_UNITS;
-        let first = self.take_units(units, |space| space.take_segment(first as usize, units))?;
+        let first = self.take_units(units, Limit::Enforced, |space| {
+            space.take_segment(first as usize, units)
+        })?;
         self.bytes.live.fetch_add(lines * LINE_BYTES, Relaxed);
         self.bytes.segments.fetch_add(lines * LINE_BYTES, Relaxed);
         Ok(first as u32)
@@ -274,19 +290,23 @@ impl Slab {
         }
     }
 
-    fn room_bytes(&self) -> usize {
+    fn room_bytes(&self, limit: Limit) -> usize {
         let memory_bytes = self.bytes.memory.load(Relaxed);
-        self.memory_bytes_max.saturating_sub(memory_bytes)
+        match limit {
+            Limit::Enforced => self.memory_bytes_max.saturating_sub(memory_bytes),
+            Limit::Ignored => usize::MAX,
+        }
     }
 
     /// Calls `take` for `units` of the address space, if the limit allows them.
     fn take_units(
         &self,
         units: usize,
+        limit: Limit,
         take: impl FnOnce(&mut AddressSpace) -> Option<usize>,
     ) -> Result<usize, OutOfMemory> {
         let mut space = self.space.lock().map_err(|_| OutOfMemory)?;
-        if units * UNIT_BYTES > self.room_bytes() {
+        if units * UNIT_BYTES > self.room_bytes(limit) {
             return Err(OutOfMemory);
         }
         let first = take(&mut space).ok_or(OutOfMemory)?;

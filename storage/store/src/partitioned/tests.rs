@@ -5,6 +5,7 @@ use super::slab::Block;
 use super::table::Finding;
 use super::words::copy_in;
 use super::*;
+use batchkv_protocol::record::Record;
 use batchkv_protocol::{AnswerBuffer, Operation, Position};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,7 +31,7 @@ fn a_long_key_whose_hash_is_0_is_found_only_where_it_is() {
     length.store(bytes.len() as u64, Relaxed);
     copy_in(bytes, words);
     let guard = lookup.lock(&slab);
-    let content = (key.word, Locator::new(Some(block), 0, &key));
+    let content = (key.word, Locator::new(Some(block), Record::default(), &key));
     bucket::push(&slab, lookup.head, content).unwrap();
     drop(guard);
     lookup.search(&slab);
@@ -57,7 +58,10 @@ fn a_locator_that_leads_nowhere_is_no_harm() {
             unit: u32::MAX,
             class: 0,
         };
-        let content = (key.word, Locator::new(Some(block), 1000, &key));
+        let content = (
+            key.word,
+            Locator::new(Some(block), Record::plain(&[0; 1000]), &key),
+        );
         bucket::push(&store.slab, lookup.head, content).unwrap();
         drop(guard);
         store.stage([placed].iter(), &mut [None; WINDOW_OPERATIONS]);
@@ -78,7 +82,7 @@ fn a_bucket_whose_change_a_panic_interrupted_is_read_by_nobody() {
     }));
     let export = |partition| {
         let mut records = 0;
-        let mut count = |_: &[u8], _: &[u8]| records += 1;
+        let mut count = |_: &[u8], _: Record<'_>| records += 1;
         let mut next = Some(ExportCursor::default());
         while let Some(cursor) = next {
             next = store.export(partition, &cursor, 100, &mut count);

@@ -10,7 +10,7 @@ use super::key::Key;
 use super::locator::Locator;
 use super::table::{Hint, Lookup};
 use super::words::LINE_BYTES;
-use crate::engine::{WINDOW_OPERATIONS, WindowOperation, answer_delete, answer_put};
+use crate::engine::{Delegate, WINDOW_OPERATIONS, WindowOperation, answer_delete, answer_put};
 use crate::system::prefetch;
 use batchkv_protocol::{AnswerSink, Counters, Operation};
 
@@ -59,18 +59,21 @@ impl Hint<'_, '_> {
 impl Partitioned {
     /// Applies up to [`WINDOW_OPERATIONS`] operations. Returns the number of those whose answers had room.
     #[inline(always)]
-    pub(super) fn apply_window(
+    pub(super) fn apply_window<A: AnswerSink>(
         &self,
         window: &[WindowOperation<'_>],
-        answers: &mut impl AnswerSink,
+        answers: &mut A,
         counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
     ) -> usize {
         let mut hints = [None; WINDOW_OPERATIONS];
         self.stage(window.iter(), &mut hints);
         for (executed, (hint, placed)) in hints.iter_mut().zip(window).enumerate() {
             let Some(hint) = hint else { break };
             let fits = self.read_hinted(hint, placed, answers, counters);
-            if !fits.unwrap_or_else(|| self.execute_again(hint.key, placed, answers, counters)) {
+            if !fits
+                .unwrap_or_else(|| self.execute_again(hint, placed, answers, counters, delegate))
+            {
                 return executed;
             }
         }
@@ -80,11 +83,12 @@ impl Partitioned {
     /// As [`apply_window`](Self::apply_window), for a sink that takes repeats. Consecutive operations on a short key share a
     /// hint. Each get checks the version of its bucket, and copies the value only if that has changed since the get before it.
     #[inline(never)]
-    pub(super) fn apply_repeating(
+    pub(super) fn apply_repeating<A: AnswerSink>(
         &self,
         window: &[WindowOperation<'_>],
-        answers: &mut impl AnswerSink,
+        answers: &mut A,
         counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
     ) -> usize {
         let (mut hints, starts) = ([None; WINDOW_OPERATIONS], run_starts(window));
         self.stage(ones(starts).map(|at| &window[at]), &mut hints);
@@ -102,9 +106,9 @@ impl Partitioned {
                 } else {
                     let fits = self.read_hinted(hint, placed, answers, counters);
                     is_last = fits.is_some();
-                    if !fits
-                        .unwrap_or_else(|| self.execute_again(hint.key, placed, answers, counters))
-                    {
+                    if !fits.unwrap_or_else(|| {
+                        self.execute_again(hint, placed, answers, counters, delegate)
+                    }) {
                         return executed;
                     }
                 }
@@ -156,7 +160,7 @@ impl Partitioned {
     /// Prefetches the block that a hint points to.
     #[inline(always)]
     fn prefetch_block(&self, hint: &Hint<'_, '_>) {
-        let bytes = hint.key.block_bytes(hint.locator.value_bytes());
+        let bytes = hint.key.block_bytes(hint.locator.short_bytes());
         let unit = hint.locator.unit();
         self.slab
             .prefetch_block(unit, bytes.min(PREFETCH_BYTES_MAX));
@@ -189,31 +193,53 @@ impl Partitioned {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> Option<bool> {
-        match matches!(placed.operation, Operation::Get { .. }) && hint.refresh() {
+        match matches!(placed.operation, Operation::Get { .. })
+            && hint.refresh()
+            && !hint.locator.has_meta()
+        {
             true => self.read(hint, placed.position, answers, counters),
             false => None,
         }
     }
 
-    /// Applies one operation without a hint.
+    /// Applies an operation that is not a get of a plain record with a current hint.
     #[inline(never)]
-    fn execute_again(
+    fn execute_again<A: AnswerSink>(
         &self,
-        key: Key<'_>,
+        hint: &Hint<'_, '_>,
         placed: &WindowOperation<'_>,
-        answers: &mut impl AnswerSink,
+        answers: &mut A,
         counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
     ) -> bool {
         let position = placed.position;
-        let table = self.table(placed.partition, key.hash);
-        let lookup = &mut Lookup::new(&self.slab, table, key);
+        let lookup = || {
+            Lookup::new(
+                &self.slab,
+                self.table(placed.partition, hint.key.hash),
+                hint.key,
+            )
+        };
         match placed.operation {
-            Operation::Get { .. } => self.get(lookup, position, answers, counters),
-            Operation::Put { value, .. } => {
-                answer_put(position, answers, counters, || self.put(lookup, value))
+            Operation::Get { .. } => {
+                if hint.is_current()
+                    && !self.is_expired(hint, delegate)
+                    && let Some(fits) = self.read(hint, position, answers, counters)
+                {
+                    return fits;
+                }
+                let fits = self.get(&mut lookup(), position, answers, counters, delegate);
+                fits.unwrap_or_else(|_expired| delegate.execute(placed, answers, counters))
             }
-            Operation::Delete { .. } => {
-                answer_delete(position, answers, counters, || self.remove(lookup))
+            Operation::Put { value, .. } => answer_put(position, answers, counters, || {
+                self.put(&mut lookup(), value)
+            }),
+            Operation::Delete { .. } => answer_delete(position, answers, counters, || {
+                self.remove(&mut lookup())
+                    .is_some_and(|old| !delegate.is_expired(old))
+            }),
+            Operation::Update { .. } | Operation::List { .. } => {
+                delegate.execute(placed, answers, counters)
             }
         }
     }

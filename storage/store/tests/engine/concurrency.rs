@@ -214,7 +214,7 @@ fn records_survive_compaction_and_shrinking_tables() {
                 let mut next = Some(ExportCursor::default());
                 while let Some(cursor) = next {
                     next = engine.export(partition, &cursor, 100, &mut |key, content| {
-                        assert_eq!(content, value(key));
+                        assert_eq!(content.value, value(key));
                         exported += usize::from(key[0] == kept[0][0]);
                     });
                 }

@@ -3,6 +3,7 @@
 use crate::harness::{Answered, PARTITIONS, Session, Stream, delete, get, put};
 use crate::lsm::Directory;
 use batchkv_protocol::Refusal;
+use batchkv_protocol::record::Record;
 use batchkv_store::{DiskEngine as _, Lsm};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -87,7 +88,7 @@ fn read(engine: &Lsm, model: &Model) -> bool {
     }
     let (mut scanned, mut is_found) = (BTreeMap::new(), session.counters.refused > 0);
     for partition in 0..PARTITIONS {
-        let mut take = |key: &[u8], value: &[u8]| {
+        let mut take = |key: &[u8], Record { value, .. }: Record<'_>| {
             let known = model.get(key).and_then(Option::as_deref);
             assert_eq!(known, Some(value), "{key:?}");
             scanned.insert(key.to_vec(), ()).is_none()

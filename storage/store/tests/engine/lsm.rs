@@ -2,10 +2,11 @@
 
 use crate::harness::{Answered, PARTITIONS, Session, Stream, delete, get, put};
 use batchkv_protocol::limits::KEY_BYTES_MAX;
+use batchkv_protocol::record::Record;
 use batchkv_protocol::{AnswerSink, Counters, Refusal};
 use batchkv_store::{
-    DiskEngine, Engine, ExportCursor, Exportable, Lsm, LsmMemory, OutOfMemory, Usage,
-    WindowOperation,
+    DiskEngine, EarliestDeadline, Engine, ExportCursor, Exportable, KeyPage, Lsm, LsmMemory,
+    OutOfMemory, Usage, WindowOperation,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -98,9 +99,22 @@ impl Exportable for Settling {
         partition: u32,
         cursor: &ExportCursor,
         limit_bytes: usize,
-        sink: &mut dyn FnMut(&[u8], &[u8]),
+        sink: &mut dyn FnMut(&[u8], Record<'_>),
     ) -> Option<ExportCursor> {
         self.engine.export(partition, cursor, limit_bytes, sink)
+    }
+
+    fn keys(
+        &self,
+        partition: u32,
+        cursor: &ExportCursor,
+        page: &mut KeyPage<'_>,
+    ) -> Result<Option<ExportCursor>, Refusal> {
+        self.engine.keys(partition, cursor, page)
+    }
+
+    fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline {
+        self.engine.earliest_deadline(partition)
     }
 
     fn import(&self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
@@ -216,7 +230,7 @@ fn keys_that_the_files_cannot_have_are_refused() {
 /// The result of a scan of a partition from `start` on, up to `wanted` records.
 fn scan(engine: &Lsm, partition: u32, start: &[u8], wanted: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut found = Vec::new();
-    let mut take = |key: &[u8], value: &[u8]| {
+    let mut take = |key: &[u8], Record { value, .. }: Record<'_>| {
         found.push((key.to_vec(), value.to_vec()));
         found.len() < wanted
     };

@@ -1,6 +1,7 @@
 //! Memory use of `partitioned`, and how the engines free memory.
 
 use crate::harness::{Answered, PARTITIONS, Session, Stream, delete, get, put};
+use batchkv_protocol::record::Record;
 use batchkv_protocol::{Operation, key_placement};
 use batchkv_store::{Dashmap, Engine, ExportCursor, Exportable, Partitioned};
 use proptest::collection::vec;
@@ -186,9 +187,14 @@ fn content(engine: &impl Exportable) -> Model {
     for partition in 0..PARTITIONS {
         let mut next = Some(ExportCursor::default());
         while let Some(cursor) = next {
-            next = engine.export(partition, &cursor, usize::MAX, &mut |key, value| {
-                assert_eq!(content.insert(key.to_vec(), value.to_vec()), None);
-            });
+            next = engine.export(
+                partition,
+                &cursor,
+                usize::MAX,
+                &mut |key, Record { value, .. }| {
+                    assert_eq!(content.insert(key.to_vec(), value.to_vec()), None);
+                },
+            );
         }
     }
     content

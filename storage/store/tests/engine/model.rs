@@ -52,6 +52,7 @@ fn check<E: Engine>(engine: &E, windows: &[Vec<Owned>], seen: Option<ValueDedup>
                 Operation::Delete { key } => Answered::Deleted {
                     existed: model.remove(key.bytes()).is_some(),
                 },
+                _ => unreachable!("only plain operations are sent"),
             })
             .collect();
         assert_eq!(session.apply_all(&operations), expected);

@@ -2,6 +2,7 @@
 
 use crate::harness::{Stream, delete, get, key_bytes_max, put};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::record::Record;
 use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position};
 use batchkv_store::{Dashmap, Engine, ExportCursor, Exportable, Partitioned, WindowOperation};
 use proptest::collection::vec;
@@ -64,12 +65,17 @@ fn export_step(
     content: &mut Content,
 ) -> Option<ExportCursor> {
     let (mut bytes, mut records) = (0, 0);
-    let next = engine.export(PARTITION, cursor, limit_bytes, &mut |key, value| {
-        bytes += key.len() + value.len();
-        records += 1;
-        let before = content.insert(key.to_vec(), value.to_vec());
-        assert_eq!(before, None, "exported twice");
-    });
+    let next = engine.export(
+        PARTITION,
+        cursor,
+        limit_bytes,
+        &mut |key, Record { value, .. }| {
+            bytes += key.len() + value.len();
+            records += 1;
+            let before = content.insert(key.to_vec(), value.to_vec());
+            assert_eq!(before, None, "exported twice");
+        },
+    );
     assert!(bytes <= limit_bytes || records == 1);
     next
 }

@@ -87,6 +87,7 @@ impl PipelinedRequest for Request {
                 kind.operation().check(&answer)?;
                 self.take_refusal(index, step, answer);
             }
+            _ => unreachable!("only plain operations are sent"),
         }
         Ok(())
     }
@@ -255,6 +256,7 @@ impl Request {
                     presence.delete_sent(record);
                     Certainty::default()
                 }
+                _ => unreachable!("only plain operations are sent"),
             });
         }
         if let (StepKind::Delete, Some(recorder)) = (kind, self.worker.recorder()) {

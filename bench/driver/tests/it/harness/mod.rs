@@ -251,6 +251,7 @@ impl Engine for Liar {
                 Operation::Delete { .. } => Answer::Deleted {
                     existed: store.contains_key(&key),
                 },
+                _ => unreachable!("only plain operations are sent"),
             };
             if !answers.answer(placed.position, answer) {
                 return done;
@@ -277,6 +278,7 @@ impl Engine for Liar {
                 Operation::Put { value, .. } => drop(store.insert(key, value.to_vec())),
                 Operation::Delete { .. } => drop(store.remove(&key)),
                 Operation::Get { .. } => {}
+                _ => unreachable!("only plain operations are sent"),
             }
         }
         window.len()
@@ -302,6 +304,7 @@ fn count(answer: Answer<'_>, counters: &mut Counters) {
         Answer::Refused(_) => counters.refused += 1,
         Answer::WrongOwner(_) => counters.wrong_owner += 1,
         Answer::Opened { .. } | Answer::Records(_) => {}
+        _ => unreachable!("only plain operations are sent"),
     }
 }
 

@@ -252,6 +252,10 @@ impl StoreProtocol for Etcd {
         }
         let key = BASE64_STANDARD.encode(&*operation.key());
         let (asked, written) = match operation {
+            Operation::Update { .. } | Operation::List { .. } => {
+                unreachable!("the driver sends none")
+            }
+
             Operation::Get { .. } => {
                 let text = write!(self.body, r#"{{"requestRange":{{"key":"{key}"}}}}"#);
                 (OperationKind::Get, text)

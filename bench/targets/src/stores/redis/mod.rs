@@ -239,6 +239,9 @@ impl StoreProtocol for Redis {
     fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) {
         let joins = self.joins();
         match operation {
+            Operation::Update { .. } | Operation::List { .. } => {
+                unreachable!("the driver sends none")
+            }
             Operation::Get { key } if joins => self.join(Command::MGet, &[&key], commands),
             Operation::Put { key, value } if joins => {
                 self.join(Command::MSet, &[&key, value], commands);

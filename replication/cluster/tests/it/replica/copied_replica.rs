@@ -54,7 +54,9 @@ pub(crate) fn apply_all<'p, E: Exportable>(
     proposals: impl IntoIterator<Item = &'p [u8]>,
 ) -> Result<Vec<ProposalAnswer>, ReplicaFault> {
     let mut answers = Vec::new();
-    replica.apply(index, time_millis, proposals, |answer| answers.push(answer))?;
+    replica.apply(index, time_millis, proposals, |answer, _| {
+        answers.push(answer)
+    })?;
     Ok(answers)
 }
 

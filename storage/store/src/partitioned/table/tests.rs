@@ -4,6 +4,7 @@ use super::super::bucket::SLOTS;
 use super::super::locator::Locator;
 use super::*;
 use batchkv_protocol::key_placement;
+use batchkv_protocol::record::Record;
 
 struct Fixture {
     table: Table,
@@ -32,7 +33,7 @@ impl Fixture {
         let guard = lookup.lock(&self.slab);
         assert!(matches!(lookup.finding, Finding::Absent));
         // The length keeps the locator of a long key from being 0; chains never read blocks.
-        let locator = Locator::new(None, 1, &key);
+        let locator = Locator::new(None, Record::plain(b"x"), &key);
         let pushed = bucket::push(&self.slab, lookup.head, (key.word, locator));
         if pushed.is_ok() {
             self.table.record_added();
