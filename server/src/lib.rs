@@ -16,12 +16,15 @@
 //! - `net`: sockets and threads; the [`listeners`], and the [`budget`] that bounds the memory of connections.
 //! - `native`: the [`session`] of the native protocol, without sockets.
 //! - [`resp`]: the session of Redis' clients.
+//! - [`dispatch`]: the way in for all protocols but the native one, whose clients route their operations themselves.
 //! - [`executor`]: executes operations in memory, with a data directory ([`durable`]), or in a cluster ([`replicated`]).
 //! - `program`: the binary `batchkv-server`: flags, output and metrics.
 //!
 //! [`config`] has a server's settings, and `startup` chooses its engine. [`handle`] and [`stats`] give access to a running one.
 
 pub mod config;
+#[cfg(feature = "dispatch")]
+pub mod dispatch;
 pub mod executor;
 pub mod handle;
 mod native;

@@ -128,6 +128,8 @@ pub async fn serve_with<X: Executor>(
     };
     let identity = Arc::new(identity(&config, &map));
     let Listeners { sockets, access } = listeners.into();
+    #[cfg(feature = "dispatch")]
+    let dispatcher = dispatcher(&config, &executor, (&sockets[0].1, &access), &stats)?;
     #[cfg(feature = "resp")]
     let resp = crate::resp::ThreadState::for_threads(
         executor.admin_api().is_some(),
@@ -138,6 +140,8 @@ pub async fn serve_with<X: Executor>(
     let context = |thread| ThreadContext {
         access: access.clone(),
         executor: executor.clone(),
+        #[cfg(feature = "dispatch")]
+        dispatcher: dispatcher.clone(),
         identity: identity.clone(),
         stats: stats.clone(),
         thread,
@@ -166,6 +170,34 @@ pub async fn serve_with<X: Executor>(
         panics,
         ..observer.snapshot()
     })
+}
+
+/// The way in for the other protocols. `native` accepts native clients.
+#[cfg(feature = "dispatch")]
+fn dispatcher<X: Executor>(
+    config: &Config,
+    executor: &Arc<X>,
+    (native, access): (&std::net::TcpListener, &batchkv_security::AccessControl),
+    stats: &Arc<Stats>,
+) -> io::Result<Arc<crate::dispatch::Dispatcher<X>>> {
+    let (address, stats) = (
+        crate::listeners::local_address(native.local_addr()?),
+        stats.clone(),
+    );
+    let count = move |counters, ruled_out| {
+        stats.thread(0).add(&crate::stats::ConnectionDelta {
+            counters,
+            ruled_out,
+            ..Default::default()
+        });
+    };
+    let own = (address.to_string(), access.clone());
+    Ok(crate::dispatch::Dispatcher::new(
+        executor.clone(),
+        config.map.partitioning(),
+        own,
+        count,
+    ))
 }
 
 /// The description of this server that clients receive.

@@ -267,9 +267,11 @@ impl Stats {
     }
 }
 
-/// Adds to a counter that only its own thread writes.
+/// Most additions are 0, and need no atomic operation.
 fn add(counter: &AtomicU64, more: u64) {
-    counter.store(counter.load(Ordering::Relaxed) + more, Ordering::Relaxed);
+    if more != 0 {
+        counter.fetch_add(more, Ordering::Relaxed);
+    }
 }
 
 impl ThreadStats {

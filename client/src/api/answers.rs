@@ -1,6 +1,7 @@
 //! The outcomes of a batch's operations.
 
-use crate::api::batch::Batch;
+mod relay;
+
 use crate::api::readable_bytes::ReadableBytes;
 use crate::api::value_buffer::ValueBuffer;
 use crate::error::ConnectionError;
@@ -220,14 +221,6 @@ impl Answers {
         }
     }
 
-    /// The answers to a batch that was not sent, for this reason.
-    pub(crate) fn refused(batch: &Batch, reason: Refusal) -> Self {
-        let mut answers = Self::with_operations(batch.len());
-        let outcomes = RequestOutcomes::refused(batch.len(), reason);
-        answers.add(0..batch.len() as u32, outcomes);
-        answers
-    }
-
     /// Adds the outcomes of a request that held these operations of the batch, in send order.
     pub(crate) fn add(&mut self, operations: impl Iterator<Item = u32>, reply: RequestOutcomes) {
         let number = self.replies.len() as u32;
@@ -258,7 +251,7 @@ impl Answers {
         Some(self.replies[slot.reply as usize].outcome(slot.index as usize))
     }
 
-    /// The whole answer to the [update](Batch::update) at `index`, even if its condition does not hold. `None` if it has no
+    /// The whole answer to the [update](crate::Batch::update) at `index`, even if its condition does not hold. `None` if it has no
     /// answer; [`get`](Self::get) then says why.
     #[must_use]
     pub fn update(&self, index: usize) -> Option<UpdateAnswer<'_>> {

@@ -253,7 +253,8 @@ impl Batch {
     }
 
     /// The same batch for a server outside a cluster, which has no groups with versions.
-    pub(crate) fn versions_as_updates(self) -> Self {
+    #[must_use]
+    pub fn versions_as_updates(self) -> Self {
         if !self.has_versions() {
             return self;
         }
@@ -365,6 +366,12 @@ impl Batch {
         self.entries.len()
     }
 
+    /// The length of all keys and values.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Whether there is no operation.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -430,7 +437,8 @@ impl Batch {
     }
 
     /// Whether any operation is a write.
-    pub(crate) fn has_writes(&self) -> bool {
+    #[must_use]
+    pub fn has_writes(&self) -> bool {
         self.contents.has_writes
     }
 

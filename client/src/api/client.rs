@@ -16,6 +16,7 @@ use crate::routing::routing_table::RoutingTable;
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::Refusal;
 use std::iter;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -162,6 +163,25 @@ impl Client {
         self.shared.execute(batch).await
     }
 
+    /// Executes several batches, each as [`execute`](Self::execute) does. In a cluster they leave at once, and share groups and
+    /// rounds of consensus. Each future waits only for the partitions of its own batch.
+    pub fn execute_together(
+        &self,
+        batches: Vec<Batch>,
+    ) -> Vec<Pin<Box<dyn Future<Output = Answers> + Send>>> {
+        let is_usual = |batch: &Batch| !batch.is_empty() && !batch.has_scans();
+        match &self.shared.path {
+            SendPath::ExactlyOnce(path) if batches.iter().all(is_usual) => path
+                .execute_together(batches)
+                .map(|it| Box::pin(it) as _)
+                .collect(),
+            _ => iter::repeat(self.clone())
+                .zip(batches)
+                .map(|(client, batch)| Box::pin(async move { client.execute(batch).await }) as _)
+                .collect(),
+        }
+    }
+
     /// Number of groups that the client has resent so far. It resends only in a cluster.
     #[must_use]
     pub fn retries(&self) -> Retries {
@@ -198,7 +218,7 @@ impl ClientShared {
     pub(crate) async fn execute(&self, batch: Batch) -> Answers {
         match &self.path {
             SendPath::ExactlyOnce(_) if batch.has_scans() => {
-                Answers::refused(&batch, Refusal::NoScans)
+                Answers::refused(batch.len(), Refusal::NoScans)
             }
             SendPath::AtMostOnce(path) => path.execute(batch.versions_as_updates()).await,
             SendPath::ExactlyOnce(path) => path.execute(batch).await,

@@ -25,7 +25,7 @@ const KINDS: usize = 8;
 #[derive(Debug)]
 pub(crate) struct OperationQueues {
     queues: Box<[Arc<OperationQueue>]>,
-    /// Whether a partition is a destination. Outside a cluster a server is one.
+    /// Whether a partition is the destination of writes. Otherwise a server is, and for reads, which share its confirmation.
     by_partition: bool,
 }
 
@@ -46,7 +46,12 @@ impl OperationQueues {
     ) -> &Arc<OperationQueue> {
         let partition = routes.live().partition_of(key);
         let destination = match routes.live().ownership(partition) {
-            Some(known) if !self.by_partition => known.owner,
+            Some(known)
+                if !self.by_partition
+                    || matches!(kind, Kind::Get | Kind::GetWithVersion | Kind::ReadingUpdate) =>
+            {
+                known.owner
+            }
             _ => partition,
         };
         // The number of queues is a power of two. If two servers share one, their operations still reach the right server.

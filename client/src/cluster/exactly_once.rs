@@ -84,6 +84,34 @@ impl ExactlyOnce {
         execution.answers(no_answer)
     }
 
+    /// See [`Client::execute_together`](crate::Client::execute_together). No batch is empty.
+    pub(crate) fn execute_together(
+        &self,
+        batches: Vec<Batch>,
+    ) -> impl Iterator<Item = impl Future<Output = Answers> + use<>> {
+        let partitioning = self.sender().routes().live().partitioning();
+        let executions: Vec<_> = batches
+            .into_iter()
+            .map(|batch| Execution::new(batch, partitioning))
+            .collect();
+        self.sender.send(
+            executions
+                .iter()
+                .flat_map(|(execution, _)| execution.first_parts())
+                .collect(),
+        );
+        executions.into_iter().map(|(execution, finished)| {
+            let (sender, deadline) = (
+                Arc::clone(&self.sender.groups),
+                self.sender.options.deadline,
+            );
+            async move {
+                wait_while_parts_end(&execution, finished, deadline + PATIENCE_TIME).await;
+                execution.answers(|partition| sender.no_answer(partition, deadline))
+            }
+        })
+    }
+
     /// See [`Client::close`](crate::Client::close).
     pub(crate) async fn close(&self) -> Result<Vec<FinalCounts>, Arc<ConnectionError>> {
         let leaving = self.outbox().take_all();

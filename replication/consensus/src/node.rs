@@ -13,6 +13,7 @@ use crate::error::StartError;
 use crate::group::{GroupHandle, GroupStart};
 use crate::journal::RecoveredJournal;
 use crate::node_groups::{ForcedGroup, NodeGroups};
+use crate::poll::ReadPoller;
 use crate::snapshot_throttle::SnapshotRules;
 use crate::state_machine::{CommittedEntry, StateMachine};
 use crate::task;
@@ -27,6 +28,7 @@ pub struct Node {
     id: u64,
     jobs: Option<mpsc::UnboundedSender<Job>>,
     thread: Thread,
+    poller: ReadPoller,
 }
 
 impl Node {
@@ -39,10 +41,18 @@ impl Node {
         T: FnOnce() -> io::Result<Rc<dyn Transport>> + Send + 'static,
     {
         let (jobs, requests) = mpsc::unbounded_channel();
+        let poller = ReadPoller::new();
+        let reads = poller.clone();
         let make_future = move || {
             let groups = NodeGroups::new(id, transport()?);
+            groups.rpc.number_from(seed);
             Ok(async move {
-                serve(&groups, requests).await;
+                tokio::select! {
+                    biased;
+                    () = serve(&groups, requests) => {}
+                    () = reads.run(id, Rc::clone(&groups.rpc)) => {}
+                }
+                reads.close();
                 if !Thread::ENDS_ITS_TASKS {
                     groups.stop().await;
                 }
@@ -52,6 +62,7 @@ impl Node {
         Ok(Self {
             id,
             jobs: Some(jobs),
+            poller,
             thread,
         })
     }
@@ -59,6 +70,11 @@ impl Node {
     /// The node's id.
     pub fn id(&self) -> u64 {
         self.id
+    }
+
+    /// Gets read indexes for many groups at once.
+    pub fn poller(&self) -> &ReadPoller {
+        &self.poller
     }
 
     /// Continues with the node's state on disk. Call it before any group starts; the groups then store their persistent state

@@ -36,7 +36,7 @@ pub struct ForcedGroup {
 /// All groups of one node. It must run in a `LocalSet`, within [`crate::task::seeded`].
 pub(crate) struct NodeGroups {
     node: u64,
-    rpc: Rc<Rpc>,
+    pub(crate) rpc: Rc<Rpc>,
     /// `None` while a group starts.
     groups: RefCell<BTreeMap<u32, Option<RunningGroup>>>,
     /// The former states of groups that the node has left.

@@ -20,6 +20,7 @@ use crate::limits::APPEND_BYTES;
 use crate::log_clock::LogClock;
 use crate::memory_log::MemoryLog;
 use crate::monotonic_clock;
+use crate::poll::report::{Report, Reporter};
 use crate::single_voter::{SingleVoter, SingleVoterTerm};
 use crate::types::{Entry, FormerState, LogId, Membership, Types, Vote};
 
@@ -40,6 +41,7 @@ pub(crate) struct SharedLog {
     /// The last entry that all members have, as far as the leader knows.
     shared: Rc<Cell<u64>>,
     single_voter: Rc<SingleVoter>,
+    pub(crate) reporter: Rc<Reporter>,
     has_diverged: Rc<Cell<bool>>,
 }
 
@@ -53,6 +55,14 @@ impl SharedLog {
         appended: impl Fn(u64) + 'static,
     ) -> Self {
         let single_voter = SingleVoter::new(node, single_voter_term, persistent.log.last());
+        let applied = &persistent.meta;
+        let reporter = Reporter::new(
+            node,
+            persistent.log.last(),
+            applied.last_membership.membership(),
+        );
+        let unapplied = applied.last_log_id.map_or(0, |id| id.index + 1);
+        reporter.appends(&persistent.log.read(unapplied, u64::MAX, usize::MAX));
         let log = Self {
             log: Rc::new(RefCell::new(persistent.log)),
             vote: Rc::new(Cell::new(persistent.vote)),
@@ -63,6 +73,7 @@ impl SharedLog {
             copied: Rc::default(),
             shared: Rc::default(),
             single_voter: Rc::new(single_voter),
+            reporter: Rc::new(reporter),
             has_diverged: Rc::default(),
         };
         log.observe(persistent.time_millis);
@@ -128,6 +139,13 @@ impl SharedLog {
     pub(crate) fn applied(&self, last: LogId, members: &Membership) {
         self.committed.set(self.committed.get().max(Some(last)));
         self.single_voter.applied(self.vote.get(), last, members);
+        self.reporter.applied(last, members);
+    }
+
+    /// The member's state for a poll; `None` if it has no vote, or has diverged.
+    pub(crate) fn report(&self) -> Option<Report> {
+        let vote = self.vote.get().filter(|_| !self.has_diverged())?;
+        Some(self.reporter.report(vote, self.committed.get()))
     }
 
     pub(crate) fn last(&self) -> Option<LogId> {
@@ -275,6 +293,7 @@ impl RaftLogStorage<Types> for SharedLog {
         }
         self.log.borrow().check(&entries)?;
         self.single_voter.appends(&entries);
+        self.reporter.appends(&entries);
         let journal = self.journal.as_ref();
         let committed = self.committed_below();
         let mark = journal.map(|journal| journal.entries(committed, &entries));
@@ -294,6 +313,7 @@ impl RaftLogStorage<Types> for SharedLog {
             journal.append(&Record::Truncate { end });
         }
         self.log.borrow_mut().truncate(end);
+        self.reporter.truncates(end);
         Ok(())
     }
 

@@ -81,6 +81,7 @@ impl RaftNetworkV2<Types> for Peer {
         } else {
             (Lane::Entries, self.time_limit)
         };
+        self.log.reporter.announces(append.leader_commit);
         let request = Request::Append(append, self.log.shared());
         match self.peer.call(lane, request, time_limit).await {
             Ok(Reply::Appended(appended)) => Ok(appended),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::poll::report::Report;
 use crate::rpc_error::RpcError;
 use crate::snapshot_throttle::SnapshotThrottle;
 use crate::task;
@@ -21,6 +22,11 @@ pub(crate) type NodeMessage = (u64, Bytes);
 /// Serves the requests that members of a group send to this one.
 pub(crate) trait RpcHandler {
     fn serve(self: Rc<Self>, from: u64, request: Request) -> LocalBoxFuture<'static, Reply>;
+
+    /// The member's state for a poll; `None` if it must not count.
+    fn report(&self) -> Option<Report> {
+        None
+    }
 }
 
 /// The requests of this node that wait for a reply, and the groups that serve requests of other nodes.
@@ -81,6 +87,11 @@ impl Rpc {
         self.transport.close();
     }
 
+    /// Numbers calls from a random start, so that a late reply to an earlier process of this node matches none.
+    pub(crate) fn number_from(&self, random: u64) {
+        self.last_call.set(random >> 1);
+    }
+
     /// Returns a number that no other call or transfer of this node has.
     pub(crate) fn number(&self) -> u64 {
         self.last_call.set(self.last_call.get() + 1);
@@ -113,11 +124,19 @@ impl Rpc {
     fn deliver(self: &Rc<Self>, from: u64, message: Bytes) -> Result<(), Malformed> {
         let (envelope, body) = wire::read(message)?;
         match body {
+            Body::Request(Request::Poll(groups)) => {
+                let reports = groups.into_iter().map(|group| self.report(group));
+                self.answer(from, envelope, Reply::Reports(reports.collect()));
+            }
             Body::Request(request) => self.serve(from, envelope, request),
             Body::Reply(reply) => self.replied(from, envelope, reply),
             Body::Message(bytes) => self.message_received(from, bytes),
         }
         Ok(())
+    }
+
+    pub(crate) fn report(&self, group: u32) -> Option<Report> {
+        self.handlers.borrow().get(&group)?.report()
     }
 
     /// Sends a node a message that belongs to no group.

@@ -30,6 +30,12 @@ pub enum Mutant {
     UnconfirmedRead,
     /// A read is executed before the entry at its read index is applied.
     ReadBeforeApplied,
+    /// A read relies on a poll that began before the read arrived.
+    EarlierConfirmation,
+    /// A new leader reports its commit index before it has committed an entry of its own term.
+    CommitOfOlderTerm,
+    /// A member reads its own replica before that has applied the leader's commit index.
+    FollowerReadBeforeApplied,
     /// A copy of a partition lacks the table of client sessions.
     ImageWithoutStreams,
     /// A killed server returns empty under its old id, and votes.

@@ -7,6 +7,7 @@
 
 pub mod admin_api;
 pub mod commit_wait;
+pub mod confirmed_replicas;
 pub mod durable;
 pub mod pending;
 #[cfg(feature = "cluster")]
@@ -16,6 +17,7 @@ pub mod shared_map;
 pub(crate) mod sweeper;
 mod updates;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use batchkv_protocol::group_options::{self, GroupOptions};
@@ -30,10 +32,14 @@ use batchkv_store::{Engine, Exportable, KeyLister, Usage, WindowOperation};
 
 use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
+use crate::executor::confirmed_replicas::ConfirmedReplicas;
 use crate::executor::pending::PendingGroup;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 use crate::executor::shared_map::SharedMap;
 use crate::executor::updates::{NoLog, Updater, Versions};
+
+/// A boxed future that any thread can poll.
+pub type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// One group of a request: its header, and its operations in their wire format.
 #[derive(Debug, Clone, Copy)]
@@ -165,6 +171,34 @@ pub trait Executor: Send + Sync + 'static {
     where
         Self: Sized,
     {
+        self.apply(window, answers, counters)
+    }
+
+    /// Whether all servers of the store know updates.
+    fn has_updates(&self) -> bool {
+        true
+    }
+
+    /// Waits until a member's replicas of `partitions` have all that was acknowledged before the call. The result lacks those that
+    /// are not here, lag, or have no confirmed leader.
+    fn confirm(&self, partitions: Vec<u32>) -> SendFuture<'_, ConfirmedReplicas> {
+        drop(partitions);
+        Box::pin(async { ConfirmedReplicas::default() })
+    }
+
+    /// Like [`apply`](Self::apply), for reads that name the slots of confirmed `replicas`. If it stops before a read that only the
+    /// leader can answer, it removes that replica.
+    fn read_confirmed(
+        &self,
+        replicas: &mut ConfirmedReplicas,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize
+    where
+        Self: Sized,
+    {
+        let _ = replicas;
         self.apply(window, answers, counters)
     }
 

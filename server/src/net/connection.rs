@@ -57,6 +57,9 @@ pub(crate) struct ThreadContext<X> {
     /// Decides who may connect.
     pub(crate) access: AccessControl,
     pub(crate) executor: Arc<X>,
+    #[cfg(feature = "dispatch")]
+    #[allow(dead_code)]
+    pub(crate) dispatcher: Arc<crate::dispatch::Dispatcher<X>>,
     pub(crate) identity: Arc<ServerIdentity>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) thread: usize,

@@ -70,6 +70,7 @@ use self::shared::NodeShared;
 use crate::gossip::Load;
 use crate::ownership;
 use crate::state_machines::{PartitionSlots, ProposalContext};
+use batchkv_consensus::ReadPoller;
 use batchkv_protocol::join::Intent;
 use batchkv_protocol::{JoinAnswer, JoinRequest, PartitionMap, ServerAddress};
 use batchkv_store::Exportable;
@@ -172,6 +173,12 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     #[must_use]
     pub fn full_servers(&self) -> Vec<u64> {
         self.shared.room.full_servers(self.shared.id)
+    }
+
+    /// Gets read indexes for many partitions at once.
+    #[must_use]
+    pub fn poller(&self) -> ReadPoller {
+        self.shared.consensus.poller().clone()
     }
 
     /// The groups that run here.

@@ -1,6 +1,6 @@
 //! Locations of the partitions' records in the engine.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// The engine has two slots for each partition: one that is read and written, and one that receives a copy from another
 /// member.
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 #[derive(Debug)]
 pub struct PartitionSlots {
     slots: Box<[AtomicU32]>,
+    generation: AtomicU64,
 }
 
 impl PartitionSlots {
@@ -18,6 +19,7 @@ impl PartitionSlots {
     pub fn new(partitions: u32) -> Self {
         Self {
             slots: (0..partitions).map(AtomicU32::new).collect(),
+            generation: AtomicU64::new(0),
         }
     }
 
@@ -34,6 +36,18 @@ impl PartitionSlots {
         self.slots[partition as usize].load(Ordering::Acquire)
     }
 
+    /// The partition that a slot belongs to.
+    #[must_use]
+    pub fn partition_at(&self, slot: u32) -> u32 {
+        slot % self.slots.len() as u32
+    }
+
+    /// Rises when any partition gets another slot, before the previous one is cleared.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::SeqCst)
+    }
+
     /// The slot of `partition` that is not read.
     pub(crate) fn spare(&self, partition: u32) -> u32 {
         let second = partition + self.slots.len() as u32;
@@ -47,6 +61,8 @@ impl PartitionSlots {
     /// Makes the spare slot the partition's slot; returns the previous one.
     pub(crate) fn swap(&self, partition: u32) -> u32 {
         let spare = self.spare(partition);
-        self.slots[partition as usize].swap(spare, Ordering::AcqRel)
+        let previous = self.slots[partition as usize].swap(spare, Ordering::AcqRel);
+        self.generation.fetch_add(1, Ordering::SeqCst);
+        previous
     }
 }

@@ -18,6 +18,7 @@ use openraft_rt_tokio::TokioInstant;
 use super::last_contact::LastContact;
 use crate::journal::SnapshotReceiver;
 use crate::monotonic_clock;
+use crate::poll::report::Report;
 use crate::raft_log::SharedLog;
 use crate::rpc::RpcHandler;
 use crate::snapshot_transfer::{TransferEnd, TransferReceiver};
@@ -45,6 +46,10 @@ impl RpcHandler for GroupRpcHandler {
         async move { self.reply(from, request).await }
             .unwrap_or_else(Reply::Refused)
             .boxed_local()
+    }
+
+    fn report(&self) -> Option<Report> {
+        self.log.report().filter(|_| !self.recovers.get())
     }
 }
 
@@ -87,6 +92,8 @@ impl GroupRpcHandler {
             {
                 Err(RefusedRequest::Failed)
             }
+            // The node answers polls for all its groups.
+            Request::Poll(_) => Err(RefusedRequest::Failed),
             Request::Ask => Ok(Reply::VoterState(VoterState {
                 vote: self.vote(),
                 last: self.log.last(),

@@ -10,6 +10,7 @@
 //! chunk      6  transfer u64 | number u64 | crc32c u32 | bytes
 //! end        7  vote | transfer u64 | chunks u64
 //! ask        8                                                 asks for a member's vote, last entry and role
+//! poll       9  count u32 | { group u32 }                      belongs to no group
 //!
 //! appended 129  0 success | 1 partly: option position | 2 conflict | 3 higher: vote
 //! voted    130  vote | granted u8 | option last
@@ -18,6 +19,7 @@
 //! ended    133  vote
 //! refused  134  0 no such group | 1 no such transfer | 2 failed
 //! standing 135  vote | option last | leads u8 | recovers u8
+//! reports  136  count u32 | { option (vote | option commit | current leader u8 | sets u16 | { count u16 | { id u64 } }) }
 //!
 //! message  200  bytes                                          belongs to no group, and is not answered
 //!
@@ -40,6 +42,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 
+use crate::poll::report::Report;
 use crate::types::{LogId, SnapshotMeta, Types, Vote};
 
 pub(crate) use read::{Reader, read};
@@ -96,6 +99,8 @@ pub(crate) enum Request {
     },
     /// Sent by a recovering member.
     Ask,
+    /// Asks for a report about each of these groups.
+    Poll(Vec<u32>),
 }
 
 /// The vote, the last entry and the role of a member.
@@ -118,6 +123,7 @@ pub(crate) enum Reply {
     Next { number: u64 },
     Ended { vote: Vote },
     VoterState(VoterState),
+    Reports(Vec<Option<Report>>),
     Refused(RefusedRequest),
 }
 
@@ -147,6 +153,7 @@ mod kind {
     pub(super) const CHUNK: u8 = 6;
     pub(super) const END: u8 = 7;
     pub(super) const ASK: u8 = 8;
+    pub(super) const POLL: u8 = 9;
     pub(super) const APPENDED: u8 = 129;
     pub(super) const VOTED: u8 = 130;
     pub(super) const TRANSFERRED: u8 = 131;
@@ -154,6 +161,7 @@ mod kind {
     pub(super) const ENDED: u8 = 133;
     pub(super) const REFUSED: u8 = 134;
     pub(super) const VOTER_STATE: u8 = 135;
+    pub(super) const REPORTS: u8 = 136;
     pub(super) const NOTE: u8 = 200;
 }
 

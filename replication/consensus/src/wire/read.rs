@@ -11,6 +11,7 @@ use openraft::raft::{
 
 use super::{Begin, Body, Envelope, Malformed, RefusedRequest, Reply, Request, VoterState, kind};
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
+use crate::poll::report::Report;
 use crate::types::{
     Entry, LogId, MemberAddress, Membership, ProposalBatch, SnapshotMeta, StoredMembership,
 };
@@ -51,6 +52,16 @@ impl Reader {
                 chunks: self.u64()?,
             }),
             kind::ASK => Body::Request(Request::Ask),
+            kind::POLL => Body::Request(Request::Poll(
+                (0..self.count(4)?)
+                    .map(|_| self.u32())
+                    .collect::<Read<_>>()?,
+            )),
+            kind::REPORTS => Body::Reply(Reply::Reports(
+                (0..self.count(1)?)
+                    .map(|_| self.report())
+                    .collect::<Read<_>>()?,
+            )),
             kind::APPENDED => Body::Reply(Reply::Appended(self.appended()?)),
             kind::VOTED => Body::Reply(Reply::Voted(self.voted()?)),
             kind::TRANSFERRED => Body::Reply(Reply::Transferred(self.transferred()?)),
@@ -128,6 +139,20 @@ impl Reader {
             return Ok(Membership::default());
         }
         Membership::new(sets, nodes).map_err(|_| Malformed("a voter is not a member"))
+    }
+
+    fn report(&mut self) -> Read<Option<Report>> {
+        if !self.flag()? {
+            return Ok(None);
+        }
+        Ok(Some(Report {
+            vote: self.vote()?,
+            committed: self.option()?,
+            is_current_leader: self.flag()?,
+            voters: (0..self.short()?)
+                .map(|_| self.set())
+                .collect::<Read<_>>()?,
+        }))
     }
 
     fn set(&mut self) -> Read<BTreeSet<u64>> {

@@ -140,6 +140,7 @@ fn request() -> impl Strategy<Value = Request> {
             chunks
         }),
         Just(Request::Ask),
+        any::<Vec<u32>>().prop_map(Request::Poll),
     ]
 }
 

@@ -1,5 +1,7 @@
 //! Writes messages.
 
+use std::collections::BTreeSet;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::raft::{
@@ -8,6 +10,7 @@ use openraft::raft::{
 };
 
 use super::{Begin, Body, Envelope, RefusedRequest, Reply, Request, kind};
+use crate::poll::report::Report;
 use crate::types::{
     Entry, LogId, Membership, ProposalBatch, SnapshotMeta, Types, Vote, entry_bytes,
 };
@@ -90,6 +93,11 @@ impl<B: BufMut> Writer<B> {
                 self.0.put_u64_le(*transfer);
                 self.0.put_u64_le(*chunks);
             }
+            Request::Poll(groups) => {
+                self.head(kind::POLL, envelope);
+                self.count(groups.len());
+                groups.iter().for_each(|group| self.0.put_u32_le(*group));
+            }
             Request::Ask => self.head(kind::ASK, envelope),
         }
     }
@@ -115,6 +123,13 @@ impl<B: BufMut> Writer<B> {
             Reply::Ended { vote } => {
                 self.head(kind::ENDED, envelope);
                 self.vote(vote);
+            }
+            Reply::Reports(reports) => {
+                self.head(kind::REPORTS, envelope);
+                self.count(reports.len());
+                reports
+                    .iter()
+                    .for_each(|report| self.report(report.as_ref()));
             }
             Reply::VoterState(state) => {
                 self.head(kind::VOTER_STATE, envelope);
@@ -174,8 +189,17 @@ impl<B: BufMut> Writer<B> {
         }
     }
 
-    fn members(&mut self, membership: &Membership) {
-        let sets = membership.get_joint_config();
+    fn report(&mut self, report: Option<&Report>) {
+        self.0.put_u8(report.is_some().into());
+        if let Some(report) = report {
+            self.vote(&report.vote);
+            self.option(report.committed.as_ref());
+            self.0.put_u8(report.is_current_leader.into());
+            self.sets(&report.voters);
+        }
+    }
+
+    fn sets(&mut self, sets: &[BTreeSet<u64>]) {
         self.short(sets.len());
         for set in sets {
             self.short(set.len());
@@ -183,6 +207,10 @@ impl<B: BufMut> Writer<B> {
                 self.0.put_u64_le(*id);
             }
         }
+    }
+
+    fn members(&mut self, membership: &Membership) {
+        self.sets(membership.get_joint_config());
         self.short(membership.nodes().count());
         for (id, member) in membership.nodes() {
             self.0.put_u64_le(*id);

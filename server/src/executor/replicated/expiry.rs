@@ -3,6 +3,7 @@
 //! Each proposal of writes carries the leader's time. Without writes, the leader commits its time only for a read that would
 //! otherwise find a record past its deadline, and while it sweeps.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use batchkv_cluster::state_machines::PartitionView;
 use batchkv_cluster::{Proposal, Write};
 use batchkv_consensus::Role;
 use batchkv_protocol::record::{Change, Effect, Update};
-use batchkv_protocol::{Operation, Refusal};
+use batchkv_protocol::{Key, Operation, Refusal};
 use batchkv_store::{Exportable, Sweep};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -49,16 +50,21 @@ impl<E: Exportable> ReplicatedShared<E> {
         let Some(now) = self.expiry_time(partition)?.filter(|now| *now > committed) else {
             return Ok(None);
         };
-        let mut buffer = Vec::new();
         let is_due = reads.any(|read| {
-            let mut deadline = 0;
-            let _unchanged = self.engine.modify(slot, read.key(), &mut buffer, |stored| {
-                deadline = stored.map_or(0, |record| record.meta.deadline);
-                Effect::Keep
-            });
-            (committed.max(1)..now).contains(&deadline) || matches!(read, Operation::List { .. })
+            matches!(read, Operation::List { .. })
+                || self.expires_within(slot, read.key(), committed..now)
         });
         Ok(is_due.then_some(now))
+    }
+
+    /// Whether the key's record has a deadline among `times`.
+    pub(super) fn expires_within(&self, slot: u32, key: Key<'_>, times: Range<u64>) -> bool {
+        let mut deadline = 0;
+        let _unchanged = self.engine.modify(slot, key, &mut Vec::new(), |stored| {
+            deadline = stored.map_or(0, |record| record.meta.deadline);
+            Effect::Keep
+        });
+        deadline != 0 && times.contains(&deadline)
     }
 
     /// Commits and applies the time, and reads `keys` at it, which removes their records if they are expired.

@@ -19,6 +19,7 @@ pub(crate) mod connection_order;
 mod expiry;
 mod host_load;
 mod read_index;
+mod replica_reads;
 mod service;
 mod single_voter_reads;
 mod writes;
@@ -29,7 +30,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use batchkv_cluster::ReplicaReader;
 use batchkv_cluster::node::{ClusterClock, LocalGroup, LocalGroups, Node, Room};
 use batchkv_cluster::state_machines::{PartitionSlots, PartitionView};
-use batchkv_consensus::LeaderCheck;
+use batchkv_consensus::{LeaderCheck, ReadPoller};
 use batchkv_protocol::group_options;
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
@@ -40,9 +41,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::executor::admin_api::AdminApi;
+use crate::executor::confirmed_replicas::ConfirmedReplicas;
 use crate::executor::pending::PendingGroup;
 use crate::executor::shared_map::SharedMap;
-use crate::executor::{Executor, Group, GroupDecision, owner_check};
+use crate::executor::{Executor, Group, GroupDecision, SendFuture, owner_check};
 use admin_handler::AdminHandler;
 use any_replica_reads::AnyReplica;
 use connection_order::{ConnectionOrder, GroupKind};
@@ -81,6 +83,7 @@ struct ReplicatedShared<E: Exportable> {
     room: Arc<Room<E>>,
     clock: Arc<ClusterClock>,
     lister: KeyLister,
+    poller: ReadPoller,
     disk_is_full: Arc<AtomicBool>,
     /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
     runtime: Handle,
@@ -137,6 +140,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             server_index,
             room: Arc::clone(member.room()),
             clock: Arc::clone(member.clock()),
+            poller: member.poller(),
             lister: KeyLister::new(Some(member.cluster())),
             disk_is_full: Arc::clone(member.disk_is_full()),
             runtime: Handle::current(),
@@ -191,6 +195,25 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         counters: &mut Counters,
     ) -> usize {
         self.read_immediately(window, answers, counters)
+    }
+
+    fn has_updates(&self) -> bool {
+        self.shared.is_upgraded()
+    }
+
+    fn confirm(&self, partitions: Vec<u32>) -> SendFuture<'_, ConfirmedReplicas> {
+        Box::pin(self.shared.confirm(partitions))
+    }
+
+    fn read_confirmed(
+        &self,
+        replicas: &mut ConfirmedReplicas,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        self.shared
+            .read_confirmed(replicas, window, answers, counters)
     }
 
     fn submit(&self, group: PendingReplicated<E>) {
@@ -257,6 +280,11 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
 }
 
 impl<E: Exportable> ReplicatedShared<E> {
+    /// Whether all members know updates and polls.
+    fn is_upgraded(&self) -> bool {
+        self.clock.now() != Err(Refusal::NoUpdates)
+    }
+
     /// Executes gets whose records are at `slot`: at most one window of an engine.
     fn read(
         &self,

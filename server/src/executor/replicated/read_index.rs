@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_cluster::node::LocalGroup;
+use batchkv_cluster::node::{LocalGroup, PartitionGroup};
 use batchkv_cluster::ownership;
 use batchkv_cluster::state_machines::PartitionView;
 use batchkv_consensus::{LeaderCheck, ReadError, Role};
@@ -84,6 +84,19 @@ impl<E: Exportable> ReadIndexQueue<E> {
         }
     }
 
+    /// The partitions of a server share polls. Leases need none, and old members know only openraft's heartbeats.
+    async fn read_point(
+        &self,
+        group: &PartitionGroup<E, ProposedGroup<E>>,
+    ) -> Result<u64, ReadError> {
+        if self.read_by == LeaderCheck::Lease || !self.shared.is_upgraded() {
+            return group.read_point(self.read_by).await;
+        }
+        let points = self.shared.poller.read_points(vec![group.group()]).await;
+        let led = points[0].filter(|point| point.leader == group.node());
+        led.map(|point| point.index).ok_or(ReadError::NoQuorum)
+    }
+
     /// Waits until everything that was acknowledged before the call is applied here. Returns the epoch in which this
     /// member leads, and the replica. `None` if it does not lead.
     async fn point(&self) -> Option<(u64, PartitionView<E>)> {
@@ -95,7 +108,7 @@ impl<E: Exportable> ReadIndexQueue<E> {
             };
             let (group, incarnation, replica) = self.shared.groups.with(self.partition, running)?;
             let led = || (ownership::epoch(incarnation, group.status().term), replica);
-            match group.read_point(self.read_by).await {
+            match self.read_point(&group).await {
                 #[cfg(feature = "mutants")]
                 Ok(_) if mutant::is(Mutant::ReadBeforeApplied) => return Some(led()),
                 Ok(index) => {

@@ -1,0 +1,157 @@
+//! The way in for operations that no client has routed: those of Redis clients, HTTP and gRPC.
+//!
+//! ```text
+//!  protocol -> Pipeline::submit -+- a server with all records ----------------------------> executor -> the protocol's answers
+//!                                '- a member: `plan` -+- reads: confirmed by polls --------> own replica ---^
+//!                                                     '- writes, other reads: `forwarder` -> leaders --------'
+//! ```
+//!
+//! A protocol that streams has a [`Pipeline`] for each connection. Others call [`Store::execute`], which uses one.
+//! Neither shows which kind of server this is.
+
+mod forwarder;
+mod pipeline;
+mod plan;
+#[cfg(feature = "cluster")]
+mod record_count;
+
+use std::sync::Arc;
+
+use batchkv_client::{Answers, Batch};
+use batchkv_protocol::{Answer, Counters, Partitioning, Position, Refusal};
+use batchkv_security::AccessControl;
+use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+
+use self::forwarder::Forwarder;
+pub use self::pipeline::{Drained, Pipeline};
+use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
+use crate::executor::{Executor, SendFuture};
+
+/// A store without type parameters, for protocols that await whole batches.
+pub trait Store: Send + Sync {
+    /// Executes a batch without scans, as the library's `Client::execute` does. All values are in memory at the end.
+    fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers>;
+
+    /// The number of records, with expired ones that are not freed yet.
+    fn count_records(&self) -> SendFuture<'_, Result<u64, String>>;
+
+    /// The partitions that a listing walks.
+    fn partitioning(&self) -> Partitioning;
+}
+
+/// Executes operations here, or has them executed by their leaders. All threads share it.
+pub struct Dispatcher<X> {
+    executor: Arc<X>,
+    partitioning: Partitioning,
+    /// `None` if this server has all records.
+    forwarder: Option<Arc<Forwarder>>,
+    /// Receives the counters of [`Store::execute`], and the number of refusals that are not for lack of memory.
+    count: Box<dyn Fn(Counters, u64) + Send + Sync>,
+}
+
+impl<X: Executor> Dispatcher<X> {
+    /// This server accepts native clients at `address`. A member forwards operations by tasks of the current runtime.
+    pub fn new(
+        executor: Arc<X>,
+        partitioning: Partitioning,
+        (address, access): (String, AccessControl),
+        count: impl Fn(Counters, u64) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            forwarder: executor
+                .admin_api()
+                .map(|_| Forwarder::start(address, access)),
+            executor,
+            partitioning,
+            count: Box::new(count),
+        })
+    }
+
+    async fn execute_batch(self: Arc<Self>, batch: Batch) -> Answers {
+        if let Some(forwarder) = self
+            .forwarder
+            .as_ref()
+            .filter(|_| !self.executor.has_updates())
+        {
+            // Old members know versions only as an option of groups.
+            let gets = (0..batch.len()).filter(|at| plan::returns_value(&batch.operation(*at)));
+            return forwarder.execute(gets.count(), batch).await;
+        }
+        let log = self.executor.commit_wait();
+        let entered = log.map_or(LogPosition::default(), CommitWait::enter);
+        let (batch, mut answers) = (batch.versions_as_updates(), Answers::default());
+        let mut pipeline = Pipeline::new(Arc::clone(&self));
+        let (mut window, mut next) = (Vec::new(), 0);
+        while next < batch.len() {
+            window.clear();
+            let end = batch.len().min(next + WINDOW_OPERATIONS);
+            window.extend((next..end).map(|at| self.place(&batch, at)));
+            next += pipeline.submit(&window, &mut answers);
+            if next < end || next == batch.len() {
+                while pipeline.drain(&mut answers) == Drained::Waiting {
+                    pipeline.ready().await;
+                }
+            }
+        }
+        let counters = pipeline.counters();
+        let full = (0..answers.len())
+            .filter(|at| answers.to_answer(*at) == Answer::Refused(Refusal::OutOfMemory));
+        (self.count)(
+            counters,
+            counters.refused.saturating_sub(full.count() as u64),
+        );
+        if let Some(log) = log
+            && !is_durable(log, log.mark(entered)).await
+        {
+            return Answers::refused(batch.len(), Refusal::Unsettled);
+        }
+        answers
+    }
+
+    fn place<'a>(&self, batch: &'a Batch, at: usize) -> WindowOperation<'a> {
+        let operation = batch.operation(at);
+        WindowOperation {
+            position: Position {
+                group: 0,
+                operation: at as u32,
+            },
+            partition: self.partitioning.of(operation.key()),
+            operation,
+        }
+    }
+}
+
+impl<X: Executor> Store for Dispatcher<X> {
+    fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers> {
+        Box::pin(self.execute_batch(batch))
+    }
+
+    fn count_records(&self) -> SendFuture<'_, Result<u64, String>> {
+        Box::pin(async {
+            match &self.forwarder {
+                #[cfg(feature = "cluster")]
+                Some(forwarder) => {
+                    forwarder
+                        .count_records(self.partitioning.partitions())
+                        .await
+                }
+                _ => Ok(self.executor.usage().records),
+            }
+        })
+    }
+
+    fn partitioning(&self) -> Partitioning {
+        self.partitioning
+    }
+}
+
+/// Waits until answers with this mark may be sent. Returns `false` if the log has failed.
+async fn is_durable(log: &dyn CommitWait, mark: u64) -> bool {
+    loop {
+        let notified = log.notify().notified();
+        match log.pass(mark) {
+            ReleaseDecision::Later => notified.await,
+            decision => return decision == ReleaseDecision::Now,
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The operations of one connection, which are answered in their order.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use batchkv_client::{Answers, Batch};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Position};
+use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use tokio::sync::Notify;
+
+use super::Dispatcher;
+use super::plan::{self, Source};
+use crate::executor::Executor;
+use crate::executor::confirmed_replicas::ConfirmedReplicas;
+
+/// A member takes no further window into a batch with this many bytes.
+const BATCH_BYTES: usize = 256 << 10;
+/// The memory of a queued operation beside its key and value.
+const OPERATION_BYTES: usize = 48;
+/// Bytes of values that a forwarded batch should bring, judged by the one before. They stay in memory until the peer reads them.
+const FORWARDED_BYTES: usize = 1 << 20;
+/// Operations that return values in a connection's first forwarded batch, and most in a later one.
+const FIRST_VALUES: usize = 64;
+const VALUES_MAX: usize = 512;
+
+/// Why [`Pipeline::drain`] has returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Drained {
+    /// All submitted operations are answered.
+    All,
+    /// The receiver has no room for the next answer.
+    Full,
+    /// Call again when the pipeline is [ready](Pipeline::ready).
+    Waiting,
+}
+
+/// Takes operations, and passes their answers on in the same order, each with the position that its caller gave it.
+///
+/// The caller submits what it has, and then drains. It sends the answers only as [`Executor::commit_wait`] allows.
+pub struct Pipeline<X> {
+    dispatcher: Arc<Dispatcher<X>>,
+    counters: Counters,
+    queue: Queue,
+    /// Most operations that return values in the next forwarded batch.
+    values_max: usize,
+    inbox: Arc<Inbox>,
+}
+
+/// The batch of a member.
+#[derive(Default)]
+struct Queue {
+    batch: Batch,
+    /// The position and the partition of each operation.
+    places: Vec<(Position, u32)>,
+    /// One for each operation that was planned so far.
+    sources: Vec<Source>,
+    /// The first operation without an answer.
+    next: usize,
+    is_waiting: bool,
+    replicas: ConfirmedReplicas,
+    forwarded: Answers,
+    fetched: Answers,
+}
+
+#[derive(Default)]
+struct Inbox {
+    response: Mutex<Option<Response>>,
+    notify: Notify,
+}
+
+struct Response {
+    answers: Answers,
+    /// The number of them that could have values.
+    values: usize,
+    /// `None` for fetched reads.
+    replicas: Option<ConfirmedReplicas>,
+}
+
+impl<X: Executor> Pipeline<X> {
+    /// An empty pipeline.
+    #[must_use]
+    pub fn new(dispatcher: Arc<Dispatcher<X>>) -> Self {
+        Self {
+            dispatcher,
+            counters: Counters::default(),
+            queue: Queue::default(),
+            values_max: FIRST_VALUES,
+            inbox: Arc::default(),
+        }
+    }
+
+    /// Takes operations from the start of one window, and returns their number. It may answer them at once. If it leaves some, the
+    /// caller drains the pipeline and makes room in `answers`. Keys and values must keep the limits.
+    #[inline]
+    pub fn submit(
+        &mut self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+    ) -> usize {
+        if self.dispatcher.forwarder.is_none() {
+            return self
+                .dispatcher
+                .executor
+                .apply_ungrouped(window, answers, &mut self.counters);
+        }
+        let queue = &mut self.queue;
+        if !queue.sources.is_empty() || queue.bytes() >= BATCH_BYTES {
+            return 0;
+        }
+        for placed in window {
+            plan::forward(&mut queue.batch, &placed.operation);
+            queue.places.push((placed.position, placed.partition));
+        }
+        window.len()
+    }
+
+    /// Whether all submitted operations are answered.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.queue.places.is_empty()
+    }
+
+    /// Starts the submitted operations, and passes on the answers that have come.
+    pub fn drain(&mut self, answers: &mut impl AnswerSink) -> Drained {
+        while !self.is_empty() {
+            if self.queue.is_waiting && !self.receive() {
+                return Drained::Waiting;
+            }
+            let queue = &mut self.queue;
+            let Some(&(position, _)) = queue.places.get(queue.next) else {
+                // A quiet connection holds no memory.
+                *queue = Queue::default();
+                break;
+            };
+            let operation = queue.batch.operation(queue.next);
+            let answer = match queue.sources.get(queue.next) {
+                None => {
+                    self.start();
+                    continue;
+                }
+                Some(Source::Replica) => match self.read(answers) {
+                    true => continue,
+                    false => return Drained::Full,
+                },
+                Some(Source::Leader { index, .. }) => {
+                    plan::leaders_answer(&operation, &queue.forwarded, *index)
+                }
+                Some(Source::Fetched(index)) => {
+                    plan::leaders_answer(&operation, &queue.fetched, *index)
+                }
+                Some(Source::Earlier(at)) => {
+                    plan::answer_after(*at, &queue.batch, &queue.sources, &queue.forwarded)
+                }
+            };
+            if !answers.answer(position, answer) {
+                return Drained::Full;
+            }
+            if let Source::Earlier(_) = queue.sources[queue.next] {
+                self.counters.gets += 1;
+                self.counters.hits += u64::from(matches!(answer, Answer::Value(_)));
+            }
+            queue.next += 1;
+        }
+        Drained::All
+    }
+
+    /// Ready when [`drain`](Self::drain) may have more to do.
+    pub fn ready(&self) -> impl Future<Output = ()> + use<X> {
+        let inbox = Arc::clone(&self.inbox);
+        async move { inbox.notify.notified().await }
+    }
+
+    /// The operations that this server has answered itself. Leaders count the others.
+    #[must_use]
+    pub fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    /// The memory of unanswered operations.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        self.queue.bytes() + self.queue.forwarded.value_bytes() + self.queue.fetched.value_bytes()
+    }
+
+    /// Plans the next operations, forwards their writes, and confirms the replicas for their reads.
+    fn start(&mut self) {
+        let queue = &mut self.queue;
+        let (values, batch) = plan::plan(&queue.batch, &mut queue.sources, self.values_max);
+        let mut are_read = vec![false; self.dispatcher.partitioning.partitions() as usize];
+        for (source, (_, partition)) in queue.sources.iter().zip(&queue.places).skip(queue.next) {
+            are_read[*partition as usize] |= *source == Source::Replica;
+        }
+        let partitions = (0..)
+            .zip(are_read)
+            .filter_map(|(partition, is_read)| is_read.then_some(partition));
+        self.request(values, batch, Some(partitions.collect()));
+    }
+
+    /// Reads a window from the replicas, or fetches what they cannot answer. Returns `false` if `answers` is full.
+    fn read(&mut self, answers: &mut impl AnswerSink) -> bool {
+        let Queue {
+            batch,
+            places,
+            sources,
+            next,
+            replicas,
+            ..
+        } = &mut self.queue;
+        let placed = (*next..sources.len())
+            .take(WINDOW_OPERATIONS)
+            .map_while(|at| {
+                let (position, partition) = places[at];
+                let partition = replicas
+                    .slot(partition)
+                    .filter(|_| sources[at] == Source::Replica)?;
+                Some(WindowOperation {
+                    position,
+                    partition,
+                    operation: batch.operation(at),
+                })
+            });
+        let mut window = Vec::with_capacity(WINDOW_OPERATIONS.min(sources.len() - *next));
+        window.extend(placed);
+        if window.is_empty() {
+            self.fetch();
+            return true;
+        }
+        let read =
+            self.dispatcher
+                .executor
+                .read_confirmed(replicas, &window, answers, &mut self.counters);
+        *next += read;
+        read == window.len() || replicas.slot(places[*next].1).is_none()
+    }
+
+    /// Asks the leaders for the next reads that no replica here can answer.
+    fn fetch(&mut self) {
+        let (queue, mut batch) = (&mut self.queue, Batch::new());
+        for (at, source) in queue.sources.iter_mut().enumerate().skip(queue.next) {
+            if matches!(source, Source::Replica | Source::Fetched(_))
+                && queue.replicas.slot(queue.places[at].1).is_none()
+            {
+                *source = match batch.len() < self.values_max {
+                    true => Source::Fetched(plan::forward(&mut batch, &queue.batch.operation(at))),
+                    false => Source::Replica,
+                };
+            }
+        }
+        self.request(batch.len(), batch, None);
+    }
+
+    fn request(&mut self, values: usize, batch: Batch, partitions: Option<Vec<u32>>) {
+        self.queue.is_waiting = true;
+        let (dispatcher, inbox) = (Arc::clone(&self.dispatcher), Arc::clone(&self.inbox));
+        tokio::spawn(async move {
+            let forwarder = dispatcher
+                .forwarder
+                .as_ref()
+                .expect("only members queue operations");
+            let confirmed = async { Some(dispatcher.executor.confirm(partitions?).await) };
+            let (answers, replicas) =
+                tokio::join!(biased; forwarder.execute(values, batch), confirmed);
+            *inbox
+                .response
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(Response {
+                answers,
+                values,
+                replicas,
+            });
+            inbox.notify.notify_one();
+        });
+    }
+
+    /// Takes the response, if it has come.
+    fn receive(&mut self) -> bool {
+        let Some(response) = self
+            .inbox
+            .response
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+        else {
+            return false;
+        };
+        if response.values > 0 {
+            let fitting = FORWARDED_BYTES * response.values / response.answers.value_bytes().max(1);
+            self.values_max = fitting.clamp(1, VALUES_MAX);
+        }
+        let queue = &mut self.queue;
+        match response.replicas {
+            Some(replicas) => (queue.forwarded, queue.replicas) = (response.answers, replicas),
+            None => queue.fetched = response.answers,
+        }
+        queue.is_waiting = false;
+        true
+    }
+}
+
+impl Queue {
+    fn bytes(&self) -> usize {
+        self.batch.bytes() + self.places.len() * OPERATION_BYTES
+    }
+}
