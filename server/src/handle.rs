@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use batchkv_protocol::{ClusterStatus, DetailedStatus};
-use batchkv_store::Usage;
+use batchkv_store::{Evictor, Usage};
 
 use crate::executor::shared_map::SharedMap;
 use crate::native::handshake::StatusDetails;
@@ -30,6 +30,11 @@ impl Handle {
     #[must_use]
     pub fn map(&self) -> &Arc<SharedMap> {
         &self.map
+    }
+
+    /// From now on a full store evicts records instead of refusing puts. Only the first call counts.
+    pub fn evict_by(&self, evictor: Evictor) {
+        let _set_once = self.observer.stats.evictor.set(evictor);
     }
 
     /// Lets clients read these settings, each with its name, beside the server's counters and the status of its cluster.
@@ -131,6 +136,7 @@ impl Observer {
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
             usage: (self.usage)(),
+            evicted: self.stats.evictor.get().map_or(0, Evictor::evicted),
             pending_bytes: self.budget.pending_bytes(),
             ..self.stats.snapshot()
         }

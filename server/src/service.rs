@@ -108,7 +108,9 @@ pub async fn serve_with<X: Executor>(
     let map = Arc::new(SharedMap::new(&config.map, config.addresses.clone()));
     let executor = Arc::new(executor(map.clone()));
     let _sweeper = Sweeper::start(executor.clone(), config.map.partitioning().partitions())?;
-    let stats = Arc::new(Stats::new(config.threads));
+    let mut stats = Stats::new(config.threads);
+    stats.evictor = executor.evictor().cloned().unwrap_or_default();
+    let stats = Arc::new(stats);
     let budget = Arc::new(Budget::new(config.buffer_bytes_max));
     let observer = Observer {
         stats: stats.clone(),

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use batchkv_protocol::Counters;
 
-use batchkv_store::Usage;
+use batchkv_store::{Evictor, Usage};
 
 /// Counters of all threads, cumulative over the server's life.
 #[derive(Debug)]
@@ -15,6 +15,7 @@ pub struct Stats {
     threads: Box<[ThreadStats]>,
     closed: [AtomicU64; CloseReason::ALL.len()],
     clients: Mutex<ConnectedClients>,
+    pub(crate) evictor: Arc<OnceLock<Evictor>>,
 }
 
 /// The connected clients.
@@ -148,6 +149,8 @@ pub struct Snapshot {
     /// Refused operations that did not reach the engine. Their group had an unknown flag, its partition had no leader,
     /// or its outcome was not settled. The other refused operations are puts for which the engine had no memory.
     pub ruled_out: u64,
+    /// Records that this server has chosen for eviction.
+    pub evicted: u64,
     /// Complete frames that were used: requests, hellos and control requests.
     pub frames: u64,
     /// Connections open now.
@@ -191,6 +194,7 @@ impl Stats {
             threads: (0..threads).map(|_| ThreadStats::default()).collect(),
             closed: Default::default(),
             clients: Mutex::default(),
+            evictor: Arc::default(),
         }
     }
 

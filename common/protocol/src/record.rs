@@ -67,6 +67,8 @@ pub enum When {
     Version(u64),
     /// The record has another version.
     NotVersion(u64),
+    /// There is a record with a deadline.
+    Expiring,
 }
 
 /// A change of a value.
@@ -349,6 +351,7 @@ impl<'a> Update<'a> {
             When::Present => old.is_some(),
             When::Version(version) => has(version),
             When::NotVersion(version) => !has(version),
+            When::Expiring => old.is_some_and(|old| old.meta.deadline != 0),
         };
         match self.change {
             Change::Restore { version, .. } => holds && found < version && version < next_version,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! update := when | expiry | returns | change
-//! when   := 0 always | 1 absent | 2 present | 3 version: u64 | 4 not this version: u64
+//! when   := 0 always | 1 absent | 2 present | 3 version: u64 | 4 not this version: u64 | 5 expiring
 //! expiry := 0 keep | 1 never | 2 in: u64 | 3 keep or in: u64 | 4 at: u64
 //! returns:= 0 nothing | 1 old | 2 new
 //! change := 0 keep | 1 set: rest | 2 append: rest | 3 add: i64 | 4 remove | 5 restore: version: u64, rest
@@ -44,6 +44,7 @@ impl<'a> Update<'a> {
             When::Present => field(2, None),
             When::Version(version) => field(3, Some(version)),
             When::NotVersion(version) => field(4, Some(version)),
+            When::Expiring => field(5, None),
         }
         match self.expiry {
             Expiry::Keep => field(0, None),
@@ -86,6 +87,7 @@ fn read_update(mut rest: &[u8]) -> Option<Update<'_>> {
         2 => When::Present,
         3 => When::Version(number(&mut rest)?),
         4 => When::NotVersion(number(&mut rest)?),
+        5 => When::Expiring,
         _ => return None,
     };
     let expiry = match rest.split_off_first()? {

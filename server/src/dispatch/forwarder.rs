@@ -21,6 +21,9 @@ const GATHER_TIME: Duration = Duration::from_millis(1);
 /// A slower wave does not delay the next one: it may wait for a silent leader.
 const WAVE_TIME_MAX: Duration = Duration::from_millis(10);
 
+/// Most batches of hints in flight.
+const HINTS_MAX: usize = 64;
+
 type QueuedBatch = (Batch, oneshot::Sender<Answers>);
 
 pub(super) struct Forwarder {
@@ -31,6 +34,7 @@ pub(super) struct Forwarder {
     /// Runs the client's connections.
     runtime: Handle,
     values: Semaphore,
+    hints: Semaphore,
     writes: mpsc::UnboundedSender<QueuedBatch>,
 }
 
@@ -43,6 +47,7 @@ impl Forwarder {
             client: OnceCell::new(),
             runtime: Handle::current(),
             values: Semaphore::new(VALUES_MAX),
+            hints: Semaphore::new(HINTS_MAX),
             writes,
         });
         tokio::spawn(send_waves(Arc::downgrade(&forwarder), queue));
@@ -70,6 +75,16 @@ impl Forwarder {
         answers
             .await
             .unwrap_or_else(|_| Answers::refused(operations, Refusal::Unsettled))
+    }
+
+    /// Sends reads whose answers nobody needs, unless many are in flight.
+    pub(super) fn send_hints(self: &Arc<Self>, batch: Batch) {
+        let forwarder = Arc::clone(self);
+        tokio::spawn(async move {
+            if let Ok(_permit) = forwarder.hints.try_acquire() {
+                forwarder.execute(0, batch).await;
+            }
+        });
     }
 
     /// `None` if there is no connection. The next call tries again.

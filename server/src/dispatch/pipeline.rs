@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use batchkv_client::{Answers, Batch};
+use batchkv_protocol::record::{Change, Update};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Position};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use tokio::sync::Notify;
@@ -193,7 +194,25 @@ impl<X: Executor> Pipeline<X> {
         let partitions = (0..)
             .zip(are_read)
             .filter_map(|(partition, is_read)| is_read.then_some(partition));
+        self.report_uses();
         self.request(values, batch, Some(partitions.collect()));
+    }
+
+    /// Leaders evict, so they must learn of the reads at this member's replicas. They get a read without a value for each key that
+    /// is not known to be hot.
+    fn report_uses(&self) -> Option<()> {
+        let (queue, dispatcher) = (&self.queue, &self.dispatcher);
+        let (evictor, mut uses) = (dispatcher.executor.evictor()?.get()?, Batch::new());
+        for at in
+            (queue.next..queue.sources.len()).filter(|at| queue.sources[*at] == Source::Replica)
+        {
+            let key = queue.batch.operation(at).key();
+            if evictor.count_use(key) {
+                uses.update(&key, Update::new(Change::Keep)).ok()?;
+            }
+        }
+        dispatcher.forwarder.as_ref()?.send_hints(uses);
+        Some(())
     }
 
     /// Reads a window from the replicas, or fetches what they cannot answer. Returns `false` if `answers` is full.

@@ -9,6 +9,7 @@ pub mod admin_api;
 pub mod commit_wait;
 pub mod confirmed_replicas;
 pub mod durable;
+pub mod eviction;
 pub mod pending;
 #[cfg(feature = "cluster")]
 pub mod replicated;
@@ -33,6 +34,7 @@ use batchkv_store::{Engine, Exportable, KeyLister, Usage, WindowOperation};
 use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
+use crate::executor::eviction::{Eviction, EvictorSlot};
 use crate::executor::pending::PendingGroup;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 use crate::executor::shared_map::SharedMap;
@@ -259,6 +261,11 @@ pub trait Executor: Send + Sync + 'static {
         max_bytes.saturating_sub(self.usage().memory_bytes)
     }
 
+    /// The place for an evictor, if this executor can evict.
+    fn evictor(&self) -> Option<&EvictorSlot> {
+        None
+    }
+
     /// Decides when answers may be sent, if they have to wait.
     #[inline]
     fn commit_wait(&self) -> Option<&dyn CommitWait> {
@@ -318,6 +325,7 @@ pub struct ImmediateExecutor<E> {
     records: Option<fn(&E) -> &dyn Exportable>,
     versions: Versions,
     lister: KeyLister,
+    eviction: Eviction,
 }
 
 impl<E: Engine> ImmediateExecutor<E> {
@@ -332,7 +340,26 @@ impl<E: Engine> ImmediateExecutor<E> {
             records: None,
             versions: Versions::after(0),
             lister: KeyLister::new(None),
+            eviction: Eviction::default(),
         }
+    }
+
+    #[inline]
+    fn apply_window(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        let updater = &mut Updater {
+            engine: &self.engine,
+            records: self.records(),
+            lister: &self.lister,
+            versions: &self.versions,
+            log: &NoLog,
+            now: None,
+        };
+        self.engine.apply_with(window, answers, counters, updater)
     }
 }
 
@@ -397,15 +424,20 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let updater = &mut Updater {
-            engine: &self.engine,
-            records: self.records(),
-            lister: &self.lister,
-            versions: &self.versions,
-            log: &NoLog,
-            now: None,
-        };
-        self.engine.apply_with(window, answers, counters, updater)
+        if self.eviction.evictor.get().is_some()
+            && let Some(engine) = self.records()
+        {
+            let store = (engine, self.map.live().partitioning().partitions());
+            self.eviction
+                .prepare(window, store, |window, answers, counters| {
+                    self.apply_window(window, answers, counters)
+                });
+        }
+        self.apply_window(window, answers, counters)
+    }
+
+    fn evictor(&self) -> Option<&EvictorSlot> {
+        Some(&self.eviction.evictor)
     }
 
     fn usage(&self) -> Usage {

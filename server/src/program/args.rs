@@ -1,5 +1,6 @@
 //! The command line: parses the arguments into [`ServerSettings`], or returns a usage error with exit code 2.
 
+use batchkv_store::EvictionPolicy;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -89,6 +90,9 @@ pub(crate) struct Args {
     /// dashmap]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(MEMORY_BYTES_MIN, u64::MAX))]
     max_memory: Option<u64>,
+    /// What the server does with a put when --max-memory is used up
+    #[arg(long, value_enum, value_name = "ACTION", default_value = "refuse")]
+    when_full: WhenFull,
     /// Maximum number of open connections; lower if the limit of open files requires it (ulimit -n)
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parsers::count(1_u64, 1_000_000))]
     max_connections: u64,
@@ -141,6 +145,29 @@ fn sync_policy(text: &str) -> Result<SyncPolicy, String> {
     }
 }
 
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum WhenFull {
+    /// Refuse the put
+    Refuse,
+    /// Evict little-used records that have a deadline; refuse the put if there are none
+    EvictExpiring,
+    /// Evict little-used records of any kind
+    Evict,
+}
+
+impl WhenFull {
+    fn eviction(self, max_bytes: Option<u64>) -> Result<Option<(EvictionPolicy, u64)>, String> {
+        let policy = match self {
+            Self::Refuse => return Ok(None),
+            Self::EvictExpiring => EvictionPolicy::Expiring,
+            Self::Evict => EvictionPolicy::Any,
+        };
+        let no_limit =
+            "--when-full: only an engine in memory with a limit evicts: add --max-memory";
+        Ok(Some((policy, max_bytes.ok_or(no_limit)?)))
+    }
+}
+
 /// The data directory and its sync policy.
 #[derive(Debug)]
 pub(crate) struct DataSettings {
@@ -171,6 +198,8 @@ pub(crate) struct ServerSettings {
     /// The flags that a server lacks whose addresses others can reach.
     pub(crate) missing_for_strangers: Option<String>,
     pub(crate) listen: SocketAddr,
+    /// What a full store evicts, and its limit.
+    pub(crate) eviction: Option<(EvictionPolicy, u64)>,
     pub(crate) resp_listen: Option<SocketAddr>,
     pub(crate) gateway: GatewaySettings,
     pub(crate) metrics_listen: Option<SocketAddr>,
@@ -242,6 +271,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         metrics_listen,
         stats_file: args.stats_file,
         resources_file: args.resources_file,
+        eviction: args.when_full.eviction(max_memory_bytes)?,
         check: args.check,
         cluster,
         data,
@@ -509,6 +539,8 @@ mod tests {
                 "allowed are 2097152 bytes",
             ),
             ("--max-memory 64M", "64MiB"),
+            ("--when-full lru", "evict-expiring"),
+            ("--when-full evict --engine lsm --data-dir d", "--when-full"),
             ("--max-memory -1", "--max-memory"),
             ("--engine redis", "partitioned"),
             ("--listen nowhere", "HOST:PORT"),

@@ -106,6 +106,9 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         let others = other_addresses(&access, resp.as_ref(), &gateway.addresses, metrics);
         let mut reporting = None;
         let started = |handle: batchkv_server::Handle| {
+            if let Some((policy, max_bytes)) = settings.eviction {
+                handle.evict_by(batchkv_store::Evictor::new(policy, max_bytes));
+            }
             handle.describe(described);
             let observer = handle.observer();
             let _started_once = probed.observer.set(observer.clone());

@@ -136,6 +136,11 @@ fn of_operations(now: &Snapshot) -> Vec<Metric> {
             Value::Counter(counters.hits),
         ),
         metric(
+            "batchkv_server_evictions",
+            "Records that this server has evicted",
+            Value::Counter(now.evicted),
+        ),
+        metric(
             "batchkv_server_refusals",
             "Operations that were not executed",
             Value::Counters("reason", refused),

@@ -93,6 +93,11 @@ pub trait Engine: Send + Sync + 'static {
     /// Counts the records and the memory; exact while no operation is being applied.
     fn usage(&self) -> Usage;
 
+    /// As [`Usage::memory_bytes`], and cheap enough for every window that writes.
+    fn memory_bytes(&self) -> u64 {
+        self.live_bytes()
+    }
+
     /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records.
     /// The call is cheap enough for every window that writes.
     fn live_bytes(&self) -> u64 {

@@ -13,6 +13,7 @@
 mod dashmap;
 mod earliest_deadline;
 mod engine;
+mod eviction;
 mod key_listing;
 #[cfg(feature = "lsm")]
 mod lsm;
@@ -21,6 +22,7 @@ mod partitioned;
 mod sweep;
 #[cfg_attr(feature = "loom", path = "system_loom.rs")]
 mod system;
+mod use_scores;
 
 pub use self::dashmap::Dashmap;
 pub use self::earliest_deadline::EarliestDeadline;
@@ -28,6 +30,7 @@ pub use self::engine::{
     Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
     WINDOW_OPERATIONS, WindowOperation, answer_refused,
 };
+pub use self::eviction::{EvictionPolicy, Evictor};
 pub use self::key_listing::KeyLister;
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};

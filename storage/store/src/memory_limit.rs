@@ -29,15 +29,19 @@ pub fn engine_limit(max_bytes: Option<u64>) -> Option<u64> {
 
 /// The bytes that puts may still take in `engine`.
 #[must_use]
-pub fn room_bytes(engine: &impl Engine, max_bytes: u64) -> u64 {
+pub fn room_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
     let for_records = (max_bytes - max_bytes / HEADROOM_PART).saturating_sub(engine.live_bytes());
-    for_records.min(max_bytes.saturating_sub(engine.usage().memory_bytes))
+    for_records.min(max_bytes.saturating_sub(engine.memory_bytes()))
 }
 
 /// Whether a store with this room counts as full: it refuses the longest values, or is about to.
 #[must_use]
 pub fn is_full(room_bytes: u64, max_bytes: u64) -> bool {
-    room_bytes < block_bytes(VALUE_BYTES_MAX).min(max_bytes / FULL_PART)
+    room_bytes < full_below(max_bytes)
+}
+
+pub(crate) fn full_below(max_bytes: u64) -> u64 {
+    block_bytes(VALUE_BYTES_MAX).min(max_bytes / FULL_PART)
 }
 
 /// Upper bound on the memory that these operations can take. Overwrites count like new records.

@@ -63,6 +63,16 @@ impl<E: Engine> Room<E> {
         })
     }
 
+    /// The least room among the voters of a partition; `None` if none has a limit.
+    #[must_use]
+    pub fn room_bytes(&self, partition: u32) -> Option<u64> {
+        let ceiling = self.ceilings[partition as usize].load(Ordering::Relaxed);
+        let others =
+            (ceiling != NO_CEILING).then(|| ceiling.saturating_sub(self.engine.live_bytes()));
+        let own = self.own().map(|own| own.room_bytes);
+        own.into_iter().chain(others).min()
+    }
+
     /// Admits the puts among `operations`, which this server is about to propose. The caller keeps the reservation until they
     /// are applied or refused. Other operations need none.
     ///
@@ -73,11 +83,7 @@ impl<E: Engine> Room<E> {
         partition: u32,
         operations: impl Iterator<Item = Operation<'a>>,
     ) -> Result<Option<Reservation>, Refusal> {
-        let ceiling = self.ceilings[partition as usize].load(Ordering::Relaxed);
-        let others =
-            (ceiling != NO_CEILING).then(|| ceiling.saturating_sub(self.engine.live_bytes()));
-        let own = self.own().map(|own| own.room_bytes);
-        let Some(room_bytes) = own.into_iter().chain(others).min() else {
+        let Some(room_bytes) = self.room_bytes(partition) else {
             return Ok(None);
         };
         let bytes = memory_limit::put_bytes(operations);

@@ -57,6 +57,7 @@ use self::key_locks::{KeyLocks, WindowLocks};
 use self::log::Log;
 pub use self::service::{DurableError, run_durable};
 use crate::executor::commit_wait::CommitWait;
+use crate::executor::eviction::{Eviction, EvictorSlot};
 use crate::executor::shared_map::SharedMap;
 use crate::executor::updates::{EffectLog, Updater, Versions, unix_millis};
 use crate::executor::{Executor, Group, GroupDecision, owner_check};
@@ -79,6 +80,7 @@ struct DurableShared<E: Exportable, D: Directory> {
     log: Log<D>,
     versions: Versions,
     lister: KeyLister,
+    eviction: Eviction,
 }
 
 fn is_plain_write(placed: &WindowOperation<'_>) -> bool {
@@ -170,7 +172,20 @@ where
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.shared.apply(window, answers, counters)
+        let shared = &self.shared;
+        if shared.eviction.evictor.get().is_some() {
+            let partitions = self.map.live().partitioning().partitions();
+            shared.eviction.prepare(
+                window,
+                (&*shared.engine, partitions),
+                |window, answers, counters| shared.apply(window, answers, counters),
+            );
+        }
+        shared.apply(window, answers, counters)
+    }
+
+    fn evictor(&self) -> Option<&EvictorSlot> {
+        Some(&self.shared.eviction.evictor)
     }
 
     fn apply_ungrouped(
@@ -190,7 +205,7 @@ where
         // A failed disk makes some reads impossible, too: `apply` knows them.
         match reason != Some(Refusal::DiskFailed) && window.iter().any(is_refused) {
             true => shared.apply_each(window, answers, counters, refuse),
-            false => shared.apply(window, answers, counters),
+            false => self.apply(window, answers, counters),
         }
     }
 
@@ -392,7 +407,11 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             return Ok(None);
         };
         let bytes = memory_limit::put_bytes(writes.map(|placed| placed.operation));
-        let room_bytes = || memory_limit::room_bytes(&*self.engine, max_bytes);
+        let room_bytes = || match self.eviction.evictor.get() {
+            // Other threads may take the room that this one has made, so a cache may use the headroom.
+            Some(_) => max_bytes.saturating_sub(self.engine.memory_bytes()),
+            None => memory_limit::room_bytes(&*self.engine, max_bytes),
+        };
         let reserve = || self.reservations.reserve(bytes, room_bytes(), 1);
         (bytes > 0).then(reserve).transpose()
     }

@@ -211,6 +211,7 @@ fn start<E: Exportable>(
         max_memory_bytes: config.max_memory_bytes,
         reservations: Reservations::default(),
         key_locks: KeyLocks::new(),
+        eviction: Default::default(),
         versions,
         lister: KeyLister::new(Some(u128::from_le_bytes(id))),
         log: Log::new(journal, sync, segment_bytes),

@@ -121,6 +121,7 @@ fn start(policy: SyncPolicy) -> (Forgetful, DurableShared<Dashmap, Arc<Forgetful
         max_memory_bytes: None,
         reservations: batchkv_store::memory_limit::Reservations::default(),
         key_locks: KeyLocks::new(),
+        eviction: Default::default(),
         versions: super::Versions::after(0),
         lister: batchkv_store::KeyLister::new(None),
         log: Log::new(journal, policy, OPTIONS.segment_bytes),

@@ -76,6 +76,17 @@ impl<E: Exportable> ReplicatedShared<E> {
     ) -> Option<()> {
         let update = &mut Vec::new();
         Update::new(Change::Keep).encode(update);
+        self.commit_updates(partition, time, keys, update).await
+    }
+
+    /// Commits and applies the time, and the same encoded update of each key.
+    pub(super) async fn commit_updates(
+        &self,
+        partition: u32,
+        time: u64,
+        keys: &[Box<[u8]>],
+        update: &[u8],
+    ) -> Option<()> {
         let proposal = Proposal::TimedWrites {
             time,
             sequence: None,

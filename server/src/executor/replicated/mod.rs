@@ -16,6 +16,7 @@
 mod admin_handler;
 mod any_replica_reads;
 pub(crate) mod connection_order;
+mod eviction;
 mod expiry;
 mod host_load;
 mod read_index;
@@ -42,12 +43,14 @@ use tokio::sync::mpsc;
 
 use crate::executor::admin_api::AdminApi;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
+use crate::executor::eviction::EvictorSlot;
 use crate::executor::pending::PendingGroup;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::{Executor, Group, GroupDecision, SendFuture, owner_check};
 use admin_handler::AdminHandler;
 use any_replica_reads::AnyReplica;
 use connection_order::{ConnectionOrder, GroupKind};
+use eviction::LeaderEviction;
 use read_index::ReadIndexQueue;
 pub use service::{MemberError, Membership, run_member};
 pub use writes::ProposedGroup;
@@ -83,6 +86,7 @@ struct ReplicatedShared<E: Exportable> {
     room: Arc<Room<E>>,
     clock: Arc<ClusterClock>,
     lister: KeyLister,
+    eviction: LeaderEviction,
     poller: ReadPoller,
     disk_is_full: Arc<AtomicBool>,
     /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
@@ -141,11 +145,18 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             room: Arc::clone(member.room()),
             clock: Arc::clone(member.clock()),
             poller: member.poller(),
+            eviction: LeaderEviction::default(),
             lister: KeyLister::new(Some(member.cluster())),
             disk_is_full: Arc::clone(member.disk_is_full()),
             runtime: Handle::current(),
         });
         tokio::spawn(Arc::clone(&shared).sweep_all(partitions));
+        let wake = Arc::clone(&shared.eviction.wake);
+        tokio::spawn(ReplicatedShared::evict_all(
+            Arc::downgrade(&shared),
+            wake,
+            partitions,
+        ));
         let partition = |number| {
             let (queue, groups) = mpsc::unbounded_channel();
             let partition = Arc::new(ReplicatedPartition {
@@ -274,6 +285,10 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         memory_limit::room_bytes(&*self.shared.engine, max_bytes)
     }
 
+    fn evictor(&self) -> Option<&EvictorSlot> {
+        Some(&self.shared.eviction.evictor)
+    }
+
     fn admin_api(&self) -> Option<&dyn AdminApi> {
         Some(&self.admin_handler)
     }
@@ -295,6 +310,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         counters: &mut Counters,
     ) -> usize {
         let partition = window.first().map_or(slot, |first| first.partition);
+        self.count_uses(window.iter().map(|placed| placed.operation));
         let mut reader = self.reader(partition, replica.time());
         if partition == slot {
             return reader.read(window, versions, answers, counters);

@@ -76,10 +76,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     let Some(handle) = present.flatten() else {
         return shared.send_away(group);
     };
-    let memory = match shared
-        .room
-        .admit(turn.partition.number, group.group().operations())
-    {
+    let memory = match shared.admit(turn.partition.number, || group.group().operations()) {
         Ok(memory) => memory,
         Err(reason) => return group.refuse(Answer::Refused(reason)),
     };

@@ -190,6 +190,10 @@ impl Engine for Partitioned {
         }
     }
 
+    fn memory_bytes(&self) -> u64 {
+        self.slab.memory_bytes()
+    }
+
     fn live_bytes(&self) -> u64 {
         self.slab.live_bytes()
     }

@@ -1,0 +1,144 @@
+//! Eviction in a cluster: each leader proposes removals from its partitions, for the voter with the least room.
+//!
+//! It keeps a reserve free, so that puts seldom wait. A put that finds no room is refused as busy, and its client resends it.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+use batchkv_consensus::Role;
+use batchkv_protocol::{Operation, Refusal};
+use batchkv_store::memory_limit::{self, Reservation};
+use batchkv_store::{Exportable, Sweep};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::ReplicatedShared;
+use crate::executor::eviction::EvictorSlot;
+
+/// The reserve has one part in this many of the live bytes, beside that of a single server.
+const RESERVE_PART: u64 = 32;
+
+#[derive(Default)]
+pub(super) struct LeaderEviction {
+    pub(super) evictor: EvictorSlot,
+    pub(super) wake: Arc<Notify>,
+    /// The largest put that has found no room since the last round.
+    waiting_bytes: AtomicU64,
+    /// Whether the last search for a waiting put has found no victim.
+    is_exhausted: AtomicBool,
+}
+
+impl<E: Exportable> ReplicatedShared<E> {
+    #[inline]
+    pub(super) fn count_uses<'a>(&self, operations: impl Iterator<Item = Operation<'a>>) {
+        if let Some(evictor) = self.eviction.evictor.get() {
+            operations.for_each(|operation| _ = evictor.count_use(operation.key()));
+        }
+    }
+
+    /// As [`Room::admit`](batchkv_cluster::node::Room::admit), and starts an eviction if it is due.
+    pub(super) fn admit<'a, I: Iterator<Item = Operation<'a>>>(
+        &self,
+        partition: u32,
+        operations: impl Fn() -> I,
+    ) -> Result<Option<Reservation>, Refusal> {
+        let (admitted, eviction) = (self.room.admit(partition, operations()), &self.eviction);
+        let Some(evictor) = eviction.evictor.get() else {
+            return admitted;
+        };
+        if self.lacks_room(partition, 0) {
+            eviction.wake.notify_one();
+        }
+        let Err(Refusal::OutOfMemory) = admitted else {
+            return admitted.inspect(|_| self.count_uses(operations()));
+        };
+        let bytes = memory_limit::put_bytes(operations());
+        if evictor.wanted_room(bytes).is_none() {
+            return admitted;
+        }
+        eviction.waiting_bytes.fetch_max(bytes, Relaxed);
+        eviction.wake.notify_one();
+        match eviction.is_exhausted.load(Relaxed) || !self.is_upgraded() {
+            true => admitted,
+            false => Err(Refusal::Busy),
+        }
+    }
+
+    fn lacks_room(&self, partition: u32, put_bytes: u64) -> bool {
+        let wanted = self
+            .eviction
+            .evictor
+            .get()
+            .and_then(|it| it.wanted_room(put_bytes));
+        let reserve = self.engine.live_bytes() / RESERVE_PART;
+        wanted.is_some_and(|wanted| {
+            self.room
+                .room_bytes(partition)
+                .is_some_and(|room| room < wanted + reserve)
+        })
+    }
+
+    /// Evicts when it is due, as long as the executor lives.
+    pub(super) async fn evict_all(shared: Weak<Self>, wake: Arc<Notify>, partitions: u32) {
+        loop {
+            let _elapsed = timeout(Sweep::INTERVAL, wake.notified()).await;
+            let Some(shared) = shared.upgrade() else {
+                return;
+            };
+            let waiting_bytes = shared.eviction.waiting_bytes.swap(0, Relaxed);
+            while shared.evict_once(partitions, waiting_bytes).await.is_some() {}
+        }
+    }
+
+    /// `None` if there is nothing to do at present.
+    async fn evict_once(self: &Arc<Self>, partitions: u32, waiting_bytes: u64) -> Option<()> {
+        let (evictor, now) = (self.eviction.evictor.get()?, self.clock.now().ok()?);
+        let is_led = |partition| {
+            self.groups.with(partition, |running| {
+                running.handle.status().role == Role::Leader
+            })
+        };
+        let records = |partition| self.engine.records(self.slots.of(partition));
+        let local: Vec<_> = (0..partitions)
+            .filter_map(|it| Some((it, is_led(it)?)))
+            .collect();
+        let mean = local
+            .iter()
+            .map(|(it, _)| records(*it))
+            .sum::<u64>()
+            .checked_div(local.len() as u64)?;
+        // A quick leader would otherwise empty its partitions for those of the others.
+        let is_large = |partition| waiting_bytes > 0 || records(partition) >= mean - mean / 16;
+        let due = local
+            .into_iter()
+            .filter(|&(it, is_led)| is_led && is_large(it) && self.lacks_room(it, waiting_bytes));
+        let due: Vec<_> = due.map(|(partition, _)| partition).collect();
+        let (replica, shared) = (
+            self.groups.with(*due.first()?, |it| it.replica.clone())?,
+            Arc::clone(self),
+        );
+        let search = move || {
+            let slots = due.into_iter().map(|it| shared.slots.of(it));
+            shared
+                .eviction
+                .evictor
+                .get()?
+                .victims(&*shared.engine, slots, now)
+        };
+        let victims = replica.on_worker(search).await?;
+        if victims.is_some() || waiting_bytes > 0 {
+            self.eviction.is_exhausted.store(victims.is_none(), Relaxed);
+        }
+        let Some((slot, keys)) = victims else {
+            sleep(Sweep::INTERVAL).await;
+            return None;
+        };
+        self.commit_updates(
+            self.slots.partition_at(slot),
+            now,
+            &keys,
+            &evictor.removal(),
+        )
+        .await
+    }
+}
