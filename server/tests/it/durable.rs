@@ -179,7 +179,7 @@ fn kill_under_load(engine: &str) {
 
 /// Runs `client` against a server in this process that keeps its records in `directory`, with small segments and many
 /// checkpoints. Then stops the server and returns its notices.
-fn with_server(
+pub(crate) fn with_server(
     directory: &Path,
     engine: EngineKind,
     client: impl AsyncFnOnce(&str),
@@ -220,7 +220,7 @@ fn with_server(
     said.clone()
 }
 
-fn files(directory: &Path, prefix: &str) -> Vec<String> {
+pub(crate) fn files(directory: &Path, prefix: &str) -> Vec<String> {
     let Ok(names) = std::fs::read_dir(directory) else {
         return Vec::new();
     };
@@ -237,7 +237,7 @@ fn checkpoints_free_the_old_log_and_restore_the_store() {
 
 /// An engine on disk that flushes every few hundred writes.
 #[cfg(feature = "lsm")]
-const SETTLING: EngineKind = EngineKind::Lsm(batchkv_store::LsmMemory {
+pub(crate) const SETTLING: EngineKind = EngineKind::Lsm(batchkv_store::LsmMemory {
     cache_bytes: 1 << 20,
     unflushed_bytes: 256 << 10,
 });

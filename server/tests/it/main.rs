@@ -13,6 +13,7 @@ mod cluster_restart;
 mod common;
 mod consistency_levels;
 mod durable;
+mod durable_updates;
 mod failing_outputs;
 mod full_store;
 mod in_process;

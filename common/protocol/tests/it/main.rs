@@ -12,5 +12,6 @@ mod frames;
 mod golden;
 mod join;
 mod properties;
+mod records;
 mod roles_and_maps;
 mod scans;

@@ -12,3 +12,4 @@ mod lsm;
 mod memory;
 mod model;
 mod moving;
+mod records;
