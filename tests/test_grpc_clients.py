@@ -128,6 +128,27 @@ def test_a_batch_is_answered_by_position(ours: Generated) -> None:
         assert store.RawGet(kv.RawGetRequest(key=b"last")).value == b"1"
 
 
+def test_the_ttl_of_a_put_has_seconds(ours: Generated) -> None:
+    kv = ours.messages
+    with serving() as server, connect(server) as channel:
+        store = ours.services.RawKVStub(channel)
+        store.RawPut(kv.RawPutRequest(key=b"k", ttl=100_000))
+        assert 90_000_000 < store.RawUpdate(kv.RawUpdateRequest(key=b"k")).ttl_ms <= 100_000_000
+
+
+def test_the_results_of_the_largest_batch_of_updates_fit_a_message(ours: Generated) -> None:
+    kv, lowest = ours.messages, -(2**63)
+    with serving() as server, connect(server) as channel:
+        store = ours.services.RawKVStub(channel)
+        store.RawPut(kv.RawPutRequest(key=b"long", value=b"v" * VALUE_BYTES_MAX))
+        store.RawUpdate(kv.RawUpdateRequest(key=b"n", increment=lowest, expire_at_ms=2**63 - 1))
+        swap = kv.Operation(update={"key": b"long", "put": b"short", "returns": "OLD"})
+        increments = [kv.Operation(update={"key": b"n", "increment": 1})] * 65_535
+        results = store.RawBatch(kv.RawBatchRequest(operations=[swap, *increments])).results
+        assert (results[0].code, results[0].update.value_omitted, results[0].update.value_bytes) == (0, True, 5)
+        assert int(results[-1].update.value) == lowest + len(increments)
+
+
 def test_wrong_requests_have_their_own_codes(ours: Generated) -> None:
     kv, status = ours.messages, grpc.StatusCode
     with serving() as server, connect(server) as channel:
@@ -137,7 +158,8 @@ def test_wrong_requests_have_their_own_codes(ours: Generated) -> None:
         put = kv.RawPutRequest(key=b"k", value=b"v" * (VALUE_BYTES_MAX + 1))
         assert code(store.RawPut, put) == status.INVALID_ARGUMENT
         assert code(store.RawPut, kv.RawPutRequest(key=b"k", value=b"v" * 2**22)) == status.RESOURCE_EXHAUSTED
-        assert code(store.RawPut, kv.RawPutRequest(key=b"k", ttl=1)) == status.UNIMPLEMENTED
+        assert code(store.RawPut, kv.RawPutRequest(key=b"k", ttl=2**63)) == status.INVALID_ARGUMENT
+        assert code(store.RawUpdate, kv.RawUpdateRequest(key=b"k", put=b"", returns=9)) == status.INVALID_ARGUMENT
         assert code(store.RawGet, kv.RawGetRequest(key=b"k", cf="write")) == status.INVALID_ARGUMENT
         assert code(store.RawScan, kv.RawScanRequest(limit=1)) == status.UNIMPLEMENTED
         for wrong in (kv.Operation(), kv.Operation(get=b"")):

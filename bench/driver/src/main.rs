@@ -6,7 +6,7 @@
 //!  |  observation/     servers' clocks and threads, samples of this machine, Prometheus metrics
 //!  |  load/            worker threads: connections, tasks, requests, pacing, counts
 //!  '> history/         what workers record for the check of linearizability and the audit
-//! command/            command line, YCSB's properties and configuration; get, put, delete, scan; verify-workload
+//! command/            command line, YCSB's properties and configuration; commands for single keys; verify-workload
 //! placement/          --deal: an assignment of partitions that evens the load
 //! clock, terminal     this process's clock; terminal output
 //! ```
@@ -171,8 +171,7 @@ fn merge_files(dir: &Path, strict: bool, details: bool) -> anyhow::Result<ExitCo
 }
 
 fn one(command: &KeyCommand) -> anyhow::Result<ExitCode> {
-    let found = runtime()?.block_on(look_up(command))?;
-    Ok(ExitCode::from(if found { 0 } else { FAILED }))
+    runtime()?.block_on(look_up(command))
 }
 
 fn exit_code(results: &Results, strict: bool) -> u8 {

@@ -26,6 +26,12 @@ pub struct KeyPage {
 }
 
 impl Client {
+    /// How the store divides its keys, for a [`KeyPager`].
+    #[must_use]
+    pub fn partitioning(&self) -> Partitioning {
+        self.shared.routes().live().partitioning()
+    }
+
     /// Lists up to `keys_max` keys that begin with `prefix`. `cursor` is that of the previous page, from any client of the store.
     ///
     /// The pages have each key that exists throughout the listing. A key may repeat after a restart or a change of leader.
@@ -53,8 +59,7 @@ impl Client {
         cursor: Option<&str>,
         keys_max: u32,
     ) -> Result<KeyPage, OperationError> {
-        let partitioning = self.shared.routes().live().partitioning();
-        let mut pager = KeyPager::new(partitioning, prefix.as_ref(), cursor, keys_max)?;
+        let mut pager = KeyPager::new(self.partitioning(), prefix.as_ref(), cursor, keys_max)?;
         loop {
             let answers = self.execute(pager.request()?).await;
             match pager.take(&answers) {

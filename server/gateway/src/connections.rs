@@ -32,7 +32,8 @@ use crate::fault::{Fault, FaultKind};
 use crate::grpc::{Services, end_health, report_health};
 use crate::http;
 use crate::memory::{MemoryBudget, RequestBody, RequestMemory};
-use crate::store::{NO_USER, RIGHTS, Store};
+use crate::rights::{NO_USER, RIGHTS};
+use crate::store::Store;
 use crate::{Listeners, Settings};
 
 /// Time between two attempts to accept when the process has no file descriptor left.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use batchkv_client::{BatchError, OperationError, Outcome, Refusal};
+use batchkv_client::{Answers, BatchError, OperationError, Outcome, Refusal};
 use hyper::StatusCode;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -12,6 +12,8 @@ use tonic::{Code, Status};
 #[error("{text}")]
 pub(crate) struct Fault {
     pub(crate) kind: FaultKind,
+    /// The store's reason, if it has refused the operation.
+    pub(crate) refusal: Option<Refusal>,
     text: Cow<'static, str>,
 }
 
@@ -26,8 +28,10 @@ pub(crate) enum FaultKind {
     Encoded,
     /// There is no such record.
     Absent,
-    /// The path has no such method.
-    Method,
+    /// The path has only these methods.
+    Method(&'static str),
+    /// The record's value does not allow the operation.
+    Conflict,
     /// The record does not have the version that the request expects.
     VersionMismatch,
     /// The store has no room.
@@ -51,7 +55,23 @@ pub(crate) enum FaultKind {
 impl Fault {
     pub(crate) fn new(kind: FaultKind, text: impl Into<Cow<'static, str>>) -> Self {
         let text = text.into();
-        Self { kind, text }
+        Self {
+            kind,
+            refusal: None,
+            text,
+        }
+    }
+
+    /// Why the first operation of a batch has failed.
+    pub(crate) fn of_first(answers: &Answers, is_write: bool) -> Self {
+        let mut fault = Self::from(match answers.get(0).unwrap_or(Outcome::Unknown) {
+            Outcome::Unknown if !is_write => Outcome::NotSent,
+            outcome => outcome,
+        });
+        if let Some(cause) = answers.lost() {
+            fault.text = format!("{fault}: {cause}").into();
+        }
+        fault
     }
 
     /// The status of an HTTP response.
@@ -61,7 +81,8 @@ impl Fault {
             FaultKind::TooLong => StatusCode::PAYLOAD_TOO_LARGE,
             FaultKind::Encoded => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             FaultKind::Absent => StatusCode::NOT_FOUND,
-            FaultKind::Method => StatusCode::METHOD_NOT_ALLOWED,
+            FaultKind::Conflict => StatusCode::CONFLICT,
+            FaultKind::Method(_) => StatusCode::METHOD_NOT_ALLOWED,
             FaultKind::VersionMismatch => StatusCode::PRECONDITION_FAILED,
             FaultKind::Full => StatusCode::INSUFFICIENT_STORAGE,
             FaultKind::Late => StatusCode::REQUEST_TIMEOUT,
@@ -79,13 +100,13 @@ impl Fault {
         match self.kind {
             FaultKind::Invalid | FaultKind::TooLong | FaultKind::Encoded => Code::InvalidArgument,
             FaultKind::Absent => Code::NotFound,
-            FaultKind::VersionMismatch => Code::FailedPrecondition,
+            FaultKind::VersionMismatch | FaultKind::Conflict => Code::FailedPrecondition,
             FaultKind::Full => Code::ResourceExhausted,
             FaultKind::Late => Code::DeadlineExceeded,
             FaultKind::Unavailable => Code::Unavailable,
             // Clients repeat what is UNAVAILABLE, and such a write must not be repeated.
             FaultKind::Unknown => Code::Unknown,
-            FaultKind::Method | FaultKind::Unsupported => Code::Unimplemented,
+            FaultKind::Method(_) | FaultKind::Unsupported => Code::Unimplemented,
             FaultKind::Broken => Code::Internal,
             FaultKind::NoUser => Code::Unauthenticated,
             FaultKind::NotAllowed => Code::PermissionDenied,
@@ -106,21 +127,28 @@ impl From<BatchError> for Fault {
 impl From<Refusal> for Fault {
     fn from(refusal: Refusal) -> Self {
         let kind = match refusal {
-            Refusal::OutOfMemory | Refusal::DiskFull => FaultKind::Full,
+            Refusal::OutOfMemory | Refusal::DiskFull | Refusal::TooMuchReturned => FaultKind::Full,
             Refusal::NoLeader | Refusal::Busy | Refusal::TooFarAhead => FaultKind::Unavailable,
             Refusal::Unsettled
             | Refusal::SessionExpired
             | Refusal::Answered
             | Refusal::Forgotten => FaultKind::Unknown,
             Refusal::VersionMismatch { .. } => FaultKind::VersionMismatch,
-            Refusal::ValueTooLong => FaultKind::TooLong,
-            Refusal::KeyTooLong => FaultKind::Invalid,
-            Refusal::UnknownFlag | Refusal::NoCluster | Refusal::NoScans => FaultKind::Unsupported,
+            Refusal::ValueTooLong | Refusal::AppendTooLong { .. } => FaultKind::TooLong,
+            Refusal::KeyTooLong | Refusal::InvalidTime { .. } | Refusal::InvalidCursor => {
+                FaultKind::Invalid
+            }
+            Refusal::UnknownFlag | Refusal::NoCluster | Refusal::NoScans | Refusal::NoUpdates => {
+                FaultKind::Unsupported
+            }
             Refusal::DiskFailed => FaultKind::Broken,
             Refusal::NotAllowed => FaultKind::NotAllowed,
-            _ => FaultKind::Invalid,
+            Refusal::NotANumber { .. } | Refusal::Overflow { .. } => FaultKind::Conflict,
         };
-        Self::new(kind, refusal.to_string())
+        Self {
+            refusal: Some(refusal),
+            ..Self::new(kind, refusal.to_string())
+        }
     }
 }
 

@@ -2,11 +2,10 @@
 //!
 //! ```text
 //!  listeners -> connections -> http -.
-//!                           -> grpc -+-> store -> batchkv_client::Client -> servers
+//!                           -> grpc -+-> operations -> store -> batchkv_client::Client -> servers
 //! ```
 //!
-//! Start at [`serve`]. It needs nothing of a server but its address. The client library sends the operations of concurrent
-//! requests together, and finds the leaders of a cluster.
+//! Start at [`serve`]. It needs nothing of a server but its address. Every operation passes `Store::execute`.
 
 #![forbid(unsafe_code)]
 
@@ -14,8 +13,9 @@ mod connections;
 mod fault;
 mod grpc;
 mod http;
-mod http_headers;
 mod memory;
+mod operations;
+mod rights;
 mod store;
 
 use std::any::Any;
@@ -41,8 +41,6 @@ pub struct Listeners {
 pub struct Settings {
     /// Address of a batchkv server, `host:port`. A member of a cluster names the other members.
     pub server: String,
-    /// Whether the server is a member of a cluster, whose records have versions.
-    pub is_cluster: bool,
     /// Time limit for a request to arrive, for a connection without requests, and for a peer to read some of its responses.
     pub idle_timeout: Duration,
     /// Decides who may connect, and how the gateway connects to the server.

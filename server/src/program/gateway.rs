@@ -48,14 +48,13 @@ pub(crate) struct Gateway {
     listeners: Listeners,
     /// The address of each listener, with its protocol.
     pub(crate) addresses: Vec<String>,
-    is_cluster: bool,
     idle_timeout: Duration,
     connections_max: u64,
     describes_services: bool,
 }
 
 impl GatewaySettings {
-    pub(crate) fn bind(&self, config: &Config, is_cluster: bool) -> anyhow::Result<Gateway> {
+    pub(crate) fn bind(&self, config: &Config) -> anyhow::Result<Gateway> {
         let mut addresses = Vec::new();
         let mut bind = |address: Option<SocketAddr>, flag: &str, protocol: &str| {
             let bound = address.map(crate::bind).transpose();
@@ -71,7 +70,6 @@ impl GatewaySettings {
                 grpc: bind(self.grpc, "--grpc-listen", "grpc ")?,
             },
             addresses,
-            is_cluster,
             idle_timeout: config.idle_timeout,
             connections_max: config.max_connections,
             describes_services: self.describes_services,
@@ -107,7 +105,6 @@ impl Gateway {
         let settings = Settings {
             server: local_address(server).to_string(),
             access,
-            is_cluster: self.is_cluster,
             idle_timeout: self.idle_timeout,
             admit: Arc::new(admit),
             is_ready,

@@ -76,9 +76,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     warn_if_open(bound, settings.missing_for_strangers.as_deref());
     let metrics = bind_optional(settings.metrics_listen, "--metrics-listen")?;
     let resp = bind_optional(settings.resp_listen, "--resp-listen")?;
-    let gateway = settings
-        .gateway
-        .bind(&settings.config, settings.cluster.is_some())?;
+    let gateway = settings.gateway.bind(&settings.config)?;
     let report = Report::new(
         settings.stats_file.as_deref(),
         settings.resources_file.as_deref(),

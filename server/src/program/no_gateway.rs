@@ -35,7 +35,7 @@ impl GatewayArgs {
 }
 
 impl GatewaySettings {
-    pub(crate) fn bind(&self, _config: &Config, _is_cluster: bool) -> anyhow::Result<Gateway> {
+    pub(crate) fn bind(&self, _config: &Config) -> anyhow::Result<Gateway> {
         let addresses = Vec::new();
         Ok(Gateway { addresses })
     }

@@ -1,7 +1,6 @@
 //! The command line as typed: each flag, its default, and the values that it accepts. `config` checks whether the flags fit
 //! each other.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,10 +8,7 @@ use batchkv_cli::credentials::CredentialArgs;
 use batchkv_cli::value_parsers::{bytes, count, millis, number, whole_seconds};
 use batchkv_client::Reads;
 use batchkv_protocol::Ack;
-use batchkv_protocol::group_options::ANY_VERSION;
-use batchkv_protocol::limits::{
-    OPERATIONS_PER_REQUEST_MAX, REQUESTS_UNANSWERED_MAX, SCAN_RECORDS_MAX, SERVERS_MAX,
-};
+use batchkv_protocol::limits::{OPERATIONS_PER_REQUEST_MAX, REQUESTS_UNANSWERED_MAX, SERVERS_MAX};
 use batchkv_targets::StoreAddress;
 use batchkv_workload::sizes::VALUE_BYTES_MAX;
 use batchkv_workload::spec::RECORDS_MAX;
@@ -22,6 +18,7 @@ use clap::{Parser, Subcommand};
 
 use crate::command::address::{ClientPosition, Hosts, address, hosts, place};
 use crate::command::consistency_levels;
+use crate::command::key_args;
 use crate::command::offered_load::Arrivals;
 use crate::placement::{DealRequest, deal_request};
 
@@ -53,7 +50,7 @@ pub(crate) struct Args {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(flatten)]
-    Key(KeyCommand),
+    Key(Box<KeyCommand>),
     /// Merges the files of a run's nodes into DIR's summary.json, throughput.csv, latency.hlog and nodes.csv.
     Merge {
         /// The run's directory, which holds client-*/, server-*.csv and resources-*.csv
@@ -81,53 +78,31 @@ pub(crate) enum Command {
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
     /// Prints the value of KEY. A file or a pipe receives exactly the value's bytes.
-    Get {
-        /// The key
-        key: OsString,
-        /// Also prints the record's version, after the value; only clusters have versions
-        #[arg(long)]
-        with_version: bool,
-        #[command(flatten)]
-        hosts: HostsArgs,
-    },
-    /// Stores VALUE under KEY.
-    Put {
-        /// The key
-        key: OsString,
-        /// The value, which may be any bytes; - reads it from standard input
-        #[arg(allow_hyphen_values = true)]
-        value: OsString,
-        /// Stores the value only if the record has this version (0: only if there is no record); only clusters have versions
-        #[arg(long, value_name = "VERSION", value_parser = number_of_version)]
-        if_version: Option<u64>,
-        #[command(flatten)]
-        hosts: HostsArgs,
-    },
+    Get(WithHosts<key_args::GetArgs>),
+    /// Stores VALUE under KEY. By default this removes the deadline.
+    Put(WithHosts<key_args::PutArgs>),
     /// Removes KEY.
-    Delete {
-        /// The key
-        key: OsString,
-        #[command(flatten)]
-        hosts: HostsArgs,
-    },
+    Delete(WithHosts<key_args::WriteArgs>),
+    /// Adds AMOUNT to the decimal number under KEY, or to 0, and prints the sum.
+    Incr(WithHosts<key_args::IncrArgs>),
+    /// Appends VALUE to the value of KEY. An absent record counts as empty.
+    Append(WithHosts<key_args::PutArgs>),
+    /// Sets or removes the deadline of KEY.
+    Expire(WithHosts<key_args::ExpireArgs>),
+    /// Prints keys in no particular order, one per line, escaped like those of scan.
+    Keys(WithHosts<key_args::KeysArgs>),
     /// Prints records in the byte order of their keys, from START on. Each line has a key, a tab and a value. Control
     /// characters, backslashes and bytes that are not text are escaped in the form that printf %b reads. Needs a single
     /// server with --engine lsm.
-    Scan {
-        /// The first key, or a prefix of it [default: the store's first key]
-        #[arg(default_value = "\0", hide_default_value = true)]
-        start: OsString,
-        /// Maximum number of records
-        #[arg(long, value_name = "N", default_value_t = 10, value_parser = count(1, SCAN_RECORDS_MAX))]
-        count: u32,
-        #[command(flatten)]
-        hosts: HostsArgs,
-    },
+    Scan(WithHosts<key_args::ScanArgs>),
 }
 
-/// Any version except [`ANY_VERSION`], which stands for all of them.
-fn number_of_version(text: &str) -> Result<u64, String> {
-    count(0, ANY_VERSION - 1)(text)
+#[derive(Debug, clap::Args)]
+pub(crate) struct WithHosts<T: clap::Args> {
+    #[command(flatten)]
+    pub(crate) args: T,
+    #[command(flatten)]
+    pub(crate) hosts: HostsArgs,
 }
 
 fn value_sizes(text: &str) -> Result<ValueSizes, SpecError> {

@@ -1,21 +1,22 @@
 //! Commands for single keys, for users and scripts.
-//!
-//! Values are passed on byte by byte. A value may come from standard input, and a file or a pipe receives nothing after it. A
-//! scan prints one line per record, whatever its bytes: see [`escaped`].
 
 use std::ffi::OsStr;
-use std::fmt::Write as _;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, Read};
+use std::process::ExitCode;
 
-use anyhow::{Context, anyhow, ensure};
-use batchkv_client::{Answers, Batch, Client, Credentials, Options, Outcome};
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use anyhow::{Context, bail, ensure};
+use batchkv_client::{
+    Answers, Batch, BatchError, Change, Client, Credentials, Expiry, Options, Update, When,
+};
+use batchkv_protocol::limits::{LIST_KEYS_MAX, VALUE_BYTES_MAX};
 
 use crate::client_barrier::barrier::random_run;
 use crate::command::address::Hosts;
-use crate::command::args::{HostsArgs, KeyCommand};
+use crate::command::args::{HostsArgs, KeyCommand, WithHosts};
 use crate::command::config::target;
-use crate::terminal::{complain, grouped, say};
+use crate::command::key_args::{DetailArgs, KeysArgs};
+use crate::command::key_output::{escaped, print, show, show_update};
+use crate::terminal::{complain, grouped};
 
 /// The value that was typed; `-` stands for standard input.
 ///
@@ -37,14 +38,129 @@ pub(crate) fn value(typed: &OsStr) -> anyhow::Result<Vec<u8>> {
     Ok(value)
 }
 
-/// Executes the command and prints its result; `false` if there was no such key, or none from there on.
+/// Executes the command and prints its result.
 ///
 /// # Errors
 /// When a server cannot be reached, refuses the operation, or does not answer it, and when the answer cannot be printed.
-pub(crate) async fn look_up(command: &KeyCommand) -> anyhow::Result<bool> {
-    let (batch, key, servers) = operation(command)?;
+pub(crate) async fn look_up(command: &KeyCommand) -> anyhow::Result<ExitCode> {
+    let bytes;
+    let (write, update, hosts) = match command {
+        KeyCommand::Put(WithHosts { args, hosts }) => {
+            bytes = value(&args.value)?;
+            (&args.write, args.deadline.apply(Update::put(&bytes)), hosts)
+        }
+        KeyCommand::Append(WithHosts { args, hosts }) => {
+            bytes = value(&args.value)?;
+            let update = args.deadline.apply(Update::append(&bytes));
+            (&args.write, update, hosts)
+        }
+        KeyCommand::Incr(WithHosts { args, hosts }) => {
+            let update = args.deadline.apply(Update::increment(args.amount));
+            (&args.write, update, hosts)
+        }
+        KeyCommand::Expire(WithHosts { args, hosts }) => {
+            let update = args.deadline.apply(Update::expire(Expiry::Keep));
+            (&args.write, update, hosts)
+        }
+        KeyCommand::Delete(WithHosts { args, hosts }) => (args, Update::delete(), hosts),
+        KeyCommand::Get(WithHosts { args, hosts }) => {
+            let when = args.if_changed.map_or(When::Always, When::NotVersion);
+            return run(&args.key, Update::get().when(when), args.details, hosts).await;
+        }
+        KeyCommand::Keys(WithHosts { args, hosts }) => return list(args, hosts).await,
+        KeyCommand::Scan(WithHosts { args, hosts }) => {
+            let (mut batch, start) = (Batch::new(), args.start.as_encoded_bytes());
+            batch.scan(start, args.count)?;
+            return show(start, Update::get(), &execute(batch, hosts).await?);
+        }
+    };
+    run(&write.key, write.apply(update), write.details, hosts).await
+}
+
+async fn run(
+    key: &OsStr,
+    update: Update<'_>,
+    details: DetailArgs,
+    servers: &HostsArgs,
+) -> anyhow::Result<ExitCode> {
+    let key = key.as_encoded_bytes();
+    let plain = without_update(key, update, details)?;
+    if plain.is_none() || details.with_version || update.when != When::Always {
+        refuse_target(servers)?;
+    }
+    if let Some(batch) = plain {
+        return show(key, update, &execute(batch, servers).await?);
+    }
+    let mut batch = Batch::new();
+    batch.update(key, update)?;
+    let answers = execute(batch, servers).await?;
+    match answers.update(0) {
+        Some(answer) => show_update(key, update, details, answer),
+        None => show(key, update, &answers),
+    }
+}
+
+/// The same operation in a form that servers without updates know, if there is one.
+fn without_update(
+    key: &[u8],
+    update: Update<'_>,
+    details: DetailArgs,
+) -> Result<Option<Batch>, BatchError> {
+    let mut batch = Batch::new();
+    let is_put = |value| update.when(When::Always) == Update::put(value);
+    match (update.change, update.when, details.with_version) {
+        _ if details.with_ttl => return Ok(None),
+        (.., false) if update == Update::get() => batch.get(key),
+        (.., true) if update == Update::get() => batch.get_with_version(key),
+        (.., false) if update == Update::delete() => batch.delete(key),
+        (Change::Set(value), When::Always, false) if is_put(value) => batch.put(key, value),
+        (Change::Set(value), When::Version(version), false) if is_put(value) => {
+            batch.put_if(key, value, version)
+        }
+        _ => return Ok(None),
+    }?;
+    Ok(Some(batch))
+}
+
+async fn list(args: &KeysArgs, servers: &HostsArgs) -> anyhow::Result<ExitCode> {
+    refuse_target(servers)?;
+    let client = Client::connect(&servers.hosts.0, options()).await?;
+    let prefix = args.prefix.as_encoded_bytes();
+    let keys_max = args.count.unwrap_or(LIST_KEYS_MAX);
+    let mut cursor = args.cursor.clone().filter(|cursor| !cursor.is_empty());
+    loop {
+        let page = client.keys(prefix, cursor.as_deref(), keys_max).await?;
+        let lines: String = page.keys.iter().map(|key| escaped(key) + "\n").collect();
+        print(lines.as_bytes())?;
+        cursor = page.cursor;
+        if cursor.is_none() || args.count.is_some() {
+            break;
+        }
+    }
+    if let Some(cursor) = cursor {
+        complain(format_args!(
+            "there may be more keys: continue with --cursor {cursor}"
+        ));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn refuse_target(servers: &HostsArgs) -> anyhow::Result<()> {
+    ensure!(
+        target(servers)?.is_none(),
+        "with --target only plain get, put, delete and scan work: use that store's own client"
+    );
+    Ok(())
+}
+
+fn options() -> Options {
     let mut options = Options::default();
     options.connect.credentials = batchkv_cli::credentials::credentials();
+    options
+}
+
+async fn execute(batch: Batch, servers: &HostsArgs) -> anyhow::Result<Answers> {
+    let mut options = options();
     let Hosts(mut hosts) = servers.hosts.clone();
     let target = target(servers)?;
     if let Some(target) = &target {
@@ -57,194 +173,7 @@ pub(crate) async fn look_up(command: &KeyCommand) -> anyhow::Result<bool> {
     let client = Client::connect(&hosts, options).await?;
     let answers = client.execute(batch).await;
     match target.and_then(|target| target.last_refusal()) {
-        Some(reason) => Err(anyhow!("refused: {reason}")),
-        None => show(command, key, &answers),
-    }
-}
-
-/// The command's operation, its key, and the servers to ask.
-fn operation(command: &KeyCommand) -> anyhow::Result<(Batch, &OsStr, &HostsArgs)> {
-    let mut batch = Batch::new();
-    let (key, hosts) = match command {
-        KeyCommand::Get {
-            key,
-            with_version,
-            hosts,
-        } => {
-            match with_version {
-                true => batch.get_with_version(key.as_encoded_bytes())?,
-                false => batch.get(key.as_encoded_bytes())?,
-            };
-            (key, hosts)
-        }
-        KeyCommand::Put {
-            key,
-            value: typed,
-            if_version,
-            hosts,
-        } => {
-            let value = value(typed)?;
-            match if_version {
-                Some(version) => batch.put_if(key.as_encoded_bytes(), &value, *version)?,
-                None => batch.put(key.as_encoded_bytes(), &value)?,
-            };
-            (key, hosts)
-        }
-        KeyCommand::Delete { key, hosts } => {
-            batch.delete(key.as_encoded_bytes())?;
-            (key, hosts)
-        }
-        KeyCommand::Scan {
-            start,
-            count,
-            hosts,
-        } => {
-            batch.scan(start.as_encoded_bytes(), *count)?;
-            (start, hosts)
-        }
-    };
-    Ok((batch, key, hosts))
-}
-
-/// Prints the operation's result.
-fn show(command: &KeyCommand, key: &OsStr, answers: &Answers) -> anyhow::Result<bool> {
-    let outcome = answers.get(0).context("the batch has one operation")?;
-    match outcome {
-        Outcome::Value(value) => match io::stdout().is_terminal() {
-            true => print(&[value, b"\n"].concat())?,
-            false => print(value)?,
-        },
-        Outcome::Versioned { value, version } => {
-            print(&[value, format!("\nversion {version}\n").as_bytes()].concat())?;
-        }
-        Outcome::Stored => say("stored"),
-        Outcome::StoredAs { version } => say(format_args!("stored as version {version}")),
-        Outcome::Records(records) => {
-            let mut lines = String::new();
-            for (key, value) in records.iter() {
-                let _ = writeln!(lines, "{}\t{}", escaped(key), escaped(value));
-            }
-            print(lines.as_bytes())?;
-            if records.is_cut() {
-                complain("there are more records, but the answer was full");
-            }
-            if records.is_empty() {
-                complain("there is no key from START on");
-            }
-            return Ok(!records.is_empty());
-        }
-        Outcome::Deleted { existed: true } => say("deleted"),
-        Outcome::Missing | Outcome::Deleted { existed: false } => {
-            complain(format_args!("there is no key '{}'", key.display()));
-            return Ok(false);
-        }
-        Outcome::Refused(reason) => return Err(anyhow!("refused: {reason}")),
-        other => {
-            let cause = answers.lost().map_or_else(
-                || format!("the server answered: {other:?}"),
-                |lost| lost.to_string(),
-            );
-            let is_unknown = other == Outcome::Unknown;
-            return Err(anyhow!(unanswered(command, is_unknown, &cause)));
-        }
-    }
-    Ok(true)
-}
-
-/// Describes what is known of an operation without an answer.
-fn unanswered(command: &KeyCommand, may_be_applied: bool, cause: &str) -> String {
-    let (name, done) = match command {
-        KeyCommand::Get { .. } | KeyCommand::Scan { .. } => return format!("not read: {cause}"),
-        KeyCommand::Put { .. } => ("put", "stored"),
-        KeyCommand::Delete { .. } => ("delete", "deleted"),
-    };
-    match may_be_applied {
-        true => format!(
-            "outcome unknown: the {name} may have taken effect, or may yet; read the key before you repeat it ({cause})"
-        ),
-        false => format!("not {done}: {cause}"),
-    }
-}
-
-/// Prints bytes unchanged. A closed pipe is no error, a full disk is.
-fn print(bytes: &[u8]) -> anyhow::Result<()> {
-    let mut out = io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(error).context("the answer cannot be written to standard output")
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Formats bytes as part of a line. Text stays as it is. Backslashes, control characters and bytes that are not text are
-/// escaped in the form that `printf %b` reads: `\\`, `\n`, `\t`, `\r` and `\xFF`.
-fn escaped(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    let escape = |text: &mut String, bytes: &[u8]| {
-        for byte in bytes {
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    };
-    for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter {
-                '\\' => text.push_str("\\\\"),
-                '\n' => text.push_str("\\n"),
-                '\t' => text.push_str("\\t"),
-                '\r' => text.push_str("\\r"),
-                // Some programs also end a line at the last two.
-                _ if letter.is_control() || ['\u{2028}', '\u{2029}'].contains(&letter) => {
-                    escape(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes());
-                }
-                _ => text.push(letter),
-            }
-        }
-        escape(&mut text, chunk.invalid());
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command::args::{Args, Command};
-    use batchkv_cli::parse;
-
-    #[test]
-    fn a_record_is_one_line_whatever_it_holds() {
-        for (bytes, line) in [
-            (&b"plain text"[..], "plain text"),
-            ("Käse 🧀".as_bytes(), "Käse 🧀"),
-            (b"a\tb\nc\r\\", "a\\tb\\nc\\r\\\\"),
-            (b"\0\x1b[1m\x7f\xff\xfe1", "\\x00\\x1b[1m\\x7f\\xff\\xfe1"),
-            ("\u{85}\u{2028}".as_bytes(), "\\xc2\\x85\\xe2\\x80\\xa8"),
-        ] {
-            assert_eq!(escaped(bytes), line);
-        }
-    }
-
-    #[test]
-    fn a_write_without_an_answer_says_whether_it_may_have_taken_effect() {
-        let command = |words: &str| {
-            let typed = format!("batchkv-client {words}");
-            match parse::<Args>(typed.split(' ').map(str::to_owned)) {
-                Ok(Args {
-                    command: Some(Command::Key(command)),
-                    ..
-                }) => command,
-                other => panic!("{words}: {other:?}"),
-            }
-        };
-        let put = command("put k v");
-        let text = unanswered(&put, true, "lost");
-        assert!(text.contains("the put may have taken effect"), "{text}");
-        assert_eq!(unanswered(&put, false, "lost"), "not stored: lost");
-        let text = unanswered(&command("delete k"), true, "lost");
-        assert!(text.contains("the delete may have taken effect"), "{text}");
-        assert_eq!(
-            unanswered(&command("get k"), true, "lost"),
-            "not read: lost"
-        );
+        Some(reason) => bail!("refused: {reason}"),
+        None => Ok(answers),
     }
 }

@@ -4,6 +4,8 @@ pub(crate) mod address;
 pub(crate) mod args;
 pub(crate) mod config;
 pub(crate) mod consistency_levels;
+mod key_args;
+mod key_output;
 pub(crate) mod lookup;
 pub(crate) mod offered_load;
 mod property_syntax;

@@ -422,13 +422,22 @@ fn single_keys_can_be_looked_at() {
     assert_eq!(out("get fruit"), (0, "-apple-".into()));
     assert_eq!(out("delete fruit"), (0, "deleted\n".into()));
     assert_eq!(out("delete fruit").0, 1);
-    for words in ["get fruit --with-version", "put fruit apple --if-version 0"] {
-        let (code, text, complaint) = client(&format!("{words} {hosts}"));
-        assert_eq!((code, text), (1, String::new()));
-        assert!(
-            complaint.contains("refused: the server is in no cluster"),
-            "{complaint}"
-        );
+    let (_, taken) = out("put lock me --if-absent --ttl 24h");
+    let version = taken.strip_prefix("stored as version ").unwrap();
+    assert_eq!(
+        out("get lock --with-version").1,
+        format!("me\nversion {version}")
+    );
+    assert_eq!(out("put lock you --if-absent"), (4, String::new()));
+    assert_eq!(out("put lock you --if-version 0"), (1, String::new()));
+    assert_eq!(out("incr visits 5"), (0, "5\n".into()));
+    assert_eq!(out("incr visits"), (0, "6\n".into()));
+    assert_eq!(out("keys --prefix vis"), (0, "visits\n".into()));
+    for wrong in [
+        "expire lock",
+        "put a b --if-absent --if-present",
+        "put a b --ttl 1s --no-ttl",
+    ] {
+        assert_eq!(out(wrong).0, 2, "{wrong}");
     }
-    assert_eq!(out("get fruit").0, 1, "nothing was stored");
 }

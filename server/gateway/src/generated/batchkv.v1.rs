@@ -23,7 +23,7 @@ pub struct RawPutRequest {
     pub value: ::prost::bytes::Bytes,
     #[prost(string, tag = "4")]
     pub cf: ::prost::alloc::string::String,
-    /// Must be 0: records do not expire.
+    /// The time to live in seconds, as in TiKV; 0: the record does not expire.
     #[prost(uint64, tag = "5")]
     pub ttl: u64,
 }
@@ -38,9 +38,211 @@ pub struct RawDeleteRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawDeleteResponse {}
+/// Without a change and a deadline, the update only reads the record.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RawUpdateRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(enumeration = "raw_update_request::Returns", tag = "13")]
+    pub returns: i32,
+    #[prost(oneof = "raw_update_request::Change", tags = "2, 3, 4, 5")]
+    pub change: ::core::option::Option<raw_update_request::Change>,
+    /// An absent record has version 0.
+    #[prost(oneof = "raw_update_request::Condition", tags = "6, 7, 8")]
+    pub condition: ::core::option::Option<raw_update_request::Condition>,
+    /// By default a put removes the deadline, and other changes keep it. Times are at least 1.
+    #[prost(oneof = "raw_update_request::Deadline", tags = "9, 10, 11, 12")]
+    pub deadline: ::core::option::Option<raw_update_request::Deadline>,
+}
+/// Nested message and enum types in `RawUpdateRequest`.
+pub mod raw_update_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Returns {
+        /// NEW for reads and increments, otherwise NOTHING.
+        Default = 0,
+        Nothing = 1,
+        /// The value before the update, even if the condition does not hold.
+        Old = 2,
+        /// The value after the update, only if the condition holds.
+        New = 3,
+    }
+    impl Returns {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Default => "DEFAULT",
+                Self::Nothing => "NOTHING",
+                Self::Old => "OLD",
+                Self::New => "NEW",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "DEFAULT" => Some(Self::Default),
+                "NOTHING" => Some(Self::Nothing),
+                "OLD" => Some(Self::Old),
+                "NEW" => Some(Self::New),
+                _ => None,
+            }
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// The new value.
+        #[prost(bytes, tag = "2")]
+        Put(::prost::bytes::Bytes),
+        /// An absent record counts as empty.
+        #[prost(bytes, tag = "3")]
+        Append(::prost::bytes::Bytes),
+        /// Adds to the value, which must be a signed 64-bit integer in decimal. An absent record counts as 0.
+        #[prost(sint64, tag = "4")]
+        Increment(i64),
+        #[prost(bool, tag = "5")]
+        Delete(bool),
+    }
+    /// An absent record has version 0.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Condition {
+        /// True: only if there is a record. False: only if there is none.
+        #[prost(bool, tag = "6")]
+        IfPresent(bool),
+        #[prost(uint64, tag = "7")]
+        IfVersion(u64),
+        /// A read then returns the value only if the client's copy is outdated.
+        #[prost(uint64, tag = "8")]
+        IfNotVersion(u64),
+    }
+    /// By default a put removes the deadline, and other changes keep it. Times are at least 1.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Deadline {
+        /// The time to live.
+        #[prost(uint64, tag = "9")]
+        TtlMs(u64),
+        /// The time to live, only if the record has no deadline yet.
+        #[prost(uint64, tag = "10")]
+        KeepOrTtlMs(u64),
+        /// The deadline, since 1970. A deadline in the past deletes the record.
+        #[prost(uint64, tag = "11")]
+        ExpireAtMs(u64),
+        /// True keeps the deadline, and false removes it.
+        #[prost(bool, tag = "12")]
+        KeepTtl(bool),
+    }
+}
+/// Version, deadline and length describe the record after the update. They are 0 if there is none.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RawUpdateResponse {
+    #[prost(enumeration = "raw_update_response::Status", tag = "1")]
+    pub status: i32,
+    /// There was a record before.
+    #[prost(bool, tag = "2")]
+    pub existed: bool,
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    /// The deadline, since 1970; 0: the record does not expire.
+    #[prost(uint64, tag = "4")]
+    pub expire_at_ms: u64,
+    /// The time until that deadline, by the server's clock.
+    #[prost(uint64, tag = "5")]
+    pub ttl_ms: u64,
+    #[prost(uint32, tag = "6")]
+    pub value_bytes: u32,
+    /// The value that `returns` asks for, if there is one.
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The update was executed, but the batch's response has no room for its value. Values of up to 20 bytes always have room.
+    #[prost(bool, tag = "8")]
+    pub value_omitted: bool,
+}
+/// Nested message and enum types in `RawUpdateResponse`.
+pub mod raw_update_response {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Status {
+        /// Never sent.
+        Unspecified = 0,
+        /// The condition does not hold, so nothing was changed.
+        Unmet = 1,
+        /// There was nothing to change.
+        Unchanged = 2,
+        Stored = 3,
+        Deleted = 4,
+    }
+    impl Status {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "UNSPECIFIED",
+                Self::Unmet => "UNMET",
+                Self::Unchanged => "UNCHANGED",
+                Self::Stored => "STORED",
+                Self::Deleted => "DELETED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNSPECIFIED" => Some(Self::Unspecified),
+                "UNMET" => Some(Self::Unmet),
+                "UNCHANGED" => Some(Self::Unchanged),
+                "STORED" => Some(Self::Stored),
+                "DELETED" => Some(Self::Deleted),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RawKeysRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The cursor of the previous page; empty for the first page.
+    #[prost(string, tag = "2")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Most keys to return, 1 to 10,000; 1,000 by default.
+    #[prost(uint32, optional, tag = "3")]
+    pub limit: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RawKeysResponse {
+    /// A page before the last may be short or empty.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Empty after the last page.
+    #[prost(string, tag = "2")]
+    pub cursor: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Operation {
-    #[prost(oneof = "operation::Operation", tags = "1, 2, 3")]
+    #[prost(oneof = "operation::Operation", tags = "1, 2, 3, 4")]
     pub operation: ::core::option::Option<operation::Operation>,
 }
 /// Nested message and enum types in `Operation`.
@@ -56,6 +258,8 @@ pub mod operation {
         /// The key to delete.
         #[prost(bytes, tag = "3")]
         Delete(::prost::bytes::Bytes),
+        #[prost(message, tag = "4")]
+        Update(super::RawUpdateRequest),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -77,6 +281,9 @@ pub struct OperationResult {
     /// gets without room have the code RESOURCE_EXHAUSTED (8) and belong into the next batch.
     #[prost(int32, tag = "3")]
     pub code: i32,
+    /// The answer to an update without a `code`. Each update of the batch takes 62 bytes from the room for values.
+    #[prost(message, optional, tag = "4")]
+    pub update: ::core::option::Option<RawUpdateResponse>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RawScanRequest {
@@ -125,6 +332,20 @@ pub mod raw_kv_server {
             tonic::Response<super::RawDeleteResponse>,
             tonic::Status,
         >;
+        /// Reads or changes a record atomically, with a condition and a deadline. An unmet condition is no error.
+        async fn raw_update(
+            &self,
+            request: tonic::Request<super::RawUpdateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RawUpdateResponse>,
+            tonic::Status,
+        >;
+        /// Lists keys page by page, in no particular order. The pages have each key that exists throughout the listing.
+        /// A key may repeat after a restart or a change of leader.
+        async fn raw_keys(
+            &self,
+            request: tonic::Request<super::RawKeysRequest>,
+        ) -> std::result::Result<tonic::Response<super::RawKeysResponse>, tonic::Status>;
         /// Executes up to 65,536 operations. This is far faster than a call for each of them.
         ///
         /// Operations on the same key apply in their order. The batch is not atomic: a part of it may take effect.
@@ -331,6 +552,92 @@ pub mod raw_kv_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RawDeleteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/batchkv.v1.RawKV/RawUpdate" => {
+                    #[allow(non_camel_case_types)]
+                    struct RawUpdateSvc<T: RawKv>(pub Arc<T>);
+                    impl<T: RawKv> tonic::server::UnaryService<super::RawUpdateRequest>
+                    for RawUpdateSvc<T> {
+                        type Response = super::RawUpdateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RawUpdateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RawKv>::raw_update(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RawUpdateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/batchkv.v1.RawKV/RawKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct RawKeysSvc<T: RawKv>(pub Arc<T>);
+                    impl<T: RawKv> tonic::server::UnaryService<super::RawKeysRequest>
+                    for RawKeysSvc<T> {
+                        type Response = super::RawKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RawKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RawKv>::raw_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RawKeysSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

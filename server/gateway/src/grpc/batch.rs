@@ -3,16 +3,20 @@
 use std::sync::atomic::Ordering;
 
 use batchkv_client::protocol::Operation;
-use batchkv_client::{Batch, Outcome};
-use batchkv_security::Rights;
+use batchkv_client::protocol::limits::NUMBER_BYTES_MAX;
+use batchkv_client::{Answers, Batch, Outcome, UpdateAnswer};
 
 use super::generated::OperationResult;
 use super::messages::{BatchRequest, BatchResponse};
+use super::updates::response_of;
 use crate::fault::{Fault, FaultKind};
-use crate::store::{Store, UNANSWERED_MAX, check_rights};
+use crate::rights::{check_rights, needed_rights};
+use crate::store::{Store, UNANSWERED_MAX};
 
 /// Most bytes of values in a response. Clients accept messages of 4 MiB, and results without a value need some of them.
 const VALUE_BYTES_MAX: usize = 3 << 20;
+/// Most bytes of an update's result with a counter's value. They are reserved before any value gets room.
+const UPDATE_RESULT_BYTES: usize = 62;
 
 /// Executes the operations in their order.
 ///
@@ -20,24 +24,28 @@ const VALUE_BYTES_MAX: usize = 3 << 20;
 /// When an operation is wrong, or the store cannot be reached. Nothing was executed then.
 pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<BatchResponse, Fault> {
     let operations = request.into_operations()?;
-    let needed = (0..operations.len()).map(|index| match operations.operation(index) {
-        Operation::Get { .. } => Rights::READ,
-        _ => Rights::WRITE,
-    });
-    check_rights(needed.fold(Rights::NONE, Rights::and))?;
-    let mut results = Results::default();
+    check_rights(needed_rights(&operations))?;
+    let is_update =
+        |index: &usize| matches!(operations.operation(*index), Operation::Update { .. });
+    let updates = (0..operations.len()).filter(is_update).count();
+    let mut results = Results {
+        value_bytes_max: VALUE_BYTES_MAX.saturating_sub(updates * UPDATE_RESULT_BYTES),
+        ..Results::default()
+    };
     // All answers to a step are in memory at the same time. So the values that were read tell how many operations may follow.
     let (mut executed, mut step) = (0, store.first_step.load(Ordering::Relaxed));
     if operations.len() <= step {
         let answers = store.execute(operations).await?;
-        answers.iter().for_each(|outcome| results.add(outcome));
+        answers
+            .iter()
+            .enumerate()
+            .for_each(|outcome| results.add(&answers, outcome));
         return Ok(results.into_response(store));
     }
     while executed < operations.len() {
         let end = operations.len().min(executed + step);
         let is_full = results.are_full();
-        let is_sent =
-            |operation: &Operation<'_>| !is_full || !matches!(operation, Operation::Get { .. });
+        let is_sent = |operation: &Operation<'_>| !is_full || operation.is_write();
         let mut batch = Batch::with_capacity(end - executed, 0);
         for index in executed..end {
             let operation = operations.operation(index);
@@ -46,14 +54,14 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
             }
         }
         let answers = store.execute(batch).await?;
-        let mut outcomes = answers.iter();
+        let mut outcomes = answers.iter().enumerate();
         for index in executed..end {
             let outcome = match is_sent(&operations.operation(index)) {
                 true => outcomes.next(),
                 false => None,
             };
             match outcome {
-                Some(outcome) => results.add(outcome),
+                Some(outcome) => results.add(&answers, outcome),
                 None => results.fail(&no_room()),
             }
         }
@@ -75,13 +83,14 @@ struct Results {
     operations: usize,
     /// Bytes of all values that were read.
     value_bytes: usize,
+    value_bytes_max: usize,
     /// The reason for the first failure.
     error: String,
 }
 
 impl Results {
     fn are_full(&self) -> bool {
-        self.value_bytes > VALUE_BYTES_MAX
+        self.value_bytes > self.value_bytes_max
     }
 
     /// Operations whose values fit a response, if they are as long as those so far.
@@ -90,22 +99,38 @@ impl Results {
         step.clamp(1, UNANSWERED_MAX)
     }
 
-    fn add(&mut self, outcome: Outcome<'_>) {
+    fn add(&mut self, answers: &Answers, (index, outcome): (usize, Outcome<'_>)) {
         self.operations += 1;
+        if let Outcome::Value(value) = outcome {
+            self.value_bytes += value.len();
+            return match self.are_full() {
+                true => self.fail(&no_room()),
+                false => self.response.add_value(value),
+            };
+        }
+        if let Some(answer) = answers.update(index) {
+            return self.add_update(answer);
+        }
         let not_found = match outcome {
-            Outcome::Value(value) => {
-                self.value_bytes += value.len();
-                return match self.are_full() {
-                    true => self.fail(&no_room()),
-                    false => self.response.add_value(value),
-                };
-            }
             Outcome::Missing | Outcome::Deleted { existed: false } => true,
             Outcome::Stored | Outcome::Deleted { existed: true } => false,
             _ => return self.fail(&Fault::from(outcome)),
         };
         self.response.add(&OperationResult {
             not_found,
+            ..OperationResult::default()
+        });
+    }
+
+    /// The update was executed, so it does not fail if its value has no room.
+    fn add_update(&mut self, mut answer: UpdateAnswer<'_>) {
+        let long = answer.value.filter(|value| value.len() > NUMBER_BYTES_MAX);
+        self.value_bytes += long.map_or(0, <[u8]>::len);
+        let omitted = answer.value.take_if(|_| long.is_some() && self.are_full());
+        let mut update = response_of(answer.into());
+        update.value_omitted = omitted.is_some();
+        self.response.add(&OperationResult {
+            update: Some(update),
             ..OperationResult::default()
         });
     }

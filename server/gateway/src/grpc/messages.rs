@@ -9,6 +9,7 @@ use prost::{DecodeError, Message};
 
 use super::generated::operation::Operation as Kind;
 use super::generated::{Operation, OperationResult};
+use super::updates::update_of;
 use crate::fault::{Fault, FaultKind};
 
 /// The fields of `RawBatchRequest` and `RawBatchResponse`.
@@ -61,8 +62,9 @@ fn add(batch: &mut Batch, operation: &Operation) -> Result<(), Fault> {
         Some(Kind::Get(key)) => batch.get(key),
         Some(Kind::Put(record)) => batch.put(&record.key, &record.value),
         Some(Kind::Delete(key)) => batch.delete(key),
+        Some(Kind::Update(request)) => batch.update(&request.key, update_of(request)?),
         None => {
-            let text = "it is neither a get, nor a put, nor a delete";
+            let text = "it is neither a get, nor a put, nor a delete, nor an update";
             return Err(Fault::new(FaultKind::Invalid, text));
         }
     };

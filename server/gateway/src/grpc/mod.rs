@@ -3,6 +3,7 @@
 mod batch;
 mod messages;
 mod records;
+mod updates;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,6 +28,7 @@ use generated::raw_kv_server::RawKvServer;
 use records::Records;
 
 /// What `proto/batchkv/v1/raw_kv.proto` gives. A test generates these files.
+#[allow(clippy::enum_variant_names, reason = "the fields of a oneof name them")]
 mod generated {
     include!("../generated/batchkv.v1.rs");
 

@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use batchkv_client::{Batch, Outcome};
-use batchkv_security::Rights;
+use batchkv_client::{Answers, Expiry, Outcome, Update};
 use tonic::{Request, Response, Status};
 
 use super::batch::execute;
 use super::generated::raw_kv_server::RawKv;
 use super::generated::{
-    KeyValue, RawDeleteRequest, RawDeleteResponse, RawGetRequest, RawGetResponse, RawPutRequest,
-    RawPutResponse, RawScanRequest, RawScanResponse,
+    KeyValue, RawDeleteRequest, RawDeleteResponse, RawGetRequest, RawGetResponse, RawKeysRequest,
+    RawKeysResponse, RawPutRequest, RawPutResponse, RawScanRequest, RawScanResponse,
+    RawUpdateRequest, RawUpdateResponse,
 };
 use super::messages::{BatchRequest, BatchResponse};
+use super::updates::{response_of, update_of};
 use crate::fault::{Fault, FaultKind};
-use crate::store::{Store, check_rights};
+use crate::operations::{execute_one, keys, plain, update};
+use crate::store::Store;
 
 /// Executes the calls on the store.
 pub(super) struct Records {
@@ -46,10 +48,10 @@ impl RawKv for Records {
     ) -> Result<Response<RawGetResponse>, Status> {
         let RawGetRequest { key, cf } = request.into_inner();
         check_family(&cf)?;
-        let record = self.store.get(&key).await?;
+        let record = plain(&self.store, |batch| batch.get(&key)).await?;
         Ok(Response::new(RawGetResponse {
-            not_found: record.is_none(),
-            value: record.map(|record| record.value).unwrap_or_default(),
+            not_found: !record.existed,
+            value: record.value.unwrap_or_default(),
         }))
     }
 
@@ -64,11 +66,12 @@ impl RawKv for Records {
             ttl,
         } = request.into_inner();
         check_family(&cf)?;
-        if ttl > 0 {
-            let text = format!("ttl is {ttl}, but records do not expire: leave it out");
-            return Err(Fault::new(FaultKind::Unsupported, text).into());
+        if ttl == 0 {
+            plain(&self.store, |batch| batch.put(&key, &value)).await?;
+        } else {
+            let expiry = Expiry::In(ttl.saturating_mul(1000));
+            update(&self.store, &key, Update::put(&value).expiry(expiry)).await?;
         }
-        self.store.put(&key, &value, None).await?;
         Ok(Response::new(RawPutResponse {}))
     }
 
@@ -78,8 +81,29 @@ impl RawKv for Records {
     ) -> Result<Response<RawDeleteResponse>, Status> {
         let RawDeleteRequest { key, cf } = request.into_inner();
         check_family(&cf)?;
-        self.store.delete(&key).await?;
+        plain(&self.store, |batch| batch.delete(&key)).await?;
         Ok(Response::new(RawDeleteResponse {}))
+    }
+
+    async fn raw_update(
+        &self,
+        request: Request<RawUpdateRequest>,
+    ) -> Result<Response<RawUpdateResponse>, Status> {
+        let request = request.into_inner();
+        let outcome = update(&self.store, &request.key, update_of(&request)?).await?;
+        Ok(Response::new(response_of(outcome)))
+    }
+
+    async fn raw_keys(
+        &self,
+        request: Request<RawKeysRequest>,
+    ) -> Result<Response<RawKeysResponse>, Status> {
+        let request = request.into_inner();
+        let page = keys(&self.store, &request.prefix, &request.cursor, request.limit).await?;
+        Ok(Response::new(RawKeysResponse {
+            keys: page.keys,
+            cursor: page.cursor.unwrap_or_default(),
+        }))
     }
 
     async fn raw_batch(
@@ -101,20 +125,15 @@ impl RawKv for Records {
         } else {
             &start_key
         };
-        let mut batch = Batch::new();
-        batch.scan(start, limit).map_err(Fault::from)?;
-        check_rights(Rights::READ)?;
-        let answers = self.store.execute(batch).await?;
-        let records = match answers.get(0) {
-            Some(Outcome::Records(records)) => records,
-            Some(outcome) => return Err(Fault::from(outcome).into()),
-            None => return Err(Status::internal("the scan has no answer")),
-        };
         let record = |(key, value): (&[u8], &[u8])| KeyValue {
             key: key.to_vec().into(),
             value: value.to_vec().into(),
         };
-        let records = records.iter().map(record).collect();
+        let read = |answers: &Answers| match answers.get(0)? {
+            Outcome::Records(records) => Some(records.iter().map(record).collect()),
+            _ => None,
+        };
+        let records = execute_one(&self.store, |batch| batch.scan(start, limit), read).await?;
         Ok(Response::new(RawScanResponse { records }))
     }
 }

@@ -80,7 +80,7 @@ fn wrong_requests_are_refused_with_the_reason() {
         ("GET", &long_key, "", b"", 414, ""),
         ("GET", "/metrics", "", b"", 404, "/v1/keys/KEY"),
         (
-            "POST",
+            "PATCH",
             "/v1/keys/a",
             "",
             b"b",
@@ -92,8 +92,8 @@ fn wrong_requests_are_refused_with_the_reason() {
             "/v1/keys/a",
             "If-Match: \"1\"\r\n",
             b"b",
-            501,
-            "cluster",
+            412,
+            "no record",
         ),
         ("PUT", "/v1/keys/a", "If-Match: 1\r\n", b"b", 400, "ETag"),
         (
@@ -101,8 +101,8 @@ fn wrong_requests_are_refused_with_the_reason() {
             "/v1/keys/a",
             "If-Match: \"1\"\r\n",
             b"",
-            501,
-            "DELETE",
+            404,
+            "no record",
         ),
         (
             "PUT",
@@ -146,23 +146,6 @@ fn headers_that_change_the_meaning_are_honoured_or_refused() {
             "Content-Encoding: identity\r\nContent-Encoding: br",
             415,
         ),
-        (
-            "PUT",
-            "If-Unmodified-Since: Mon, 01 Jan 1990 00:00:00 GMT",
-            501,
-        ),
-        (
-            "DELETE",
-            "If-Unmodified-Since: Mon, 01 Jan 1990 00:00:00 GMT",
-            501,
-        ),
-        ("PUT", "If-Match: *", 400),
-        ("PUT", "If-Match: \"1\"\r\nIf-Match: \"2\"", 400),
-        ("PUT", "If-None-Match: \"1\"", 400),
-        ("GET", "If-Match: \"1\"", 412),
-        ("GET", "If-Match: *", 200),
-        ("GET", "If-None-Match: *", 304),
-        ("GET", "If-None-Match: \"1\"", 200),
     ] {
         let body: &[u8] = if method == "PUT" { b"y" } else { b"" };
         let (found, text) = send(&gateway, method, path, &format!("{header}\r\n"), body);
@@ -173,13 +156,104 @@ fn headers_that_change_the_meaning_are_honoured_or_refused() {
     assert_eq!(ask(&gateway, "GET", path).1, "apple");
 }
 
+/// The value of a header in the response to `HEAD`.
+fn header(gateway: &Gateway, path: &str, name: &str) -> String {
+    let head = response(gateway, format!("HEAD {path} HTTP/1.0\r\n\r\n").as_bytes());
+    let value = head
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    value.expect(&head).to_owned()
+}
+
+#[test]
+fn conditions_are_those_of_rfc_9110() {
+    let gateway = Gateway::start(TIMEOUT, 1000);
+    let path = "/v1/keys/a";
+    // `$` is the record's tag. The statuses are those of a read, a write, and a put without a record.
+    for (condition, read, write, create) in [
+        ("If-Match: *", 200, 204, 412),
+        ("If-Match: $", 200, 204, 412),
+        ("If-Match: W/$", 412, 412, 412),
+        ("If-Match: \"1\", ,$", 200, 204, 412),
+        ("If-Match: \"1\"\r\nIf-Match: $", 200, 204, 412),
+        ("If-Match: \"1\", \"2\"", 412, 412, 412),
+        ("If-Match: \"a,*,b\"", 412, 412, 412),
+        ("If-Match: \"0\"", 412, 412, 412),
+        ("If-Match:", 412, 412, 412),
+        ("If-None-Match: *", 304, 412, 204),
+        ("If-None-Match: $", 304, 412, 204),
+        ("If-None-Match: \"1\", W/$", 304, 412, 204),
+        ("If-None-Match: \"1\"", 200, 204, 204),
+        ("If-None-Match: \"1\", \"2\"", 200, 204, 204),
+        ("If-None-Match: 1", 200, 400, 400),
+        ("If-Match: $\r\nIf-None-Match: $", 304, 412, 412),
+        ("If-Match: \"1\"\r\nIf-None-Match: $", 412, 412, 412),
+        ("If-Match: *\r\nIf-None-Match: \"1\"", 200, 204, 412),
+        (
+            "If-Unmodified-Since: Mon, 01 Jan 1990 00:00:00 GMT",
+            200,
+            204,
+            204,
+        ),
+    ] {
+        let mut headers = String::new();
+        for (method, status) in [
+            ("GET", read),
+            ("HEAD", read),
+            ("PUT", write),
+            ("DELETE", write),
+        ] {
+            send(&gateway, "PUT", path, "", b"apple");
+            headers = condition.replace('$', &header(&gateway, path, "etag")) + "\r\n";
+            let (found, text) = send(&gateway, method, path, &headers, b"");
+            assert_eq!(found, status, "{method} with {condition}: {text}");
+            assert_eq!(text == "apple", (method, status) == ("GET", 200));
+            assert_eq!(ask(&gateway, "GET", path).1 != "apple", status == 204);
+        }
+        ask(&gateway, "DELETE", path);
+        let statuses = ["GET", "PUT"].map(|method| send(&gateway, method, path, &headers, b"").0);
+        assert_eq!(statuses, [404, create], "{condition}");
+    }
+    send(&gateway, "PUT", path, "", b"apple");
+    assert_eq!(header(&gateway, path, "content-length"), "5");
+}
+
+#[test]
+fn wrong_parameters_change_nothing() {
+    let gateway = Gateway::start(TIMEOUT, 100);
+    send(&gateway, "PUT", "/v1/keys/a", "", b"apple");
+    let tag = header(&gateway, "/v1/keys/a", "etag");
+    for (method, rest, body, status, named) in [
+        ("PUT", "/a?tll=1s", "", 400, "tll"),
+        ("PUT", "/a?ttl=soon", "", 400, "soon"),
+        ("PUT", "/a?ttl=1s&ttl=2s", "", 400, "repeated"),
+        ("PUT", "/a?ttl=1s&no-ttl", "", 400, "conflict"),
+        ("PUT", "/a?keep-ttl=false", "", 400, "without a value"),
+        ("PUT", "/a?return=both", "", 400, "old and new"),
+        ("GET", "/a?ttl=1s", "", 400, "ttl"),
+        ("POST", "/a", "b", 400, "PUT"),
+        ("POST", "/a?ttl=1s", "b", 400, "PUT"),
+        ("POST", "/a?incr=1&append", "", 400, "?append"),
+        ("POST", "/a?incr=1", "", 409, "5 bytes"),
+        ("DELETE", "?prefix=a", "", 405, "GET, HEAD"),
+    ] {
+        let path = format!("/v1/keys{rest}");
+        let (found, text) = send(&gateway, method, &path, "", body.as_bytes());
+        assert!(
+            found == status && text.contains(named),
+            "{rest}: {found} {text}"
+        );
+    }
+    assert_eq!(header(&gateway, "/v1/keys/a", "etag"), tag);
+}
+
 #[test]
 fn a_client_that_reads_only_after_it_has_sent_all_gets_its_response() {
     let gateway = Gateway::start(TIMEOUT, 10);
     // More than the buffers of both sockets hold.
     let long = vec![b'v'; 16 << 20];
     assert_eq!(send(&gateway, "PUT", "/v1/keys/a", "", &long).0, 413);
-    assert_eq!(send(&gateway, "POST", "/v1/keys/a", "", &long).0, 405);
+    assert_eq!(send(&gateway, "PATCH", "/v1/keys/a", "", &long).0, 405);
     let mut half_closed = connect(gateway.http);
     let request = b"PUT /v1/keys/a HTTP/1.1\r\nHost: kv\r\nContent-Length: 1\r\n\r\na";
     half_closed.write_all(request).unwrap();

@@ -35,7 +35,6 @@ impl Gateway {
         let settings = Settings {
             server: server.local_addr().unwrap().to_string(),
             access: AccessControl::default(),
-            is_cluster: false,
             idle_timeout,
             admit: admit(connections_max),
             is_ready: Arc::new(|| true),

@@ -1,0 +1,1 @@
+"""The cases, interfaces and deployments of tests/test_conformance.py."""
