@@ -68,7 +68,7 @@ impl Fault {
             Outcome::Unknown if !is_write => Outcome::NotSent,
             outcome => outcome,
         });
-        if let Some(cause) = answers.lost() {
+        if let (None, Some(cause)) = (fault.refusal, answers.lost()) {
             fault.text = format!("{fault}: {cause}").into();
         }
         fault
