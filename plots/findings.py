@@ -17,7 +17,7 @@ CROWDED = 0.1
 LINK_FULL = 0.9
 # Axes that change the work itself, or its guarantees. The other axes change how much of it is in progress.
 WORK_AXES = (
-    "theta", "mix", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
+    "theta", "mix", "ttl", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
 )  # fmt: skip
 
 

@@ -30,6 +30,7 @@ AXES = {
     "event": ("event", ""),
     "theta": ("theta", "0: uniform, larger: more skew"),
     "value-bytes": ("value size", "bytes"),
+    "ttl": ("time to live", "s"),
     "rate": ("offered rate", "ops/s"),
     "mix": ("mix", ""),
     "engine": ("engine", ""),

@@ -6,11 +6,11 @@ use thiserror::Error;
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum SpecError {
     /// No workload has this name.
-    #[error("unknown workload '{0}': allowed are A to F, also as YCSB-B or ycsb-b")]
+    #[error("unknown workload '{0}': allowed are A to F, also as YCSB-B or ycsb-b, and F-atomic")]
     Workload(String),
     /// The text of a mix, and the error in it.
     #[error(
-        "mix '{0}': {1}; allowed are shares of read, update, insert, rmw, delete and scan, \
+        "mix '{0}': {1}; allowed are shares of read, update, insert, rmw, delete, scan, incr and cas, \
          like read=0.9,update=0.1, that add up to 1"
     )]
     Mix(String, &'static str),

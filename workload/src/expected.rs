@@ -1,6 +1,7 @@
 //! The expected share of a workload's operations for each part of the keys. It is computed from the chooser's own
 //! probabilities, without sampling.
 
+use crate::counters::counter_of;
 use crate::inserts::Inserts;
 use crate::keys::KeyBuf;
 use crate::mix::Kind;
@@ -43,8 +44,8 @@ pub fn key_shares(spec: &Spec) -> Option<impl Iterator<Item = (KeyBuf, f64)>> {
     Some(shares.map(|(record, share)| (KeyBuf::new(spec.key_style(), record), share)))
 }
 
-/// The records of the 2^20 hottest ranks, each with its share of all operations. Inserts and colder ranks have the remaining
-/// share. `None` where the shares change during the run.
+/// The records and counters of the 2^20 hottest ranks, each with its share of all operations. Inserts and colder ranks have the
+/// remaining share. `None` where the shares change during the run.
 pub fn record_shares(spec: &Spec) -> Option<impl Iterator<Item = (u64, f64)>> {
     let chooser = spec.tables();
     let inserting = spec.mix().share(Kind::Insert);
@@ -53,8 +54,15 @@ pub fn record_shares(spec: &Spec) -> Option<impl Iterator<Item = (u64, f64)>> {
     }
     let alone = WorkerPosition::new(0, 1, 0, 1).expect("worker 0 of client 0 of 1");
     let inserts = Inserts::new(spec.records(), alone);
-    Some((0..chooser.ranks().len().min(RANKS_MAX)).map(move |rank| {
-        let share = (1.0 - inserting) * chooser.ranks().probability(rank);
-        (chooser.record(rank, &inserts), share)
-    }))
+    let (counting, counters) = (spec.mix().share(Kind::Increment), spec.counters());
+    Some(
+        (0..chooser.ranks().len().min(RANKS_MAX)).flat_map(move |rank| {
+            let (record, share) = (
+                chooser.record(rank, &inserts),
+                chooser.ranks().probability(rank),
+            );
+            let counter = (counters > 0).then(|| (counter_of(record, counters), counting * share));
+            std::iter::once((record, (1.0 - inserting - counting).max(0.0) * share)).chain(counter)
+        }),
+    )
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::str::FromStr;
 
+use crate::counters::{COUNTERS_MAX, FIRST_RECORD, KEY_LETTER};
 use crate::error::SpecError;
 use crate::hash;
 use crate::key_prefix::{KEY_PREFIX_BYTES_MAX, KeyPrefix};
@@ -102,6 +103,14 @@ fn decimal(number: u64) -> u64 {
     (eight + ASCII_ZEROS) >> leading_zero_bits
 }
 
+/// The key of a counter's record as one word; `None` for other records.
+#[inline(always)]
+fn counter_word(record: u64) -> Option<NonZeroU64> {
+    let counter = record.wrapping_sub(FIRST_RECORD);
+    (counter < COUNTERS_MAX)
+        .then(|| NonZeroU64::new(decimal(counter) << 8 | u64::from(KEY_LETTER)))?
+}
+
 /// A reusable buffer for one key without a prefix.
 ///
 /// A key of up to eight digits is written by one store, and the processor can forward it to every shorter read. Copying a key
@@ -126,6 +135,9 @@ impl KeyBuf {
     /// Makes this the key of `record`.
     #[inline(always)]
     pub fn set(&mut self, style: KeyStyle, record: u64) {
+        if let Some(word) = counter_word(record) {
+            return self.set_short(word);
+        }
         self.key_bytes = 0;
         match style {
             KeyStyle::Decimal => self.append(record),
@@ -232,7 +244,11 @@ impl KeyFormat {
     /// As [`short_word`]; always `None` with a prefix.
     #[inline(always)]
     pub fn short_word(&self, record: u64) -> Option<NonZeroU64> {
-        (record < self.short_records).then(|| NonZeroU64::new(decimal(record)))?
+        match self.short_records {
+            short if record < short => NonZeroU64::new(decimal(record)),
+            0 => None,
+            _ => counter_word(record),
+        }
     }
 
     /// The key of `record`.
@@ -243,10 +259,11 @@ impl KeyFormat {
         key
     }
 
-    /// Whether the workload cannot have written `key`. A workload without a prefix has the store to itself.
+    /// Whether `key` is a counter's, or not the workload's. A workload without a prefix has the store to itself.
     #[inline]
     pub fn is_foreign(&self, key: &[u8]) -> bool {
-        self.prefix().is_some_and(|prefix| {
+        let is_counter = matches!(key, [KEY_LETTER, b'0'..=b'9', ..]);
+        self.prefix().map_or(is_counter, |prefix| {
             let rest = key.strip_prefix(prefix.as_bytes());
             let digits = rest.and_then(|rest| match self.style {
                 KeyStyle::Decimal => Some(rest),

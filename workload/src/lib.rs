@@ -18,12 +18,13 @@
 //!   [`watchlist`].
 //! - Division among workers: [`load`] and [`inserts`] define which worker writes which record.
 //! - Form of operations: [`keys`] turns records into keys, which may begin with a [`key_prefix`]. [`scans`] defines
-//!   the lengths of scans.
+//!   the lengths of scans. Increments change [`counters`].
 //! - Comparison of runs: [`expected`] computes the share of operations for each part of the keys. [`mod@fingerprint`] tells
 //!   whether two runs have the same workload.
 
 mod alias;
 pub mod chooser;
+pub mod counters;
 pub mod distribution;
 pub mod error;
 pub mod expected;

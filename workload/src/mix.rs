@@ -24,22 +24,30 @@ pub enum Kind {
     Delete = 4,
     /// Reads records in the order of their keys, from a record's key on; see [`scans`](crate::scans).
     Scan = 5,
+    /// Adds 1 to a [counter](crate::counters).
+    Increment = 6,
+    /// Gets a record's value and version, then overwrites it if it still has that version; one operation.
+    CompareAndSet = 7,
 }
 
 impl Kind {
     /// All kinds; the index of a kind is `kind as usize`.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Read,
         Self::Update,
         Self::Insert,
         Self::ReadModifyWrite,
         Self::Delete,
         Self::Scan,
+        Self::Increment,
+        Self::CompareAndSet,
     ];
 
     /// The kind's name in a mix.
     pub fn name(self) -> &'static str {
-        ["read", "update", "insert", "rmw", "delete", "scan"][self as usize]
+        [
+            "read", "update", "insert", "rmw", "delete", "scan", "incr", "cas",
+        ][self as usize]
     }
 }
 
@@ -48,7 +56,7 @@ impl Kind {
 /// As text: `read=0.9,update=0.05,insert=0.05`; kinds that are not named have share 0.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Mix {
-    shares: [f64; 6],
+    shares: [f64; Kind::ALL.len()],
 }
 
 /// The number of kinds that one mix can have.
@@ -67,17 +75,18 @@ pub struct WrongMix {
 }
 
 impl Mix {
-    /// The mix with these shares by `kind as usize`. Each is 0 to 1, their sum is 1 (within 1e-9), and at least one is 0.
+    /// The mix with these shares by `kind as usize`. Each is 0 to 1, and their sum is 1 (within 1e-9). Later kinds have 0.
     ///
     /// # Errors
-    /// When a share or the sum is not allowed, or none is 0.
-    pub fn new(shares: [f64; 6]) -> Result<Self, SpecError> {
+    /// When a share or the sum is not allowed, or more than five are above 0.
+    pub fn new<const N: usize>(shares: [f64; N]) -> Result<Self, SpecError> {
+        let shares = Kind::ALL.map(|kind| shares.get(kind as usize).copied().unwrap_or(0.0));
         let sum: f64 = shares.iter().sum();
         if !shares.iter().all(|share| (0.0..=1.0).contains(share)) || (sum - 1.0).abs() > 1e-9 {
             let text = Self { shares }.to_string();
             return Err(SpecError::Mix(text, "the shares do not add up to 1"));
         }
-        if shares.iter().all(|&share| share > 0.0) {
+        if shares.iter().filter(|&&share| share > 0.0).count() > KINDS_MAX {
             let text = Self { shares }.to_string();
             return Err(SpecError::Mix(text, "at most five kinds can be asked for"));
         }
@@ -96,14 +105,15 @@ impl Mix {
     ///
     /// # Errors
     /// The kind with the largest deviation, if it exceeds the limit.
-    pub fn check(&self, counts: &[u64; 6], under_way: u64) -> Result<(), WrongMix> {
+    pub fn check(&self, counts: &[u64], under_way: u64) -> Result<(), WrongMix> {
         let total = counts.iter().sum::<u64>() as f64;
         let least = (under_way as f64 / total.max(1.0)).max(0.001);
         let worst = Kind::ALL
             .into_iter()
             .map(|kind| {
                 let wanted = self.share(kind);
-                let observed = counts[kind as usize] as f64 / total.max(1.0);
+                let count = counts.get(kind as usize).copied().unwrap_or(0);
+                let observed = count as f64 / total.max(1.0);
                 let allowed = (6.0 * (wanted * (1.0 - wanted) / total.max(1.0)).sqrt()).max(least);
                 let excess = (observed - wanted).abs() / allowed;
                 (
@@ -122,14 +132,14 @@ impl Mix {
         }
     }
 
-    /// The kinds that are sampled. If there are scans, they take the place of a kind with share 0.
+    /// The kinds that are sampled. Those after the first five take the places of kinds with share 0.
     pub(crate) fn drawn(&self) -> [Kind; KINDS_MAX] {
-        let [mut drawn @ .., scan] = Kind::ALL;
-        if self.share(scan) > 0.0
-            && let Some(unasked) = drawn.iter_mut().find(|kind| self.share(**kind) == 0.0)
-        {
-            *unasked = scan;
-        }
+        let [mut drawn @ .., _, _, _] = Kind::ALL;
+        let later = Kind::ALL[KINDS_MAX..]
+            .iter()
+            .filter(|kind| self.share(**kind) > 0.0);
+        let unasked = drawn.iter_mut().filter(|kind| self.share(**kind) == 0.0);
+        unasked.zip(later).for_each(|(place, kind)| *place = *kind);
         drawn
     }
 
@@ -155,7 +165,7 @@ impl FromStr for Mix {
 
     fn from_str(text: &str) -> Result<Self, SpecError> {
         let wrong = |reason| SpecError::Mix(text.into(), reason);
-        let mut shares = [None; 6];
+        let mut shares = [None; Kind::ALL.len()];
         for part in text.split(',') {
             let (name, share) = part
                 .split_once('=')

@@ -36,7 +36,7 @@ pub struct SkewSample {
     /// are merged.
     pub buckets: Vec<Bucket>,
     /// Operations by `kind as usize`.
-    pub kinds: [u64; 6],
+    pub kinds: [u64; Kind::ALL.len()],
 }
 
 impl SkewSample {
@@ -47,7 +47,7 @@ impl SkewSample {
         let ranks = spec.tables().ranks();
         let drawing = 1.0 - spec.mix().share(Kind::Insert);
         let mut buckets = buckets(ranks, operations as f64 * drawing);
-        let mut kinds = [0; 6];
+        let mut kinds = [0; Kind::ALL.len()];
         for task in 0..tasks {
             let identity = Identity {
                 seed,

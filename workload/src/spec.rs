@@ -3,12 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::chooser::{Chooser, ChooserName};
+use crate::counters::COUNTERS_MAX;
 use crate::error::SpecError;
 use crate::key_prefix::KeyPrefix;
 use crate::keys::{KeyFormat, KeyStyle};
-use crate::mix::Mix;
+use crate::mix::{Kind, Mix};
 use crate::sizes::ValueSizes;
 use crate::values::HEADER_BYTES;
 
@@ -31,18 +33,21 @@ pub enum Workload {
     E,
     /// Half reads, half read-modify-writes.
     F,
+    /// Half reads, half compare-and-sets.
+    AtomicF,
 }
 
 impl Workload {
     /// The workload's mix.
     pub fn mix(self) -> Mix {
         let shares = match self {
-            Self::A => [0.5, 0.5, 0.0, 0.0, 0.0, 0.0],
-            Self::B => [0.95, 0.05, 0.0, 0.0, 0.0, 0.0],
-            Self::C => [1.0, 0.0, 0.0, 0.0, 0.0, 0.0],
-            Self::D => [0.95, 0.0, 0.05, 0.0, 0.0, 0.0],
-            Self::E => [0.0, 0.0, 0.05, 0.0, 0.0, 0.95],
-            Self::F => [0.5, 0.0, 0.0, 0.5, 0.0, 0.0],
+            Self::A => [0.5, 0.5, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0],
+            Self::B => [0.95, 0.05, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0],
+            Self::C => [1.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0],
+            Self::D => [0.95, 0.0, 0.05, 0.0, 0.0, 0.0, 0.0, 0.0],
+            Self::E => [0.0, 0.0, 0.05, 0.0, 0.0, 0.95, 0.0, 0.0],
+            Self::F => [0.5, 0.0, 0.0, 0.5, 0.0, 0.0, 0.0, 0.0],
+            Self::AtomicF => [0.5, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.5],
         };
         Mix::new(shares).expect("each line adds up to 1")
     }
@@ -68,6 +73,7 @@ impl FromStr for Workload {
             "D" => Ok(Self::D),
             "E" => Ok(Self::E),
             "F" => Ok(Self::F),
+            "F-ATOMIC" => Ok(Self::AtomicF),
             _ => Err(SpecError::Workload(text.into())),
         }
     }
@@ -75,7 +81,10 @@ impl FromStr for Workload {
 
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "YCSB-{self:?}")
+        match self {
+            Self::AtomicF => f.write_str("YCSB-F-atomic"),
+            _ => write!(f, "YCSB-{self:?}"),
+        }
     }
 }
 
@@ -123,6 +132,7 @@ pub struct Spec {
     mix: Mix,
     chooser: ChooserName,
     tables: Arc<Chooser>,
+    ttl: Option<Duration>,
 }
 
 impl Spec {
@@ -156,6 +166,7 @@ impl Spec {
             mix,
             chooser,
             tables,
+            ttl: None,
         })
     }
 
@@ -164,6 +175,27 @@ impl Spec {
     pub fn with_key_prefix(self, prefix: Option<KeyPrefix>) -> Self {
         let keys = KeyFormat::new(self.key_style(), prefix);
         Self { keys, ..self }
+    }
+
+    /// The same workload, whose puts have this time to live.
+    #[must_use]
+    pub fn with_ttl(self, ttl: Option<Duration>) -> Self {
+        Self { ttl, ..self }
+    }
+
+    /// The time to live of all records except counters.
+    pub fn ttl(&self) -> Option<Duration> {
+        self.ttl
+    }
+
+    /// The number of [counters](crate::counters); 0 without increments.
+    pub fn counters(&self) -> u64 {
+        self.records().min(COUNTERS_MAX) * u64::from(self.mix.share(Kind::Increment) > 0.0)
+    }
+
+    /// Whether the store needs deadlines, counters or versions.
+    pub fn needs_updates(&self) -> bool {
+        self.ttl.is_some() || self.counters() > 0 || self.mix.share(Kind::CompareAndSet) > 0.0
     }
 
     /// The share of each kind of operation.
@@ -216,6 +248,7 @@ impl Spec {
             ("value_check", self.value_check().to_string()),
         ];
         description.extend(self.keys.prefix().map(|it| ("key_prefix", it.into())));
+        description.extend(self.ttl.map(|it| ("ttl", format!("{it:?}"))));
         description
     }
 
@@ -274,7 +307,9 @@ impl fmt::Display for Spec {
             self.records(),
             self.key_style(),
             self.value_sizes(),
-            self.value_check(),
-        )
+            self.value_check()
+        )?;
+        self.ttl
+            .map_or(Ok(()), |ttl| write!(f, ", time to live {ttl:?}"))
     }
 }

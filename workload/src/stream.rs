@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::chooser::Chooser;
+use crate::counters::counter_of;
 use crate::inserts::Inserts;
 use crate::mix::Kind;
 use crate::random::Random;
@@ -13,7 +14,8 @@ use crate::spec::Spec;
 pub struct Operation {
     /// The kind of the operation.
     pub kind: Kind,
-    /// Its record: `0..records`, or beyond for inserts and for records that `latest` selects after their insert.
+    /// Its record: `0..records`, or beyond for inserts and for records that `latest` selects after their insert. An increment
+    /// has the record of a [counter](crate::counters).
     pub record: u64,
 }
 
@@ -48,6 +50,7 @@ pub struct Stream {
     /// See [`crate::mix::Mix::drawn`].
     kinds: [Kind; 5],
     chooser: Arc<Chooser>,
+    counters: u64,
 }
 
 impl Stream {
@@ -63,6 +66,7 @@ impl Stream {
             thresholds: spec.mix().thresholds(),
             kinds: spec.mix().drawn(),
             chooser: Arc::clone(spec.tables()),
+            counters: spec.counters(),
         }
     }
 
@@ -83,6 +87,15 @@ impl Stream {
             None => self.draw_by(operations, inserts, |random, inserts| {
                 chooser.record(chooser.ranks().draw(random), inserts)
             }),
+        }
+        // A pass of its own, which workloads without increments do not pay for.
+        if self.counters > 0 {
+            for increment in operations
+                .iter_mut()
+                .filter(|it| it.kind == Kind::Increment)
+            {
+                increment.record = counter_of(increment.record, self.counters);
+            }
         }
     }
 

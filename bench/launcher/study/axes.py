@@ -42,6 +42,7 @@ AXES = {
     "window": "--client-args",
     "workload": None,
     "mix": "--client-args",
+    "ttl": "--client-args",
     "theta": None,
     "records": None,
     "value-bytes": None,

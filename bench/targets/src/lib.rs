@@ -25,6 +25,7 @@ mod relay;
 mod store;
 mod stores;
 pub mod target;
+mod update;
 
 pub use access::FAILOVER_TIME;
 pub use address::StoreAddress;

@@ -14,6 +14,7 @@ use std::ops::Range;
 use batchkv_protocol::{Answer, Operation};
 
 use crate::store::{Fault, Received, Reply, StoreProtocol};
+use crate::update::untranslatable;
 
 /// Most operations that are sorted together: a window.
 const WINDOW_OPERATIONS_MAX: usize = 1024;
@@ -44,13 +45,15 @@ struct Asked {
     index: usize,
     round: u16,
     key: Range<usize>,
-    /// A put's.
+    /// A put's value, or an update.
     value: Option<Range<usize>>,
+    is_update: bool,
 }
 
 #[derive(Debug)]
 enum HeldAnswer {
     Value(Range<usize>),
+    Updated(Range<usize>),
     Other(Answer<'static>),
 }
 
@@ -69,14 +72,15 @@ impl Regrouping {
     }
 
     /// Adds an operation to the window. Returns whether the window is full.
-    pub(crate) fn add(&mut self, operation: Operation<'_>) -> bool {
+    pub(crate) fn add(&mut self, operation: Operation<'_>) -> Result<bool, Fault> {
         let key = operation.key();
         let is_write = !matches!(operation, Operation::Get { .. });
         let round = &mut self.rounds[hash(&key)];
         *round += (*round ^ u16::from(is_write)) & 1;
         let key = append(&key, &mut self.asked_bytes);
         let value = match operation {
-            Operation::Put { value, .. } => {
+            Operation::List { .. } => return Err(untranslatable()),
+            Operation::Put { value, .. } | Operation::Update { update: value, .. } => {
                 self.value_bytes_max = self.value_bytes_max.max(value.len());
                 Some(append(value, &mut self.asked_bytes))
             }
@@ -87,15 +91,20 @@ impl Regrouping {
             round: *round,
             key,
             value,
+            is_update: matches!(operation, Operation::Update { .. }),
         });
-        self.asked.len() == WINDOW_OPERATIONS_MAX
-            || self.asked.len() * self.value_bytes_max >= WINDOW_BYTES
+        Ok(self.asked.len() == WINDOW_OPERATIONS_MAX
+            || self.asked.len() * self.value_bytes_max >= WINDOW_BYTES)
     }
 
     /// Appends the commands of the window, and begins another.
-    pub(crate) fn end_window(&mut self, protocol: &mut impl StoreProtocol, commands: &mut Vec<u8>) {
+    pub(crate) fn end_window(
+        &mut self,
+        protocol: &mut impl StoreProtocol,
+        commands: &mut Vec<u8>,
+    ) -> Result<(), Fault> {
         if self.asked.is_empty() {
-            return;
+            return Ok(());
         }
         // The sort is stable, which keeps the writes of one key and round in order.
         self.asked.sort_by_key(|asked| asked.round);
@@ -104,15 +113,17 @@ impl Regrouping {
             places[asked.index] = place as u16;
             let key = self.asked_bytes[asked.key].into();
             let operation = match asked.value.map(|value| &self.asked_bytes[value]) {
+                Some(update) if asked.is_update => Operation::Update { key, update },
                 Some(value) => Operation::Put { key, value },
                 None if asked.round % 2 == 0 => Operation::Get { key },
                 None => Operation::Delete { key },
             };
-            protocol.ask(operation, commands);
+            protocol.ask(operation, commands)?;
         }
         self.due.push_back(places);
         self.asked_bytes.clear();
         self.rounds.fill(0);
+        Ok(())
     }
 
     /// The next reply in the order of the frames; `None` until its window has all answers.
@@ -142,6 +153,7 @@ impl Regrouping {
         self.given += 1;
         let answer = match &self.answers[usize::from(place)] {
             HeldAnswer::Value(value) => Answer::Value(&self.answer_bytes[value.clone()]),
+            HeldAnswer::Updated(bytes) => Answer::Updated(&self.answer_bytes[bytes.clone()]),
             HeldAnswer::Other(answer) => *answer,
         };
         Ok(Some(Reply::Answer(answer)))
@@ -153,6 +165,7 @@ impl Regrouping {
                 self.value_bytes_max = self.value_bytes_max.max(value.len());
                 HeldAnswer::Value(append(value, &mut self.answer_bytes))
             }
+            Answer::Updated(bytes) => HeldAnswer::Updated(append(bytes, &mut self.answer_bytes)),
             Answer::Stored => HeldAnswer::Other(Answer::Stored),
             Answer::Deleted { existed } => HeldAnswer::Other(Answer::Deleted { existed }),
             Answer::Refused(reason) => HeldAnswer::Other(Answer::Refused(reason)),

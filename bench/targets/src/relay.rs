@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
 use batchkv_protocol::frame::{self, Kind};
+use batchkv_protocol::record::UpdateAnswer;
 use batchkv_protocol::{
     Answer, AnswerWriter, Control, Counters, Operation, Position, Refusal, RequestFrame, SendBuffer,
 };
@@ -47,20 +48,22 @@ impl<P: StoreProtocol> StoreConnection<P> {
         }
     }
 
-    fn ask(&mut self, operation: Operation<'_>) {
+    fn ask(&mut self, operation: Operation<'_>) -> Result<(), Fault> {
         let Some(regrouping) = &mut self.regrouping else {
             return self.protocol.ask(operation, &mut self.commands);
         };
-        if regrouping.add(operation) {
-            self.end_frame(false);
+        if regrouping.add(operation)? {
+            self.end_frame(false)?;
         }
+        Ok(())
     }
 
-    fn end_frame(&mut self, is_last: bool) {
+    fn end_frame(&mut self, is_last: bool) -> Result<(), Fault> {
         if let Some(regrouping) = &mut self.regrouping {
-            regrouping.end_window(&mut self.protocol, &mut self.commands);
+            regrouping.end_window(&mut self.protocol, &mut self.commands)?;
         }
         self.protocol.end_frame(is_last, &mut self.commands);
+        Ok(())
     }
 
     fn reply(&mut self) -> Result<Option<Reply<'_>>, Fault> {
@@ -272,7 +275,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                         if self.stores.len() > 1 {
                             self.order.push_back(server as u16);
                         }
-                        self.stores[server].ask(operation);
+                        self.stores[server].ask(operation)?;
                     }
                     self.groups.push_back(Group {
                         request: frame.id,
@@ -293,7 +296,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                         .is_last = true;
                 }
                 for store in &mut self.stores {
-                    store.end_frame(frame.last);
+                    store.end_frame(frame.last)?;
                 }
             }
             // The driver asks when it has all answers.
@@ -421,6 +424,9 @@ fn count(answer: &Answer<'_>, counters: &mut Counters) {
         Answer::Stored => counters.puts += 1,
         Answer::Deleted { .. } => counters.deletes += 1,
         Answer::Refused(_) => counters.refused += 1,
+        Answer::Updated(bytes) => {
+            counters.count_update(&UpdateAnswer::decode(bytes).expect("the relay has encoded it"));
+        }
         // Stores give no other answers.
         _ => counters.gets += 1,
     }

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use batchkv_protocol::{Answer, Counters, Malformed, Operation};
 use batchkv_security::SecureStream;
@@ -124,6 +125,8 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
     const SCHEME: &'static str;
     /// The store's usual port.
     const PORT: u16;
+    /// How much early or late a record may expire; `None` if the protocol translates no updates.
+    const EXPIRY_ERROR: Option<Duration> = None;
 
     /// A protocol with these options, each a word or `NAME=VALUE`.
     ///
@@ -184,7 +187,10 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
     }
 
     /// Appends the command for an operation. It may be incomplete until [`end_frame`](Self::end_frame).
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>);
+    ///
+    /// # Errors
+    /// When the protocol has no command for it.
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault>;
 
     /// Completes the commands. `is_last` says that a batch ends here.
     fn end_frame(&mut self, _is_last: bool, _commands: &mut Vec<u8>) {}

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use batchkv_security::Credentials;
 use tokio::net::TcpListener;
@@ -62,6 +63,12 @@ impl Target {
         self.options.clone()
     }
 
+    /// How much early or late a record may expire; `None` if the store cannot be measured with deadlines, counters and versions.
+    #[must_use]
+    pub fn expiry_error(&self) -> Option<Duration> {
+        self.address.kind.expiry_error
+    }
+
     /// Connects to the store and logs in, to find faults early. Returns what a user should know before a run, as sentences.
     ///
     /// # Errors
@@ -94,7 +101,7 @@ impl Target {
 
     /// What the store did since it was first asked that makes the figures wrong, as sentences.
     #[must_use]
-    pub fn faults(&self) -> Vec<String> {
+    pub fn faults(&self, has_ttl: bool) -> Vec<String> {
         let Some([first, last]) = *self.state.removed() else {
             return Vec::new();
         };
@@ -107,7 +114,7 @@ impl Target {
             ));
         }
         let expired = last.expired.saturating_sub(first.expired);
-        if expired > 0 {
+        if expired > 0 && !has_ttl {
             faults.push(format!(
                 "Records must not expire, but in {self} {expired} of them expired during the run, although this client sets \
                  no expiry; stop the store's other clients, or turn off its default expiry."

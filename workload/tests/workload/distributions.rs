@@ -314,7 +314,7 @@ fn streams_have_the_mix_that_was_asked() {
     }
     for spec in specs {
         let (mut stream, mut inserts) = stream(&spec);
-        let mut counts = [0; 6];
+        let mut counts = [0; Kind::ALL.len()];
         for _ in 0..400_000 {
             counts[stream.next(&mut inserts).kind as usize] += 1;
         }

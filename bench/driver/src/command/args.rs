@@ -35,6 +35,8 @@ const WARMUP_SECS_MAX: u64 = 3_600;
 /// Operations a second. Only a client with 1,000 cores could do more.
 pub(crate) const RATE_MAX: f64 = 1e10;
 const RATE_MIN: f64 = 0.01;
+/// memcached reads a longer time as a date.
+const RUN_TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
 const LINGER_MAX: Duration = Duration::from_secs(60);
 
 /// Loads a batchkv cluster, runs a YCSB workload on it and measures.
@@ -174,12 +176,16 @@ pub(crate) struct RunArgs {
     /// A property of YCSB; wins over the files
     #[arg(short = 'p', long, value_name = "KEY=VALUE", value_parser = property)]
     pub(crate) property: Vec<(String, String)>,
-    /// YCSB workload: A to F; E scans, which needs a single server with --engine lsm
+    /// YCSB workload: A to F, or F-atomic with conditional writes; E scans, which needs a single server with --engine lsm
     #[arg(long, value_name = "NAME", default_value_t)]
     pub(crate) workload: Workload,
-    /// Replaces the workload's mix of operations, for example read=0.9,update=0.1
+    /// Replaces the workload's mix of operations, for example read=0.9,update=0.1; other kinds are insert, rmw, delete, scan,
+    /// incr (audited increments) and cas (read with version, then conditional write)
     #[arg(long, value_name = "KIND=SHARE,...")]
     pub(crate) mix: Option<Mix>,
+    /// Gives every put this time to live, also those of the load, like 30s or 500ms
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = batchkv_cli::value_parsers::seconds(Duration::from_millis(1), RUN_TTL_MAX))]
+    pub(crate) ttl: Option<Duration>,
     /// Replaces the workload's key chooser: zipf, ycsb, uniform, latest, hotspot[:RECORDS:OPERATIONS]
     #[arg(long, value_name = "NAME")]
     pub(crate) chooser: Option<ChooserName>,

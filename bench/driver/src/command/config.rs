@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
+use std::time::Instant;
 
 use batchkv_cli::credentials::credentials;
 use batchkv_cli::listen_address::address;
@@ -53,6 +54,8 @@ pub(crate) struct Config {
     /// Another store, which is measured instead of servers of batchkv.
     pub(crate) target: Option<Target>,
     pub(crate) spec: Spec,
+    /// Before the clients met, and so before any write of the run.
+    pub(crate) created: Instant,
     /// The seed of the random streams.
     pub(crate) seed: u64,
     /// At most `in_flight`, so that each task has a share.
@@ -116,6 +119,9 @@ impl Config {
         let watch_list = watch_list(args, &spec)?.map(Arc::new);
         let target = target(&args.servers)?;
         check_features(args, target.is_some())?;
+        target
+            .iter()
+            .try_for_each(|target| check_updates(target, &spec))?;
         let Hosts(hosts) = args.servers.hosts.clone();
         let hosts = target
             .as_ref()
@@ -127,6 +133,7 @@ impl Config {
             hosts,
             target,
             spec,
+            created: Instant::now(),
             seed: args.seed,
             tasks: tasks(args),
             batch_size: args.batch_size,
@@ -317,6 +324,18 @@ fn check_features(args: &RunArgs, has_target: bool) -> Result<(), ConfigError> {
     }
 }
 
+fn check_updates(target: &Target, spec: &Spec) -> Result<(), ConfigError> {
+    if spec.needs_updates() && target.expiry_error().is_none() {
+        let allowed = "the client has no --ttl, incr, cas or F-atomic for this store; allowed are redis:// and memcached://";
+        return Err(wrong("target", target, allowed));
+    }
+    if spec.mix().share(Kind::CompareAndSet) > 0.0 && spec.has_short_values() {
+        let allowed = "a compare-and-set on another store needs values that identify their write; allowed are 16 bytes and more";
+        return Err(wrong("value-bytes", spec.value_sizes(), allowed));
+    }
+    Ok(())
+}
+
 fn spec(args: &RunArgs) -> Result<Spec, ConfigError> {
     let options = Options {
         workload: args.workload,
@@ -328,7 +347,10 @@ fn spec(args: &RunArgs) -> Result<Spec, ConfigError> {
         scatter: args.scatter,
         value_sizes: args.value_bytes.clone(),
     };
-    let spec = Spec::new(options).map(|it| it.with_key_prefix(args.key_prefix.clone()));
+    let spec = Spec::new(options).map(|it| {
+        it.with_key_prefix(args.key_prefix.clone())
+            .with_ttl(args.ttl)
+    });
     spec.map_err(|error| match error {
         SpecError::Scatter(ref chooser) => wrong("chooser", chooser, &error),
         _ => wrong("theta", args.theta, error),

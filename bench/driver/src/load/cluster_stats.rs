@@ -18,6 +18,7 @@ use batchkv_workload::{Kind, Spec};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::server_registry::ServerRegistry;
 use crate::load::step::StepKind;
+use crate::load::update_state::{HEAD_BYTES, HEAD_BYTES_MAX};
 
 /// Time limit for a group to be settled, from the moment that it could be sent first.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
@@ -34,7 +35,11 @@ pub(crate) const WAYS: usize = 2;
 /// Where a cluster's operations of `partition` go, of all destinations. Both halves of a read-modify-write go the same way.
 #[inline(always)]
 pub(crate) fn destination(partition: u32, kind: StepKind) -> usize {
-    partition as usize * WAYS + usize::from(!matches!(kind, StepKind::Get | StepKind::Scan))
+    partition as usize * WAYS
+        + usize::from(!matches!(
+            kind,
+            StepKind::Get | StepKind::Scan | StepKind::VersionedGet | StepKind::CounterGet
+        ))
 }
 
 /// A worker's view of a cluster.
@@ -66,7 +71,9 @@ impl ClusterStats {
         spec: &Spec,
     ) -> Self {
         let key_bytes = KEY_FRAMING_BYTES + spec.keys().key_bytes_max();
-        let put_bytes_max = key_bytes + VALUE_FRAMING_BYTES + spec.value_sizes().bytes_max();
+        let head_bytes = usize::from(spec.needs_updates()) * HEAD_BYTES_MAX;
+        let put_bytes_max =
+            key_bytes + head_bytes + VALUE_FRAMING_BYTES + spec.value_sizes().bytes_max();
         // Both halves of a read-modify-write go into the same group.
         let pair = spec.mix().share(Kind::ReadModifyWrite) > 0.0;
         let next_bytes = put_bytes_max + usize::from(pair) * key_bytes;
@@ -93,12 +100,19 @@ impl ClusterStats {
     #[inline]
     pub(crate) fn step_bytes(&self, kind: StepKind, key_bytes: usize) -> usize {
         match kind {
-            StepKind::Get | StepKind::ModifyGet | StepKind::Delete | StepKind::Scan => {
-                KEY_FRAMING_BYTES + key_bytes
-            }
-            StepKind::Update | StepKind::Insert | StepKind::ModifyPut | StepKind::Load => {
-                self.put_bytes_max
-            }
+            StepKind::Get
+            | StepKind::ModifyGet
+            | StepKind::Delete
+            | StepKind::Scan
+            | StepKind::CounterGet => KEY_FRAMING_BYTES + key_bytes,
+            StepKind::Increment => KEY_FRAMING_BYTES + key_bytes + VALUE_FRAMING_BYTES + HEAD_BYTES,
+            // The conditional puts that follow a group must fit one group, too.
+            StepKind::VersionedGet
+            | StepKind::ConditionalPut
+            | StepKind::Update
+            | StepKind::Insert
+            | StepKind::ModifyPut
+            | StepKind::Load => self.put_bytes_max,
         }
     }
 

@@ -17,6 +17,7 @@ use batchkv_client::error::{ConnectError, Loss};
 use batchkv_client::host_checks::{check_hosts, check_seeds};
 use batchkv_client::pipelined_request::PipelinedRequest;
 use batchkv_client::routing_table::RoutingTable;
+use batchkv_protocol::control::FEATURE_UPDATES;
 use batchkv_report::measurement::counts::{Account, Kinds};
 use batchkv_targets::FAILOVER_TIME;
 use tokio::task::{JoinSet, spawn_local};
@@ -24,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::command::config::Config;
 use crate::load::cluster_stats::{ClusterStats, WAYS};
-use crate::load::request::Request;
+use crate::load::request::{Request, Submit};
 use crate::load::server_registry::ServerRegistry;
 use crate::load::worker::Worker;
 
@@ -41,6 +42,8 @@ pub(crate) struct WorkerConnections {
     pub(crate) count: usize,
     /// Whether a scan goes over all records.
     pub(crate) can_scan: bool,
+    /// Whether all servers that were greeted know deadlines, counters and versions.
+    pub(crate) has_updates: bool,
     /// Workers of the client.
     threads: usize,
     way: Routing,
@@ -119,6 +122,7 @@ impl WorkerConnections {
         check_hosts(&config.hosts, &hellos, map)?;
         let routes = Arc::new(RoutingTable::new(map));
         let can_scan = firsts.iter().all(Greeting::can_scan);
+        let has_updates = relay.is_some() || firsts.iter().all(knows_updates);
         let mut links = Vec::new();
         for (server, (host, first)) in config.hosts.iter().zip(firsts).enumerate() {
             let count = connections_of(config, index, first.hello().threads as usize);
@@ -145,6 +149,7 @@ impl WorkerConnections {
             cluster: None,
             count: links.len(),
             can_scan,
+            has_updates,
             threads: config.threads,
             way: Routing::Fixed(links),
         })
@@ -163,6 +168,7 @@ impl WorkerConnections {
         let met = met.filter_map(|(host, greeting)| Some((host.as_str(), greeting.as_ref()?)));
         let met: Vec<(&str, &Greeting)> = met.collect();
         check_seeds(&met)?;
+        let has_updates = greeted.iter().flatten().all(knows_updates);
         let (first_address, first) = met[0];
         let (first_address, first_number) = (first_address.to_owned(), first.hello().server_index);
         let routes = Arc::new(RoutingTable::new(first.map()));
@@ -192,6 +198,7 @@ impl WorkerConnections {
             cluster: Some(Rc::new(cluster)),
             count,
             can_scan: false,
+            has_updates,
             threads: config.threads,
             way: Routing::Cluster(GroupSender::new(pool, registry.newest(partitions), spawn)),
         })
@@ -229,6 +236,12 @@ impl WorkerConnections {
         }
     }
 
+    /// Lets a request send its successor. A task does it, since a request ends inside its connection's code.
+    pub(crate) fn submitter(self: &Rc<Self>) -> Submit {
+        let links = Rc::clone(self);
+        Box::new(move |link, request| drop(spawn_local(async move { links.submit(link, request) })))
+    }
+
     /// Gives up what is under way; connections whose pumps are among others' are lost with those.
     pub(crate) fn give_up(&self) {
         if let Routing::Cluster(sender) = &self.way {
@@ -255,6 +268,10 @@ impl WorkerConnections {
             }
         }
     }
+}
+
+fn knows_updates(greeting: &Greeting) -> bool {
+    greeting.hello().features & FEATURE_UPDATES != 0
 }
 
 fn traffic<'a, X: PipelinedRequest + 'a>(

@@ -26,6 +26,7 @@ use crate::load::report::{Message, WorkerTotals};
 use crate::load::schedule::Schedule;
 use crate::load::server_registry::ServerRegistry;
 use crate::load::source::{CLOSING_TASKS, Source};
+use crate::load::step::StepKind;
 use crate::load::task::Task;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::Stage;
@@ -41,7 +42,7 @@ pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(25);
 /// What the main thread asks for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Command {
-    /// Put the worker's share of the records.
+    /// Put the worker's share of the records, and set its share of the counters to 0.
     Load,
     /// Begin the workload, as warm-up.
     Run,
@@ -181,6 +182,9 @@ fn misfit(config: &Config, links: &WorkerConnections) -> Option<&'static str> {
     let has = |kind| config.spec.mix().share(kind) > 0.0;
     match &links.cluster {
         _ if has(Kind::Scan) && !links.can_scan => Some(SCANS_NEED),
+        _ if config.spec.needs_updates() && !links.has_updates => Some(
+            "a server is too old for --ttl, incr, cas and F-atomic; upgrade all servers, or leave these out",
+        ),
         Some(cluster) if has(Kind::ReadModifyWrite) && !cluster.has_room() => Some(
             "a cluster takes get and put of a read-modify-write in one group of at most 16 KiB; allowed are shorter \
              --value-bytes",
@@ -202,6 +206,7 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
         map: worker.routes.live().snapshot(),
         accounts,
         checks: stats.checks,
+        increments: *worker.updates.audit.borrow(),
         examples: std::mem::take(&mut stats.examples),
         late: stats.late,
         written: worker.witness.borrow().written(),
@@ -242,14 +247,16 @@ fn obey(
         Command::Load => {
             worker.begin(Stage::Load);
             let order = LoadOrder::new(config.spec.records(), config.share(index));
-            let order = Rc::new(RefCell::new(order));
-            for number in numbers {
-                spawn(
-                    number,
-                    Source::Load(Rc::clone(&order)),
-                    Pacing::Closed,
-                    Extent::Unlimited,
-                );
+            let records = config
+                .load
+                .then(|| Source::Load(Rc::new(RefCell::new(order))));
+            for source in records
+                .into_iter()
+                .chain(counters(config, index, StepKind::Load))
+            {
+                for number in numbers.clone() {
+                    spawn(number, source.clone(), Pacing::Closed, Extent::Unlimited);
+                }
             }
         }
         Command::Run => {
@@ -285,10 +292,14 @@ fn obey(
         Command::EndCount => end_count(worker),
         Command::ReadBack => {
             let records = worker.begin_reading_back(READ_BACK_MAX / config.threads);
-            let records = Rc::new(RefCell::new(records.into_iter()));
-            for number in numbers {
-                let source = Source::ReadBack(Rc::clone(&records));
-                spawn(number, source, Pacing::Closed, Extent::Unlimited);
+            let records = Source::ReadBack(Rc::new(RefCell::new(records.into_iter())));
+            for source in [records]
+                .into_iter()
+                .chain(counters(config, index, StepKind::CounterGet))
+            {
+                for number in numbers.clone() {
+                    spawn(number, source.clone(), Pacing::Closed, Extent::Unlimited);
+                }
             }
         }
         Command::Close => {
@@ -308,6 +319,13 @@ fn obey(
         Command::Stop => worker.stop(),
         Command::Abort | Command::Finish => unreachable!("the caller obeys these itself"),
     }
+}
+
+/// A step of this kind on each counter in the share of worker `index`; `None` without increments.
+fn counters(config: &Config, index: usize, kind: StepKind) -> Option<Source> {
+    let counters = Some(config.spec.counters()).filter(|it| *it > 0)?;
+    let order = LoadOrder::new(counters, config.share(index));
+    Some(Source::Counters(kind, Rc::new(RefCell::new(order))))
 }
 
 async fn wait_for_window(worker: &Worker, start: Instant) {

@@ -6,13 +6,20 @@ use batchkv_report::history::value::ValueId;
 use batchkv_workload::{Certainty, Floor};
 
 use crate::load::start_times::StartTimes;
-use crate::load::step::Step;
+use crate::load::step::{Step, StepKind};
 
 /// A write of a listed record, whose history is recorded.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RecordedWrite {
     pub(crate) index: u32,
     pub(crate) sequence: u64,
+}
+
+/// The version that a step has read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct VersionRead {
+    pub(crate) index: usize,
+    pub(crate) version: u64,
 }
 
 /// A frame that was written.
@@ -43,6 +50,8 @@ pub(crate) struct RequestMemory {
     /// Ordered by index.
     pub(crate) notes: Vec<RecordedWrite>,
     pub(crate) frames: Vec<Frame>,
+    /// The versions that were read; in a request of conditional puts, one for each step.
+    pub(crate) versions: Vec<VersionRead>,
     /// A closed loop's: when the steps' operations began.
     pub(crate) starts: StartTimes,
     /// An open loop's: when each step was to arrive, in nanoseconds since the schedule's zero, or [`TAKEN`].
@@ -60,6 +69,28 @@ impl RequestMemory {
     /// Empties it, and keeps the room.
     pub(crate) fn clear(&mut self) {
         self.steps.clear();
+        self.versions.clear();
+        self.starts.clear();
+        self.intended.clear();
+        self.charged = 0;
+        self.clear_progress();
+    }
+
+    /// Replaces the steps by the conditional puts for the versions that they have read.
+    pub(crate) fn keep_conditional_puts(&mut self) {
+        self.versions.sort_unstable_by_key(|read| read.index);
+        for (place, read) in self.versions.iter().enumerate() {
+            self.steps[place] = self.steps[read.index].with_kind(StepKind::ConditionalPut);
+            if let Some(&intended) = self.intended.get(read.index) {
+                self.intended[place] = intended;
+            }
+        }
+        self.steps.truncate(self.versions.len());
+        self.intended.truncate(self.versions.len());
+        self.clear_progress();
+    }
+
+    fn clear_progress(&mut self) {
         self.floors.clear();
         self.acknowledged.clear();
         self.certainties.clear();
@@ -67,9 +98,6 @@ impl RequestMemory {
         self.sampled_answers.clear();
         self.notes.clear();
         self.frames.clear();
-        self.starts.clear();
-        self.intended.clear();
         self.fresh.clear();
-        self.charged = 0;
     }
 }

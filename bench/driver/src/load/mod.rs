@@ -23,5 +23,6 @@ pub(crate) mod source;
 pub(crate) mod start_times;
 pub(crate) mod step;
 pub(crate) mod task;
+mod update_state;
 pub(crate) mod worker;
 pub(crate) mod worker_stats;

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_protocol::PartitionMap;
 use batchkv_report::files::cluster::ClusterFigures;
+use batchkv_report::history::increments::IncrementAudit;
 use batchkv_report::measurement::counts::{Account, Checks};
 
 use crate::history::recorder::WorkerRecording;
@@ -39,6 +40,7 @@ pub(crate) struct WorkerTotals {
     /// By connection, with the server's index.
     pub(crate) accounts: Vec<(usize, Account)>,
     pub(crate) checks: Checks,
+    pub(crate) increments: IncrementAudit,
     pub(crate) examples: Vec<String>,
     /// The longest delay after which the worker noticed the end of a second of the window, and when that was.
     pub(crate) late: (Duration, Instant),

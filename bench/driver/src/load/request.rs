@@ -9,6 +9,7 @@ mod lazy_generation;
 mod pipelined;
 mod sampled_steps;
 mod scan;
+mod updates;
 
 use std::cell::RefCell;
 use std::mem;
@@ -60,6 +61,9 @@ pub(crate) struct LazyGeneration {
     pub(crate) full_steps: usize,
 }
 
+/// Sends a request over the connection of this number.
+pub(crate) type Submit = Box<dyn FnOnce(usize, Request)>;
+
 /// A request on its way.
 pub(crate) struct Request {
     worker: Rc<Worker>,
@@ -94,6 +98,8 @@ pub(crate) struct Request {
     group: Option<(u32, u64)>,
     /// There until its operations are drawn, where that is put off.
     late: Option<LazyGeneration>,
+    /// Present if conditional puts may follow.
+    pub(crate) submit: Option<Submit>,
 }
 
 impl Request {
@@ -127,6 +133,7 @@ impl Request {
             is_unsettled: false,
             group: None,
             late: None,
+            submit: None,
         }
     }
 
@@ -172,7 +179,7 @@ impl Request {
         certainty.copied().unwrap_or_default()
     }
 
-    #[inline]
+    #[inline(always)]
     fn take_value(&mut self, index: usize, step: Step, value: &[u8]) {
         self.gain.counts.hits += 1;
         self.worker.read(value.len());
@@ -188,6 +195,9 @@ impl Request {
             }
             Ok(Some(stamp)) => {
                 self.check_stale(self.floor(index), record, stamp);
+                if self.worker.is_reading_back() {
+                    self.check_expired(record, stamp);
+                }
                 if stamp.run == self.worker.run {
                     self.sample_answer(index, Some(stamp.into()));
                 }
@@ -224,6 +234,10 @@ impl Request {
 
     #[inline]
     fn check_missing(&mut self, index: usize, record: u64) {
+        // Histories and audits know no deadlines, so they do not get this miss either.
+        if self.may_have_expired(index) {
+            return;
+        }
         self.gain.checks.misses += 1;
         let is_lost = match &self.worker.presence {
             Some(presence) => presence.is_lost(record, self.certainty(index)),
@@ -270,7 +284,7 @@ impl Request {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn take_stored(&mut self, index: usize, step: Step) {
         let record = step.record();
         let counts = &mut self.gain.counts;
@@ -281,6 +295,7 @@ impl Request {
                 self.worker.inserts.borrow_mut().acknowledged(record);
             }
             StepKind::ModifyPut => counts.read_modify_writes += 1,
+            StepKind::ConditionalPut => counts.compare_and_sets += 1,
             // The load has no kind of its own; it is in no measured second.
             _ => counts.updates += 1,
         }

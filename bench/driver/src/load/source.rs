@@ -33,6 +33,8 @@ const CLOSING_STREAM: u64 = 3;
 pub(crate) enum Source {
     /// The records of the worker's share, which its tasks divide among them; ends.
     Load(Rc<RefCell<LoadOrder>>),
+    /// The same for counters, with the step that resets or reads each.
+    Counters(StepKind, Rc<RefCell<LoadOrder>>),
     /// The task's own stream; endless.
     Run(Rc<RefCell<Run>>),
     /// Gets of records that were written, which the worker's tasks divide among them; ends.

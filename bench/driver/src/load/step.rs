@@ -28,26 +28,41 @@ pub(crate) enum StepKind {
     Load = 6,
     /// A scan from the record's key on.
     Scan = 7,
+    /// An increment of a counter.
+    Increment = 8,
+    /// The first half of a compare-and-set. It stands for the operation until the second half replaces it.
+    VersionedGet = 9,
+    /// The second half, in a request of its own.
+    ConditionalPut = 10,
+    /// A get of a counter's final value.
+    CounterGet = 11,
 }
 
 impl StepKind {
+    /// The plain operation that the step is, or counts as.
     #[inline]
     pub(crate) fn operation(self) -> OperationKind {
         match self {
-            Self::Get | Self::ModifyGet => OperationKind::Get,
+            Self::Get | Self::ModifyGet | Self::VersionedGet | Self::CounterGet => {
+                OperationKind::Get
+            }
             Self::Delete => OperationKind::Delete,
             Self::Scan => OperationKind::Scan,
-            Self::Update | Self::Insert | Self::ModifyPut | Self::Load => OperationKind::Put,
+            Self::Update
+            | Self::Insert
+            | Self::ModifyPut
+            | Self::Load
+            | Self::Increment
+            | Self::ConditionalPut => OperationKind::Put,
         }
     }
 
     /// Counts an operation of this kind.
     pub(crate) fn count(self, kinds: &mut Kinds) {
         *match self.operation() {
-            OperationKind::Get | OperationKind::Scan => &mut kinds.gets,
             OperationKind::Put => &mut kinds.puts,
             OperationKind::Delete => &mut kinds.deletes,
-            _ => unreachable!("only plain operations are sent"),
+            _ => &mut kinds.gets,
         } += 1;
     }
 }
@@ -63,6 +78,8 @@ impl From<Kind> for StepKind {
             Kind::ReadModifyWrite => Self::ModifyPut,
             Kind::Delete => Self::Delete,
             Kind::Scan => Self::Scan,
+            Kind::Increment => Self::Increment,
+            Kind::CompareAndSet => Self::VersionedGet,
         }
     }
 }
@@ -81,10 +98,24 @@ const PARTITION_BITS: u32 = 12;
 /// By their numbers; only [`Step::new`] makes steps, so those behind the last never occur. A table, because a
 /// match of so many arms becomes a jump that is hard to predict.
 const KINDS: [StepKind; 1 << (64 - RECORD_BITS - PARTITION_BITS)] = {
-    use StepKind::{Delete, Get, Insert, Load, ModifyGet, ModifyPut, Scan, Update};
+    use StepKind::{
+        ConditionalPut, CounterGet, Delete, Get, Increment, Insert, Load, ModifyGet, ModifyPut,
+        Scan, Update, VersionedGet,
+    };
     let mut kinds = [Load; 16];
     let known = [
-        Get, Update, Insert, ModifyGet, ModifyPut, Delete, Load, Scan,
+        Get,
+        Update,
+        Insert,
+        ModifyGet,
+        ModifyPut,
+        Delete,
+        Load,
+        Scan,
+        Increment,
+        VersionedGet,
+        ConditionalPut,
+        CounterGet,
     ];
     let mut number = 0;
     while number < known.len() {
@@ -133,6 +164,11 @@ impl Step {
             None => partitioning.of(wire_key(&format.key(record))),
         };
         Self::new(kind, record, word, partition)
+    }
+
+    /// Another step on the same record.
+    pub(crate) fn with_kind(self, kind: StepKind) -> Self {
+        Self::new(kind, self.record(), self.key_word, self.partition())
     }
 
     /// Makes `key` the key of the step's record.
@@ -216,12 +252,17 @@ mod tests {
             StepKind::Delete,
             StepKind::Load,
             StepKind::Scan,
+            StepKind::Increment,
+            StepKind::VersionedGet,
+            StepKind::ConditionalPut,
+            StepKind::CounterGet,
         ];
         for kind in kinds {
             for (record, partition) in [
                 (0, 0),
                 (12_345_678, 1),
                 (1 << 41, 4095),
+                (batchkv_workload::counters::FIRST_RECORD + 9_999_999, 3),
                 ((1 << 48) - 1, 17),
             ] {
                 for (style, prefix) in

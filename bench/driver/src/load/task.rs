@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_report::measurement::latency::LatencyPart;
 use batchkv_workload::Kind;
+use batchkv_workload::counters::FIRST_RECORD;
 use tokio::time::{sleep_until, timeout_at};
 
 use crate::command::config::Config;
@@ -65,7 +66,7 @@ impl Task {
     ) -> Self {
         let pairs = worker.spec.mix().share(Kind::ReadModifyWrite) > 0.0;
         let full_steps = match source {
-            Source::Load(_) => worker.batch_size.max(LOAD_BATCH_SIZE_MIN),
+            Source::Load(_) | Source::Counters(..) => worker.batch_size.max(LOAD_BATCH_SIZE_MIN),
             Source::Closing { .. } => CLOSING_BATCH_SIZE,
             // Room for both halves of a read-modify-write is left.
             Source::Run { .. } => worker.batch_size - usize::from(pairs),
@@ -146,6 +147,11 @@ impl Task {
                 let mut records = order.borrow_mut();
                 let puts = records.by_ref().map(|record| (StepKind::Load, record));
                 ask_all(&worker, &mut self.buffers, self.full_steps, puts)
+            }
+            Source::Counters(kind, order) => {
+                let mut counters = order.borrow_mut();
+                let steps = counters.by_ref().map(|it| (*kind, FIRST_RECORD + it));
+                ask_all(&worker, &mut self.buffers, self.full_steps, steps)
             }
             Source::ReadBack(records) => {
                 let mut records = records.borrow_mut();
@@ -300,7 +306,7 @@ impl Task {
         let inflight = Rc::clone(&self.buffers[server].inflight);
         inflight.enter();
         let link = inflight.link;
-        let request = match &self.source {
+        let mut request = match &self.source {
             Source::Run(run) if self.draws_late => {
                 let late = LazyGeneration {
                     run: Rc::clone(run),
@@ -310,6 +316,9 @@ impl Task {
             }
             _ => self.request(server, inflight, full),
         };
+        if self.worker.spec.mix().share(Kind::CompareAndSet) > 0.0 {
+            request.submit = Some(self.links.submitter());
+        }
         self.links.submit(link, request);
     }
 

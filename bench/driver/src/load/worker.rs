@@ -31,6 +31,7 @@ use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::Message;
 use crate::load::send_order::SendOrder;
 use crate::load::step::{Step, StepKind};
+use crate::load::update_state::UpdateState;
 use crate::load::worker_stats::{Stage, WorkerStats};
 use crate::terminal::grouped;
 
@@ -74,6 +75,7 @@ pub(crate) struct Worker {
     /// Whether records are deleted.
     pub(crate) deletes: bool,
     pub(crate) inserts: RefCell<Inserts>,
+    pub(super) updates: UpdateState,
     /// Present with --check-linearizability, in an audit, and once what was written is read back.
     pub(crate) recorder: OnceCell<RefCell<Recorder>>,
     /// When its writes were over.
@@ -140,6 +142,7 @@ impl Worker {
             recorder: recorder(config, index, writer)
                 .map_or_else(OnceCell::new, |it| RefCell::new(it).into()),
             ends: RefCell::new(WriteWatermarks::new(Instant::now())),
+            updates: UpdateState::new(config),
             batches: Cell::new(0),
             inserts: RefCell::new(Inserts::new(config.spec.records(), config.share(index))),
             stats: RefCell::new(WorkerStats::new(Instant::now())),

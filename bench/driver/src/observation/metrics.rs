@@ -13,13 +13,15 @@ use crate::load::interval::Interval;
 const BUCKETS: usize = 24;
 
 /// The names of [`Counts::by_kind`](batchkv_report::measurement::counts::Counts::by_kind).
-const KINDS: [&str; 6] = [
+const KINDS: [&str; 8] = [
     "read",
     "update",
     "insert",
     "read_modify_write",
     "delete",
     "scan",
+    "increment",
+    "compare_and_set",
 ];
 
 /// The workers' counts since the run began.

@@ -46,8 +46,13 @@ impl TrafficModel {
             shares,
             repeating,
             batch_size: dedup_batch_size.unwrap_or(1) as f64,
-            gets: share(&[Kind::Read, Kind::ReadModifyWrite]),
-            puts: share(&[Kind::Update, Kind::Insert, Kind::ReadModifyWrite]),
+            gets: share(&[Kind::Read, Kind::ReadModifyWrite, Kind::CompareAndSet]),
+            puts: share(&[
+                Kind::Update,
+                Kind::Insert,
+                Kind::ReadModifyWrite,
+                Kind::CompareAndSet,
+            ]),
             key_bytes: spec.record_bytes() - value_bytes,
             value_bytes,
         })

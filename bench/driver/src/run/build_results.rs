@@ -10,6 +10,7 @@ use batchkv_report::files::summary::{FORMAT_VERSION, Framing, Hottest, ServerFig
 use batchkv_report::files::sums::server_seconds;
 use batchkv_report::history::audit::{Audit, CheckedClient, ClientAudit};
 use batchkv_report::history::history_row::HistoryRow;
+use batchkv_report::history::increments::IncrementAudit;
 use batchkv_report::history::linearizability::Linearizability;
 use batchkv_report::measurement::counts::{Account, Checks, Offered};
 use batchkv_report::verdict::{
@@ -77,6 +78,10 @@ pub(crate) fn results(
         may_lose: config.levels.may_lose(),
         ..Audit::default()
     });
+    let increments = outcome.workers.iter().map(|worker| worker.increments);
+    summary.increments = increments
+        .reduce(IncrementAudit::plus)
+        .filter(|it| it.counters > 0);
     summary.judge(not_judged());
     Ok(Results {
         history,

@@ -203,11 +203,11 @@ impl Run {
 
     /// Does the load, the warm-up and the window; returns the window's start.
     async fn stages(&mut self) -> Option<Instant> {
-        if self.config.load {
+        if self.config.load || self.config.spec.counters() > 0 {
             let begin = Instant::now();
             self.command(Command::Load);
             self.all_done(None).await;
-            if !self.is_ending() {
+            if self.config.load && !self.is_ending() {
                 let records = grouped(self.config.spec.records());
                 let secs = begin.elapsed().as_secs_f64();
                 say(format_args!(
@@ -322,7 +322,8 @@ impl Run {
     async fn short_closing(&mut self) {
         let config = &self.config;
         let has = |kind| config.spec.mix().share(kind) > 0.0;
-        let overwrites = has(Kind::Update) || has(Kind::ReadModifyWrite);
+        let overwrites =
+            has(Kind::Update) || has(Kind::ReadModifyWrite) || has(Kind::CompareAndSet);
         // From here on the other clients may end at any time.
         self.barrier = Barrier::default();
         if self.is_ending() || !(overwrites && config.verify && config.levels.is_linearizable()) {
@@ -529,7 +530,7 @@ impl Run {
         let target = self.config.target.iter();
         outcome
             .failures
-            .extend(target.flat_map(|target| target.faults()));
+            .extend(target.flat_map(|target| target.faults(self.config.spec.ttl().is_some())));
         let mut results = results(&self.config, &self.intervals, &outcome)?;
         if let Some(secs) = self.intervals.counted_secs {
             let rate = self.config.offer.map(|offer| offer.ops_per_sec);

@@ -23,4 +23,5 @@ mod run;
 mod scans;
 mod stalls;
 mod targets;
+mod updates;
 mod values;

@@ -236,6 +236,7 @@ fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts
         histories: histories.map(Linearizability::ordered_operations),
         violation: histories.and_then(Linearizability::violation),
         audit: summary.audit.clone(),
+        increments: summary.increments,
         machines: machines(clients, summary),
         has_emulated_links: summary.testbed().is_some(),
         served: served(summary),

@@ -140,6 +140,16 @@ pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
         "{ops} ops/s over {secs} s ({reads} reads/s, {writes} writes/s), {in_flight} in flight"
     );
     lines.add("operations", text);
+    let counts = &summary.counts;
+    let attempts = counts.compare_and_sets + counts.conflicts;
+    if attempts > 0 {
+        let rate = (counts.ops() - counts.conflicts) as f64 / secs;
+        let [conflicts, attempts, rate] = [counts.conflicts, attempts, rate as u64].map(grouped);
+        lines.add(
+            "conflicts",
+            format!("{conflicts} of {attempts} compare-and-sets; {rate} ops/s without them"),
+        );
+    }
 }
 
 /// What became of values, operations and acknowledged writes.
@@ -162,6 +172,9 @@ pub(super) fn checks(summary: &Summary, lines: &mut Lines) {
     }
     if let Some(audit) = &summary.audit {
         lines.add("audit", audit.words());
+    }
+    if let Some(audit) = summary.increments.filter(|it| it.is_complete()) {
+        lines.add("increments", audit.words());
     }
 }
 

@@ -96,7 +96,7 @@ mod tests {
         summary.judge(crate::verdict::judge(&crate::verdict::good()));
         let text = report(&summary, false);
         for words in [
-            " passed, 0 failed, 7 not run;",
+            " passed, 0 failed, 9 not run;",
             "not run: client-late, ",
             "0.25 in flight",
         ] {

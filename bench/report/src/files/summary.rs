@@ -10,6 +10,7 @@ use super::nodes::NodeUsage;
 use crate::files::host::Host;
 use crate::files::server_report::ServerReport;
 use crate::history::audit::Audit;
+use crate::history::increments::IncrementAudit;
 use crate::history::linearizability::Linearizability;
 use crate::measurement::clock_offset::Offset;
 use crate::measurement::counts::{Counts, Kinds, Offered};
@@ -80,6 +81,9 @@ pub struct Summary {
     pub linearizability: Option<Linearizability>,
     /// What became of acknowledged writes; null without --audit.
     pub audit: Option<Audit>,
+    /// The audit of increments; absent if the mix has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub increments: Option<IncrementAudit>,
     /// Where the load's skew limits the run; null with a single server.
     pub hottest_server: Option<Hottest>,
     pub counts: Counts,

@@ -7,6 +7,7 @@ use crate::files::latency_log::LatencyLog;
 use crate::files::series::{Row, Series};
 use crate::files::server_report::ServerReport;
 use crate::files::summary::{Framing, Hottest, ServerFigures, Summary};
+use crate::history::increments::IncrementAudit;
 use crate::measurement::clock_offset::Offset;
 use crate::measurement::counts::{Counts, Offered};
 use crate::measurement::latency::Latencies;
@@ -87,6 +88,10 @@ pub(super) fn merge_summaries(
         unknown_ops: sum(|s| s.unknown_ops),
         measured_secs: series.secs() as f64,
         offered: merge_offered(&summaries),
+        increments: summaries
+            .iter()
+            .filter_map(|s| s.increments)
+            .reduce(IncrementAudit::plus),
         in_progress_mean: summaries.iter().map(in_progress).sum(),
         hottest_server: Hottest::of(&per_server),
         per_server,

@@ -2,5 +2,6 @@
 
 pub mod audit;
 pub mod history_row;
+pub mod increments;
 pub mod linearizability;
 pub mod value;

@@ -16,6 +16,14 @@ pub struct Counts {
     pub deletes: u64,
     #[serde(default)]
     pub scans: u64,
+    #[serde(default)]
+    pub increments: u64,
+    /// Compare-and-sets that wrote their record.
+    #[serde(default)]
+    pub compare_and_sets: u64,
+    /// Compare-and-sets that wrote nothing, because the version had changed.
+    #[serde(default)]
+    pub conflicts: u64,
     /// Records that scans returned.
     #[serde(default)]
     pub scanned_records: u64,
@@ -30,23 +38,28 @@ impl Counts {
         self.lookups() + self.writes()
     }
 
-    /// Operations that change nothing: reads and scans.
+    /// Operations that change nothing: reads, scans and conflicts.
     pub fn lookups(&self) -> u64 {
-        self.reads + self.scans
+        self.reads + self.scans + self.conflicts
     }
 
-    /// Operations on the wire, where a read-modify-write counts as two.
+    /// Operations on the wire, where a read-modify-write or compare-and-set counts as two.
     pub fn asked(&self) -> u64 {
-        self.ops() + self.read_modify_writes
+        self.ops() + self.read_modify_writes + self.compare_and_sets + self.conflicts
     }
 
     /// Operations that change something.
     pub fn writes(&self) -> u64 {
-        self.updates + self.inserts + self.read_modify_writes + self.deletes
+        self.updates
+            + self.inserts
+            + self.read_modify_writes
+            + self.deletes
+            + self.increments
+            + self.compare_and_sets
     }
 
     /// Operations by the workload's kind.
-    pub fn by_kind(&self) -> [u64; 6] {
+    pub fn by_kind(&self) -> [u64; 8] {
         [
             self.reads,
             self.updates,
@@ -54,6 +67,8 @@ impl Counts {
             self.read_modify_writes,
             self.deletes,
             self.scans,
+            self.increments,
+            self.compare_and_sets + self.conflicts,
         ]
     }
 
@@ -66,6 +81,7 @@ impl Counts {
     pub fn add(&mut self, other: &Self) {
         add_fields!(self, other: reads updates inserts read_modify_writes deletes);
         add_fields!(self, other: scans scanned_records hits misses);
+        add_fields!(self, other: increments compare_and_sets conflicts);
     }
 }
 
@@ -138,7 +154,7 @@ pub struct Checks {
     pub compared: u64,
     /// Values of another run.
     pub foreign: u64,
-    /// Gets after the load that found no value.
+    /// Gets after the load that found no value, unless the record may have expired.
     pub misses: u64,
     /// Those of records that certainly existed.
     pub lost: u64,
@@ -146,6 +162,8 @@ pub struct Checks {
     pub read_back: u64,
     /// Records whose value, when read back, had certainly been replaced by an acknowledged write of any worker.
     pub replaced: u64,
+    /// Conditional puts that succeeded although the same worker had replaced their version.
+    pub not_atomic: u64,
     /// Operations that were refused.
     pub errors: u64,
 }
@@ -153,7 +171,7 @@ pub struct Checks {
 impl Checks {
     pub fn add(&mut self, other: &Self) {
         add_fields!(self, other: verified damaged stale foreign compared);
-        add_fields!(self, other: misses lost read_back replaced errors);
+        add_fields!(self, other: misses lost read_back replaced not_atomic errors);
     }
 
     /// The number of values that make the run invalid. Those of another run count if this run has `loaded` the records.

@@ -1,5 +1,7 @@
 //! Checks of answers: values that were read, refused and lost operations, histories, the counts of client and server.
 
+use batchkv_workload::Kind;
+
 use super::facts::{Facts, RunFacts, ServedFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::counts::{Account, Checks, Kinds};
@@ -176,8 +178,13 @@ fn store_totals(facts: &Facts) -> Checked {
     for account in &facts.accounts {
         answered.add(&account.answered);
     }
+    // memcached counts a conflict as a put, and the client as a get.
+    let gets = match facts.mix.share(Kind::CompareAndSet) > 0.0 {
+        true => ("operations", answered.total(), executed.total()),
+        false => ("gets", answered.gets, executed.gets),
+    };
     let kinds = [
-        ("gets", answered.gets, executed.gets),
+        gets,
         ("puts", answered.puts, executed.puts),
         ("deletes", answered.deletes, executed.deletes),
     ];

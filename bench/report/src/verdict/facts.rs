@@ -7,6 +7,7 @@ use batchkv_workload::{Mix, SkewSample};
 
 use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
+use crate::history::increments::IncrementAudit;
 use crate::measurement::clock_offset::Rate;
 use crate::measurement::counts::{Account, Checks, Counts, Kinds, Offered};
 use crate::measurement::latency::LatencyMicros;
@@ -87,6 +88,8 @@ pub struct RunFacts {
     pub violation: Option<String>,
     /// The outcome of the audit of acknowledged writes; `None` when it was not asked for.
     pub audit: Option<Audit>,
+    /// `None` if the mix has no increments.
+    pub increments: Option<IncrementAudit>,
     pub machines: Vec<Machine>,
     /// Whether the links are those of a testbed, which is built to fill them.
     pub has_emulated_links: bool,

@@ -9,6 +9,7 @@
 //! ```text
 //! rules      the table: name, verdict, check, and when there is a finding
 //! answers    checks of values, histories, refusals, unknown outcomes, the counts of client and server
+//! updates    checks of increments and compare-and-sets
 //! workload   checks of mix, skew, misses, settings, offered rate
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
 //! stutter    checks of programs that stop again and again
@@ -24,6 +25,7 @@ mod resources;
 mod rules;
 mod stutter;
 mod timing;
+mod updates;
 mod workload;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::facts::{Facts, RunFacts};
 use super::judgement::Verdict::{Invalid, Qualified, Valid};
 use super::judgement::{Checked, Verdict};
-use super::{answers, resources, stutter, timing, workload};
+use super::{answers, resources, stutter, timing, updates, workload};
 
 /// A rule: a problem that a check looks for, and the verdict on a run that has it.
 pub(super) struct Rule {
@@ -38,7 +38,7 @@ const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 38] = [
+pub(super) const RULES: [Rule; 41] = [
     rule("failed", Invalid, Client(answers::failed),
         "a client or server failed, or its results are missing"),
     rule("files-do-not-fit", Invalid, Run(answers::files_do_not_fit),
@@ -53,6 +53,10 @@ pub(super) const RULES: [Rule; 38] = [
         "`--check-linearizability`: a recorded history has no valid order"),
     rule("lost-writes", Invalid, Run(answers::lost_writes),
         "`--audit`: a record holds neither its last acknowledged write nor a later one; with `--ack leader` no fault"),
+    rule("wrong-counters", Invalid, Run(updates::wrong_counters),
+        "`incr`: an acknowledged increment did not count exactly once; with `--ack leader` a loss is no fault"),
+    rule("not-atomic", Invalid, Client(updates::not_atomic),
+        "`cas`: two conditional puts of a worker replaced the same version of a record"),
     rule("refused", Invalid, Client(answers::refused),
         "an operation was refused"),
     rule("unknown", Invalid, Client(answers::unknown),
@@ -72,7 +76,7 @@ pub(super) const RULES: [Rule; 38] = [
     rule("wrong-skew", Invalid, Client(workload::wrong_skew),
         "the ranks do not follow the distribution: 6 sigma, and a share is off by more than 1 % of itself"),
     rule("misses", Invalid, Client(workload::misses),
-        "a get found no value for a record that was loaded or written, and not deleted since"),
+        "a get found no value for a record that was loaded or written, and neither deleted nor possibly expired since"),
     rule("crowded", Qualified, Run(resources::crowded),
         "other programs or virtual machines took over 10 % of a machine's cores, and under 5 % were idle"),
     rule("cpu-quota", Qualified, Client(resources::cpu_quota),
@@ -105,6 +109,8 @@ pub(super) const RULES: [Rule; 38] = [
         "a server runs on the client's machine, without `--colocate` or `--testbed`"),
     rule("link-full", Qualified, Run(resources::link_full),
         "an interface carried more than 90 % of its speed"),
+    rule("conflicts", Qualified, Client(updates::conflicts),
+        "`cas`: over 5 % of the compare-and-sets met a conflict and wrote nothing"),
     rule("repeated-answers", Qualified, Client(workload::repeated_answers),
         "`--dedup-answers`"),
     rule("ended-by-hand", Valid, Client(workload::ended_by_hand),

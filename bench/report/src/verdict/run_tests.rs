@@ -9,6 +9,7 @@ use super::{Finding, Machine, RunFacts, ServedFacts, Verdict, Window};
 pub(super) fn steady() -> RunFacts {
     let ripple = [0, 1, 2, 1, 0, 2, 1];
     RunFacts {
+        increments: None,
         ops: (0..30)
             .map(|second| 100_000 + 1_000 * ripple[second % 7])
             .collect(),

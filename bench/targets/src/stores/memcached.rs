@@ -1,9 +1,10 @@
 //! memcached's text protocol, pipelined: <https://github.com/memcached/memcached/blob/master/doc/protocol.txt>.
 //!
 //! Each operation is a meta command: `mg`, `ms` or `md`. With the option `multi`, consecutive gets share a `get`, and writes are
-//! `set` and `delete`. Old versions get these classic commands, too.
+//! `set` and `delete`. Old versions get these classic commands, too. Updates are always classic: `set`, `incr`, `gets`, `cas`, `add`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Counters, Operation, Refusal};
@@ -13,6 +14,7 @@ use crate::store::{
     Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number,
     put_number, value,
 };
+use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
 const NAME: &str = "memcached";
 const KEY_BYTES_MAX: usize = 250;
@@ -45,6 +47,7 @@ pub(crate) struct Memcached {
     /// Whether the last command is a `get` that takes more keys.
     is_joining: bool,
     refusal: Option<String>,
+    answer: AnswerBuffer,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +59,10 @@ enum ExpectedReply {
     End,
     Set,
     Delete,
+    VersionedGet,
+    Increment,
+    /// Of a put with a time to live or a condition.
+    Update,
     /// An operation that was not sent.
     Refused(Refusal),
 }
@@ -63,6 +70,8 @@ enum ExpectedReply {
 impl StoreProtocol for Memcached {
     const SCHEME: &'static str = NAME;
     const PORT: u16 = 11_211;
+    /// Times are whole seconds, and the clock can skip one.
+    const EXPIRY_ERROR: Option<Duration> = Some(Duration::from_secs(2));
 
     fn new(options: &[String]) -> Result<Self, String> {
         if options.iter().any(|option| option != "multi") {
@@ -124,7 +133,7 @@ impl StoreProtocol for Memcached {
             counters: Counters {
                 gets: count("cmd_get"),
                 hits: count("get_hits"),
-                puts: count("cmd_set"),
+                puts: count("cmd_set") + count("incr_hits"),
                 deletes: count("delete_hits") + count("delete_misses"),
                 ..Counters::default()
             },
@@ -149,7 +158,7 @@ impl StoreProtocol for Memcached {
         self.has_multi
     }
 
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) {
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
         let key = operation.key();
         let refused = self.check(&operation).err();
         if refused.is_some() || !self.has_multi || !matches!(operation, Operation::Get { .. }) {
@@ -157,11 +166,14 @@ impl StoreProtocol for Memcached {
         }
         if let Some((refusal, reason)) = refused {
             self.refusal = Some(reason);
-            return self.due.push_back(ExpectedReply::Refused(refusal));
+            self.due.push_back(ExpectedReply::Refused(refusal));
+            return Ok(());
         }
         let (head, tail, due): (&[u8], &[u8], _) = match (operation, self.is_classic) {
-            (Operation::Update { .. } | Operation::List { .. }, _) => {
-                unreachable!("the driver sends none")
+            (Operation::List { .. }, _) => return Err(untranslatable()),
+            (Operation::Update { update, .. }, _) => {
+                self.ask_update(&key, StoreUpdate::decode(update)?, commands);
+                return Ok(());
             }
             (Operation::Get { .. }, false) => (b"mg ", b" v\r\n", ExpectedReply::MetaGet),
             (Operation::Get { .. }, true) => {
@@ -186,6 +198,7 @@ impl StoreProtocol for Memcached {
             }
         }
         self.due.push_back(due);
+        Ok(())
     }
 
     fn end_frame(&mut self, _is_last: bool, commands: &mut Vec<u8>) {
@@ -201,6 +214,12 @@ impl StoreProtocol for Memcached {
             None => return Err(fault(received)),
             Some(due) => *due,
         };
+        if matches!(
+            due,
+            ExpectedReply::VersionedGet | ExpectedReply::Increment | ExpectedReply::Update
+        ) {
+            return self.update_reply(due, received);
+        }
         let reply = self.parse(due, received)?;
         if reply.is_some() {
             self.due.pop_front();
@@ -217,6 +236,74 @@ impl StoreProtocol for Memcached {
 }
 
 impl Memcached {
+    fn ask_update(&mut self, key: &[u8], update: StoreUpdate<'_>, commands: &mut Vec<u8>) {
+        let (head, tail, due): (&[u8], &[u8], _) = match update {
+            StoreUpdate::VersionedGet => (b"gets ", b"\r\n", ExpectedReply::VersionedGet),
+            StoreUpdate::Increment => (b"incr ", b" 1\r\n", ExpectedReply::Increment),
+            StoreUpdate::Put { version, .. } => match version {
+                None => (b"set ", b" 0", ExpectedReply::Update),
+                Some(0) => (b"add ", b" 0", ExpectedReply::Update),
+                Some(_) => (b"cas ", b" 0", ExpectedReply::Update),
+            },
+        };
+        for part in [head, key, tail] {
+            commands.extend_from_slice(part);
+        }
+        if let StoreUpdate::Put {
+            value,
+            ttl_millis,
+            version,
+        } = update
+        {
+            let numbers = [ttl_millis.unwrap_or(0).div_ceil(1000), value.len() as u64];
+            for number in numbers.into_iter().chain(version.filter(|it| *it > 0)) {
+                commands.push(b' ');
+                put_number(number as usize, commands);
+            }
+            for part in [b"\r\n", value, b"\r\n"] {
+                commands.extend_from_slice(part);
+            }
+        }
+        self.due.push_back(due);
+        if due == ExpectedReply::VersionedGet {
+            self.due.push_back(ExpectedReply::End);
+        }
+    }
+
+    fn update_reply<'a>(&'a mut self, due: ExpectedReply, received: &[u8]) -> Parsed<Reply<'a>> {
+        let Some((head, at)) = line(received)? else {
+            return Ok(None);
+        };
+        let (used, answer) = match (due, head.trim_ascii_end()) {
+            (ExpectedReply::VersionedGet, b"END") => (0, self.answer.read(None)),
+            (ExpectedReply::VersionedGet, head) if head.starts_with(b"VALUE ") => {
+                // VALUE KEY FLAGS LENGTH VERSION
+                let mut words = head.split(|byte| *byte == b' ');
+                let found = found(received, at, words.nth(3).unwrap_or_default())?;
+                let Some((used, Reply::Answer(Answer::Value(value)))) = found else {
+                    return Ok(None);
+                };
+                let version = words.next().and_then(number).filter(|it| *it > 0);
+                let version =
+                    version.ok_or_else(|| Fault::new("it has no versions: start it without -C"))?;
+                (used, self.answer.read(Some((value, version))))
+            }
+            (ExpectedReply::Increment, sum @ [b'0'..=b'9', ..]) => {
+                (at, self.answer.stored(Some(sum)))
+            }
+            (ExpectedReply::Increment, b"NOT_FOUND") => {
+                return Err(Fault::new("it has lost a counter: raise its -m"));
+            }
+            (ExpectedReply::Update, b"STORED") => (at, self.answer.stored(None)),
+            (ExpectedReply::Update, b"EXISTS" | b"NOT_STORED") => (at, self.answer.conflict(true)),
+            (ExpectedReply::Update, b"NOT_FOUND") => (at, self.answer.conflict(false)),
+            (ExpectedReply::Update, error) => (at, self.refused_put(error)?),
+            _ => return Err(fault(received)),
+        };
+        self.due.pop_front();
+        Ok(Some((used, Reply::Answer(answer))))
+    }
+
     /// Refuses what memcached cannot take. It would answer an oversized put by deleting the old record.
     fn check(&self, operation: &Operation<'_>) -> Result<(), (Refusal, String)> {
         let key = operation.key();
@@ -227,8 +314,16 @@ impl Memcached {
             );
             return Err((Refusal::KeyTooLong, reason));
         }
-        match (operation, self.record_bytes_max) {
-            (Operation::Put { value, .. }, Some(limit)) if key.len() + value.len() > limit => {
+        let value = match *operation {
+            Operation::Put { value, .. } => value,
+            Operation::Update { update, .. } => match StoreUpdate::decode(update) {
+                Ok(StoreUpdate::Put { value, .. }) => value,
+                _ => return Ok(()),
+            },
+            _ => return Ok(()),
+        };
+        match self.record_bytes_max {
+            Some(limit) if key.len() + value.len() > limit => {
                 let reason = format!(
                     "key and value have {} bytes, and this memcached allows {limit}: use shorter values, or raise its -I",
                     key.len() + value.len()
@@ -374,7 +469,9 @@ mod tests {
         };
         let (key, mut commands) = (b"k".into(), Vec::new());
         for value in [&b"12345"[..], b"1234"] {
-            memcached.ask(Operation::Put { key, value }, &mut commands);
+            memcached
+                .ask(Operation::Put { key, value }, &mut commands)
+                .unwrap();
         }
         assert_eq!(commands, b"ms k 4\r\n1234\r\n");
         let refused = Reply::Answer(Answer::Refused(Refusal::ValueTooLong));

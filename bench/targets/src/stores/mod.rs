@@ -6,6 +6,7 @@ mod redis;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::net::TcpListener;
 
@@ -21,6 +22,7 @@ type Checked = Result<Vec<String>, Fault>;
 pub(crate) struct StoreKind {
     pub(crate) scheme: &'static str,
     pub(crate) port: u16,
+    pub(crate) expiry_error: Option<Duration>,
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) serve: fn(Arc<TargetState>, TcpListener, [u8; 16]) -> BoxFuture<()>,
@@ -30,6 +32,7 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
     StoreKind {
         scheme: P::SCHEME,
         port: P::PORT,
+        expiry_error: P::EXPIRY_ERROR,
         check_options: |options| P::new(options).map(drop),
         check: |target| Box::pin(listener::check::<P>(target)),
         serve: |target, listener, id| Box::pin(listener::serve::<P>(target, listener, id)),

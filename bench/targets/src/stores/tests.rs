@@ -28,7 +28,7 @@ fn asked<P: StoreProtocol>(options: &[&str], operations: &[Operation<'_>]) -> (P
     let mut protocol = P::new(&options).expect("the options exist");
     let mut commands = Vec::new();
     for operation in operations {
-        protocol.ask(*operation, &mut commands);
+        protocol.ask(*operation, &mut commands).unwrap();
     }
     protocol.end_frame(true, &mut commands);
     (
@@ -245,9 +245,11 @@ fn gets_are_joined_across_the_puts_of_other_keys() {
     let (mut regrouping, mut commands) = (Regrouping::new(), Vec::new());
     let (mut memcached, _) = asked::<Memcached>(&["multi"], &[]);
     for operation in [get_nut, put_nut, get_fig, delete_nut, get_nut, put_fig] {
-        assert!(!regrouping.add(operation));
+        assert!(!regrouping.add(operation).unwrap());
     }
-    regrouping.end_window(&mut memcached, &mut commands);
+    regrouping
+        .end_window(&mut memcached, &mut commands)
+        .unwrap();
     memcached.end_frame(true, &mut commands);
     assert_eq!(
         String::from_utf8_lossy(&commands).replace("\r\n", " "),

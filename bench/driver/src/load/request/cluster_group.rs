@@ -22,7 +22,7 @@ impl PartitionGroup for Request {
 
     fn requirements(&self) -> GroupRequirements {
         let (steps, cluster) = (&self.memory.steps, self.cluster());
-        let is_write = |step: &Step| !matches!(step.kind(), StepKind::Get | StepKind::ModifyGet);
+        let is_write = |step: &Step| step.kind().operation() != OperationKind::Get;
         GroupRequirements {
             partition: steps[0].partition(),
             writes: steps.iter().any(is_write),
@@ -37,6 +37,10 @@ impl PartitionGroup for Request {
             deadline: self.deadline(),
             turn: self.inflight.link,
         }
+    }
+
+    fn has_updates(&self) -> bool {
+        self.worker.spec.needs_updates()
     }
 
     fn begin_group(&mut self, epoch: u64, is_resent: bool) {

@@ -8,6 +8,7 @@ use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
 use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, Refusal, RequestWriter};
 use batchkv_report::history::history_row::RowOperation;
+use batchkv_workload::counters::FIRST_RECORD;
 use batchkv_workload::{Certainty, RecordKey, Stamp, values};
 
 use super::Request;
@@ -56,6 +57,11 @@ impl PipelinedRequest for Request {
             self.memory.fresh.push(index as u32);
         }
         match answer {
+            Answer::Value(value) if kind == StepKind::CounterGet => {
+                self.take_counter(step, Some(value))
+            }
+            Answer::Missing if kind == StepKind::CounterGet => self.take_counter(step, None),
+            Answer::Updated(bytes) => self.take_update(index, step, bytes)?,
             Answer::Value(value) => {
                 kind.operation().check(&answer)?;
                 self.gain.counts.reads += u64::from(kind == StepKind::Get);
@@ -80,14 +86,10 @@ impl PipelinedRequest for Request {
             Answer::Refused(Refusal::Unsettled) if self.worker.cluster.is_none() => {
                 self.take_unsettled(index, step);
             }
-            Answer::Refused(_)
-            | Answer::WrongOwner(_)
-            | Answer::Opened { .. }
-            | Answer::StoredAs { .. } => {
+            _ => {
                 kind.operation().check(&answer)?;
                 self.take_refusal(index, step, answer);
             }
-            _ => unreachable!("only plain operations are sent"),
         }
         Ok(())
     }
@@ -166,6 +168,7 @@ impl PipelinedRequest for Request {
         if is_of_cluster {
             self.note_pause();
         }
+        let has_second_half = outcome.is_ok() && self.has_read_versions();
         match (outcome, self.ticket) {
             (Ok(()), _) if self.is_unsettled => self.forgo_writes(true),
             (Ok(()), Some(ticket)) => self.worker.witness.borrow_mut().end(ticket),
@@ -179,7 +182,10 @@ impl PipelinedRequest for Request {
                     .lost(self.server, self.inflight.link, &unknown, &lost.cause);
             }
         }
-        self.leave();
+        match has_second_half {
+            true => self.send_conditional_puts(),
+            false => self.leave(),
+        }
     }
 }
 
@@ -194,7 +200,9 @@ impl Request {
         let epoch = self.epoch(partition);
         let (wire, mut bytes) = (wire_key(&key), key.as_bytes().len());
         let (fits, sequence) = match kind {
-            StepKind::Get | StepKind::ModifyGet => (frame.get(partition, epoch, wire), 0),
+            StepKind::Get | StepKind::ModifyGet | StepKind::CounterGet => {
+                (frame.get(partition, epoch, wire), 0)
+            }
             StepKind::Scan => {
                 let records = self.scan_records(index);
                 (frame.scan((partition, epoch), wire, records), 0)
@@ -204,7 +212,12 @@ impl Request {
                 let sequence = self.next_stamp(kind).sequence;
                 (frame.delete(partition, epoch, wire), sequence)
             }
-            StepKind::Update | StepKind::Insert | StepKind::ModifyPut | StepKind::Load => {
+            StepKind::Load if step.record() >= FIRST_RECORD => {
+                return self.write_update(index, frame);
+            }
+            StepKind::Update | StepKind::Insert | StepKind::ModifyPut | StepKind::Load
+                if self.worker.updates.lifetime.is_none() =>
+            {
                 let stamp = self.next_stamp(kind);
                 let value_bytes = self.worker.value_bytes(step.record(), stamp);
                 bytes += value_bytes;
@@ -212,6 +225,7 @@ impl Request {
                 let written = room.map(|room| values::write(key.hash(), stamp, room));
                 (written.is_some(), stamp.sequence)
             }
+            _ => return self.write_update(index, frame),
         };
         if fits {
             self.worker.wrote(bytes);
@@ -224,7 +238,8 @@ impl Request {
 
     /// The stamp of the next write. It is lost when the write does not fit: sequences may have gaps. But within a cluster's
     /// group stamps follow one another, so what is written again has the same one.
-    fn next_stamp(&mut self, kind: StepKind) -> Stamp {
+    #[inline(always)]
+    pub(super) fn next_stamp(&mut self, kind: StepKind) -> Stamp {
         let (state, mut writer) = (&mut self.group_state, self.worker.writer.borrow_mut());
         match (kind, state.writes_again) {
             (StepKind::Load, _) => writer.loaded(),
@@ -240,23 +255,22 @@ impl Request {
     }
 
     /// Takes note of a step that was written; of a write with its sequence.
-    #[inline]
-    fn step_sent(&mut self, index: usize, step: Step, sequence: u64) {
+    #[inline(always)]
+    pub(super) fn step_sent(&mut self, index: usize, step: Step, sequence: u64) {
         let (record, kind) = (step.record(), step.kind());
         let operation = kind.operation();
         let is_write = matches!(operation, OperationKind::Put | OperationKind::Delete);
-        if is_write && kind != StepKind::Load {
+        if is_write && !matches!(kind, StepKind::Load | StepKind::Increment) {
             self.write_sent(index, record, sequence);
         }
         if let Some(presence) = &self.worker.presence {
             self.memory.certainties.push(match operation {
-                OperationKind::Get | OperationKind::Scan => presence.get_sent(record),
                 OperationKind::Put => presence.put_sent(record),
                 OperationKind::Delete => {
                     presence.delete_sent(record);
                     Certainty::default()
                 }
-                _ => unreachable!("only plain operations are sent"),
+                _ => presence.get_sent(record),
             });
         }
         if let (StepKind::Delete, Some(recorder)) = (kind, self.worker.recorder()) {

@@ -20,7 +20,7 @@ use batchkv_store::{Engine, Partitioned, Usage, WindowOperation};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
-const PARTITIONS: u32 = 64;
+pub const PARTITIONS: u32 = 64;
 
 /// A server in this process.
 pub struct Server {
@@ -50,7 +50,8 @@ impl Server {
         Self::with(0, 1, Liar::new(lie))
     }
 
-    fn with(index: u32, servers: u32, engine: impl Engine) -> Self {
+    /// Server `index` of `servers`, with this engine.
+    pub fn with(index: u32, servers: u32, engine: impl Engine) -> Self {
         let executor = move |map| ImmediateExecutor::new(engine, map, index);
         Self::executing((index, servers), executor)
     }

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use self::errors::COMPACTION;
 use crate::endpoint::Endpoint;
 use crate::store::{Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream};
+use crate::update::untranslatable;
 
 const NAME: &str = "etcd";
 /// The default of `--max-txn-ops`.
@@ -237,7 +238,7 @@ impl StoreProtocol for Etcd {
         })
     }
 
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) {
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
         let is_write = !matches!(operation, Operation::Get { .. });
         let is_full = self.asked.len() == self.operations_max || self.body.len() > BODY_BYTES;
         // A transaction may write a key once.
@@ -252,10 +253,7 @@ impl StoreProtocol for Etcd {
         }
         let key = BASE64_STANDARD.encode(&*operation.key());
         let (asked, written) = match operation {
-            Operation::Update { .. } | Operation::List { .. } => {
-                unreachable!("the driver sends none")
-            }
-
+            Operation::Update { .. } | Operation::List { .. } => return Err(untranslatable()),
             Operation::Get { .. } => {
                 let text = write!(self.body, r#"{{"requestRange":{{"key":"{key}"}}}}"#);
                 (OperationKind::Get, text)
@@ -275,6 +273,7 @@ impl StoreProtocol for Etcd {
         };
         written.expect("a string takes all text");
         self.asked.push(asked);
+        Ok(())
     }
 
     fn end_frame(&mut self, _is_last: bool, commands: &mut Vec<u8>) {

@@ -4,6 +4,9 @@
 //! Operations are pipelined, each as a `GET`, `SET` or `DEL`. With the option `multi`, consecutive gets and puts share an `MGET` or
 //! `MSET`. With `wait=N`, `WAIT N` ends each batch with writes, and its answers wait for that many replicas. Sentinels name the
 //! primary that has the records.
+//!
+//! Updates are `SET` with `PX`, `INCR`, and a script for conditional puts. Redis has no versions, so the last eight bytes of a value
+//! stand for its version: the workload makes them different for each write.
 
 mod errors;
 mod sentinels;
@@ -13,6 +16,7 @@ mod value;
 use std::collections::VecDeque;
 use std::env;
 use std::sync::Arc;
+use std::time::Duration;
 
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Operation, Refusal};
@@ -24,12 +28,18 @@ use crate::endpoint::Endpoint;
 use crate::store::{
     Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number, put_number, value,
 };
+use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
 /// The time limit of `WAIT`, in milliseconds.
 const WAIT_MILLIS: &str = "10000";
 /// The variable that Redis' own programs read the password from.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 const NAME: &str = "Redis";
+/// A conditional put. Redis counts it as one `SET`, or after a conflict as one `GET`.
+const SCRIPT: &str = "if redis.call('GETRANGE', KEYS[1], -8, -1) == ARGV[1] then \
+    return redis.call('SET', KEYS[1], unpack(ARGV, 2)) end \
+    return redis.call('GET', KEYS[1]) and 1 or 0";
+const SCRIPT_SHA1: &str = "ec56c24bb62b2dc0247cba19e728dac668c69e8b";
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
@@ -52,6 +62,9 @@ pub(crate) struct Redis {
     /// Whether the address has other servers to go on with.
     fails_over: bool,
     refusal: Option<String>,
+    /// Whether this connection has sent the [`SCRIPT`].
+    has_script: bool,
+    answer: AnswerBuffer,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +75,10 @@ enum Command {
     MGet,
     MSet,
     Wait,
+    VersionedGet,
+    Incr,
+    /// A put with a time to live or a condition.
+    Update,
 }
 
 /// Operations with commands of one kind: a command for each, or one for all.
@@ -78,7 +95,7 @@ struct ExpectedReplies {
 
 impl Redis {
     fn expect(&mut self, command: Command, operations: u32) {
-        let is_single = matches!(command, Command::Get | Command::Set | Command::Del);
+        let is_single = !matches!(command, Command::MGet | Command::MSet | Command::Wait);
         match self.due.back_mut() {
             Some(last) if is_single && last.command == command => last.left += operations,
             _ => self.due.push_back(ExpectedReplies {
@@ -88,6 +105,49 @@ impl Redis {
                 common: None,
             }),
         }
+    }
+
+    fn ask_update(&mut self, key: &[u8], update: StoreUpdate<'_>, commands: &mut Vec<u8>) {
+        self.end_joined(commands);
+        let StoreUpdate::Put {
+            value,
+            ttl_millis,
+            version,
+        } = update
+        else {
+            let (head, command): (&[u8], _) = match update {
+                StoreUpdate::Increment => (b"*2\r\n$4\r\nINCR\r\n", Command::Incr),
+                _ => (b"*2\r\n$3\r\nGET\r\n", Command::VersionedGet),
+            };
+            commands.extend_from_slice(head);
+            put_word(key, commands);
+            self.has_writes |= command == Command::Incr;
+            return self.expect(command, 1);
+        };
+        let [name, script] = match self.has_script {
+            true => ["EVALSHA", SCRIPT_SHA1],
+            false => ["EVAL", SCRIPT],
+        }
+        .map(str::as_bytes);
+        let words: &[&[u8]] = match version {
+            None => &[b"SET", key, value],
+            Some(0) => &[name, script, b"1", key, b"", value],
+            Some(version) => &[name, script, b"1", key, &version.to_le_bytes(), value],
+        };
+        put_head(
+            words.len() + 2 * usize::from(ttl_millis.is_some()),
+            commands,
+        );
+        words.iter().for_each(|word| put_word(word, commands));
+        if let Some(millis) = ttl_millis {
+            put_word(b"PX", commands);
+            put_number(millis as usize, &mut self.words);
+            put_word(&self.words, commands);
+            self.words.clear();
+        }
+        self.has_script |= version.is_some();
+        self.has_writes = true;
+        self.expect(Command::Update, 1);
     }
 
     /// Adds an operation to the `MGET` or `MSET` that is being built.
@@ -120,6 +180,7 @@ impl Redis {
 impl StoreProtocol for Redis {
     const SCHEME: &'static str = "redis";
     const PORT: u16 = 6379;
+    const EXPIRY_ERROR: Option<Duration> = Some(Duration::from_millis(1));
 
     fn new(options: &[String]) -> Result<Self, String> {
         let mut redis = Self::default();
@@ -236,11 +297,13 @@ impl StoreProtocol for Redis {
         self.has_multi && self.slots.is_none()
     }
 
-    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) {
+    fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
         let joins = self.joins();
         match operation {
-            Operation::Update { .. } | Operation::List { .. } => {
-                unreachable!("the driver sends none")
+            Operation::List { .. } => return Err(untranslatable()),
+            Operation::Update { key, update } => {
+                self.ask_update(&key, StoreUpdate::decode(update)?, commands);
+                return Ok(());
             }
             Operation::Get { key } if joins => self.join(Command::MGet, &[&key], commands),
             Operation::Put { key, value } if joins => {
@@ -265,6 +328,7 @@ impl StoreProtocol for Redis {
             }
         }
         self.has_writes |= !matches!(operation, Operation::Get { .. });
+        Ok(())
     }
 
     fn end_frame(&mut self, is_last: bool, commands: &mut Vec<u8>) {
@@ -307,7 +371,7 @@ impl StoreProtocol for Redis {
             }
             (_, fault) => Err(fault),
         };
-        let reply = due.reply(received, refused)?;
+        let reply = due.reply(received, &mut self.answer, refused)?;
         if let Some((_, Reply::Answer(_))) = reply {
             due.left -= 1;
             if due.left == 0 {
@@ -327,6 +391,7 @@ impl ExpectedReplies {
     fn reply<'a>(
         &mut self,
         received: &'a [u8],
+        buffer: &'a mut AnswerBuffer,
         refused: impl FnOnce(&[u8]) -> Result<Refusal, Fault>,
     ) -> Parsed<Reply<'a>> {
         if let Some(answer) = self.common {
@@ -336,6 +401,7 @@ impl ExpectedReplies {
             return Ok(None);
         };
         let is_joined = matches!(self.command, Command::MGet | Command::MSet);
+        let updated = |answer| Ok(Some((at, Reply::Answer(answer))));
         let answer = match (self.command, head) {
             (Command::MGet, [b'*', count @ ..]) if !self.is_begun => {
                 if number(count) != Some(self.left.into()) {
@@ -345,11 +411,22 @@ impl ExpectedReplies {
                 return Ok(Some((at, Reply::Nothing)));
             }
             (Command::Get | Command::MGet, b"$-1") => Answer::Missing,
-            (Command::Get | Command::MGet, [b'$', length @ ..]) => {
+            (Command::VersionedGet, b"$-1") => return updated(buffer.read(None)),
+            (Command::Incr, [b':', sum @ ..]) => return updated(buffer.stored(Some(sum))),
+            (Command::Update, b"+OK") => return updated(buffer.stored(None)),
+            (Command::Update, b":0" | b":1") => return updated(buffer.conflict(head == b":1")),
+            (Command::Get | Command::MGet | Command::VersionedGet, [b'$', length @ ..]) => {
                 let length = number(length).filter(|length| *length <= VALUE_BYTES_MAX as u64);
                 let length = length.ok_or_else(|| Fault::foreign(NAME, received))?;
-                let found = value(received, at, length as usize)?;
-                return Ok(found.map(|(used, value)| (used, Reply::Answer(Answer::Value(value)))));
+                let Some((used, value)) = value(received, at, length as usize)? else {
+                    return Ok(None);
+                };
+                let version = || value.last_chunk().copied().map_or(0, u64::from_le_bytes);
+                let answer = match self.command {
+                    Command::VersionedGet => buffer.read(Some((value, version()))),
+                    _ => Answer::Value(value),
+                };
+                return Ok(Some((used, Reply::Answer(answer))));
             }
             (Command::Set | Command::MSet, b"+OK") => Answer::Stored,
             (Command::Del, b":0") => Answer::Deleted { existed: false },

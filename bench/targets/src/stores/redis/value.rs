@@ -165,7 +165,7 @@ pub(super) async fn status(store: &mut StoreStream, has_multi: bool) -> Result<S
     let counters = Counters {
         gets: calls("get"),
         hits: count("keyspace_hits"),
-        puts: calls("set"),
+        puts: calls("set") + calls("incr"),
         deletes: calls("del"),
         ..Counters::default()
     };

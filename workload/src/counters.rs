@@ -1,0 +1,19 @@
+//! The counters that increments change. They are records of their own with the keys `c0`, `c1` and so on, because the values of
+//! other records are no numbers.
+
+/// The most counters of a workload. Their keys have at most eight bytes.
+pub const COUNTERS_MAX: u64 = 10_000_000;
+/// The record of counter 0. Inserts never reach it.
+pub const FIRST_RECORD: u64 = 1 << 47;
+/// The first byte of a counter's key, after the workload's prefix.
+pub(crate) const KEY_LETTER: u8 = b'c';
+
+/// The record of the counter that belongs to `record`, among this many `counters`.
+#[inline]
+pub(crate) fn counter_of(record: u64, counters: u64) -> u64 {
+    // Most workloads have a counter for each record, and need no division.
+    match record < counters {
+        true => FIRST_RECORD + record,
+        false => FIRST_RECORD + record % counters,
+    }
+}
