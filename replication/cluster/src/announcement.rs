@@ -1,7 +1,7 @@
-//! The announcement: a message beside [gossip](crate::gossip), with the features and the free memory of its sender.
+//! The announcement: a message beside [gossip](crate::gossip), with the features, the free memory and the wall clock of its sender.
 //!
 //! ```text
-//! announcement := 0x80 | features: u64 | memory limit: u64 | room: u64 | ...          little-endian
+//! announcement := 0x80 | features: u64 | memory limit: u64 | room: u64 | wall clock: u64 | ...          little-endian
 //! ```
 //!
 //! To a server without announcements it is gossip of an unknown format, which shows only that the sender is alive. A receiver
@@ -13,6 +13,10 @@ const UNLIMITED: u64 = u64::MAX;
 
 /// The sender refuses puts by the room of all replicas, and its own replicas apply every committed put.
 pub const FEATURE_ROOM: u64 = 1;
+/// The sender can apply updates, and proposals with a time.
+pub const FEATURE_UPDATES: u64 = 2;
+/// No program without updates can return under the sender's id, or join through the sender.
+pub const FEATURE_NO_ROLLBACK: u64 = 4;
 
 /// One server's announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +25,8 @@ pub struct Announcement {
     pub features: u64,
     /// `None` if its memory has no limit.
     pub memory: Option<MemoryRoom>,
+    /// Its wall clock, in nanoseconds since 1970; `None` if the message ends before it.
+    pub unix_nanos: Option<u64>,
 }
 
 /// A server's memory for records.
@@ -37,8 +43,12 @@ impl Announcement {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let memory = { self.memory }.map_or([UNLIMITED; 2], |it| [it.max_bytes, it.room_bytes]);
-        let fields = [self.features, memory[0], memory[1]].map(u64::to_le_bytes);
-        [&[FORMAT], fields.as_flattened()].concat()
+        let fields = [self.features, memory[0], memory[1]]
+            .into_iter()
+            .chain(self.unix_nanos);
+        std::iter::once(FORMAT)
+            .chain(fields.flat_map(u64::to_le_bytes))
+            .collect()
     }
 
     /// Decodes an [encoded](Self::encode) message; `None` if the bytes are no announcement.
@@ -53,6 +63,7 @@ impl Announcement {
         Some(Self {
             features,
             memory: (max_bytes != UNLIMITED).then_some(memory),
+            unix_nanos: fields.get(3).copied().map(u64::from_le_bytes),
         })
     }
 }
@@ -68,16 +79,20 @@ mod tests {
             max_bytes: 9,
             room_bytes: 0,
         };
-        for memory in [None, Some(limited)] {
+        for (memory, unix_nanos) in [(None, Some(7)), (Some(limited), None)] {
             let features = FEATURE_ROOM;
-            let sent = Announcement { features, memory };
+            let sent = Announcement {
+                features,
+                memory,
+                unix_nanos,
+            };
             let bytes = sent.encode();
             assert_eq!(Announcement::decode(&bytes), Some(sent));
             assert_eq!(
                 Announcement::decode(&[&bytes[..], b"later"].concat()),
                 Some(sent)
             );
-            assert_eq!(Announcement::decode(&bytes[..bytes.len() - 1]), None);
+            assert_eq!(Announcement::decode(&bytes[..24]), None);
             assert!(GossipMessage::decode(&bytes).is_err());
         }
         assert_eq!(

@@ -3,7 +3,7 @@
 //! ```text
 //!  product code ----> its one module for the system ---->  sockets, files, threads, the system's randomness
 //!                                  |  with the feature
-//!                                  '------------------->  net (streams), disk, tasks, random
+//!                                  '------------------->  net (streams), disk, clock, tasks, random
 //! ```
 //!
 //! A thread has one simulated world at a time. [`begin`] creates it from a seed, and all its randomness comes from that seed.
@@ -11,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod clock;
 pub mod disk;
 pub mod mutant;
 pub mod net;
@@ -30,6 +31,7 @@ pub fn begin(seed: u64, mutant: Option<mutant::Mutant>) {
     mutant::choose(mutant);
     net::begin();
     disk::begin();
+    clock::begin();
 }
 
 /// Returns the next random number of this thread's world.

@@ -52,6 +52,12 @@ pub enum Mutant {
     OthersRoomIgnored,
     /// A leader admits puts as if no other were waiting to be applied.
     PutsInFlightIgnored,
+    /// A resent group gets its first answers, but its increments are applied again.
+    IncrementAppliedTwice,
+    /// A leader hides expired records by its own clock, and does not commit that time.
+    UncommittedExpiry,
+    /// An update that creates a record gives it the partition's last version.
+    VersionUsedAgain,
 }
 
 thread_local! {

@@ -68,6 +68,8 @@ pub(crate) struct HandshakeResult {
     pub(crate) full_status: bool,
     /// Statuses include the details.
     pub(crate) detailed_status: bool,
+    /// The peer's program has updates.
+    pub(crate) updates: bool,
 }
 
 impl ServerIdentity {
@@ -102,6 +104,7 @@ impl ServerIdentity {
             maps: features & FEATURE_MAP != 0,
             full_status: features & FEATURE_FULL_STATUS != 0,
             detailed_status: features & FEATURE_DETAILED_STATUS != 0,
+            updates: features & FEATURE_UPDATES != 0,
         })
     }
 

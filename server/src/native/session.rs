@@ -320,7 +320,8 @@ impl<R: Send + 'static> Session<R> {
                 if self.asked {
                     return Ok(SessionStep::Blocked);
                 }
-                admin_api.ask(question, Box::new(self.pending_groups.admin_reply()));
+                let reply = Box::new(self.pending_groups.admin_reply());
+                admin_api.ask(question, greeted.updates, reply);
                 self.asked = true;
             }
         }

@@ -105,6 +105,11 @@ pub enum Command {
         /// See [`ServerDescription::machine`].
         machine: u64,
     },
+    /// Lets leaders propose updates, for good. The proposer has checked that all servers can apply them.
+    EnableUpdates {
+        /// The version of the directory whose servers were checked.
+        version: u64,
+    },
 }
 
 /// Result of a command.

@@ -25,7 +25,8 @@ use crate::limits::{PARTITIONS_MAX, REPLICAS_MAX, SERVERS_MAX};
 use crate::placement::{self, ServerState};
 use wincode::{SchemaRead, SchemaWrite};
 
-const FORMAT: u8 = 2;
+/// Without updates, and with them.
+const FORMATS: [u8; 2] = [2, 3];
 /// Ids that are skipped when the directory is recreated: the lost directory may have assigned them to other servers.
 const IDS_APART: u64 = 1000;
 
@@ -60,6 +61,7 @@ pub struct PartitionTarget {
 /// The replicated state of the directory's group.
 ///
 /// Encoding, in format 2: 0 before the bootstrap; after it 1 and the fields of `ClusterRecord`, in their order.
+/// Format 3 is the same, for a cluster with updates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Directory {
     cluster: Option<ClusterRecord>,
@@ -76,6 +78,8 @@ struct ClusterRecord {
     /// By rising id, including gone servers until they are dropped.
     servers: Vec<ServerRecord>,
     partitions: Vec<PartitionTarget>,
+    #[wincode(skip)]
+    has_updates: bool,
 }
 
 impl Directory {
@@ -113,6 +117,12 @@ impl Directory {
     #[must_use]
     pub fn replicas(&self) -> u32 {
         self.cluster.as_ref().map_or(0, |cluster| cluster.replicas)
+    }
+
+    /// Whether leaders may propose updates. All servers can then apply them.
+    #[must_use]
+    pub fn has_updates(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|it| it.has_updates)
     }
 
     /// Whether partition moves are paused.
@@ -192,7 +202,7 @@ impl Directory {
     /// Encodes the state.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(FORMAT, &self.cluster)
+        codec::encode(FORMATS[usize::from(self.has_updates())], &self.cluster)
     }
 
     /// Decodes an [encoded](Self::encode) state.
@@ -201,7 +211,9 @@ impl Directory {
     /// When the bytes have another format, are truncated, corrupt or followed by others, or describe an impossible
     /// directory.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let cluster: Option<ClusterRecord> = codec::decode("directory", FORMAT, bytes)?;
+        let (cluster, has_updates) =
+            codec::decode_either::<Option<ClusterRecord>>("directory", FORMATS, bytes)?;
+        let cluster = cluster.map(|it| ClusterRecord { has_updates, ..it });
         if cluster.as_ref().is_some_and(|cluster| !cluster.is_sound()) {
             return Err(Malformed::Content {
                 what: "directory",
@@ -235,6 +247,7 @@ impl Directory {
             version: 1,
             replicas,
             are_moves_paused: false,
+            has_updates: false,
             next_server: 1,
             servers: Vec::new(),
             partitions: vec![PartitionTarget::default(); partitions as usize],
@@ -280,6 +293,14 @@ impl ClusterRecord {
             Command::SetMoves { are_paused } => {
                 let before = std::mem::replace(&mut self.are_moves_paused, are_paused);
                 Ok(done_if(before != are_paused))
+            }
+            Command::EnableUpdates { .. } if self.has_updates => Ok(CommandResult::Unchanged),
+            Command::EnableUpdates { version } if version != self.version => {
+                Err(CommandRefusal::Changed)
+            }
+            Command::EnableUpdates { .. } => {
+                self.has_updates = true;
+                Ok(CommandResult::Done)
             }
             Command::Drop { server } => self.drop_gone(server),
             Command::SetAddresses {

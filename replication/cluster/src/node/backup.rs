@@ -7,8 +7,8 @@
 //!    members.
 //! 3. A snapshot that is no longer read ends after a timeout: its operator is presumed gone.
 
+use super::Node;
 use super::admin::refused;
-use super::{Node, system};
 use crate::proposal::Proposal;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::LeaderCheck;
@@ -69,7 +69,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
             Ok(group) => group,
             Err(answer) => return *answer,
         };
-        let version = version.max(system::unix_nanos());
+        let version = version.max(self.shared.wall_clock.unix_nanos());
         let raise = match (Proposal::RaiseVersions { version }).encode() {
             Ok(raise) => raise,
             Err(error) => return refused(error.to_string()),

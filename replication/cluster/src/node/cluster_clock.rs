@@ -1,19 +1,60 @@
 //! The time that a leader proposes for deadlines.
+//!
+//! It advances by the monotonic clock, from an origin that the event loop takes from [`member_clocks`](super::member_clocks).
+//! So no proposal sees a step of the wall clock before that step was compared with the other members' clocks.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use batchkv_protocol::Refusal;
+use tokio::time::Instant;
 
-use super::system;
+const UNKNOWN: u64 = u64::MAX;
 
 /// A member's knowledge of the time.
-#[derive(Debug, Default)]
-pub struct ClusterClock;
+#[derive(Debug)]
+pub struct ClusterClock {
+    started: Instant,
+    /// The time at `started`, in microseconds since 1970.
+    origin_micros: AtomicU64,
+    has_updates: AtomicBool,
+}
 
 impl ClusterClock {
+    pub(super) fn new(has_updates: bool) -> Self {
+        Self {
+            started: Instant::now(),
+            origin_micros: UNKNOWN.into(),
+            has_updates: has_updates.into(),
+        }
+    }
+
     /// Milliseconds since 1970.
     ///
     /// # Errors
     /// `NoUpdates` while a member may not understand proposals with a time, and `Busy` while the time is not known yet.
     pub fn now(&self) -> Result<u64, Refusal> {
-        Ok(system::unix_nanos() / 1_000_000)
+        if !self.has_updates.load(Ordering::Relaxed) {
+            return Err(Refusal::NoUpdates);
+        }
+        match self.origin_micros.load(Ordering::Relaxed) {
+            UNKNOWN => Err(Refusal::Busy),
+            origin => Ok((Duration::from_micros(origin) + self.elapsed()).as_millis() as u64),
+        }
+    }
+
+    /// The monotonic time since the origin.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    pub(super) fn set_origin(&self, origin: Duration) {
+        self.origin_micros
+            .store(origin.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// Allows proposals with a time, for good. Returns whether they were refused so far.
+    pub(super) fn enable_updates(&self) -> bool {
+        !self.has_updates.swap(true, Ordering::Relaxed)
     }
 }

@@ -1,5 +1,6 @@
 //! The event loop of a member: receives gossip, sends heartbeats, and executes the actions that `reconcile` computes.
 
+use super::announcer::Announcer;
 use super::cluster_view::ClusterView;
 use super::events::Events;
 use super::reconcile::{Action, DirectoryChange};
@@ -30,8 +31,6 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Interval between heartbeats, and between reconciliations.
 const HEARTBEAT_TIME: Duration = Duration::from_millis(100);
-/// Interval between announcements of a server without a memory limit. With a limit, each heartbeat has one.
-const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(1);
 /// A server that was inactive for this long was suspended. It cannot tell which servers were silent meanwhile.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Timeout of one membership change.
@@ -43,7 +42,7 @@ const DIRECTORY: u32 = u32::MAX;
 pub(super) struct EventLoop<E: Exportable, P: ProposalContext> {
     shared: Arc<NodeShared<E, P>>,
     last_reconciled: Duration,
-    next_announcement: Duration,
+    announcer: Announcer<E, P>,
     /// The version of the directory whose servers were last published.
     published_version: u64,
     /// Groups that an action is already running for.
@@ -59,9 +58,9 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     /// `bootstrapped`: groups that existed before this start, as in the field.
     pub(super) fn new(shared: Arc<NodeShared<E, P>>, bootstrapped: BTreeSet<(u32, u64)>) -> Self {
         Self {
+            announcer: Announcer::new(Arc::clone(&shared)),
             shared,
             last_reconciled: Duration::ZERO,
-            next_announcement: Duration::ZERO,
             published_version: 0,
             busy: Arc::default(),
             bootstrapped,
@@ -127,10 +126,10 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         tokio::spawn(async move { shared.end_membership(ended).await });
     }
 
-    fn receive(&self, from: u64, message: &[u8]) {
+    fn receive(&mut self, from: u64, message: &[u8]) {
         let shared = &self.shared;
         if let Some(announcement) = Announcement::decode(message) {
-            return shared.room.receive(from, announcement);
+            return self.announcer.receive(from, announcement);
         }
         let Ok(message) = GossipMessage::decode(message) else {
             // The sender runs another version of the program. It is alive, and still leads its groups.
@@ -198,6 +197,8 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         self.last_reconciled = now;
         let local = shared.local_replicas();
         shared.room.update(&directory, &local);
+        self.announcer.set_clock(&directory, &local);
+        let upgrade = self.announcer.upgrade(&directory);
         let directory_group = shared.directory_group().status();
         let groups = local
             .iter()
@@ -242,7 +243,8 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         if is_replaced || directory.has_dropped(shared.id) {
             return self.end();
         }
-        for action in actions {
+        let upgrade = upgrade.filter(|_| directory_group.role == Role::Leader);
+        for action in upgrade.map(Action::Propose).into_iter().chain(actions) {
             self.begin(action, &directory, &local);
         }
     }
@@ -275,8 +277,8 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     }
 
     /// Sends this server's state to all other servers.
-    fn send_heartbeats(&mut self) {
-        let announcement = self.due_announcement();
+    fn send_heartbeats(&self) {
+        let announcement = Bytes::from(self.announcer.announcement().encode());
         let shared = &self.shared;
         let directory = shared.directory();
         let local = shared.local_replicas();
@@ -306,18 +308,10 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             let _ended = shared
                 .consensus
                 .learn(other.id, &other.arrival.peer_address);
-            for message in std::iter::once(&message).chain(&announcement) {
+            for message in [&message, &announcement] {
                 let _ended = shared.consensus.send_message(other.id, message.clone());
             }
         }
-    }
-
-    fn due_announcement(&mut self) -> Option<Bytes> {
-        let (announcement, now) = (self.shared.room.announcement(), self.now());
-        (announcement.memory.is_some() || now >= self.next_announcement).then(|| {
-            self.next_announcement = now + ANNOUNCEMENT_TIME;
-            announcement.encode().into()
-        })
     }
 
     /// Partitions whose leadership an operator transferred away from this server, unless a third server leads them now.

@@ -51,7 +51,7 @@ pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
     let old = shared
         .groups
         .with(partition, |old| (old.replica.clone(), old.incarnation));
-    let now = system::unix_nanos();
+    let now = shared.wall_clock.unix_nanos();
     let replica = match &old {
         Some((replica, old)) => {
             let last = (shared.consensus)

@@ -4,11 +4,12 @@ use crate::codec::{self, Malformed};
 use std::collections::BTreeMap;
 use wincode::{SchemaRead, SchemaWrite};
 
-const FORMAT: u8 = 2;
+/// Before the upgrade, and after it.
+const FORMATS: [u8; 2] = [2, 3];
 
 /// The data that a server needs to return as the same member, besides its groups.
 ///
-/// Encoding: 2, and the fields in their order.
+/// Encoding: the format, and the fields in their order.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Identity {
     /// The cluster's id.
@@ -26,6 +27,9 @@ pub struct Identity {
     pub(super) left: BTreeMap<u32, u64>,
     /// Other servers have replaced it: at its next start it is a new server.
     pub(super) is_replaced: bool,
+    /// Programs without updates must refuse the data directory. Only the format records this.
+    #[wincode(skip)]
+    pub(super) is_upgraded: bool,
 }
 
 impl Identity {
@@ -39,6 +43,7 @@ impl Identity {
             partitions: 0,
             left: BTreeMap::new(),
             is_replaced: false,
+            is_upgraded: false,
         }
     }
 
@@ -48,7 +53,7 @@ impl Identity {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        codec::encode(FORMAT, self)
+        codec::encode(FORMATS[usize::from(self.is_upgraded)], self)
     }
 
     /// Decodes an encoded identity.
@@ -56,6 +61,10 @@ impl Identity {
     /// # Errors
     /// When the bytes are not an identity.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        codec::decode("a server's identity", FORMAT, bytes)
+        let (identity, is_upgraded) = codec::decode_either("a server's identity", FORMATS, bytes)?;
+        Ok(Self {
+            is_upgraded,
+            ..identity
+        })
     }
 }

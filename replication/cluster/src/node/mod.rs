@@ -18,11 +18,13 @@
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts | `room` |
+//! | agree on time and features | `announcer`, `member_clocks`, `cluster_clock`, `upgrade` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
 //! | stop | `drain`, `leader_transfer` |
 
 mod admin;
 mod admission;
+mod announcer;
 mod backup;
 mod backup_snapshots;
 mod cluster_clock;
@@ -41,6 +43,7 @@ pub mod identity;
 mod join;
 mod leader_transfer;
 mod local_groups;
+mod member_clocks;
 mod own_name;
 pub mod peer_liveness;
 mod readiness;
@@ -55,6 +58,7 @@ mod status;
 #[cfg_attr(feature = "simulation", path = "system_simulation.rs")]
 mod system;
 mod unsafe_recovery;
+mod upgrade;
 
 pub use self::cluster_clock::ClusterClock;
 pub use self::consistency_check::COUNT_ONLY;
@@ -206,10 +210,12 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         }
     }
 
-    /// Adds a new server to the cluster, or tells it which server can.
-    pub async fn join(&self, request: JoinRequest) -> JoinAnswer {
+    /// Adds a new server to the cluster, or tells it which server can. `has_updates` tells whether its program has them.
+    pub async fn join(&self, request: JoinRequest, has_updates: bool) -> JoinAnswer {
         match request.intent {
-            Intent::Join | Intent::Found => admission::answer(&self.shared, request).await,
+            Intent::Join | Intent::Found => {
+                admission::answer(&self.shared, request, has_updates).await
+            }
             Intent::Return { cluster, server } => {
                 discovery::answer(&self.shared, (cluster, server), &request).await
             }

@@ -14,7 +14,7 @@ use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::Engine;
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
 
-use crate::announcement::{Announcement, FEATURE_ROOM, MemoryRoom};
+use crate::announcement::{Announcement, MemoryRoom};
 use crate::directory::Directory;
 use crate::gossip::LocalReplica;
 use crate::mutex::Mutex;
@@ -103,13 +103,6 @@ impl<E: Engine> Room<E> {
         let mut full: Vec<u64> = full.map(|(id, ..)| id).collect();
         full.sort_unstable();
         full
-    }
-
-    pub(super) fn announcement(&self) -> Announcement {
-        Announcement {
-            features: FEATURE_ROOM,
-            memory: self.own(),
-        }
     }
 
     pub(super) fn receive(&self, from: u64, announcement: Announcement) {

@@ -9,6 +9,7 @@ use super::local_groups::LocalGroups;
 use super::peer_liveness::PeerLiveness;
 use super::room::Room;
 use super::settings::Notice;
+use super::system::WallClock;
 use crate::directory::Directory;
 use crate::gossip::{Load, LocalReplica};
 use crate::mutex::Mutex;
@@ -63,6 +64,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) engine: Arc<E>,
     pub(super) room: Arc<Room<E>>,
     pub(super) clock: Arc<ClusterClock>,
+    pub(super) wall_clock: WallClock,
     pub(super) slots: Arc<PartitionSlots>,
     pub(super) workers: Arc<Workers>,
     pub(super) groups: Arc<LocalGroups<E, P>>,

@@ -1,6 +1,7 @@
 //! The start of a member: restores its data, joins the cluster, starts its groups, and spawns its tasks.
 
 use super::backup_snapshots::Snapshots;
+use super::cluster_clock::ClusterClock;
 use super::event_loop::EventLoop;
 use super::identity::Identity;
 use super::join::driver::Joiner;
@@ -52,7 +53,9 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     let partitions = joiner.wait_for_directory(&mut directory).await?;
     let empty_store = || RestoredStore::new(&restored.new_engine, partitions as u32);
     let mut store = restored.store.unwrap_or_else(empty_store);
+    let has_updates = directory.borrow().has_updates();
     if identity.partitions == 0 {
+        identity.is_upgraded = has_updates;
         identity.partitions = partitions as u32;
         consensus.save_metadata(identity.encode().into()).await?;
     }
@@ -67,7 +70,8 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         directory_receiver,
         identity: Mutex::new(identity),
         room: Arc::new(Room::new(Arc::clone(&store.engine), partitions)),
-        clock: Arc::default(),
+        clock: Arc::new(ClusterClock::new(has_updates)),
+        wall_clock: system::WallClock::of(settings.machine),
         engine: store.engine,
         slots: store.slots,
         workers: Arc::new(Workers::start(settings.workers)?),
@@ -91,13 +95,22 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         is_ready: AtomicBool::new(false),
         ended: watch::Sender::new(None),
     });
-    if has_returned {
-        own_name::start(&shared, joiner.joined.cluster, joiner.return_request());
-    }
-    discovery::start(&shared, joiner.seeds.clone(), joiner.return_request());
+    start_discovery(&shared, &joiner, has_returned);
     let bootstrapped = group_start::restart_groups(&shared, groups, replicas).await;
     let running = tokio::spawn(EventLoop::new(Arc::clone(&shared), bootstrapped).run(messages));
     Ok((shared, running))
+}
+
+/// Starts the tasks by which this member and the others find each other.
+fn start_discovery<E: Exportable, P: ProposalContext>(
+    shared: &Arc<NodeShared<E, P>>,
+    joiner: &Joiner,
+    has_returned: bool,
+) {
+    if has_returned {
+        own_name::start(shared, joiner.joined.cluster, joiner.return_request());
+    }
+    discovery::start(shared, joiner.seeds.clone(), joiner.return_request());
 }
 
 /// Reads the server's data directory, if it has one.

@@ -47,9 +47,18 @@ pub(super) fn random() -> u64 {
     RandomState::new().hash_one("random")
 }
 
-/// Nanoseconds since 1970.
-pub(super) fn unix_nanos() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64
+/// A machine's wall clock.
+pub(super) struct WallClock;
+
+impl WallClock {
+    pub(super) fn of(_machine: u64) -> Self {
+        Self
+    }
+
+    /// Nanoseconds since 1970.
+    pub(super) fn unix_nanos(&self) -> u64 {
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64
+    }
 }
 
 /// The settings of each group.

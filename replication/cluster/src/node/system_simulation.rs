@@ -26,9 +26,16 @@ pub(super) async fn admit(socket: Socket, _: &AccessControl) -> io::Result<(Stre
     Ok((socket, PeerAccess::full()))
 }
 
-/// A run depends only on its seed, so there is no date.
-pub(super) fn unix_nanos() -> u64 {
-    0
+pub(super) struct WallClock(u64);
+
+impl WallClock {
+    pub(super) fn of(machine: u64) -> Self {
+        Self(machine)
+    }
+
+    pub(super) fn unix_nanos(&self) -> u64 {
+        batchkv_simulation::clock::millis(self.0) * 1_000_000
+    }
 }
 
 /// Logs are so short that a new or returning member needs a snapshot.

@@ -9,6 +9,8 @@ use crate::versioned_values::{record_of, split, stored_as};
 use batchkv_protocol::limits::RETURNED_BYTES_MAX;
 use batchkv_protocol::record::{Effect, Record, UpdateAnswer, UpdateStatus, decide};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position, Refusal};
+#[cfg(feature = "simulation")]
+use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::{Engine, PlainOnly, WINDOW_OPERATIONS, WindowOperation};
 
 /// The execution of one group's writes.
@@ -71,6 +73,9 @@ impl<'e, E: Engine> Execution<'e, E> {
             .engine
             .modify(self.partition, key.into(), old, |stored| {
                 let (now, next_version) = (self.state.time, self.state.version + 1);
+                #[cfg(feature = "simulation")]
+                let next_version = next_version
+                    - u64::from(stored.is_none() && mutant::is(Mutant::VersionUsedAgain));
                 let decided = decide(update, stored.map(record_of), now, next_version, new)
                     .and_then(|(effect, answer)| {
                         self.returned_bytes += answer.value.map_or(0, <[u8]>::len);

@@ -254,6 +254,16 @@ impl<E: Exportable> Replica<E> {
             return self.execute(writes).map(ProposalAnswer::Applied);
         };
         match self.state.sessions.admit(sequence) {
+            #[cfg(feature = "simulation")]
+            Admission::Repeat(outcomes) if mutant::is(Mutant::IncrementAppliedTwice) => {
+                use batchkv_protocol::record::Change;
+                for write in writes.iter().filter(|write| !write.is_plain()) {
+                    if matches!(write.to_update()?.change, Change::Add(_)) {
+                        self.execute(&[*write])?;
+                    }
+                }
+                Ok(ProposalAnswer::Applied(outcomes))
+            }
             Admission::Repeat(outcomes) => Ok(ProposalAnswer::Applied(outcomes)),
             Admission::Refuse(refused) => Ok(ProposalAnswer::Refused(refused)),
             Admission::Apply => {

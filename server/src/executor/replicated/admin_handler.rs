@@ -28,13 +28,13 @@ impl<E: Exportable> AdminHandler<E> {
 }
 
 impl<E: Exportable> AdminApi for AdminHandler<E> {
-    fn ask(&self, question: Control, reply: AdminReply) {
+    fn ask(&self, question: Control, has_updates: bool, reply: AdminReply) {
         let member = self.member.upgrade();
         self.runtime.spawn(async move {
             let reason = || "the server stops".to_owned();
             reply(match (question, member) {
                 (Control::JoinRequest(request), Some(member)) => {
-                    Control::JoinAnswer(member.join(request).await)
+                    Control::JoinAnswer(member.join(request, has_updates).await)
                 }
                 (Control::JoinRequest(_), None) => {
                     Control::JoinAnswer(JoinAnswer::Wait { reason: reason() })

@@ -11,6 +11,8 @@ use batchkv_cluster::{Proposal, Write};
 use batchkv_consensus::Role;
 use batchkv_protocol::record::{Change, Effect, Update};
 use batchkv_protocol::{Operation, Refusal};
+#[cfg(feature = "simulation")]
+use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::{Exportable, Sweep};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -68,6 +70,10 @@ impl<E: Exportable> ReplicatedShared<E> {
         time: u64,
         keys: &[Box<[u8]>],
     ) -> Option<()> {
+        #[cfg(feature = "simulation")]
+        if keys.is_empty() && mutant::is(Mutant::UncommittedExpiry) {
+            return Some(());
+        }
         let update = &mut Vec::new();
         Update::new(Change::Keep).encode(update);
         let proposal = Proposal::TimedWrites {

@@ -33,6 +33,8 @@ use batchkv_consensus::LeaderCheck;
 use batchkv_protocol::group_options;
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
+#[cfg(feature = "simulation")]
+use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::{
     Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation, memory_limit,
 };
@@ -282,6 +284,11 @@ impl<E: Exportable> ReplicatedShared<E> {
     }
 
     fn reader(&self, partition: u32, time: u64) -> ReplicaReader<'_, E> {
+        #[cfg(feature = "simulation")]
+        let time = match self.clock.now() {
+            Ok(now) if mutant::is(Mutant::UncommittedExpiry) => time.max(now),
+            _ => time,
+        };
         ReplicaReader {
             engine: &self.engine,
             lister: &self.lister,

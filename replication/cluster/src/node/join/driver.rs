@@ -216,6 +216,12 @@ impl Joiner {
         loop {
             match group.propose(command.encode().into(), ()).await {
                 Ok(Ok(_)) => {
+                    // No other server can have joined yet.
+                    let enable = Command::EnableUpdates { version: 1 }.encode();
+                    let enabled = group.propose(enable.into(), ()).await;
+                    enabled
+                        .map_err(|it| broken(&it))?
+                        .map_err(StartError::Founding)?;
                     let advice = new_cluster.advice;
                     (self.notice)(format!("founded cluster {cluster:032x}: {advice}"));
                     return Ok(());

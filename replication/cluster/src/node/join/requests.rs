@@ -7,7 +7,7 @@ use super::round::{Answer, JoinedCluster, RequestError, Round, SeedAnswers};
 use super::survey::Survey;
 use crate::node::system::{self, Stream, connect};
 use batchkv_consensus::transport::race::first_to_succeed;
-use batchkv_protocol::control::FEATURE_CLUSTER;
+use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_UPDATES};
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
 use batchkv_protocol::{Control, Hello, JoinAnswer, JoinRequest, ReceiveBuffer, Role, SendBuffer};
@@ -167,7 +167,7 @@ async fn ask(address: SocketAddr, request: &JoinRequest, access: &AccessControl)
     let asking = async {
         let stream = connect(address, access).await?;
         let request = Control::JoinRequest(request.clone());
-        exchange(stream, Hello::new(NEWCOMER, 0), request).await
+        exchange(stream, Hello::new(NEWCOMER, FEATURE_UPDATES), request).await
     };
     let answer = timeout(ANSWER_TIMEOUT, asking).await;
     match answer.unwrap_or(Err(RequestError::Timeout))? {
