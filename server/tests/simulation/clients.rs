@@ -25,7 +25,10 @@ const OWNED_KEYS: usize = 2;
 /// Starts all clients. They end when the world has ended.
 pub(crate) fn start(world: &Rc<SimCluster>) -> Vec<JoinHandle<()>> {
     let client = |number| world.spawn(async move |world| Worker::new(number).run(&world).await);
-    (1..=CLIENTS).map(client).collect()
+    (1..=CLIENTS)
+        .map(client)
+        .chain(crate::updates::start(world))
+        .collect()
 }
 
 /// Tries to connect until it succeeds.
@@ -291,11 +294,10 @@ impl Worker {
                 Shared::PutIf { version, .. },
                 Outcome::Refused(Refusal::VersionMismatch { found }),
             ) if version != ANY_VERSION && found != version => {}
-            (_, Outcome::Refused(reason)) if reason.passes() => {}
-            (Shared::Put { .. } | Shared::PutIf { .. }, Outcome::Refused(Refusal::OutOfMemory))
-                if world.has_memory_limits => {}
-            // A full disk has room again later.
-            (_, Outcome::Refused(Refusal::DiskFull)) if world.has_disks => {}
+            (Shared::Get { .. }, Outcome::Refused(reason))
+                if reason != Refusal::OutOfMemory && world.may_refuse(reason) => {}
+            (Shared::Put { .. } | Shared::PutIf { .. }, Outcome::Refused(reason))
+                if world.may_refuse(reason) => {}
             _ => {
                 let fault = format!("{name}: {ask:?} was answered {outcome:?}");
                 world.book.borrow_mut().fault(fault);
@@ -304,14 +306,10 @@ impl Worker {
     }
 }
 
-/// Counts a put or delete.
-pub(crate) fn note(world: &SimCluster, partition: u32, outcome: Outcome<'_>, span: Span) {
-    let mut book = world.book.borrow_mut();
-    match outcome {
-        Outcome::Stored | Outcome::Deleted { .. } => book.acknowledged(partition, None, span),
-        Outcome::StoredAs { version } => book.acknowledged(partition, Some(version), span),
-        Outcome::Unknown => book.unknown(partition),
-        _ => {}
+/// Records the version of a put, if its answer has one.
+fn note(world: &SimCluster, partition: u32, outcome: Outcome<'_>, span: Span) {
+    if let Outcome::StoredAs { version } = outcome {
+        world.book.borrow_mut().stored(partition, version, span);
     }
 }
 
@@ -319,20 +317,12 @@ pub(crate) fn note(world: &SimCluster, partition: u32, outcome: Outcome<'_>, spa
 const TRIES: usize = 600;
 
 /// Repeats a put until it is acknowledged.
-pub(crate) async fn put_until(
-    world: &SimCluster,
-    client: &Client,
-    key: &[u8],
-    value: u64,
-) -> Result<(), String> {
+pub(crate) async fn put_until(client: &Client, key: &[u8], value: u64) -> Result<(), String> {
     for _ in 0..TRIES {
         let mut batch = Batch::new();
         batch.put(key, &value.to_le_bytes()).unwrap();
-        let sent = world.book.borrow_mut().moment();
         let answers = client.execute(batch).await;
-        let answered = world.book.borrow_mut().moment();
         let outcome = answers.get(0).unwrap_or(Outcome::NotSent);
-        note(world, partition(key), outcome, Span { sent, answered });
         match outcome {
             Outcome::Stored => return Ok(()),
             _ => sleep(Duration::from_millis(100)).await,

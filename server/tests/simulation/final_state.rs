@@ -15,7 +15,7 @@ use crate::sim_cluster::{PARTITIONS, SimCluster};
 /// Number of attempts for an operation that must succeed now.
 const TRIES: usize = 5;
 
-/// Reads everything back, counts the writes, and compares the replicas.
+/// Reads everything back, writes to each partition, and compares the replicas.
 pub(crate) async fn audit(world: &SimCluster) -> Result<(), String> {
     let client = connect(world).await;
     for index in 0..SHARED_KEYS {
@@ -36,7 +36,7 @@ pub(crate) async fn audit(world: &SimCluster) -> Result<(), String> {
         }
     }
     for partition in 0..PARTITIONS {
-        count(world, &client, partition).await?;
+        write(world, &client, partition).await?;
         world
             .until("equal replicas", async |world| {
                 are_equal(world, partition).await
@@ -60,8 +60,8 @@ async fn read(client: &Client, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
     Err(format!("{key:?} cannot be read, though all is mended"))
 }
 
-/// Counts a partition's writes: the version of one more write reveals their number.
-async fn count(world: &SimCluster, client: &Client, number: u32) -> Result<(), String> {
+/// Checks that a partition takes one more write, with a version above all earlier ones.
+async fn write(world: &SimCluster, client: &Client, number: u32) -> Result<(), String> {
     let mut names = (0..).map(|name: u32| format!("last {name}").into_bytes());
     let key = names
         .find(|key| partition(key) == number)
@@ -69,10 +69,13 @@ async fn count(world: &SimCluster, client: &Client, number: u32) -> Result<(), S
     let mut batch = Batch::new();
     let put = batch.put_if(&key, b"", ANY_VERSION);
     put.map_err(|error| error.to_string())?;
+    let sent = world.book.borrow_mut().moment();
     let answers = client.execute(batch).await;
     match answers.get(0) {
         Some(Outcome::StoredAs { version }) => {
-            world.book.borrow_mut().counted(number, version - 1);
+            let mut book = world.book.borrow_mut();
+            let answered = book.moment();
+            book.stored(number, version, Span { sent, answered });
             Ok(())
         }
         other => Err(format!("a put into a whole cluster was answered {other:?}")),

@@ -11,8 +11,7 @@ use batchkv_store::Engine as _;
 use tokio::time::sleep;
 
 use crate::chosen;
-use crate::clients::{connect, note, partition};
-use crate::operation_history::Span;
+use crate::clients::connect;
 use crate::sim_cluster::{REPLICAS, Setup, SimCluster, join_all, run_in};
 
 const VALUE: [u8; 2000] = [7; 2000];
@@ -36,18 +35,15 @@ enum Put {
     Unknown,
 }
 
-/// Executes one write, and counts it for the history.
-async fn write(world: &SimCluster, client: &Client, key: &[u8], value: Option<&[u8]>) -> Put {
+/// Executes one write.
+async fn write(client: &Client, key: &[u8], value: Option<&[u8]>) -> Put {
     let mut batch = Batch::new();
     match value {
         Some(value) => batch.put(key, value).unwrap(),
         None => batch.delete(key).unwrap(),
     };
-    let sent = world.book.borrow_mut().moment();
     let answers = client.execute(batch).await;
-    let answered = world.book.borrow_mut().moment();
     let outcome = answers.get(0).unwrap_or(Outcome::NotSent);
-    note(world, partition(key), outcome, Span { sent, answered });
     match outcome {
         Outcome::Stored | Outcome::Deleted { .. } => Put::Stored,
         Outcome::Refused(Refusal::OutOfMemory) => Put::Full,
@@ -63,7 +59,7 @@ async fn fill(world: &Rc<SimCluster>, round: u64) -> Result<Vec<(Vec<u8>, Put)>,
             let (client, mut puts) = (connect(&world).await, Vec::new());
             while puts.last().is_none_or(|(_, put)| *put == Put::Stored) {
                 let key = format!("filler {round} {writer} {}", puts.len()).into_bytes();
-                let put = write(&world, &client, &key, Some(&VALUE)).await;
+                let put = write(&client, &key, Some(&VALUE)).await;
                 puts.push((key, put));
             }
             puts
@@ -95,7 +91,7 @@ async fn empty(world: &SimCluster, puts: Vec<(Vec<u8>, Put)>) -> Result<(), Stri
             continue;
         }
         loop {
-            match write(world, &client, &key, None).await {
+            match write(&client, &key, None).await {
                 Put::Stored => break,
                 Put::Full => return Err(format!("the delete of {name} was refused for memory")),
                 Put::Refused | Put::Unknown => sleep(Duration::from_millis(100)).await,

@@ -18,6 +18,8 @@
 //! newest writes, and nothing else. In the other seeds a majority of every group lives at all times and has never lost
 //! its state. The guarantees hold only then.
 //!
+//! The clients of [`updates`] check counters, deadlines, versions and listings, while [`clocks`] steps the wall clocks.
+//!
 //! In some seeds servers have memory limits, and a client of [`full_store`] fills them.
 //!
 //! [`partition_moves`] injects faults into each step of a partition's move.
@@ -28,6 +30,8 @@
 )]
 
 mod clients;
+mod clocks;
+mod expiry;
 mod fault_schedule;
 mod final_state;
 mod founding;
@@ -40,9 +44,11 @@ mod operation_history;
 mod partition_moves;
 mod power;
 mod processes;
+mod record_model;
 mod server;
 mod sim_cluster;
 mod single_writer_keys;
+mod updates;
 
 use std::ops::Range;
 

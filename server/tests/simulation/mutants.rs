@@ -68,3 +68,10 @@ fn a_server_that_is_dropped_while_it_is_a_member_is_caught() {
         fault.contains("a whole cluster")
     });
 }
+
+#[test]
+fn a_version_that_is_used_again_is_caught() {
+    is_caught_by(Mutant::VersionUsedAgain, |fault| {
+        fault.contains("twice") || fault.contains("used again")
+    });
+}

@@ -108,7 +108,7 @@ mod tests {
     async fn leader_of_two(world: &Rc<SimCluster>) -> Result<(), String> {
         world.found().await?;
         let client = connect(world).await;
-        put_until(world, &client, b"key", 1).await?;
+        put_until(&client, b"key", 1).await?;
         let (leader, status) = { world.leader(partition(b"key")) }.ok_or("nobody leads")?;
         let leader = leader.member.id();
         let others: Vec<u64> = status.voters().filter(|id| *id != leader).collect();
@@ -119,7 +119,7 @@ mod tests {
         cut_off(world, others[0]);
         cut(leader, others[1]);
         cut(leader, others[2]);
-        let put = put_until(world, &client, b"key", 2);
+        let put = put_until(&client, b"key", 2);
         let served = tokio::time::timeout(Duration::from_secs(15), put).await;
         served.map_err(|_| "those who reach each other elect nobody".to_owned())?
     }

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use batchkv_workload::history::{self, Action, Event};
 use tokio::time::Instant;
 
-use crate::sim_cluster::PARTITIONS;
 use crate::single_writer_keys::SingleWriterKeys;
 
 /// Keys that all clients read and write.
@@ -36,15 +35,6 @@ pub(crate) struct OperationHistory {
     versions: BTreeMap<(u32, u64), Span>,
     /// The keys with a single writer, added when their client has ended.
     pub(crate) owned: Vec<SingleWriterKeys>,
-    /// The number of writes to each partition.
-    writes: [Writes; PARTITIONS as usize],
-}
-
-/// Puts and deletes of one partition.
-#[derive(Debug, Default, Clone, Copy)]
-struct Writes {
-    acknowledged: u64,
-    unknown: u64,
 }
 
 impl OperationHistory {
@@ -105,41 +95,14 @@ impl OperationHistory {
         });
     }
 
-    /// Records a put or delete that was acknowledged, with its version if the answer has one.
-    pub(crate) fn acknowledged(&mut self, partition: u32, version: Option<u64>, span: Span) {
-        self.writes[partition as usize].acknowledged += 1;
+    /// Records the version of an acknowledged write.
+    pub(crate) fn stored(&mut self, partition: u32, version: u64, span: Span) {
         // A write of an earlier era may be lost, although its answer arrives now. Another write then gets its version.
         let is_of_this_era = self.turns.last().is_none_or(|turn| span.sent > *turn);
-        let Some(version) = version.filter(|_| is_of_this_era) else {
-            return;
-        };
-        if let Some(other) = self.versions.insert((partition, version), span) {
+        if is_of_this_era && let Some(other) = self.versions.insert((partition, version), span) {
             let text =
                 format!("partition {partition}: version {version} twice: {other:?}, {span:?}");
             self.fault(text);
-        }
-    }
-
-    /// Records a put or delete that may have taken effect.
-    pub(crate) fn unknown(&mut self, partition: u32) {
-        self.writes[partition as usize].unknown += 1;
-    }
-
-    /// Checks the final number of a partition's writes: each write took effect once, or not at all.
-    pub(crate) fn counted(&mut self, partition: u32, count: u64) {
-        let Writes {
-            acknowledged,
-            unknown,
-        } = self.writes[partition as usize];
-        self.log(format!(
-            "partition {partition}: {count} writes, {acknowledged} acknowledged, {unknown} unknown"
-        ));
-        let is_short = count < acknowledged && self.turns.is_empty();
-        if is_short || count > acknowledged + unknown {
-            self.fault(format!(
-                "partition {partition} counts {count} writes, where {acknowledged} were acknowledged and {unknown} \
-                 are unknown"
-            ));
         }
     }
 

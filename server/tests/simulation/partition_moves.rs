@@ -18,10 +18,9 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::chosen;
-use crate::clients::{self, connect, note, partition};
+use crate::clients::{self, connect, partition};
 use crate::final_state::audit;
 use crate::network::cut_off;
-use crate::operation_history::Span;
 use crate::server::Connection;
 use crate::sim_cluster::{PARTITIONS, SimCluster, is_near, join_all, run_as};
 
@@ -181,7 +180,7 @@ async fn reader(
     world.found().await?;
     let client = connect(world).await;
     let moving = Move::choose(world).await?;
-    fill(world, &client, moving.partition).await?;
+    fill(&client, moving.partition).await?;
     let (source, status) = world.leader(moving.partition).ok_or("nobody leads it")?;
     let mut out = SendBuffer::default();
     Hello::new(Role::Client { id: [1; 16] }, FEATURE_CLUSTER).write(&mut out);
@@ -255,7 +254,7 @@ async fn live(
     let client = connect(world).await;
     let moving = loop {
         let moving = Move::choose(world).await?;
-        fill(world, &client, moving.partition).await?;
+        fill(&client, moving.partition).await?;
         // The server that joined last may have got its share of the partitions meanwhile.
         if moving.is_ahead(world) {
             break moving;
@@ -296,19 +295,19 @@ async fn strike(
     match fault {
         Fault::Killed | Fault::Restarted => {
             world.kill(number).await;
-            serves(world, client, partition).await?;
+            serves(client, partition).await?;
             world.join(number).await?;
         }
         Fault::Stalled => {
             world.network.set_held(victim, true);
             cut_clients(true);
-            serves(world, client, partition).await?;
+            serves(client, partition).await?;
             sleep(SHORT).await;
         }
         Fault::CutOff => {
             cut_off(world, victim);
             cut_clients(true);
-            serves(world, client, partition).await?;
+            serves(client, partition).await?;
             sleep(LONG).await;
         }
     }
@@ -317,16 +316,16 @@ async fn strike(
 }
 
 /// Checks that a write to the partition is acknowledged in time.
-async fn serves(world: &SimCluster, client: &Client, partition: u32) -> Result<(), String> {
-    let put = put(world, client, (partition, RECORDS), b"served");
+async fn serves(client: &Client, partition: u32) -> Result<(), String> {
+    let put = put(client, (partition, RECORDS), b"served");
     let done = timeout(SERVES_WITHIN, put).await;
     let late = |_| format!("partition {partition} does not serve within {SERVES_WITHIN:?}");
     done.map_err(late)?
 }
 
-async fn fill(world: &SimCluster, client: &Client, partition: u32) -> Result<(), String> {
+async fn fill(client: &Client, partition: u32) -> Result<(), String> {
     for number in 0..RECORDS {
-        put(world, client, (partition, number), &[7; VALUE_BYTES]).await?;
+        put(client, (partition, number), &[7; VALUE_BYTES]).await?;
     }
     Ok(())
 }
@@ -339,7 +338,6 @@ fn key(of: u32, number: u32) -> Vec<u8> {
 
 /// Puts the key with the number `key_number` in the partition `number`.
 async fn put(
-    world: &SimCluster,
     client: &Client,
     (number, key_number): (u32, u32),
     value: &[u8],
@@ -347,11 +345,8 @@ async fn put(
     let key = key(number, key_number);
     let mut batch = Batch::new();
     { batch.put(&key, value) }.map_err(|error| error.to_string())?;
-    let sent = world.book.borrow_mut().moment();
     let answers = client.execute(batch).await;
-    let answered = world.book.borrow_mut().moment();
     let outcome = answers.get(0).unwrap_or(Outcome::NotSent);
-    note(world, number, outcome, Span { sent, answered });
     match outcome {
         Outcome::Stored => Ok(()),
         other => Err(format!("a put was answered {other:?}")),

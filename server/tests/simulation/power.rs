@@ -122,7 +122,7 @@ mod tests {
         // The servers' gossip is synced meanwhile, and with it all earlier writes.
         sleep(Duration::from_secs(3)).await;
         for value in 0..20 {
-            put_until(world, &client, b"key", value).await?;
+            put_until(&client, b"key", value).await?;
         }
         for machine in 0..3 {
             world.kill(machine).await;
@@ -138,7 +138,7 @@ mod tests {
             started?;
         }
         for value in 100..103 {
-            put_until(world, &client, b"key", value).await?;
+            put_until(&client, b"key", value).await?;
         }
         world.join(ahead).await?;
         world.until("a whole cluster", SimCluster::is_whole).await?;
@@ -168,7 +168,7 @@ mod tests {
         world.found().await?;
         let client = connect(world).await;
         let partition = partition(b"key");
-        put_until(world, &client, b"key", 1).await?;
+        put_until(&client, b"key", 1).await?;
         let (leader, status) = world.leader(partition).ok_or("nobody leads")?;
         let leader = leader.member.id();
         let mut others = status.voters().filter(|id| *id != leader);
@@ -176,7 +176,7 @@ mod tests {
         let (machine, _) = world.server(forgetful).ok_or("it has ended")?;
         cut_off(world, late);
         for value in 2..9 {
-            put_until(world, &client, b"key", value).await?;
+            put_until(&client, b"key", value).await?;
         }
         if world.leader(partition).map(|(it, _)| it.member.id()) != Some(leader) {
             return Ok(false);
@@ -214,11 +214,11 @@ mod tests {
     async fn one_is_dead_for_good(world: &Rc<SimCluster>) -> Result<bool, String> {
         world.found().await?;
         let client = connect(world).await;
-        put_until(world, &client, b"key", 1).await?;
+        put_until(&client, b"key", 1).await?;
         world.kill(0).await;
         world.kill(1).await;
         world.join(1).await?;
-        let put = put_until(world, &client, b"key", 2);
+        let put = put_until(&client, b"key", 2);
         let served = tokio::time::timeout(Duration::from_secs(50), put).await;
         served.map_err(|_| "nobody is elected".to_owned())??;
         Ok(true)

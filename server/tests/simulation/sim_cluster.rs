@@ -14,6 +14,7 @@ use std::time::Duration;
 use batchkv_consensus::transport::memory::{Faults, Network};
 use batchkv_consensus::{LeaderCheck, Role, Status};
 use batchkv_journal::SyncPolicy;
+use batchkv_protocol::Refusal;
 use batchkv_protocol::operator::{ClusterStatus, OperatorAnswer, OperatorRequest};
 use batchkv_simulation::disk::Faulty;
 use batchkv_simulation::mutant::Mutant;
@@ -24,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::operation_history::OperationHistory;
 use crate::server::Server;
-use crate::{clients, fault_schedule, final_state, full_store, processes};
+use crate::{clients, clocks, fault_schedule, final_state, full_store, processes};
 
 pub(crate) const PARTITIONS: u32 = 2;
 /// Replicas of the directory, and of each partition unless a world sets another number.
@@ -91,6 +92,8 @@ pub(crate) struct SimCluster {
     pub(crate) network: Rc<Network>,
     pub(crate) book: RefCell<OperationHistory>,
     pub(crate) ended: Cell<bool>,
+    /// Whether members may follow a clock that is far behind.
+    pub(crate) may_expire_late: Cell<bool>,
     /// Whether servers store their data on disks, and return as the same members.
     pub(crate) has_disks: bool,
     pub(crate) has_memory_limits: bool,
@@ -192,6 +195,7 @@ pub(crate) fn run_in(
 async fn live(world: &Rc<SimCluster>) -> Result<(), String> {
     world.found().await?;
     let mut clients = clients::start(world);
+    clients.push(world.spawn(clocks::step));
     if world.has_memory_limits {
         clients.push(world.spawn(full_store::fill_and_empty));
     }
@@ -233,6 +237,7 @@ impl SimCluster {
             network,
             book: RefCell::default(),
             ended: Cell::new(false),
+            may_expire_late: Cell::new(false),
             has_disks: setup.sync.is_some(),
             has_memory_limits: setup.has_memory_limits,
             replicas: Cell::new(setup.replicas),
@@ -246,6 +251,15 @@ impl SimCluster {
     pub(crate) fn log(&self, text: String) {
         let at = self.began.elapsed().as_micros();
         self.book.borrow_mut().log(format!("{at:9} {text}"));
+    }
+
+    /// Whether the faults of this world explain the refusal of a write.
+    pub(crate) fn may_refuse(&self, reason: Refusal) -> bool {
+        match reason {
+            Refusal::OutOfMemory => self.has_memory_limits,
+            Refusal::DiskFull => self.has_disks,
+            _ => reason.passes(),
+        }
     }
 
     /// The addresses that clients and joining servers may contact.
