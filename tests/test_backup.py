@@ -171,17 +171,17 @@ def test_a_partition_that_is_reset_without_data_continues_above_its_restored_ver
         assert max(put(key, "new", first) for key in keys) > before + 10**6
 
 
-@pytest.mark.parametrize("name", ["static-killed", "lsm"])
+@pytest.mark.parametrize("name", ["f114f96-static-killed", "f114f96-lsm", "b2cc451-static-killed", "b2cc451-lsm"])
 def test_a_single_servers_backup_is_restored_into_a_cluster(name: str, tmp_path: Path) -> None:
     """server/tests/it/old_directories.rs describes the directories: they have a checkpoint, and later puts and deletes."""
     data, backup = tmp_path / "data", tmp_path / "backup"
-    with tarfile.open(CHECKOUT / f"server/tests/data/f114f96-{name}.tar.gz") as archive:
+    with tarfile.open(CHECKOUT / f"server/tests/data/{name}.tar.gz") as archive:
         archive.extractall(data, filter="data")
     run("batchkv-admin", "backup", data, backup)
     files = {path: path.stat().st_mtime_ns for path in backup.rglob("*")}
     with cluster(tmp_path / "new", 1, "--replicas", "1") as address:
         admin, get = ("batchkv-admin", "--hosts", address), ("batchkv-client", "get", "--hosts", address)
-        assert run(*admin, "restore", backup).startswith(f"{27 if name == 'lsm' else 26} records restored")
+        assert run(*admin, "restore", backup).startswith(f"{27 if 'lsm' in name else 26} records restored")
         assert [run(*get, key) for key in ("key 2", "key 3", "large")] == ["first 2", "second 3", "a" * 120_000]
         run(*get, "key 1", code=1)
         put("key 3", "newer", address)

@@ -6,6 +6,8 @@
     reason = "a test stops at the first thing that fails"
 )]
 
+#[cfg(feature = "lsm")]
+mod backups;
 mod bad_input;
 mod bootstrap;
 mod cluster;

@@ -1,10 +1,12 @@
 //! The servers of a cluster are restarted, or upgraded, one after the other while a client of the library writes. No
 //! operation fails, and no record is lost.
 
-use crate::common::cluster::{KEYS, check_all, is_whole, patient, until, write_until};
+use crate::common::cluster::{
+    KEYS, check_all, is_whole, key, patient, until, update_when_upgraded, write_until,
+};
 use crate::common::running::runtime;
 use crate::common::{Server, TIMEOUT, directory};
-use batchkv_client::{Batch, Client, Outcome};
+use batchkv_client::{Batch, Client, Outcome, Update};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -175,34 +177,83 @@ fn five_servers_with_disks_are_restarted_by_their_readiness_and_no_operation_fai
 #[ignore = "full tier"]
 fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails() {
     for root in [None, Some(directory("upgraded"))] {
-        let members = cluster(&released(), 3, "3", root);
-        let first = members[0].listen.parse().unwrap();
+        let mut members = cluster(&released(), 3, "3", root);
+        let (seed, first) = (
+            members[0].listen.clone(),
+            members[0].listen.parse().unwrap(),
+        );
         until(first, "a whole released cluster", is_whole);
-        let _members = roll(members);
+        // A member can be rolled back as long as another one is old.
+        for program in [CURRENT.into(), released()] {
+            members[1].stop("-TERM");
+            members[1].start(&program, &["--join", &seed]);
+            until(first, "a leader on each server", |it| {
+                is_whole(it) && it.servers.iter().all(|server| server.leads > 0)
+            });
+            runtime().block_on(async { check_refusals(&patient(first).await).await });
+        }
+        let mut members = roll(members);
         until(first, "a whole upgraded cluster", is_whole);
+        runtime().block_on(async {
+            let client = patient(first).await;
+            for key in counters() {
+                let counted = update_when_upgraded(&client, &key, Update::increment(1)).await;
+                assert_eq!(counted.value.unwrap(), "1");
+            }
+        });
+        check_released_fails(&["--cluster", "--join", &seed], "this program is too old");
+        members[1].stop("-KILL");
+        if let Some(directory) = &members[1].directory {
+            let flags = ["--cluster", "--data-dir", directory.to_str().unwrap()];
+            check_released_fails(&flags, "format Some(3) is not known");
+        }
+        members[1].start(Path::new(CURRENT), &["--join", &seed]);
     }
+}
+
+/// Keys of all partitions that the load does not use.
+fn counters() -> impl Iterator<Item = Vec<u8>> {
+    (KEYS..KEYS + 100).map(key)
+}
+
+/// Checks that all leaders refuse updates, whichever program they run.
+async fn check_refusals(client: &Client) {
+    for key in counters() {
+        let refusal = client.increment(key, 1).await.unwrap_err().to_string();
+        assert!(refusal.contains("upgrade all servers"), "{refusal}");
+    }
+}
+
+/// Checks that the released server ends with these words instead of becoming ready.
+fn check_released_fails(flags: &[&str], words: &str) {
+    let mut old = Command::new("timeout");
+    old.arg(TIMEOUT.as_secs().to_string()).arg(released());
+    let ended = old
+        .args(flags)
+        .args(["--listen", "127.0.0.1:0"])
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&ended.stderr);
+    assert!(
+        ended.status.code() == Some(1) && errors.contains(words),
+        "{}: {errors}",
+        ended.status
+    );
 }
 
 #[test]
 #[ignore = "full tier"]
-fn a_released_server_opens_a_directory_only_if_its_assignment_is_p_mod_n() {
-    for (assignment, opens) in [("0,1", true), ("1,0", false)] {
-        let directory = directory(&format!("released-{assignment}"));
-        let flags = ["--data-dir", directory.to_str().unwrap(), "--servers", "2"];
-        Server::start(&[&flags[..], &["--assignment", assignment]].concat()).stop();
-        let mut old = Command::new(released());
-        let old = old.args(flags).args(["--listen", "127.0.0.1:0"]);
-        let mut old = old
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(old.stdout.take().unwrap())
-            .read_line(&mut line)
-            .unwrap();
-        old.kill().unwrap();
-        old.wait().unwrap();
-        assert_eq!(line.starts_with("ready "), opens, "{assignment}");
-    }
+fn a_released_server_refuses_a_new_directory_and_a_new_cluster() {
+    let directory = directory("released-refuses");
+    let flags = ["--data-dir", directory.to_str().unwrap()];
+    Server::start(&flags).stop();
+    check_released_fails(&flags, "version 2");
+    let founder = Server::start(&["--cluster", "--bootstrap", "--replicas", "1"]);
+    let counted =
+        runtime().block_on(async { patient(founder.address).await.increment("visits", 1).await });
+    assert_eq!(counted.unwrap(), 1);
+    check_released_fails(
+        &["--cluster", "--join", &founder.address.to_string()],
+        "this program is too old",
+    );
 }

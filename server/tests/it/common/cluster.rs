@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use batchkv_client::{Batch, Client, Options, Outcome};
+use batchkv_client::{
+    Batch, Client, OperationError, Options, Outcome, Refusal, Update, UpdateOutcome,
+};
 use batchkv_protocol::operator::{ClusterStatus, OperatorAnswer, OperatorRequest};
 use batchkv_protocol::{Control, Hello, Role, SendBuffer};
 
@@ -148,6 +150,23 @@ pub async fn patient(server: SocketAddr) -> Client {
     };
     let client = Client::connect(&[server.to_string()], options).await;
     client.unwrap()
+}
+
+/// Executes an update, once the cluster has recorded that all its members are upgraded.
+pub async fn update_when_upgraded(
+    client: &Client,
+    key: &[u8],
+    update: Update<'_>,
+) -> UpdateOutcome {
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        match client.update(key, update).await {
+            Err(OperationError::Refused(Refusal::NoUpdates)) if Instant::now() < end => {
+                tokio::time::sleep(Duration::from_millis(20)).await
+            }
+            outcome => return outcome.unwrap(),
+        }
+    }
 }
 
 /// Deletes a key until the delete is acknowledged. Returns whether the key existed, if the first attempt was answered.

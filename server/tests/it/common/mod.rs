@@ -43,6 +43,16 @@ pub fn directory(name: &str) -> PathBuf {
     path
 }
 
+/// Runs `batchkv-admin`, which a build of the workspace puts beside the server.
+pub fn admin(words: &[&str]) {
+    let program = Path::new(env!("CARGO_BIN_EXE_batchkv-server")).with_file_name("batchkv-admin");
+    let output = Command::new(program)
+        .args(words)
+        .output()
+        .expect("cargo build --workspace");
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// A running server program; killed when dropped.
 pub struct Server {
     child: Child,
