@@ -6,6 +6,8 @@
     reason = "a test stops at the first thing that fails"
 )]
 
+#[cfg(feature = "lsm")]
+mod backups;
 mod bad_input;
 mod bootstrap;
 mod cluster;
@@ -13,6 +15,7 @@ mod cluster_restart;
 mod common;
 mod consistency_levels;
 mod durable;
+mod durable_updates;
 mod eviction;
 mod failing_outputs;
 mod full_store;
