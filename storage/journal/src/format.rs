@@ -243,7 +243,7 @@ mod tests {
             Header::decode(FileKind::Segment, &bytes),
             Err(NoHeader::Damaged)
         );
-        bytes[8..12].copy_from_slice(&2_u32.to_le_bytes());
+        bytes[8..12].copy_from_slice(&3_u32.to_le_bytes());
         assert_eq!(
             Header::decode(FileKind::Checkpoint, &bytes),
             Err(NoHeader::Damaged)
@@ -252,7 +252,7 @@ mod tests {
         bytes[36..].copy_from_slice(&crc.to_le_bytes());
         assert_eq!(
             Header::decode(FileKind::Checkpoint, &bytes),
-            Err(NoHeader::Version(2))
+            Err(NoHeader::Version(3))
         );
     }
 

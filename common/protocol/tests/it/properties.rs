@@ -102,7 +102,8 @@ fn read_request(body: &[u8]) -> Result<Vec<Owned>, Malformed> {
                 Operation::Get { key } => Owned::Get(key.to_vec()),
                 Operation::Put { key, value } => Owned::Put(key.to_vec(), value.to_vec()),
                 Operation::Delete { key } => Owned::Delete(key.to_vec()),
-                _ => unreachable!("only plain operations are sent"),
+                // A flipped bit can make these.
+                Operation::Update { .. } | Operation::List { .. } => continue,
             });
         }
     }

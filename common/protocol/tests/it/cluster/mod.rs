@@ -276,6 +276,13 @@ fn every_refusal_is_read_as_it_was_written() {
         Refusal::KeyTooLong,
         Refusal::NoScans,
         Refusal::NotAllowed,
+        Refusal::NoUpdates,
+        Refusal::InvalidTime { millis: u64::MAX },
+        Refusal::NotANumber { bytes: 3 },
+        Refusal::Overflow { found: i64::MIN },
+        Refusal::AppendTooLong { bytes: 1 << 21 },
+        Refusal::InvalidCursor,
+        Refusal::TooMuchReturned,
     ];
     let mut out = SendBuffer::default();
     let mut writer = AnswerWriter::begin(&mut out, 0);
