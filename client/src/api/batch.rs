@@ -75,7 +75,7 @@ pub enum BatchError {
         bytes: usize,
     },
     /// The scan asks for no records, or for too many.
-    #[error("a scan for {records} records: allowed are 1 to {SCAN_RECORDS_MAX}")]
+    #[error("a scan or a page of {records} records: allowed are 1 to {SCAN_RECORDS_MAX}")]
     Scan {
         /// The number of records.
         records: u32,

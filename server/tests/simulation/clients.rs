@@ -28,6 +28,7 @@ pub(crate) fn start(world: &Rc<SimCluster>) -> Vec<JoinHandle<()>> {
     (1..=CLIENTS)
         .map(client)
         .chain(crate::updates::start(world))
+        .chain(crate::member_clients::start(world))
         .collect()
 }
 

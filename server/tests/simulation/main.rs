@@ -20,6 +20,8 @@
 //!
 //! The clients of [`updates`] check counters, deadlines, versions and listings, while [`clocks`] steps the wall clocks.
 //!
+//! Those of [`member_clients`] read through followers.
+//!
 //! In some seeds servers have memory limits, and a client of [`full_store`] fills them.
 //!
 //! [`partition_moves`] injects faults into each step of a partition's move.
@@ -37,6 +39,7 @@ mod final_state;
 mod founding;
 mod full_store;
 mod large_values;
+mod member_clients;
 mod membership;
 mod mutants;
 mod network;

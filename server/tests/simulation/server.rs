@@ -1,6 +1,6 @@
 //! One server process: a member and its sessions, on in-memory streams.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use batchkv_client::{Answers, Batch};
 use batchkv_cluster::node::{JoinMode, NodeSettings, StartError};
 use batchkv_consensus::LeaderCheck;
 use batchkv_journal::{Durability, SyncPolicy};
@@ -15,6 +16,7 @@ use batchkv_protocol::limits::{BUFFER_BYTES_MAX, FRAME_BYTES};
 use batchkv_protocol::{ReceiveBuffer, SendBuffer, Status};
 use batchkv_security::AccessControl;
 use batchkv_server::budget::Budget;
+use batchkv_server::dispatch::{Dispatcher, Store as _};
 use batchkv_server::replicated::{Member, ReplicatedExecutor, Resumption};
 use batchkv_server::session::{Progress, ServerIdentity, Session, WindowBuffer};
 use batchkv_server::shared_map::SharedMap;
@@ -24,6 +26,7 @@ use batchkv_simulation::{below, up_to};
 use batchkv_store::Dashmap;
 use batchkv_store::memory_limit::engine_limit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -54,7 +57,7 @@ pub(crate) fn durability(directory: PathBuf) -> Durability {
 
 /// The state that the connections of a server share.
 struct Service {
-    executor: ReplicatedExecutor<Store>,
+    executor: Arc<ReplicatedExecutor<Store>>,
     identity: Arc<ServerIdentity>,
     budget: Arc<Budget>,
 }
@@ -66,8 +69,9 @@ pub(crate) struct Server {
     /// Whether the server has lost its membership.
     pub(crate) is_lost: Rc<Cell<bool>>,
     service: Rc<Service>,
+    dispatcher: Arc<Dispatcher<ReplicatedExecutor<Store>>>,
     /// The tasks that serve its clients.
-    _tasks: JoinSet<()>,
+    tasks: RefCell<JoinSet<()>>,
 }
 
 /// A server's address, and the names under which others reach it.
@@ -106,6 +110,7 @@ impl Server {
         let store = move |partitions| Dashmap::new(partitions, engine_limit(max_memory_bytes));
         let member = Arc::new(Member::start(settings, store).await?);
         let (server_index, map) = member.first_map()?;
+        let partitioning = map.partitioning();
         let map = Arc::new(SharedMap::new(&map, member.servers()));
         member.set_ownership_listener(map.clone());
         let executor = ReplicatedExecutor::new(
@@ -115,6 +120,9 @@ impl Server {
             read_by,
             max_memory_bytes,
         );
+        let executor = Arc::new(executor);
+        let own = (reached.at.to_string(), AccessControl::default());
+        let dispatcher = Dispatcher::new(Arc::clone(&executor), partitioning, own, |_, _| {});
         let service = Rc::new(Service {
             executor,
             identity: Arc::new(ServerIdentity {
@@ -139,8 +147,19 @@ impl Server {
             address,
             is_lost,
             service,
-            _tasks: tasks,
+            dispatcher,
+            tasks: RefCell::new(tasks),
         })
+    }
+
+    /// Executes a batch as that of a Redis client. The channel closes if the process ends first.
+    pub(crate) fn dispatch(&self, batch: Batch) -> oneshot::Receiver<Answers> {
+        let (reply, answers) = oneshot::channel();
+        let executed = Arc::clone(&self.dispatcher).execute(batch);
+        self.tasks
+            .borrow_mut()
+            .spawn_local(async { _ = reply.send(executed.await) });
+        answers
     }
 
     /// A connection without a stream. The test calls its session directly.
@@ -170,7 +189,7 @@ impl Connection {
     pub(crate) fn advance(&mut self, mut bytes: &[u8]) -> ReceiveBuffer {
         let mut out = SendBuffer::default();
         self.input.fill_from(&mut bytes);
-        let (executor, scratch) = (&self.service.executor, &mut self.scratch);
+        let (executor, scratch) = (&*self.service.executor, &mut self.scratch);
         let session = &mut self.session;
         session.advance(executor, scratch, &mut self.input, &mut out, FRAME_BYTES);
         let mut answered = ReceiveBuffer::default();
@@ -214,7 +233,7 @@ async fn serve(mut stream: Stream, service: &Service) -> io::Result<()> {
         if below(BUSY_ONE_IN) == 0 {
             sleep(up_to(BUSY_TIME_MAX)).await;
         }
-        let executor = &service.executor;
+        let executor = &*service.executor;
         let progress = session.advance(executor, &mut scratch, &mut input, &mut out, FRAME_BYTES);
         stream.write_all(out.pending()).await?;
         out.sent(out.pending().len());

@@ -9,6 +9,7 @@ use openraft::raft::{
 use proptest::prelude::*;
 
 use super::{Begin, Body, Envelope, RefusedRequest, Reply, Request, VoterState, read, write};
+use crate::poll::report::Report;
 use crate::types::{
     Entry, LogId, MemberAddress, Membership, ProposalBatch, SnapshotMeta, StoredMembership,
 };
@@ -161,7 +162,16 @@ fn reply() -> impl Strategy<Value = Reply> {
             TransferLeaderError::LogNotFlushed { expected, actual }
         )),
     ];
+    let report = (vote(), option(), any::<bool>(), members()).prop_map(
+        |(vote, committed, is_current_leader, members)| Report {
+            vote,
+            committed,
+            is_current_leader,
+            voters: members.get_joint_config()[..].into(),
+        },
+    );
     prop_oneof![
+        prop::collection::vec(prop::option::of(report), 0..4).prop_map(Reply::Reports),
         appended.prop_map(Reply::Appended),
         (vote(), any::<bool>(), option()).prop_map(|(vote, vote_granted, last_log_id)| {
             Reply::Voted(VoteResponse {
