@@ -191,6 +191,7 @@ mod tests {
             member.now += Duration::from_secs(60);
             assert_eq!(member.run(5, RIGHT, &[RIGHT - 60; 2]), [RIGHT]);
         }
+        assert_eq!(member.run(10, RIGHT, &[RIGHT; 2]), [RIGHT]);
         assert_eq!(member.run(40, RIGHT, &[BEHIND; 2]), [RIGHT, BEHIND]);
         assert_eq!(member.run(40, RIGHT, &[AHEAD; 2]), [BEHIND, AHEAD]);
     }
