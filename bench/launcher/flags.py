@@ -30,10 +30,12 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
         strange = [words for words in config.passed_on if not client_takes(words)]
         # Some flags are valid only together with others.
         together = server_takes((*config.server_args, *(word for words in strange for word in words)))
+        certain = [words for words in strange if together or server_takes(words)]
+        beside = (*config.server_args, *(word for words in certain for word in words))
         for words in config.passed_on:
-            is_servers = words in strange and (together or server_takes(words))
+            is_servers = words in certain or (words in strange and server_takes((*beside, *words)))
             (of_server if is_servers else of_client).extend(words)
-    if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit") for word in of_client):
+    if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit", "--cache") for word in of_client):
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
     if config.testbed:

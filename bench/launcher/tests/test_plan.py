@@ -132,6 +132,16 @@ def test_flags_that_servers_take_beside_each_other_are_theirs() -> None:
     assert assigned.server_args == ("--engine=lsm", "--data-dir=d")
 
 
+def test_flags_of_a_cache_reach_their_programs_and_events_add_no_audit() -> None:
+    of_client, of_server = ("--cache", "--rate=5", "--linger=1"), ("--when-full=evict", "--max-memory=1G")
+    assigned = assign(
+        parse([*of_client, *of_server, "--replicas=3", "--event=1s kill leader"]),
+        lambda flags: flags in [("--cache",), ("--rate=5",)],
+        lambda flags: "--max-memory=1G" in flags and set(flags) <= set(of_server),
+    )
+    assert (assigned.client_args, assigned.server_args) == (of_client, of_server)
+
+
 def test_shared_client_flags_go_to_all_clients() -> None:
     asked = []
     assigned = assign(

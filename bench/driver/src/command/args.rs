@@ -252,6 +252,10 @@ pub(crate) struct RunArgs {
     /// Loads no records and uses those that the servers already have; qualifies the run
     #[arg(long, overrides_with = "load")]
     pub(crate) no_load: bool,
+    /// Uses the store as a cache and reports the hit rate: loads nothing, and puts each record that a get misses. Misses and
+    /// evictions are no faults. Limit --in-flight, since a record is missed until its put arrives
+    #[arg(long)]
+    pub(crate) cache: bool,
     /// Seed of the random streams
     #[arg(long, value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true, value_parser = count(0, u64::MAX))]
     pub(crate) seed: u64,

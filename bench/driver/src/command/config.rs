@@ -78,6 +78,8 @@ pub(crate) struct Config {
     pub(crate) operations: Option<u64>,
     pub(crate) warmup_secs: u64,
     pub(crate) load: bool,
+    /// Whether the store may evict records, and a put follows each miss.
+    pub(crate) cache: bool,
     pub(crate) verify: bool,
     /// Whether all written records are read back at the end, and not only a sample.
     pub(crate) audit: bool,
@@ -113,6 +115,7 @@ impl Config {
     pub(crate) fn new(args: &RunArgs) -> Result<Self, ConfigError> {
         let spec = spec(args)?;
         check_batch_size(args.batch_size, &spec)?;
+        check_cache(args, &spec)?;
         let barrier = barrier(args)?;
         let threads = threads(args)?;
         check_workers(args.client, threads)?;
@@ -149,7 +152,8 @@ impl Config {
             measured_secs: args.secs,
             operations: operations(args)?,
             warmup_secs: args.warmup_secs,
-            load: !args.no_load,
+            load: !args.no_load && !args.cache,
+            cache: args.cache,
             verify: !args.no_verify,
             audit: args.audit,
             dedup_answers: args.dedup_answers,
@@ -214,6 +218,9 @@ impl Config {
         }
         if let Some(target) = &self.target {
             flags.push(("target-options", target.options()));
+        }
+        if self.cache {
+            flags.push(("cache", "true".into()));
         }
         if self.server_time {
             flags.push(("server-time", "true".into()));
@@ -334,6 +341,28 @@ fn check_updates(target: &Target, spec: &Spec) -> Result<(), ConfigError> {
         return Err(wrong("value-bytes", spec.value_sizes(), allowed));
     }
     Ok(())
+}
+
+fn check_cache(args: &RunArgs, spec: &Spec) -> Result<(), ConfigError> {
+    let has = |kind| spec.mix().share(kind) > 0.0;
+    let unfit = [
+        Kind::ReadModifyWrite,
+        Kind::Scan,
+        Kind::Increment,
+        Kind::CompareAndSet,
+    ];
+    let reason = if !args.cache {
+        return Ok(());
+    } else if args.load {
+        "a cache is filled by its misses; leave out --load"
+    } else if args.audit || args.check_linearizability.is_some() {
+        "a lost write looks like an eviction; leave out --audit and --check-linearizability"
+    } else if !has(Kind::Read) || unfit.into_iter().any(has) {
+        "allowed are the workloads A to D, or a --mix of read with update, insert or delete"
+    } else {
+        return Ok(());
+    };
+    Err(wrong("cache", true, reason))
 }
 
 fn spec(args: &RunArgs) -> Result<Spec, ConfigError> {

@@ -59,6 +59,8 @@ pub(crate) struct ClusterStats {
     staleness: RefCell<Staleness>,
     /// The longest put of the workload, in bytes of a group.
     put_bytes_max: usize,
+    /// What a get takes beside its key. The fills that follow a group must fit one group, too.
+    get_bytes: usize,
     /// Bytes from which on a buffer has no room for another operation; `None` if no group has room for one.
     full_bytes: Option<usize>,
 }
@@ -69,6 +71,7 @@ impl ClusterStats {
         registry: Arc<ServerRegistry>,
         levels: ConsistencyLevels,
         spec: &Spec,
+        is_cache: bool,
     ) -> Self {
         let key_bytes = KEY_FRAMING_BYTES + spec.keys().key_bytes_max();
         let head_bytes = usize::from(spec.needs_updates()) * HEAD_BYTES_MAX;
@@ -87,6 +90,7 @@ impl ClusterStats {
             reads_new: Cell::new(false),
             staleness: RefCell::default(),
             put_bytes_max,
+            get_bytes: KEY_FRAMING_BYTES + usize::from(is_cache) * (put_bytes_max - key_bytes),
             full_bytes: GROUP_BYTES_MAX.checked_sub(next_bytes),
         }
     }
@@ -104,7 +108,7 @@ impl ClusterStats {
             | StepKind::ModifyGet
             | StepKind::Delete
             | StepKind::Scan
-            | StepKind::CounterGet => KEY_FRAMING_BYTES + key_bytes,
+            | StepKind::CounterGet => self.get_bytes + key_bytes,
             StepKind::Increment => KEY_FRAMING_BYTES + key_bytes + VALUE_FRAMING_BYTES + HEAD_BYTES,
             // The conditional puts that follow a group must fit one group, too.
             StepKind::VersionedGet
@@ -231,6 +235,7 @@ mod tests {
             registry,
             ConsistencyLevels::default(),
             &Spec::new(options).unwrap(),
+            false,
         )
     }
 

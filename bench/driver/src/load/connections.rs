@@ -192,7 +192,12 @@ impl WorkerConnections {
         })?;
         registry.named(&routes.servers());
         let spawn = |task: SenderTask<_>| drop(spawn_local(task.run()));
-        let cluster = ClusterStats::new(Arc::clone(registry), config.levels, &config.spec);
+        let cluster = ClusterStats::new(
+            Arc::clone(registry),
+            config.levels,
+            &config.spec,
+            config.cache,
+        );
         Ok(Self {
             routes,
             cluster: Some(Rc::new(cluster)),

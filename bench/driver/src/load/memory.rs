@@ -15,7 +15,7 @@ pub(crate) struct RecordedWrite {
     pub(crate) sequence: u64,
 }
 
-/// The version that a step has read.
+/// The version that a step has read; 0 for a miss.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct VersionRead {
     pub(crate) index: usize,
@@ -76,11 +76,11 @@ impl RequestMemory {
         self.clear_progress();
     }
 
-    /// Replaces the steps by the conditional puts for the versions that they have read.
-    pub(crate) fn keep_conditional_puts(&mut self) {
+    /// Replaces the steps by a put of this kind for each version that they have read.
+    pub(crate) fn keep_puts(&mut self, kind: StepKind) {
         self.versions.sort_unstable_by_key(|read| read.index);
         for (place, read) in self.versions.iter().enumerate() {
-            self.steps[place] = self.steps[read.index].with_kind(StepKind::ConditionalPut);
+            self.steps[place] = self.steps[read.index].with_kind(kind);
             if let Some(&intended) = self.intended.get(read.index) {
                 self.intended[place] = intended;
             }

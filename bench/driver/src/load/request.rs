@@ -98,7 +98,9 @@ pub(crate) struct Request {
     group: Option<(u32, u64)>,
     /// There until its operations are drawn, where that is put off.
     late: Option<LazyGeneration>,
-    /// Present if conditional puts may follow.
+    /// Whether its puts follow the misses of a cache. Each completes a read.
+    is_fill: bool,
+    /// Present if conditional puts or fills may follow.
     pub(crate) submit: Option<Submit>,
 }
 
@@ -133,6 +135,7 @@ impl Request {
             is_unsettled: false,
             group: None,
             late: None,
+            is_fill: false,
             submit: None,
         }
     }
@@ -229,7 +232,10 @@ impl Request {
     #[inline]
     fn take_missing(&mut self, index: usize, step: Step) {
         self.gain.counts.misses += 1;
-        self.check_missing(index, step.record());
+        match self.worker.updates.is_cache {
+            true => self.plan_fill(index),
+            false => self.check_missing(index, step.record()),
+        }
     }
 
     #[inline]

@@ -47,6 +47,8 @@ pub(crate) struct Task {
     full_steps: usize,
     /// Some operations are two steps.
     pairs: bool,
+    /// Some answers are followed by puts.
+    puts_follow: bool,
     /// Operations are drawn when their request is written.
     draws_late: bool,
     /// When it had waited for room last, whichever server's.
@@ -96,6 +98,8 @@ impl Task {
             budget,
             full_steps,
             pairs,
+            puts_follow: is_run
+                && (config.cache || worker.spec.mix().share(Kind::CompareAndSet) > 0.0),
             draws_late,
             room_since: Instant::now(),
             worker,
@@ -316,7 +320,7 @@ impl Task {
             }
             _ => self.request(server, inflight, full),
         };
-        if self.worker.spec.mix().share(Kind::CompareAndSet) > 0.0 {
+        if self.puts_follow {
             request.submit = Some(self.links.submitter());
         }
         self.links.submit(link, request);

@@ -1,4 +1,4 @@
-//! A worker's state for puts with a time to live, increments and compare-and-sets.
+//! A worker's state for puts with a time to live, increments, compare-and-sets and the fills of a cache.
 
 use std::cell::RefCell;
 use std::mem;
@@ -21,6 +21,8 @@ const EXPIRY_TOLERANCE: Duration = Duration::from_millis(250);
 const VERSION_SLOTS: usize = 1 << 14;
 
 pub(crate) struct UpdateState {
+    /// Whether the run has `--cache`.
+    pub(crate) is_cache: bool,
     /// Present with `--ttl`.
     pub(crate) lifetime: Option<Lifetime>,
     pub(crate) increment: [u8; HEAD_BYTES],
@@ -50,6 +52,7 @@ impl UpdateState {
         let tolerance = EXPIRY_TOLERANCE + rounding.unwrap_or_default();
         let checks_versions = spec.mix().share(Kind::CompareAndSet) > 0.0 && !may_lose;
         Self {
+            is_cache: config.cache,
             lifetime: spec.ttl().map(|ttl| Lifetime {
                 put_head: encoded(put),
                 shortest: ttl.saturating_sub(tolerance),

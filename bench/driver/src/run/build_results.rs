@@ -149,7 +149,7 @@ fn longest_wait_secs(summary: &Summary) -> f64 {
 /// that was sampled. Latencies only tell the proportion, since operations that a stall holds up until the end have none.
 fn answered_apart(summary: &Summary) -> u64 {
     let parts = summary.latency_parts_us.as_ref();
-    let parts = parts.filter(|_| summary.cluster.is_some());
+    let parts = parts.filter(|_| summary.cluster.is_some() || summary.counts.fills > 0);
     parts.map_or(0, |parts| {
         let waited = parts.queue.mean + parts.service.mean;
         (summary.in_progress_mean * waited / (parts.fill.mean + waited)) as u64
@@ -192,6 +192,7 @@ fn facts(
         answered_apart: 0,
         skew: SkewSample::draw(spec, config.seed, client, tasks, counts.ops()),
         loaded: config.load,
+        is_cache: config.cache,
         verify: config.verify,
         misses_judged: config.levels.is_linearizable()
             && (!deletes || config.member.clients == 1 && spec.records() <= presence::RECORDS_MAX),

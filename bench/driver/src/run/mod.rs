@@ -527,7 +527,7 @@ impl Run {
         let mut outcome = self.outcome;
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;
         outcome.samples = self.sampling.finish().await;
-        let target = self.config.target.iter();
+        let target = self.config.target.iter().filter(|_| !self.config.cache);
         outcome
             .failures
             .extend(target.flat_map(|target| target.faults(self.config.spec.ttl().is_some())));

@@ -6,6 +6,7 @@
 )]
 
 mod audit;
+mod cache_mode;
 mod cached_reads;
 mod cluster;
 #[path = "../../../../client/tests/it/common/mod.rs"]

@@ -85,7 +85,7 @@ impl Engine for Liar {
 }
 
 /// The summary of a run that ends with this exit status.
-fn measured(hosts: &str, words: &str, status: i32) -> Value {
+pub fn measured(hosts: &str, words: &str, status: i32) -> Value {
     let scratch = Scratch::new("updates");
     let output = scratch.path().display();
     let (code, text, complaints) = client(&format!("--hosts {hosts} {words} --output {output}"));
@@ -93,7 +93,7 @@ fn measured(hosts: &str, words: &str, status: i32) -> Value {
     scratch.summary("")
 }
 
-fn counted(hosts: &str, words: &str, status: i32) -> Value {
+pub fn counted(hosts: &str, words: &str, status: i32) -> Value {
     measured(hosts, &format!("{SMALL} --operations 4000 {words}"), status)
 }
 

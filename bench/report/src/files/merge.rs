@@ -252,6 +252,8 @@ fn served(summary: &Summary) -> Vec<ServedFacts> {
     // A read-modify-write is two operations for a server.
     let counts = &summary.counts;
     let each = counts.asked() as f64 / (counts.ops() as f64).max(1.0);
+    // Fills are not counted by server, and servers differ in their hit rates.
+    let is_even = counts.fills == 0 || summary.per_server.len() == 1;
     // A server has executed what is still on its way to the clients, and is asked a moment after the window's begin or end.
     let on_their_way = summary.in_progress_mean / summary.measured_secs.max(1.0);
     let served = |part: &ServerFigures| {
@@ -266,7 +268,7 @@ fn served(summary: &Summary) -> Vec<ServedFacts> {
     let parts = summary
         .per_server
         .iter()
-        .filter(|_| is_long && is_one_window && !has_retries);
+        .filter(|_| is_long && is_one_window && is_even && !has_retries);
     parts.filter_map(served).collect()
 }
 

@@ -141,6 +141,14 @@ pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
     );
     lines.add("operations", text);
     let counts = &summary.counts;
+    if let Some(rate) = summary.hit_rate
+        && summary.flags.contains_key("cache")
+    {
+        let [gets, fills] = [counts.hits + counts.misses, counts.fills].map(grouped);
+        let percent = 100.0 * rate;
+        let text = format!("hit rate {percent:.2} % of {gets} gets; {fills} puts after misses");
+        lines.add("cache", text);
+    }
     let attempts = counts.compare_and_sets + counts.conflicts;
     if attempts > 0 {
         let rate = (counts.ops() - counts.conflicts) as f64 / secs;

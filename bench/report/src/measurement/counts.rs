@@ -24,6 +24,9 @@ pub struct Counts {
     /// Compare-and-sets that wrote nothing, because the version had changed.
     #[serde(default)]
     pub conflicts: u64,
+    /// Puts that followed a miss, with `--cache`. Each is a part of its read.
+    #[serde(default)]
+    pub fills: u64,
     /// Records that scans returned.
     #[serde(default)]
     pub scanned_records: u64,
@@ -43,9 +46,9 @@ impl Counts {
         self.reads + self.scans + self.conflicts
     }
 
-    /// Operations on the wire, where a read-modify-write or compare-and-set counts as two.
+    /// Operations on the wire, where a read-modify-write, a compare-and-set or a read with a fill counts as two.
     pub fn asked(&self) -> u64 {
-        self.ops() + self.read_modify_writes + self.compare_and_sets + self.conflicts
+        self.ops() + self.read_modify_writes + self.compare_and_sets + self.conflicts + self.fills
     }
 
     /// Operations that change something.
@@ -81,7 +84,7 @@ impl Counts {
     pub fn add(&mut self, other: &Self) {
         add_fields!(self, other: reads updates inserts read_modify_writes deletes);
         add_fields!(self, other: scans scanned_records hits misses);
-        add_fields!(self, other: increments compare_and_sets conflicts);
+        add_fields!(self, other: increments compare_and_sets conflicts fills);
     }
 }
 

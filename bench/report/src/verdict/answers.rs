@@ -233,7 +233,8 @@ const SERVED_OFF_MAX: f64 = 0.05;
 pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
     if facts.served.is_empty() {
         return not_asked(
-            "no server reported its counts of the window, it was shorter than 10 s, or requests were resent",
+            "no server reported its counts of the window, it was shorter than 10 s, requests were resent, or a cache has \
+             several servers",
         );
     }
     let is_off = |it: &&ServedFacts| {

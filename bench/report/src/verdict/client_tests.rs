@@ -40,6 +40,7 @@ pub fn good() -> Facts {
         answered_apart: 0,
         skew: skew(&Options::default()),
         loaded: true,
+        is_cache: false,
         verify: true,
         misses_judged: true,
         written: 40_000,

@@ -25,6 +25,8 @@ pub struct Facts {
     pub skew: SkewSample,
     /// Whether this run's clients loaded every record before the first read.
     pub loaded: bool,
+    /// Whether the store may evict records.
+    pub is_cache: bool,
     pub verify: bool,
     /// Whether it is known for each get without a value if that result can be correct.
     pub misses_judged: bool,

@@ -81,6 +81,9 @@ pub fn skew_fault(sample: &SkewSample) -> Option<String> {
 }
 
 pub(super) fn misses(facts: &Facts) -> Checked {
+    if facts.is_cache {
+        return not_asked("--cache allows misses");
+    }
     let deletes = facts.mix.share(Kind::Delete) > 0.0;
     let is_each_certain = facts.loaded && facts.misses_judged && !deletes;
     let misses = match is_each_certain {
@@ -138,6 +141,9 @@ pub(super) fn few_hits(facts: &Facts) -> Checked {
 }
 
 pub(super) fn not_loaded(facts: &Facts) -> Checked {
+    if facts.is_cache {
+        return not_asked("--cache has no load");
+    }
     let problem = (!facts.loaded).then(|| {
         let other = match facts.checks.foreign {
             0 => "".into(),

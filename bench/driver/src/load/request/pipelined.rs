@@ -138,6 +138,10 @@ impl PipelinedRequest for Request {
             false => self.record_acknowledged(),
         }
         let mut gain = mem::take(&mut self.gain);
+        if self.is_fill {
+            gain.counts.fills = mem::take(&mut gain.counts.updates);
+            gain.counts.reads = gain.counts.fills;
+        }
         self.answered.gets += gain.counts.hits + gain.counts.misses;
         self.answered.hits += gain.counts.hits;
         if self.worker.verify {
@@ -168,7 +172,7 @@ impl PipelinedRequest for Request {
         if is_of_cluster {
             self.note_pause();
         }
-        let has_second_half = outcome.is_ok() && self.has_read_versions();
+        let has_second_half = outcome.is_ok() && self.has_planned_puts();
         match (outcome, self.ticket) {
             (Ok(()), _) if self.is_unsettled => self.forgo_writes(true),
             (Ok(()), Some(ticket)) => self.worker.witness.borrow_mut().end(ticket),
@@ -183,7 +187,7 @@ impl PipelinedRequest for Request {
             }
         }
         match has_second_half {
-            true => self.send_conditional_puts(),
+            true => self.send_planned_puts(),
             false => self.leave(),
         }
     }

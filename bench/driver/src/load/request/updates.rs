@@ -2,6 +2,7 @@
 //!
 //! A compare-and-set needs two round trips. When a request is answered, a second one with the conditional puts takes its place in
 //! the window. A conflict is counted and not retried: of thousands of attempts on a hot key, only one per round trip can succeed.
+//! With `--cache`, plain puts follow the misses in the same way.
 
 use batchkv_client::operation_kind::AnswerMismatch;
 use batchkv_protocol::record::{Update, UpdateAnswer, UpdateStatus, When, parse_number};
@@ -113,35 +114,45 @@ impl Request {
             Some(value) => self.take_value(index, step, value),
             None => self.take_missing(index, step),
         }
-        // In an open loop the latency ends with the conditional put.
-        self.memory.fresh.pop();
-        self.memory.versions.push(VersionRead {
-            index,
-            version: answer.meta.version,
-        });
+        self.plan_put(index, answer.meta.version);
     }
 
-    /// Whether the request has read versions whose conditional puts are still to be sent.
-    pub(super) fn has_read_versions(&self) -> bool {
+    /// Lets a put follow a miss of the workload. The read counts when that put is answered.
+    #[cold]
+    pub(super) fn plan_fill(&mut self, index: usize) {
+        if self.submit.is_some() {
+            self.gain.counts.reads -= 1;
+            self.plan_put(index, 0);
+        }
+    }
+
+    fn plan_put(&mut self, index: usize, version: u64) {
+        // In an open loop the latency ends with the put.
+        self.memory.fresh.pop();
+        self.memory.versions.push(VersionRead { index, version });
+    }
+
+    pub(super) fn has_planned_puts(&self) -> bool {
         self.submit.is_some() && !self.memory.versions.is_empty()
     }
 
-    /// Sends the conditional puts. They keep the start times of their operations.
+    /// Sends the conditional puts or fills. They keep the start times of their operations.
     #[cold]
-    pub(super) fn send_conditional_puts(mut self) {
-        let submit = self.submit.expect("checked by has_read_versions");
-        self.memory.keep_conditional_puts();
-        let link = self.inflight.link;
-        submit(
-            link,
-            Self::new(
-                self.worker,
-                self.inflight,
-                self.memory,
-                self.ready,
-                self.schedule_begin,
-            ),
+    pub(super) fn send_planned_puts(mut self) {
+        let submit = self.submit.expect("checked by has_planned_puts");
+        let is_fill = self.worker.updates.is_cache;
+        self.memory.keep_puts(match is_fill {
+            true => StepKind::Update,
+            false => StepKind::ConditionalPut,
+        });
+        let puts = Self::new(
+            self.worker,
+            self.inflight,
+            self.memory,
+            self.ready,
+            self.schedule_begin,
         );
+        submit(puts.inflight.link, Self { is_fill, ..puts });
     }
 
     /// Takes the final value of a counter.
