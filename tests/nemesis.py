@@ -16,14 +16,20 @@ cluster must be complete again QUIET_SECS later. Operations of unknown outcome a
 faults may leave a partition without a majority for longer than clients wait. At most one server in a run loses its
 data, so that a majority of every group keeps it, including the directory's.
 
+Meanwhile Redis clients get and set keys of their own at random members, including those that are cut off from their
+peers. Each key's history must be linearizable, and every member must have answered. The run's directory keeps that
+history as redis-history.csv.
+
 With programs that contain a deliberate error (`cargo build --workspace --features batchkv-server/mutants`, --bin-dir
 target/debug), --mutant NAME measures how long it takes to detect that error: EarlyAcknowledgement, SequencesIgnored,
-UnconfirmedRead, ReadBeforeApplied, ImageWithoutStreams.
+UnconfirmedRead, ReadBeforeApplied, ImageWithoutStreams, EarlierConfirmation, CommitOfOlderTerm,
+FollowerReadBeforeApplied.
 """
 
 from __future__ import annotations
 
 import argparse
+import csv
 import json
 import os
 import random
@@ -33,15 +39,21 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass, fields
 from pathlib import Path
+
+from nemesis_redis import judge_history, redis_clients
+from register_history import Operation
 
 CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(CHECKOUT))
 
 from bench.launcher.cluster import missing  # noqa: E402
+from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
+from bench.launcher.session import STATUS_BEGIN, STATUS_END  # noqa: E402
 from bench.launcher.tools import build  # noqa: E402
 
 REPLICAS = 3
@@ -54,6 +66,8 @@ PAUSE_BETWEEN_SECS = (0.1, 1.2)
 TARGETS = ("leader", "follower", "directory", "random")
 # These rules do not point to an error of the store if a partition had no majority for a while.
 UNDECIDED = ("unknown", "refused")
+# These rules assume that the servers have no other client than the benchmark.
+INAPPLICABLE = ("served-otherwise", "files-do-not-fit")
 FAKETIME = "/usr/lib/*/faketime/libfaketime.so.1"
 # A server's system clock follows a file of its own in this directory; its monotonic clock is unchanged.
 ON_FALSE_TIME = """#!/bin/sh
@@ -63,6 +77,9 @@ export FAKETIME_TIMESTAMP_FILE={directory}/clock-$$
 exec {program} "$@"
 """
 CLOCK_STEP_SECS = 3600
+# Each server has its own network namespace, where this port is free.
+REDIS_PORT = 6379
+POLL_SECS = 0.1
 LOAD = (
     "--clients 2 --records 64 --chooser uniform --mix read=0.5,update=0.4,rmw=0.1 --batch-size 6 --tasks 12 --threads 1 "
     "--value-bytes 16..64 --warmup-secs 1 --check-linearizability 1 --partitions 8"
@@ -115,13 +132,13 @@ def judge(run_dir: Path, servers: int) -> Verdict:
     """The store's errors in a run, and further remarks about it."""
     try:
         summary = json.loads((run_dir / "summary.json").read_text())
-        status = json.loads((run_dir / "cluster-end.json").read_text())
+        status = json.loads((run_dir / STATUS_END).read_text())
     except (OSError, ValueError) as error:
-        return Verdict([f"no results: {error}"], "")
+        return Verdict([f"no results: {error}"], "no results")
     faults = [
         f"{finding['rule']}: {finding['reason']}"
         for finding in summary["findings"]
-        if _is_invalid(finding["rule"], summary) and finding["rule"] not in UNDECIDED
+        if _is_invalid(finding["rule"], summary) and finding["rule"] not in UNDECIDED + INAPPLICABLE
     ]
     faults += [f"{NOT_WHOLE} {QUIET_SECS} s after the last heal: {fault}" for fault in missing(status, servers, REPLICAS)]
     retries, audit = summary["cluster"]["retries"], summary["audit"]
@@ -174,21 +191,48 @@ def false_time(programs: Path, seed: int) -> Iterator[Path]:
             stepping.join()
 
 
+def check_redis(latest: Path, seed: int, has_ended: Callable[[], bool]) -> Verdict:
+    """Runs Redis clients for as long as the benchmark's clients run, and judges their history."""
+
+    def appears(name: str) -> bool:
+        while not has_ended() and not (latest / name).exists():
+            time.sleep(POLL_SECS)
+        return not has_ended()
+
+    if not appears(STATUS_BEGIN):
+        return Verdict(["no Redis client ran, because the cluster did not start"], "no Redis operations")
+    status = json.loads((latest / STATUS_BEGIN).read_text())
+    members = [server["address"].rpartition(":")[0] for server in status["servers"]]
+    with redis_clients([(member, REDIS_PORT) for member in members], seed) as (history, errors):
+        appears(STATUS_END)
+    with (latest / "redis-history.csv").open("w", newline="") as file:
+        table = csv.writer(file)
+        table.writerow(field.name for field in fields(Operation))
+        table.writerows(map(astuple, sorted(history, key=lambda operation: operation.begin)))
+    faults, words = judge_history(history, members)
+    return Verdict(errors + faults, words)
+
+
 def run(seed: int, servers: int, logs: Path, programs: Path, mutant: str | None) -> Verdict:
     """Executes one seed."""
     reads = random.Random(f"reads {seed}").choice(("confirm", "lease"))
     words = ["--servers", str(servers), "--replicas", str(REPLICAS), "--local", "--isolate", "--no-plots"]
     words += ["--logs", str(logs), "--secs", str(FAULT_SECS + QUIET_SECS), "--seed", str(seed)]
-    words += ["--server-args", f"--reads {reads} --dead-secs 5", *LOAD.split()]
+    words += ["--server-args", f"--reads {reads} --dead-secs 5 --resp-listen 0.0.0.0:{REDIS_PORT}", *LOAD.split()]
     for event in schedule(seed, servers):
         words += ["--event", event]
     environment = os.environ | ({"BATCHKV_MUTANT": mutant} if mutant else {})
-    with false_time(programs, seed) as directory:
+    latest = logs / "latest"
+    if latest.is_symlink():  # It would give the Redis clients the addresses of the previous run.
+        latest.unlink()
+    with false_time(programs, seed) as directory, ThreadPoolExecutor(1) as pool:
         command = [str(CHECKOUT / "run-cluster.sh"), *words, "--bin-dir", str(directory)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
-    if not (logs / "latest").exists():
-        return Verdict([f"nothing was run: {done.stderr}"], shlex.join(words))
-    return judge(logs / "latest", servers)
+        launch = pool.submit(subprocess.run, command, capture_output=True, text=True, check=False, env=environment)
+        redis = check_redis(latest, seed, launch.done)
+    if not latest.exists():
+        return Verdict([f"nothing was run: {launch.result().stderr}"], shlex.join(words))
+    native = judge(latest, servers)
+    return Verdict(native.faults + redis.faults, f"{native.words}; {redis.words}")
 
 
 def main() -> int:
@@ -200,11 +244,11 @@ def main() -> int:
     parser.add_argument("--mutant", help="a fault that the server was built with; ends when it is found")
     args = parser.parse_args()
     first, _, behind = args.seeds.partition("..")
-    programs = (args.bin_dir or build()).resolve()
+    programs = (args.bin_dir or build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))).resolve()
     began, failed = time.monotonic(), 0
     for seed in range(int(first), int(behind)):
         for servers in map(int, args.servers.split(",")):
-            verdict = run(seed, servers, args.logs, programs, args.mutant)
+            verdict = run(seed, servers, CHECKOUT / args.logs, programs, args.mutant)
             print(f"seed {seed}, {servers} servers: {verdict.words}", flush=True)
             for fault in verdict.faults:
                 print(f"  FAILED: {fault}")
