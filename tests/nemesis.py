@@ -61,6 +61,7 @@ FAULT_SECS = 9
 # The time limit from the last heal until the cluster must be complete.
 QUIET_SECS = 10
 NOT_WHOLE = "not whole"
+NOT_STARTED = "the cluster did not start"
 LASTS_SECS = (0.3, 3.0)
 PAUSE_BETWEEN_SECS = (0.1, 1.2)
 TARGETS = ("leader", "follower", "directory", "random")
@@ -200,7 +201,7 @@ def check_redis(latest: Path, seed: int, has_ended: Callable[[], bool]) -> Verdi
         return not has_ended()
 
     if not appears(STATUS_BEGIN):
-        return Verdict(["no Redis client ran, because the cluster did not start"], "no Redis operations")
+        return Verdict([NOT_STARTED], "no Redis operations")
     status = json.loads((latest / STATUS_BEGIN).read_text())
     members = [server["address"].rpartition(":")[0] for server in status["servers"]]
     with redis_clients([(member, REDIS_PORT) for member in members], seed) as (history, errors):
@@ -229,8 +230,8 @@ def run(seed: int, servers: int, logs: Path, programs: Path, mutant: str | None)
         command = [str(CHECKOUT / "run-cluster.sh"), *words, "--bin-dir", str(directory)]
         launch = pool.submit(subprocess.run, command, capture_output=True, text=True, check=False, env=environment)
         redis = check_redis(latest, seed, launch.done)
-    if not latest.exists():
-        return Verdict([f"nothing was run: {launch.result().stderr}"], shlex.join(words))
+    if NOT_STARTED in redis.faults:
+        return Verdict([NOT_STARTED, launch.result().stderr], shlex.join(words))
     native = judge(latest, servers)
     return Verdict(native.faults + redis.faults, f"{native.words}; {redis.words}")
 
@@ -256,7 +257,7 @@ def main() -> int:
                 continue
             failed += 1
             print(f"  again: sudo tests/nemesis.py --seeds {seed}..{seed + 1} --servers {servers}", flush=True)
-            if args.mutant:
+            if args.mutant and NOT_STARTED not in verdict.faults:
                 print(f"{args.mutant} was found after {time.monotonic() - began:.0f} s")
                 return 0
     return 1 if failed or args.mutant else 0
