@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import resource
+import socket
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from importlib import import_module
 from pathlib import Path
 from threading import Event
@@ -16,7 +19,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpc_tools import protoc
 from support import CHECKOUT, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
-from test_http_clients import VALUE_BYTES_MAX, Server, serving
+from test_http_clients import VALUE_BYTES_MAX, Server, ask, serving
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
@@ -240,3 +243,84 @@ def test_tools_find_the_services_and_their_health() -> None:
         # A server that stops says so, and does not wait for those who watch.
         server.process.terminate()
         assert [change.status for change in changes] == [health_pb2.HealthCheckResponse.NOT_SERVING]
+
+
+def test_a_connection_too_many_gets_the_reason(ours: Generated) -> None:
+    with serving("--max-connections", 1) as server, connect(server) as channel:
+        only = server.connect()
+        assert ask(only, "GET", "k")[0] == 404
+        with pytest.raises(grpc.RpcError, match="1 connections are open") as refused:
+            ours.services.RawKVStub(channel).RawGet(ours.messages.RawGetRequest(key=b"k"))
+        assert ("batchkv-outcome", "not-applied") in refused.value.trailing_metadata()
+        only.close()
+
+
+def test_calls_wait_while_their_client_reads_earlier_responses(ours: Generated) -> None:
+    kv, value = ours.messages, b"v" * 2**17
+    with serving() as server, connect(server) as channel:
+        store = ours.services.RawKVStub(channel)
+        store.RawPut(kv.RawPutRequest(key=b"k", value=value))
+        swap = kv.RawUpdateRequest(key=b"k", put=value, returns="OLD")
+        calls = [store.RawUpdate.future(swap, timeout=RUN_SECS_MAX) for _ in range(250)]
+        assert all(call.result().value == value for call in calls)
+
+
+def stall(client: socket.socket) -> None:
+    """Starts as many gets of the key `k` as the server allows, and grants no window for their responses."""
+    data, headers, settings, ping = 0, 1, 4, 6
+
+    def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
+        return len(body).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + body
+
+    with client.makefile("rb") as received:
+
+        def next_frame(kind: int) -> bytes:
+            while True:
+                head = received.read(9)
+                body = received.read(int.from_bytes(head[:3], "big"))
+                if head[3] == kind:
+                    return body
+
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        client.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(settings, 0, 0, b"\0\4\0\0\0\0"))
+        told = next_frame(settings)
+        calls = next(int.from_bytes(told[at + 2 : at + 6], "big") for at in range(0, len(told), 6) if told[at + 1] == 3)
+        # HPACK: POST, http, the path and the content type.
+        head, get = b"\x83\x86\x04\x18/batchkv.v1.RawKV/RawGet\x0f\x10\x10application/grpc", b"\0\0\0\0\3\x12\1k"
+        client.sendall(b"".join(frame(headers, 4, n, head) + frame(data, 1, n, get) for n in range(1, 2 * calls, 2)))
+        next_frame(headers)
+        client.sendall(frame(ping, 0, 0, bytes(8)))
+        next_frame(ping)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("value_bytes", "mib_max"), [(100, 100), (2**14, 100), (VALUE_BYTES_MAX, 700)])
+def test_a_thousand_clients_that_stop_reading_lock_nobody_out(ours: Generated, value_bytes: int, mib_max: int) -> None:
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    with serving("--idle-timeout", "1h", "--threads", 2) as server, connect(server) as channel, ExitStack() as stalled:
+        assert ask(server.connect(), "PUT", "k", b"v" * value_bytes)[0] == 204
+        before, (host, port) = server.resident_bytes(), server.addresses["grpc"].split(":")
+        for _ in range(1000):
+            stall(stalled.enter_context(socket.create_connection((host, int(port)), RUN_SECS_MAX)))
+        assert server.resident_bytes() - before < mib_max << 20
+        assert ask(server.connect(), "PUT", "other", value := b"v" * 2**16)[0] == 204
+        assert ask(server.connect(), "GET", "other") == (200, value)
+        store, kv = ours.services.RawKVStub(channel), ours.messages
+        assert store.RawGet(kv.RawGetRequest(key=b"other")).value == value
+        if value_bytes == VALUE_BYTES_MAX:
+            assert code(store.RawGet, kv.RawGetRequest(key=b"k")) == grpc.StatusCode.UNAVAILABLE
+            assert code(store.RawUpdate, kv.RawUpdateRequest(key=b"k", delete=True, returns="OLD")) == grpc.StatusCode.UNKNOWN
+
+
+def test_a_member_that_stops_says_so_and_still_forwards_a_begun_write() -> None:
+    status = health_pb2.HealthCheckResponse
+    with serving("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 1) as server, connect(server) as channel:
+        changes = (it.status for it in health_pb2_grpc.HealthStub(channel).Watch(health_pb2.HealthCheckRequest(), timeout=RUN_SECS_MAX))
+        assert status.SERVING in changes
+        client = server.connect()
+        client.request("PUT", "/v1/keys/k", headers={"Expect": "100-continue", "Content-Length": "1"})
+        assert client.sock.recv(1, socket.MSG_PEEK)
+        server.process.terminate()
+        assert set(changes) == {status.NOT_SERVING}
+        client.send(b"v")
+        assert client.getresponse().status == 204

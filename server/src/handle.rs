@@ -7,8 +7,8 @@ use batchkv_store::{Evictor, Usage};
 
 use crate::executor::shared_map::SharedMap;
 use crate::native::handshake::StatusDetails;
-use crate::net::budget::{Budget, EXHAUSTED};
-use crate::stats::{CloseReason, OpenConnection, Snapshot, Stats};
+use crate::net::budget::Budget;
+use crate::stats::{Snapshot, Stats};
 
 /// A running server. The handle stays valid after the server has stopped.
 #[derive(Clone)]
@@ -73,9 +73,11 @@ pub struct Observer {
     pub(crate) full_servers: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
     /// The status of the server's cluster, if it is in one.
     pub(crate) cluster: Option<ClusterStatusFn>,
-    /// Whether the server has all the data that it is to hold. `None`: as soon as it serves.
-    pub(crate) is_ready: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// Whether the server has all the data that it is to hold. `None`: as soon as it serves. Empty while a member joins.
+    pub(crate) is_ready: Option<Arc<OnceLock<IsReadyFn>>>,
 }
+
+type IsReadyFn = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// Returns `None` once the server is no longer a member.
 type ClusterStatusFn = Arc<dyn Fn() -> Option<ClusterStatus> + Send + Sync>;
@@ -103,32 +105,9 @@ impl Observer {
     /// then. A server outside a cluster is ready when it serves.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.is_ready.as_ref().is_none_or(|is_ready| is_ready())
-    }
-
-    /// Counts a connection that another part of the program serves, until the returned guard is dropped. Clients of all
-    /// protocols share the limit `connections_max`.
-    ///
-    /// # Errors
-    /// The reason for the refused client, if that many connections are open.
-    pub fn admit_connection(
-        &self,
-        connections_max: u64,
-    ) -> Result<impl Send + Sync + use<>, String> {
-        OpenConnection::admit(&self.stats, self.stats.idlest(), connections_max)
-    }
-
-    /// Counts bytes of such a connection among those of all, until the returned guard is dropped.
-    ///
-    /// # Errors
-    /// The reason for the refused client, if the memory for connections is used up.
-    pub fn reserve_memory(&self, bytes: usize) -> Result<impl Send + Sync + use<>, String> {
-        let mut charge = self.budget.charge();
-        if charge.set(bytes) {
-            return Ok(charge);
-        }
-        self.stats.closed(CloseReason::Exhausted);
-        Err(EXHAUSTED.to_owned())
+        self.is_ready
+            .as_ref()
+            .is_none_or(|slot| slot.get().is_some_and(|is_ready| is_ready()))
     }
 
     /// The present counters.

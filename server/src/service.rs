@@ -112,22 +112,7 @@ pub async fn serve_with<X: Executor>(
     stats.evictor = executor.evictor().cloned().unwrap_or_default();
     let stats = Arc::new(stats);
     let budget = Arc::new(Budget::new(config.buffer_bytes_max));
-    let observer = Observer {
-        stats: stats.clone(),
-        usage: {
-            let executor = executor.clone();
-            Arc::new(move || executor.usage())
-        },
-        budget: budget.clone(),
-        is_memory_full: {
-            let (executor, max_bytes) = (executor.clone(), config.max_memory_bytes);
-            let is_full = move |max| memory_limit::is_full(executor.room_bytes(max), max);
-            Arc::new(move || max_bytes.is_some_and(&is_full))
-        },
-        full_servers: None,
-        cluster: None,
-        is_ready: None,
-    };
+    let observer = observer(&config, &executor, &stats, &budget);
     let identity = Arc::new(identity(&config, &map));
     let Listeners { sockets, access } = listeners.into();
     #[cfg(feature = "dispatch")]
@@ -139,6 +124,13 @@ pub async fn serve_with<X: Executor>(
         &access,
     )?;
     let (stop, stopped) = watch::channel(false);
+    #[cfg(feature = "gateway")]
+    let (gateway, shutdown) = crate::net::gateway::start(
+        (dispatcher.clone(), observer.clone()),
+        &sockets,
+        config.idle_timeout,
+        shutdown,
+    );
     let context = |thread| ThreadContext {
         access: access.clone(),
         executor: executor.clone(),
@@ -154,6 +146,8 @@ pub async fn serve_with<X: Executor>(
         scratch: Cell::default(),
         time_limit: config.idle_timeout,
         shutdown: stopped.clone(),
+        #[cfg(feature = "gateway")]
+        gateway: gateway.clone(),
     };
     let threads = (0..config.threads).map(|thread| ConnectionThread::start(context(thread)));
     let threads = threads.collect::<io::Result<Vec<_>>>()?;
@@ -172,6 +166,30 @@ pub async fn serve_with<X: Executor>(
         panics,
         ..observer.snapshot()
     })
+}
+
+fn observer<X: Executor>(
+    config: &Config,
+    executor: &Arc<X>,
+    stats: &Arc<Stats>,
+    budget: &Arc<Budget>,
+) -> Observer {
+    Observer {
+        stats: stats.clone(),
+        usage: {
+            let executor = executor.clone();
+            Arc::new(move || executor.usage())
+        },
+        budget: budget.clone(),
+        is_memory_full: {
+            let (executor, max_bytes) = (executor.clone(), config.max_memory_bytes);
+            let is_full = move |max| memory_limit::is_full(executor.room_bytes(max), max);
+            Arc::new(move || max_bytes.is_some_and(&is_full))
+        },
+        full_servers: None,
+        cluster: None,
+        is_ready: executor.admin_api().map(|_| Arc::default()),
+    }
 }
 
 /// The way in for the other protocols. `native` accepts native clients.
@@ -232,6 +250,8 @@ async fn accept_until(acceptors: Vec<Acceptor<'_>>, shutdown: impl Future<Output
         Poll::<()>::Pending
     });
     tokio::select! {
+        // `shutdown` sets gRPC's health before the first client asks.
+        biased;
         () = shutdown => {}
         () = accepting => {}
     }

@@ -1,80 +1,117 @@
 //! Bounds on the memory of requests and responses, and on the time that a request takes to arrive.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
+use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 
 use crate::fault::{Fault, FaultKind};
 
-/// Most bytes of all requests that have arrived and of all responses that were not sent yet. At this limit the gateway
-/// refuses further requests.
-const BYTES_MAX: usize = 256 << 20;
+/// The memory of a response beside its data: tonic's buffer. Shorter responses are never withheld.
+const RESPONSE_BYTES: usize = 8 << 10;
 
-/// The bytes of all requests and responses.
-#[derive(Debug, Default)]
-pub(crate) struct MemoryBudget {
-    bytes: AtomicUsize,
+/// Tells the server the bytes of a connection's requests and responses. Returns `false` if they grew beyond its share.
+pub type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
+
+/// The bytes of a connection's requests and responses.
+pub(crate) struct ConnectionMemory {
+    bytes: Mutex<(usize, MemoryShare)>,
+    unsent_bytes: watch::Sender<usize>,
+    /// Queues the waiting requests, so that a sent response wakes only one.
+    turn: tokio::sync::Mutex<()>,
 }
 
-/// The bytes of one request and of its response. They are released on drop.
-#[derive(Debug)]
+impl ConnectionMemory {
+    pub(crate) fn new(share: MemoryShare) -> Arc<Self> {
+        Arc::new(Self {
+            bytes: Mutex::new((0, share)),
+            unsent_bytes: watch::Sender::new(0),
+            turn: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    /// Waits until the peer has read all but `unsent_bytes_max` of its responses.
+    pub(crate) async fn begin_request(
+        self: &Arc<Self>,
+        unsent_bytes_max: usize,
+    ) -> Arc<RequestMemory> {
+        let _turn = self.turn.lock().await;
+        let mut unsent = self.unsent_bytes.subscribe();
+        drop(unsent.wait_for(|bytes| *bytes <= unsent_bytes_max).await);
+        Arc::new(RequestMemory {
+            connection: self.clone(),
+            bytes: AtomicUsize::new(0),
+        })
+    }
+
+    /// Counts `data` of a response until it is sent. `None` if the share has no room for it.
+    pub(crate) fn count_until_sent(self: &Arc<Self>, data: Bytes) -> Option<Bytes> {
+        let (bytes, connection) = (RESPONSE_BYTES + data.len(), self.clone());
+        let fits = self.change(|held| held + bytes) || data.len() <= RESPONSE_BYTES;
+        self.unsent_bytes.send_modify(|unsent| *unsent += bytes);
+        fits.then_some(Bytes::from_owner(ResponseData { data, connection }))
+    }
+
+    fn change(&self, change: impl FnOnce(usize) -> usize) -> bool {
+        let (bytes, share) = &mut *self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        *bytes = change(*bytes);
+        share(*bytes)
+    }
+}
+
+/// The fault of a request or a response for which the share has no room.
+pub(crate) fn exhausted(may_have_written: bool) -> Fault {
+    let (kind, advice) = match may_have_written {
+        true => (
+            FaultKind::Unknown,
+            "the response was dropped, and a write may have taken effect",
+        ),
+        false => (FaultKind::Unavailable, "try again later"),
+    };
+    Fault::new(
+        kind,
+        format!("this connection's share of the server's memory is used up: {advice}"),
+    )
+}
+
+/// The bytes of one request. They are released on drop.
 pub(crate) struct RequestMemory {
-    budget: Arc<MemoryBudget>,
+    connection: Arc<ConnectionMemory>,
     bytes: AtomicUsize,
 }
 
 impl RequestMemory {
-    pub(crate) fn new(budget: Arc<MemoryBudget>) -> Arc<Self> {
-        let bytes = AtomicUsize::new(0);
-        Arc::new(Self { budget, bytes })
-    }
-
-    /// Adds bytes of the request.
-    ///
-    /// # Errors
-    /// When the budget is exhausted.
-    pub(crate) fn receive(&self, bytes: usize) -> Result<(), Fault> {
-        match self.add(bytes) {
-            ..=BYTES_MAX => Ok(()),
-            _ => Err(Fault::new(
-                FaultKind::Unavailable,
-                format!(
-                    "requests and unread responses occupy {BYTES_MAX} bytes, and no more are allowed: try again later"
-                ),
-            )),
-        }
-    }
-
-    /// Counts `data` of the response until it is sent.
-    pub(crate) fn count_until_sent(self: &Arc<Self>, data: Bytes) -> Bytes {
-        self.add(data.len());
-        let memory = Arc::clone(self);
-        Bytes::from_owner(ResponseData { data, memory })
-    }
-
-    /// The bytes of all requests after the addition.
-    fn add(&self, bytes: usize) -> usize {
+    fn receive(&self, bytes: usize) -> Result<(), Fault> {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.budget.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
+        let fits = self.connection.change(|held| held + bytes);
+        fits.then_some(()).ok_or_else(|| exhausted(false))
     }
 }
 
 impl Drop for RequestMemory {
     fn drop(&mut self) {
-        let bytes = *self.bytes.get_mut();
-        self.budget.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.connection.change(|held| held - *self.bytes.get_mut());
     }
 }
 
 struct ResponseData {
     data: Bytes,
-    #[expect(dead_code, reason = "it is held until the data is sent")]
-    memory: Arc<RequestMemory>,
+    connection: Arc<ConnectionMemory>,
+}
+
+impl Drop for ResponseData {
+    fn drop(&mut self) {
+        let (bytes, connection) = (RESPONSE_BYTES + self.data.len(), &self.connection);
+        connection.change(|held| held - bytes);
+        connection
+            .unsent_bytes
+            .send_modify(|unsent| *unsent -= bytes);
+    }
 }
 
 impl AsRef<[u8]> for ResponseData {

@@ -18,7 +18,7 @@ use crate::store::Store;
 const PAGE_KEYS: u32 = 1000;
 
 /// Executes the operation that `add` puts into a batch, if the client has the rights. `read` returns `None` for a failure.
-pub(crate) async fn execute_one<T>(
+async fn execute_one<T>(
     store: &Store,
     add: impl FnOnce(&mut Batch) -> Result<&mut Batch, BatchError>,
     read: impl FnOnce(&Answers) -> Option<T>,
@@ -27,7 +27,7 @@ pub(crate) async fn execute_one<T>(
     add(&mut batch)?;
     check_rights(needed_rights(&batch))?;
     let is_write = batch.operation(0).is_write();
-    let answers = store.execute(batch).await?;
+    let answers = store.execute(batch).await;
     read(&answers).ok_or_else(|| Fault::of_first(&answers, is_write))
 }
 
@@ -88,10 +88,10 @@ pub(crate) async fn keys(
 ) -> Result<KeyPage, Fault> {
     check_rights(Rights::READ)?;
     let cursor = Some(cursor).filter(|cursor| !cursor.is_empty());
-    let partitioning = store.partitioning().await?;
+    let partitioning = store.backend.partitioning();
     let mut pager = KeyPager::new(partitioning, prefix, cursor, keys_max.unwrap_or(PAGE_KEYS))?;
     loop {
-        let answers = store.execute(pager.request()?).await?;
+        let answers = store.execute(pager.request()?).await;
         let page = pager.take(&answers);
         if let Some(page) = page.map_err(|_| Fault::of_first(&answers, false))? {
             return Ok(page);

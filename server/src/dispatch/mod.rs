@@ -18,7 +18,7 @@ mod record_count;
 use std::sync::Arc;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::{Answer, Counters, Partitioning, Position, Refusal};
+use batchkv_protocol::{Answer, AnswerSink as _, Counters, Found, Partitioning, Position, Refusal};
 use batchkv_security::AccessControl;
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
@@ -31,6 +31,9 @@ use crate::executor::{Executor, SendFuture};
 pub trait Store: Send + Sync {
     /// Executes a batch without scans, as the library's `Client::execute` does. All values are in memory at the end.
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers>;
+
+    /// Executes one [scan](Batch::scan), whose limits the caller has checked.
+    fn scan<'a>(&'a self, start: &'a [u8], records_max: u32) -> SendFuture<'a, Answers>;
 
     /// The number of records, with expired ones that are not freed yet.
     fn count_records(&self) -> SendFuture<'_, Result<u64, String>>;
@@ -124,6 +127,39 @@ impl<X: Executor> Dispatcher<X> {
 impl<X: Executor> Store for Dispatcher<X> {
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers> {
         Box::pin(self.execute_batch(batch))
+    }
+
+    fn scan<'a>(&'a self, start: &'a [u8], records_max: u32) -> SendFuture<'a, Answers> {
+        Box::pin(async move {
+            let log = self.executor.commit_wait();
+            let entered = log.map_or(LogPosition::default(), CommitWait::enter);
+            let (mut found, mut answers) = (Found::default(), Answers::default());
+            found.begin(records_max);
+            let scanned = match self.executor.scans() {
+                true => self.executor.scan(0, start, &mut found),
+                false => Err(Refusal::NoScans),
+            };
+            let (records, mut counters) = (found.records(), Counters::default());
+            match scanned {
+                Ok(()) => (counters.gets, counters.hits) = (1, u64::from(!records.is_empty())),
+                Err(_) => counters.refused = 1,
+            }
+            (self.count)(counters, counters.refused);
+            let answer = scanned.map_or_else(Answer::Refused, |()| Answer::Records(records));
+            answers.answer(
+                Position {
+                    group: 0,
+                    operation: 0,
+                },
+                answer,
+            );
+            match log {
+                Some(log) if !is_durable(log, log.mark(entered)).await => {
+                    Answers::refused(1, Refusal::Unsettled)
+                }
+                _ => answers,
+            }
+        })
     }
 
     fn count_records(&self) -> SendFuture<'_, Result<u64, String>> {

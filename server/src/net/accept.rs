@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use batchkv_protocol::SendBuffer;
 use batchkv_protocol::limits::{SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES};
-use batchkv_security::{AccessControl, ListenerKind};
+use batchkv_security::AccessControl;
 use nix::sys::resource::{Resource, getrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,9 +19,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::native::protocol_error::write_error;
+use crate::net::admission::AcceptedConnection;
 use crate::net::budget::socket_receive_bytes;
 use crate::net::listeners::ProtocolKind;
-use crate::net::threads::{AcceptedConnection, ConnectionThread};
+use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, OpenConnection, Stats};
 
 /// Time between two attempts to accept, if an attempt failed and no client could get an error.
@@ -134,7 +135,15 @@ impl<'a> Acceptor<'a> {
         let text = format!(
             "the server has no file descriptor left for a connection: its limit of open files is {files} (ulimit -n)"
         );
+        let kind = self.protocol.listener_kind();
+        let (mut stream, _) = self.access.admit(stream, kind).await?;
         let error = match self.protocol {
+            #[cfg(feature = "gateway")]
+            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
+                let protocol = crate::net::gateway::protocol(self.protocol);
+                batchkv_gateway::refuse(protocol, stream, text).await;
+                return Ok(());
+            }
             ProtocolKind::Native => {
                 let mut out = SendBuffer::default();
                 write_error(&text, &mut out);
@@ -143,7 +152,6 @@ impl<'a> Acceptor<'a> {
             #[cfg(feature = "resp")]
             ProtocolKind::Resp => crate::resp::error_line(&text),
         };
-        let (mut stream, _) = self.access.admit(stream, ListenerKind::Clients).await?;
         stream.write_all(&error).await?;
         stream.shutdown().await?;
         let mut discarded = [0; 1024];

@@ -161,6 +161,19 @@ impl Charge {
         let more = now - before;
         self.budget.bytes.fetch_add(more, Ordering::Relaxed) + more <= self.budget.bytes_max
     }
+
+    /// Like [`set`](Self::set), for a connection with many requests at a time. It may take a quarter of the budget. The second half
+    /// of the budget is left to small connections, so that peers that do not read cannot lock them out.
+    #[cfg(feature = "gateway")]
+    pub(crate) fn set_within_share(&mut self, bytes: usize) -> bool {
+        const SMALL_BYTES: usize = 256 << 10;
+        let fits = self.set(bytes);
+        let (all, max) = (
+            self.budget.bytes.load(Ordering::Relaxed),
+            self.budget.bytes_max,
+        );
+        fits && (bytes <= SMALL_BYTES || self.bytes <= max / 4 && all <= max / 2)
+    }
 }
 
 impl Drop for StalledPeer<'_> {

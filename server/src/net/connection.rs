@@ -72,6 +72,8 @@ pub(crate) struct ThreadContext<X> {
     /// [`Config::idle_timeout`](crate::config::Config::idle_timeout).
     pub(crate) time_limit: Duration,
     pub(crate) shutdown: watch::Receiver<bool>,
+    #[cfg(feature = "gateway")]
+    pub(crate) gateway: Arc<batchkv_gateway::Gateway>,
 }
 
 /// Why a connection ends.

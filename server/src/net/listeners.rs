@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
-use batchkv_security::AccessControl;
+use batchkv_security::{AccessControl, ListenerKind};
 
 /// A protocol of a server's clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,6 +12,27 @@ pub enum ProtocolKind {
     /// The protocol of Redis' clients, see [`resp`](crate::resp).
     #[cfg(feature = "resp")]
     Resp,
+    /// HTTP/1.1.
+    #[cfg(feature = "gateway")]
+    Http,
+    /// gRPC.
+    #[cfg(feature = "gateway")]
+    Grpc {
+        /// Whether clients may ask for a description of the services.
+        has_reflection: bool,
+    },
+}
+
+impl ProtocolKind {
+    pub(crate) fn listener_kind(self) -> ListenerKind {
+        match self {
+            #[cfg(feature = "gateway")]
+            Self::Http => ListenerKind::Http,
+            #[cfg(feature = "gateway")]
+            Self::Grpc { .. } => ListenerKind::Grpc,
+            _ => ListenerKind::Clients,
+        }
+    }
 }
 
 /// The listeners of a server. A single [`TcpListener`] is one for the native protocol.

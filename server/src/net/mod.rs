@@ -1,7 +1,10 @@
 //! Sockets: accepts connections, gives each to a thread, moves its bytes, and bounds the memory of all.
 
 pub(crate) mod accept;
+pub(crate) mod admission;
 pub mod budget;
 pub(crate) mod connection;
+#[cfg(feature = "gateway")]
+pub(crate) mod gateway;
 pub mod listeners;
 pub(crate) mod threads;

@@ -4,28 +4,19 @@ use std::io;
 use std::rc::Rc;
 
 use batchkv_protocol::limits::DRAIN_TIME_MAX;
-use batchkv_security::{ListenerKind, Rejected, SecureStream};
-use tokio::net::TcpStream;
 use tokio::runtime;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
 use crate::executor::Executor;
 use crate::native::session::Session;
+use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::protocol::Protocol;
 use crate::net::connection::{self, ThreadContext};
 use crate::net::listeners::ProtocolKind;
-use crate::stats::{CloseReason, OpenConnection};
 
 /// The prefix of the names of threads that serve connections.
 pub(crate) const THREAD_NAME: &str = "server-";
-
-/// An accepted connection for the thread that serves it, or refuses it with a reason.
-pub(crate) struct AcceptedConnection {
-    pub(crate) protocol: ProtocolKind,
-    pub(crate) stream: std::net::TcpStream,
-    pub(crate) open: Result<OpenConnection, String>,
-}
 
 /// One of these threads.
 pub(crate) struct ConnectionThread {
@@ -61,37 +52,15 @@ impl ConnectionThread {
 
 /// Serves or refuses one connection.
 async fn serve<X: Executor, P: Protocol<X>>(
-    AcceptedConnection { stream, open, .. }: AcceptedConnection,
+    accepted: AcceptedConnection,
     context: Rc<ThreadContext<X>>,
 ) {
-    let Ok(stream) = TcpStream::from_std(stream) else {
-        return;
-    };
-    let mut handshake = context.budget.charge();
-    if !handshake.set(context.access.handshake_bytes_max()) {
-        return context.stats.closed(CloseReason::Exhausted);
-    }
-    let mut shutdown = context.shutdown.clone();
-    let admitted = tokio::select! {
-        biased;
-        admitted = context.access.admit(stream, ListenerKind::Clients) => admitted,
-        _ = shutdown.wait_for(|stop| *stop) => return,
-    };
-    drop(handshake);
-    let context = &*context;
-    let refuse = |stream, text: String| async move {
-        connection::refuse::<X, P>(stream, context, &text).await;
-    };
-    match (admitted, open) {
-        (Ok(admitted), Ok(open)) => connection::serve::<X, P>(admitted, open, context).await,
-        (Ok((stream, _)), Err(text)) => refuse(stream, text).await,
-        (Err(Rejected::Silent), _) => {}
-        (Err(rejected), _open) => {
-            context.stats.closed(CloseReason::NotAllowed);
-            if let Rejected::Plain(stream) = rejected {
-                refuse(SecureStream::plain(stream), Rejected::PLAIN.to_owned()).await;
-            }
+    match admit(accepted, &context).await {
+        Some((stream, Ok((peer, open)))) => {
+            connection::serve::<X, P>((stream, peer), open, &context).await
         }
+        Some((stream, Err(text))) => connection::refuse::<X, P>(stream, &context, &text).await,
+        None => {}
     }
 }
 
@@ -119,6 +88,10 @@ async fn serve_connections<X: Executor>(
         };
         let context = context.clone();
         match accepted.protocol {
+            #[cfg(feature = "gateway")]
+            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
+                connections.spawn_local(crate::net::gateway::serve(accepted, context))
+            }
             ProtocolKind::Native => {
                 connections.spawn_local(serve::<X, Session<X::Resumption>>(accepted, context))
             }

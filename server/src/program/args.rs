@@ -9,8 +9,7 @@ use std::time::Duration;
 use crate::access_args::AccessArgs;
 use crate::assignment::MapFlags;
 use crate::cluster_args::ClusterArgs;
-use crate::gateway::GatewaySettings;
-use crate::gateway_args::GatewayArgs;
+use crate::gateway_args::{GatewayArgs, GatewaySettings};
 use crate::member::ClusterSettings;
 use crate::{features, memory_limit};
 use batchkv_cli::listen_address::address_unless_public;
@@ -226,8 +225,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
     let has_resp = args.resp_listen.is_some();
     features::check("--cluster", args.cluster.cluster, cfg!(feature = "cluster"))?;
     features::check("--resp-listen", has_resp, cfg!(feature = "resp"))?;
-    let has_gateway = args.gateway.http_listen.is_some() || args.gateway.grpc_listen.is_some();
-    let access = args.access.validate(args.cluster.cluster || has_gateway)?;
+    let access = args.access.validate(args.cluster.cluster)?;
     let mut listen = args.address("--listen", &args.listen)?;
     if let Some(port) = args.port {
         listen.set_port(port);

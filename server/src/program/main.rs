@@ -6,8 +6,6 @@ mod args;
 mod assignment;
 mod cluster_args;
 mod features;
-#[cfg_attr(not(feature = "gateway"), path = "no_gateway.rs")]
-mod gateway;
 mod gateway_args;
 #[cfg_attr(not(feature = "cluster"), path = "no_member.rs")]
 mod member;
@@ -17,7 +15,6 @@ mod open_file_limit;
 mod report;
 mod settings_list;
 
-use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,13 +26,12 @@ use batchkv_cli::terminal;
 use batchkv_security::{AccessControl, PeerSettings, ServerFiles};
 use batchkv_server::config::Config;
 use batchkv_server::durable::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, run_durable};
-use batchkv_server::listeners::Listeners;
+use batchkv_server::listeners::{Listeners, ProtocolKind};
 use batchkv_server::stats::Snapshot;
 use batchkv_server::{Observer, run};
 use batchkv_telemetry::container::Container;
 
 use args::{DataSettings, ServerSettings};
-use gateway::GatewayThread;
 use metrics::metrics;
 use nix::sys::resource::{Resource, setrlimit};
 use report::{Rates, Report, ReportThread, complain};
@@ -75,8 +71,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     let (listener, bound) = bind(settings.listen).context("cannot listen on --listen")?;
     warn_if_open(bound, settings.missing_for_strangers.as_deref());
     let metrics = bind_optional(settings.metrics_listen, "--metrics-listen")?;
-    let resp = bind_optional(settings.resp_listen, "--resp-listen")?;
-    let gateway = settings.gateway.bind(&settings.config)?;
+    let (listeners, others) = bind_others(listener, &settings)?;
     let report = Report::new(
         settings.stats_file.as_deref(),
         settings.resources_file.as_deref(),
@@ -91,17 +86,13 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     runtime.block_on(async {
         let mut stop = StopSignals::new()?;
         let probed = Arc::new(ProbeState::default());
-        let gateway_thread: Cell<Option<GatewayThread>> = Cell::new(None);
         let stopping = async {
             stop.next().await;
             probed.is_stopping.store(true, Ordering::Relaxed);
-            if let Some(gateway) = gateway_thread.take() {
-                gateway.stop().await;
-            }
         };
         tokio::spawn(access.clone().keep_current(complain));
         let metrics = metrics.and_then(|metrics| serve_metrics(metrics, &probed, &access));
-        let others = other_addresses(&access, resp.as_ref(), &gateway.addresses, metrics);
+        let others = other_addresses(&access, others, metrics);
         let mut reporting = None;
         let started = |handle: batchkv_server::Handle| {
             if let Some((policy, max_bytes)) = settings.eviction {
@@ -110,19 +101,9 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             handle.describe(described);
             let observer = handle.observer();
             let _started_once = probed.observer.set(observer.clone());
-            let started = gateway.start(bound, observer.clone(), access.clone());
-            reporting = Some(started.and_then(|gateway| {
-                gateway_thread.set(gateway);
-                report.start(observer.clone(), bound, others)
-            }));
+            reporting = Some(report.start(observer.clone(), bound, others));
         };
-        let listeners = Listeners::from(listener).guarded_by(access.clone());
-        let config = settings.config;
-        #[cfg(feature = "resp")]
-        let listeners = match resp {
-            Some((resp, _)) => listeners.and(batchkv_server::listeners::ProtocolKind::Resp, resp),
-            None => listeners,
-        };
+        let (config, listeners) = (settings.config, listeners.guarded_by(access.clone()));
         let totals = match (membership, durability) {
             (Some(membership), _) => {
                 member::run_member(config, membership, listeners, started, stopping).await?
@@ -176,17 +157,47 @@ fn durability(data: DataSettings) -> Durability {
     }
 }
 
+/// Adds the listeners of the other protocols. Also returns a line with the address of each.
+#[cfg_attr(
+    not(all(feature = "resp", feature = "gateway")),
+    allow(unused_variables)
+)]
+fn bind_others(
+    native: TcpListener,
+    settings: &ServerSettings,
+) -> anyhow::Result<(Listeners, Vec<String>)> {
+    let gateway_args::GatewaySettings {
+        http,
+        grpc,
+        has_reflection,
+    } = settings.gateway;
+    let resp = settings.resp_listen;
+    let ports: &[(ProtocolKind, Option<SocketAddr>, &str, &str)] = &[
+        #[cfg(feature = "resp")]
+        (ProtocolKind::Resp, resp, "resp", "redis "),
+        #[cfg(feature = "gateway")]
+        (ProtocolKind::Http, http, "http", "http http://"),
+        #[cfg(feature = "gateway")]
+        (ProtocolKind::Grpc { has_reflection }, grpc, "grpc", "grpc "),
+    ];
+    let (mut listeners, mut lines) = (Listeners::from(native), Vec::new());
+    for &(protocol, address, flag, label) in ports {
+        if let Some((listener, bound)) = bind_optional(address, &format!("--{flag}-listen"))? {
+            listeners = listeners.and(protocol, listener);
+            lines.push(format!("{label}{bound}"));
+        }
+    }
+    Ok((listeners, lines))
+}
+
 /// The lines that name the addresses beside the native protocol's.
 fn other_addresses(
     access: &AccessControl,
-    resp: Option<&(TcpListener, SocketAddr)>,
-    gateway: &[String],
+    others: Vec<String>,
     metrics: Option<SocketAddr>,
 ) -> Vec<String> {
     let metrics = metrics.map(|address| format!("metrics http://{address}/metrics"));
-    let redis = resp.map(|(_, address)| format!("redis {address}"));
-    let others = { redis.into_iter() }.chain(gateway.iter().cloned());
-    let others = others.chain(metrics);
+    let others = others.into_iter().chain(metrics);
     match access.certificate_end() {
         Some(_) => others.map(|it| it.replace("http://", "https://")).collect(),
         None => others.collect(),

@@ -223,7 +223,7 @@ fn a_check_knows_which_files_the_other_flags_need() {
     let peer_ca = format!("--tls-peer-ca={}", foreign.path("ca.pem"));
     for (added, code) in [
         (vec![peer_ca.clone()], 0),
-        (vec![peer_ca.clone(), "--http-listen=127.0.0.1:0".into()], 1),
+        (vec![peer_ca.clone(), "--http-listen=127.0.0.1:0".into()], 0),
         (vec![peer_ca, "--cluster".into(), "--bootstrap".into()], 1),
         (vec![format!("--data-dir={}", files.path("new/data"))], 0),
         (vec![format!("--data-dir={}", files.path("users/data"))], 1),

@@ -21,7 +21,7 @@ const UPDATE_RESULT_BYTES: usize = 62;
 /// Executes the operations in their order.
 ///
 /// # Errors
-/// When an operation is wrong, or the store cannot be reached. Nothing was executed then.
+/// When an operation is wrong or not allowed. Nothing was executed then.
 pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<BatchResponse, Fault> {
     let operations = request.into_operations()?;
     check_rights(needed_rights(&operations))?;
@@ -35,7 +35,7 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
     // All answers to a step are in memory at the same time. So the values that were read tell how many operations may follow.
     let (mut executed, mut step) = (0, store.first_step.load(Ordering::Relaxed));
     if operations.len() <= step {
-        let answers = store.execute(operations).await?;
+        let answers = store.execute(operations).await;
         answers
             .iter()
             .enumerate()
@@ -53,7 +53,7 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
                 batch.add(&operation)?;
             }
         }
-        let answers = store.execute(batch).await?;
+        let answers = store.execute(batch).await;
         let mut outcomes = answers.iter().enumerate();
         for index in executed..end {
             let outcome = match is_sent(&operations.operation(index)) {
@@ -67,6 +67,8 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
         }
         executed = end;
         step = results.next_step();
+        // The thread has other connections.
+        tokio::task::yield_now().await;
     }
     Ok(results.into_response(store))
 }

@@ -23,7 +23,6 @@ use tonic_health::server::{HealthReporter, health_reporter};
 
 use crate::memory::RequestBody;
 use crate::store::Store;
-use crate::{IsReady, Settings};
 use generated::raw_kv_server::RawKvServer;
 use records::Records;
 
@@ -39,7 +38,7 @@ mod generated {
 /// Longest message of a request. Other servers and clients have the same limit.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// Time between two looks at the server's health.
-const HEALTH_PERIOD: Duration = Duration::from_secs(1);
+const HEALTH_PERIOD: Duration = Duration::from_millis(100);
 /// Services of other stores that share some of our methods.
 const OTHER_STORES: [&str; 2] = ["tinykvpb.TinyKv", "tikvpb.Tikv"];
 const SHARED_METHODS: [&str; 3] = [
@@ -58,13 +57,13 @@ pub(crate) struct Services(BTreeMap<&'static str, Handler>);
 
 impl Services {
     /// Also returns the reporter of the health service.
-    pub(crate) fn new(settings: &Settings, store: Arc<Store>) -> (Self, HealthReporter) {
+    pub(crate) fn new(store: Arc<Store>, has_reflection: bool) -> (Self, HealthReporter) {
         let mut services = Self(BTreeMap::new());
         let records = RawKvServer::new(Records::new(store));
         services.add(records.max_decoding_message_size(MESSAGE_BYTES_MAX));
         let (reporter, health) = health_reporter();
         services.add(health);
-        if settings.describes_services {
+        if has_reflection {
             let builder = || {
                 tonic_reflection::server::Builder::configure()
                     .register_encoded_file_descriptor_set(generated::DESCRIPTION)
@@ -156,10 +155,10 @@ fn with_usual_code(mut response: Response<Body>) -> Response<Body> {
 }
 
 /// Reports the server's health to the health service, for ever.
-pub(crate) async fn report_health(reporter: HealthReporter, is_ready: IsReady) {
+pub(crate) async fn report_health(reporter: HealthReporter, store: &Store) {
     let mut reported = None;
     loop {
-        let status = match is_ready() {
+        let status = match store.backend.is_ready() {
             true => ServingStatus::Serving,
             false => ServingStatus::NotServing,
         };

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use batchkv_client::{Answers, Expiry, Outcome, Update};
+use batchkv_client::{Batch, Expiry, Outcome, Update};
+use batchkv_security::Rights;
 use tonic::{Request, Response, Status};
 
 use super::batch::execute;
@@ -15,7 +16,8 @@ use super::generated::{
 use super::messages::{BatchRequest, BatchResponse};
 use super::updates::{response_of, update_of};
 use crate::fault::{Fault, FaultKind};
-use crate::operations::{execute_one, keys, plain, update};
+use crate::operations::{keys, plain, update};
+use crate::rights::check_rights;
 use crate::store::Store;
 
 /// Executes the calls on the store.
@@ -129,11 +131,14 @@ impl RawKv for Records {
             key: key.to_vec().into(),
             value: value.to_vec().into(),
         };
-        let read = |answers: &Answers| match answers.get(0)? {
-            Outcome::Records(records) => Some(records.iter().map(record).collect()),
-            _ => None,
+        // A batch checks the limits.
+        Batch::new().scan(start, limit).map_err(Fault::from)?;
+        check_rights(Rights::READ)?;
+        let answers = self.store.scan(start, limit).await;
+        let Some(Outcome::Records(records)) = answers.get(0) else {
+            return Err(Fault::of_first(&answers, false).into());
         };
-        let records = execute_one(&self.store, |batch| batch.scan(start, limit), read).await?;
+        let records = records.iter().map(record).collect();
         Ok(Response::new(RawScanResponse { records }))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use batchkv_client::protocol::limits::VALUE_BYTES_MAX;
 
-use crate::running::{Gateway, TIMEOUT};
+use crate::running::{Gateway, TIMEOUT, config};
 
 pub(crate) fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
@@ -330,4 +330,30 @@ fn a_gateway_that_stops_answers_what_has_begun() {
     assert_eq!(rest(quiet), "");
     busy.write_all(b"a").unwrap();
     assert!(rest(busy).starts_with("HTTP/1.1 204 "));
+}
+
+#[test]
+fn a_connection_has_only_a_share_of_the_memory() {
+    let mut config = config();
+    config.buffer_bytes_max = 2 << 20;
+    let (gateway, part) = (Gateway::with(config), vec![b'v'; 200 << 10]);
+    assert_eq!(
+        send(&gateway, "PUT", "/v1/keys/a", "", &part.repeat(3)).0,
+        503
+    );
+    // More than the whole budget passes, so each request has released its memory.
+    for _ in 0..12 {
+        assert_eq!(send(&gateway, "PUT", "/v1/keys/a", "", &part).0, 204);
+        assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 200);
+    }
+    for _ in 0..2 {
+        assert_eq!(
+            send(&gateway, "POST", "/v1/keys/a?append", "", &part).0,
+            204
+        );
+    }
+    assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 503);
+    // The write is executed, so its error must not say that nothing has changed.
+    assert_eq!(ask(&gateway, "DELETE", "/v1/keys/a?return=old").0, 504);
+    assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 404);
 }

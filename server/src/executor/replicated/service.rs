@@ -136,10 +136,16 @@ async fn join_and_serve<E: Exportable>(
         ReplicatedExecutor::new(&member, map, index, read_by, max_memory_bytes)
     };
     let (handle_sender, handle) = oneshot::channel();
+    // A member that hands its partitions over is not ready any more.
+    let (running, stopping) = tokio::sync::watch::channel(());
+    let shutdown = async {
+        shutdown.await;
+        drop(running);
+    };
     let mut ended = None;
     let ends = async {
         tokio::select! {
-            () = &mut shutdown => match drain_within {
+            () = shutdown => match drain_within {
                 Some(time_limit) => ended = member.leave(time_limit).await,
                 None => member.transfer_leaderships().await,
             },
@@ -157,7 +163,12 @@ async fn join_and_serve<E: Exportable>(
             handle.observer.cluster = Some(Arc::new(move || Some(shown.upgrade()?.status())));
             let shown = Arc::downgrade(&member);
             let is_ready = move || shown.upgrade().is_some_and(|member| member.is_ready());
-            handle.observer.is_ready = Some(Arc::new(is_ready));
+            let is_ready = move || stopping.has_changed().is_ok() && is_ready();
+            let _set_once = handle
+                .observer
+                .is_ready
+                .get_or_insert_default()
+                .set(Box::new(is_ready));
             let shown = Arc::downgrade(&member);
             let full_servers = move || shown.upgrade().map_or(Vec::new(), |it| it.full_servers());
             handle.observer.full_servers = Some(Arc::new(full_servers));

@@ -1,0 +1,45 @@
+//! Lets an accepted connection of any protocol in, or finds the reason to refuse it.
+
+use batchkv_security::{PeerAccess, Rejected, SecureStream};
+use tokio::net::TcpStream;
+
+use crate::net::connection::ThreadContext;
+use crate::net::listeners::ProtocolKind;
+use crate::stats::{CloseReason, OpenConnection};
+
+/// An accepted connection for the thread that serves it, or refuses it with a reason.
+pub(crate) struct AcceptedConnection {
+    pub(crate) protocol: ProtocolKind,
+    pub(crate) stream: std::net::TcpStream,
+    pub(crate) open: Result<OpenConnection, String>,
+}
+
+/// The error is the reason for the refused peer.
+type Admission = Result<(PeerAccess, OpenConnection), String>;
+
+/// Completes the TLS handshake, if there is one. `None` if the peer cannot be told anything.
+pub(crate) async fn admit<X>(
+    accepted: AcceptedConnection,
+    context: &ThreadContext<X>,
+) -> Option<(SecureStream<TcpStream>, Admission)> {
+    let stream = TcpStream::from_std(accepted.stream).ok()?;
+    let mut handshake = context.budget.charge();
+    if !handshake.set(context.access.handshake_bytes_max()) {
+        context.stats.closed(CloseReason::Exhausted);
+        return None;
+    }
+    let mut shutdown = context.shutdown.clone();
+    let admitted = tokio::select! {
+        biased;
+        admitted = context.access.admit(stream, accepted.protocol.listener_kind()) => admitted,
+        _ = shutdown.wait_for(|stop| *stop) => return None,
+    };
+    let plain = match admitted {
+        Ok((stream, peer)) => return Some((stream, accepted.open.map(|open| (peer, open)))),
+        Err(Rejected::Silent) => return None,
+        Err(Rejected::Plain(stream)) => Some(SecureStream::plain(stream)),
+        Err(Rejected::Handshake(_)) => None,
+    };
+    context.stats.closed(CloseReason::NotAllowed);
+    Some((plain?, Err(Rejected::PLAIN.to_owned())))
+}
