@@ -130,12 +130,6 @@ pub async fn serve_with<X: Executor>(
     let Listeners { sockets, access } = listeners.into();
     #[cfg(feature = "dispatch")]
     let dispatcher = dispatcher(&config, &executor, (&sockets[0].1, &access), &stats)?;
-    #[cfg(feature = "resp")]
-    let resp = crate::resp::ThreadState::for_threads(
-        executor.admin_api().is_some(),
-        &sockets[0].1,
-        &access,
-    )?;
     let (stop, stopped) = watch::channel(false);
     let context = |thread| ThreadContext {
         access: access.clone(),
@@ -148,7 +142,7 @@ pub async fn serve_with<X: Executor>(
         budget: budget.clone(),
         native_buffers: OutputBuffers::default(),
         #[cfg(feature = "resp")]
-        resp: resp(),
+        resp: crate::resp::ThreadState::default(),
         scratch: Cell::default(),
         time_limit: config.idle_timeout,
         shutdown: stopped.clone(),

@@ -1,5 +1,6 @@
 //! In the steady state a server allocates nothing for operations or requests, and its memory does not grow.
 
+use batchkv_server::dispatch::Dispatcher;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -137,12 +138,20 @@ fn operations_and_requests_allocate_nothing() {
         "{grown} bytes more are held after {operations} operations"
     );
     assert_eq!(executor.usage().records, RECORDS);
-    redis_commands_allocate_nothing(&executor, &map);
+    redis_commands_allocate_nothing(&Arc::new(executor), &map);
 }
 
 /// Pipelined gets and sets of Redis' clients. No test of its own: the counters are the program's.
-fn redis_commands_allocate_nothing(executor: &impl Executor, map: &PartitionMap) {
-    let mut session = resp::Session::new(map.partitioning(), Arc::new(Stats::new(1)));
+fn redis_commands_allocate_nothing(executor: &Arc<impl Executor>, map: &PartitionMap) {
+    let mut session = resp::Session::new(
+        Dispatcher::new(
+            executor.clone(),
+            map.partitioning(),
+            Default::default(),
+            |_, _| (),
+        ),
+        Arc::new(Stats::new(1)),
+    );
     let mut scratch = WindowBuffer::default();
     let (mut input, mut out) = (resp::Bytes::default(), resp::Bytes::default());
     let commands: String = (0..OPERATIONS)

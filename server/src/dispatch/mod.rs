@@ -67,6 +67,14 @@ impl<X: Executor> Dispatcher<X> {
         })
     }
 
+    /// The number of records, if this server knows it without asking others.
+    #[must_use]
+    pub fn known_records(&self) -> Option<u64> {
+        self.forwarder
+            .is_none()
+            .then(|| self.executor.usage().records)
+    }
+
     async fn execute_batch(self: Arc<Self>, batch: Batch) -> Answers {
         if let Some(forwarder) = self
             .forwarder

@@ -122,6 +122,11 @@ impl Budget {
         self.finished.notified()
     }
 
+    /// Whether connections may enlarge their buffers to be faster.
+    pub(crate) fn is_plentiful(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) < self.bytes_max / 16
+    }
+
     /// Counts a peer as stalled.
     pub(crate) fn stalled(&self) -> StalledPeer<'_> {
         self.stalled_peers.fetch_add(1, Ordering::Relaxed);

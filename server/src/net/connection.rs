@@ -44,6 +44,10 @@ use response_queue::DelayedResponses;
 
 /// Capacity for requests: one full frame and the next.
 const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
+/// The capacity to which the input of a pipeline grows while reads fill it.
+const PIPELINE_BYTES: usize = 256 << 10;
+/// After a pipeline's last write of at most this size, the connection saves the system calls of `flush`.
+const SHORT_WRITE_BYTES: usize = 4 << 10;
 /// Buffers above this size are freed as soon as they are empty.
 const KEPT_BYTES: usize = 4 * FRAME_BYTES;
 /// A connection that is quiet for this long frees its buffers.
@@ -58,7 +62,6 @@ pub(crate) struct ThreadContext<X> {
     pub(crate) access: AccessControl,
     pub(crate) executor: Arc<X>,
     #[cfg(feature = "dispatch")]
-    #[allow(dead_code)]
     pub(crate) dispatcher: Arc<crate::dispatch::Dispatcher<X>>,
     pub(crate) identity: Arc<ServerIdentity>,
     pub(crate) stats: Arc<Stats>,
@@ -208,6 +211,10 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
                 }
                 Progress::Failed => return ConnectionEnd::ClosedWithReason(CloseReason::Broken),
                 Progress::More => self.flush().await,
+                Progress::Waiting if P::IS_PIPELINED => {
+                    self.session.completed().await;
+                    Ok(())
+                }
                 Progress::Waiting => self.await_completions().await,
                 Progress::Idle => self.receive(std::future::pending()).await,
             };
@@ -244,7 +251,12 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
                 answers.sent(sent);
                 self.bytes_sent += sent as u64;
                 self.output.append(&mut answers);
-                if progress != Progress::Failed {
+                let is_short = sent <= SHORT_WRITE_BYTES
+                    && self.output.is_empty()
+                    && !self.stream.has_unsent();
+                if P::IS_PIPELINED && is_short && self.input.is_empty() {
+                    self.served();
+                } else if progress != Progress::Failed {
                     progress = Progress::More;
                 }
             }
@@ -361,6 +373,10 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         }
         let mut shutdown = self.context.shutdown.clone();
         let completed = self.session.completed();
+        let input_bytes = match P::IS_PIPELINED && self.context.budget.is_plentiful() {
+            true => PIPELINE_BYTES,
+            false => INPUT_BYTES,
+        };
         let received = tokio::select! {
             // Shutdown comes first: a peer that always sends more must not delay it.
             biased;
@@ -368,7 +384,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             () = completed => return Ok(()),
             () = notified => return Ok(()),
             () = Self::map_changed(&mut self.maps) => return Ok(()),
-            received = self.ahead.read(&mut self.stream, self.input.spare_within(INPUT_BYTES)) => received?,
+            received = self.ahead.read(&mut self.stream, self.input.spare_within(input_bytes)) => received?,
             () = sleep_until(deadline.into()) => return self.late().await,
         };
         self.take(received)

@@ -123,12 +123,8 @@ async fn serve_connections<X: Executor>(
                 connections.spawn_local(serve::<X, Session<X::Resumption>>(accepted, context))
             }
             #[cfg(feature = "resp")]
-            ProtocolKind::Resp if context.resp.is_of_a_member() => {
-                connections.spawn_local(serve::<X, crate::resp::ClusterSession>(accepted, context))
-            }
-            #[cfg(feature = "resp")]
             ProtocolKind::Resp => {
-                connections.spawn_local(serve::<X, crate::resp::Session>(accepted, context))
+                connections.spawn_local(serve::<X, crate::resp::Session<X>>(accepted, context))
             }
         };
     }

@@ -69,9 +69,10 @@ impl Bytes {
         self.end = self.end.min(self.start + len);
     }
 
-    /// The held bytes from `at` on.
-    pub(super) fn held_from(&mut self, at: usize) -> &mut [u8] {
-        &mut self.bytes[self.start + at..self.end]
+    pub(super) fn into_vec(mut self) -> Vec<u8> {
+        self.bytes.truncate(self.end);
+        self.bytes.drain(..self.start);
+        self.bytes
     }
 }
 
@@ -102,6 +103,8 @@ impl InputBuffer for Bytes {
         self.reserve(more.max(SPARE_BYTES_MIN));
         if std::mem::take(&mut self.was_full) {
             let twice = buffer_bytes.min(2 * self.bytes.len());
+            self.bytes
+                .reserve_exact(twice.saturating_sub(self.bytes.len()));
             self.reserve(twice.saturating_sub(self.end));
         }
         &mut self.bytes[self.end..]

@@ -39,8 +39,7 @@ pub(super) struct ClientState {
 pub(super) struct ServerFacts<'a> {
     pub(super) usage: &'a dyn Fn() -> Usage,
     pub(super) is_durable: &'a dyn Fn() -> bool,
-    /// Whether this server has all records.
-    pub(super) is_whole: bool,
+    pub(super) records: &'a dyn Fn() -> Option<u64>,
     pub(super) stats: &'a Stats,
 }
 
@@ -78,7 +77,7 @@ impl ClientState {
             },
             (Job::Config, [subcommand, rest @ ..]) => config(subcommand, rest, facts, replies),
             (Job::Info, _) => replies.text(info(arguments, facts).as_bytes()),
-            (Job::DbSize, _) => replies.integer((facts.usage)().records),
+
             (Job::Reset, _) => {
                 (self.name, self.is_resp3) = (Box::default(), false);
                 self.peer.log_out();
@@ -315,7 +314,7 @@ fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
     let usage = (facts.usage)();
     let version = env!("CARGO_PKG_VERSION");
     let resident = process_memory_bytes().unwrap_or(0);
-    let (gets, hits, records) = (now.counters.gets, now.counters.hits, usage.records);
+    let (gets, hits, records) = (now.counters.gets, now.counters.hits, (facts.records)());
     let sections = [
         (
             "Server",
@@ -355,7 +354,7 @@ fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
         ),
         (
             "Keyspace",
-            format!("db0:keys={records},expires=0,avg_ttl=0\r\n"),
+            format!("db0:keys={},expires=0,avg_ttl=0\r\n", records.unwrap_or(0)),
         ),
     ];
     let is_asked = |name: &str| {
@@ -366,8 +365,8 @@ fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
         };
         asked.is_empty() || asked.iter().any(is_among)
     };
-    // A member of a cluster has only a part of the records.
-    let is_known = |name: &str| facts.is_whole || name != "Keyspace";
+    // Clients send INFO when they connect, so it does not wait for a count.
+    let is_known = |name: &str| records.is_some() || name != "Keyspace";
     let sections = sections
         .iter()
         .filter(|(name, _)| is_asked(name) && is_known(name));

@@ -6,8 +6,6 @@
 //!        -> commands   everything else, once its arguments have arrived
 //! ```
 //!
-//! A member of a cluster has only a part of the keys. There the client library executes the operations (`cluster`).
-//!
 //! This folder knows the [`Executor`] and nothing of batchkv's own wire format. [`Session`] has no socket and no clock.
 //!
 //! A command of many arguments is executed while it arrives, so no command needs more memory than its longest argument.
@@ -15,64 +13,36 @@
 //!
 //! Replies and errors are those of Redis 7, byte by byte; `tests/test_redis_clients.py` compares them.
 
-mod all_records;
+mod answers;
 mod arguments;
 mod bytes;
-mod cluster;
 mod commands;
 mod connection_commands;
 mod context;
+mod fast_path;
 mod inline;
-mod operations;
+mod keyspace;
 mod parse;
-mod pipeline;
 mod replies;
 mod session;
+mod staging;
+mod task;
 
 pub use bytes::Bytes;
-pub(crate) use cluster::ClusterSession;
+
 pub use session::Session;
-
-use std::io;
-use std::net::TcpListener;
-use std::sync::Arc;
-
-use cluster::Forwarder;
 
 use crate::executor::Executor;
 use crate::native::session::{Progress, WindowBuffer};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::{OutputBuffers, Protocol};
 use batchkv_protocol::Counters;
-use batchkv_security::{AccessControl, PeerAccess};
+use batchkv_security::PeerAccess;
 
 /// The state that the connections of one thread share.
+#[derive(Default)]
 pub(crate) struct ThreadState {
     buffers: OutputBuffers<Bytes>,
-    /// Set if the server is a member of a cluster.
-    forwarder: Option<Arc<Forwarder>>,
-}
-
-impl ThreadState {
-    /// One state for each of the server's threads. `native` accepts native clients, if `access` lets them in.
-    pub(crate) fn for_threads(
-        is_member: bool,
-        native: &TcpListener,
-        access: &AccessControl,
-    ) -> io::Result<impl Fn() -> Self + use<>> {
-        let forwarder = match is_member {
-            true => Some(Forwarder::for_threads(native.local_addr()?, access)),
-            false => None,
-        };
-        Ok(move || Self {
-            buffers: OutputBuffers::default(),
-            forwarder: forwarder.as_ref().map(|forwarder| forwarder()),
-        })
-    }
-
-    pub(crate) fn is_of_a_member(&self) -> bool {
-        self.forwarder.is_some()
-    }
 }
 
 /// An error reply, for a peer that is not served.
@@ -80,14 +50,28 @@ pub(crate) fn error_line(text: &str) -> Vec<u8> {
     format!("-ERR {text}\r\n").into_bytes()
 }
 
-impl<X: Executor> Protocol<X> for Session {
+impl<X: Executor> Protocol<X> for Session<X> {
     type Input = Bytes;
     type Output = Bytes;
     const REQUEST: &'static str = "command";
+    const IS_PIPELINED: bool = true;
 
     fn new(context: &ThreadContext<X>) -> Self {
-        let partitioning = context.identity.map.live().partitioning();
-        Self::new(partitioning, context.stats.clone())
+        let mut session = Self::new(context.dispatcher.clone(), context.stats.clone());
+        session.identity = Some(context.identity.clone());
+        session
+    }
+
+    fn has_pending(&self) -> bool {
+        self.has_pending()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes()
+    }
+
+    fn completed(&self) -> impl Future<Output = ()> + use<X> {
+        self.completed()
     }
 
     fn let_in(&mut self, peer: PeerAccess) {

@@ -1,20 +1,15 @@
-//! Writes replies. Those to gets and sets are written by the engine, which has an [`AnswerSink`] here.
+//! Writes replies.
 
 use std::fmt::Display;
 
-use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
-
 use super::bytes::Bytes;
 
-/// Space for any reply of the engine besides a value: an error is the longest.
-const STATUS_BYTES_MAX: usize = 256;
 /// The line with a value's length, and more: it is copied as a whole.
 const HEADER_BYTES: usize = 16;
 
 /// Writes the replies of one call of `Session::advance`.
 pub(super) struct Replies<'o> {
-    out: &'o mut Bytes,
+    pub(super) out: &'o mut Bytes,
     /// About how many bytes are written before they are sent.
     bytes: usize,
     /// Whether the client has asked for RESP3.
@@ -51,49 +46,6 @@ impl ValueHeader {
     }
 }
 
-/// Why an operation of a command was not executed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Failure {
-    #[error("OOM command not allowed when used memory > 'maxmemory'.")]
-    OutOfMemory,
-    #[error("MISCONF {0}")]
-    Disk(Refusal),
-    #[error("ERR {0}")]
-    Refused(Refusal),
-    #[error("ERR the key has {0} bytes; allowed are 1 to {KEY_BYTES_MAX}")]
-    KeyLength(usize),
-    #[error("ERR the value has {0} bytes; allowed are up to {VALUE_BYTES_MAX}")]
-    ValueLength(usize),
-    #[error("ERR the operation was not executed: another server has the key")]
-    Elsewhere,
-}
-
-impl Failure {
-    /// The failure that an answer reports, if it reports one.
-    pub(super) fn of(answer: Answer<'_>) -> Option<Self> {
-        match answer {
-            Answer::Refused(Refusal::OutOfMemory) => Some(Self::OutOfMemory),
-            Answer::Refused(reason @ (Refusal::DiskFull | Refusal::DiskFailed)) => {
-                Some(Self::Disk(reason))
-            }
-            Answer::Refused(reason) => Some(Self::Refused(reason)),
-            Answer::WrongOwner(_) => Some(Self::Elsewhere),
-            _ => None,
-        }
-    }
-
-    /// Checks the length of a key that is to be written.
-    pub(super) fn of_key(bytes: usize) -> Option<Self> {
-        let is_allowed = (1..=KEY_BYTES_MAX).contains(&bytes);
-        (!is_allowed).then_some(Self::KeyLength(bytes))
-    }
-
-    /// Checks the length of a value.
-    pub(super) fn of_value(bytes: usize) -> Option<Self> {
-        (bytes > VALUE_BYTES_MAX).then_some(Self::ValueLength(bytes))
-    }
-}
-
 impl<'o> Replies<'o> {
     /// Appends to `out`, up to about `bytes`.
     pub(super) fn begin(
@@ -109,6 +61,19 @@ impl<'o> Replies<'o> {
             is_resp3,
             header,
         }
+    }
+
+    /// The bytes that `write` writes.
+    pub(super) fn collect(is_resp3: bool, write: impl FnOnce(&mut Replies<'_>)) -> Vec<u8> {
+        let mut out = Bytes::default();
+        out.reserve(4 * HEADER_BYTES);
+        write(&mut Replies {
+            out: &mut out,
+            bytes: usize::MAX,
+            is_resp3,
+            header: ValueHeader::of(0),
+        });
+        out.into_vec()
     }
 
     /// Whether what is written should be sent before more commands are executed.
@@ -131,7 +96,20 @@ impl<'o> Replies<'o> {
     }
 
     pub(super) fn integer(&mut self, number: u64) {
-        self.raw(format!(":{number}\r\n").as_bytes());
+        self.number_line(b':', number);
+    }
+
+    fn number_line(&mut self, kind: u8, mut number: u64) {
+        let (mut line, mut start) = (*b":18446744073709551615\r\n", 20);
+        loop {
+            line[start] = b'0' + (number % 10) as u8;
+            (start, number) = (start - 1, number / 10);
+            if number == 0 {
+                break;
+            }
+        }
+        line[start] = kind;
+        self.raw(&line[start..]);
     }
 
     pub(super) fn text(&mut self, text: &[u8]) {
@@ -142,7 +120,7 @@ impl<'o> Replies<'o> {
     }
 
     pub(super) fn array(&mut self, items: usize) {
-        self.raw(format!("*{items}\r\n").as_bytes());
+        self.number_line(b'*', items as u64);
     }
 
     /// Begins a map, which is an array of names and values in RESP2.
@@ -178,31 +156,8 @@ impl<'o> Replies<'o> {
         self.error(format!("ERR {text}"));
     }
 
-    /// Replaces the value that was written since `mark` by its bytes from `first` to `last`, which count from the value's
-    /// end if they are negative.
-    pub(super) fn cut(&mut self, mark: usize, [first, last]: [i64; 2]) {
-        let bytes = self.header.value_bytes as i64;
-        let from_start = |at: i64| if at < 0 { (at + bytes).max(0) } else { at };
-        let is_reversed = first < 0 && last < 0 && first > last;
-        let (first, last) = (from_start(first), from_start(last).min(bytes - 1));
-        if is_reversed || first > last {
-            self.out.truncate(mark);
-            return self.text(b"");
-        }
-        let (first, cut_bytes) = (first as usize, (last - first + 1) as usize);
-        let header = ValueHeader::of(cut_bytes);
-        let old_header_bytes = self.header.line_bytes;
-        let reply = self.out.held_from(mark);
-        // The new line is never longer than the old one.
-        reply[..header.line_bytes].copy_from_slice(&header.line[..header.line_bytes]);
-        let from = old_header_bytes + first;
-        reply.copy_within(from..from + cut_bytes, header.line_bytes);
-        reply[header.line_bytes + cut_bytes..][..2].copy_from_slice(b"\r\n");
-        self.out.truncate(mark + header.line_bytes + cut_bytes + 2);
-    }
-
     #[inline(always)]
-    fn make_room(&mut self, bytes: usize) -> bool {
+    pub(super) fn make_room(&mut self, bytes: usize) -> bool {
         let filled = self.out.len();
         if filled > 0 && filled + bytes > self.bytes {
             return false;
@@ -210,47 +165,10 @@ impl<'o> Replies<'o> {
         self.out.reserve(bytes);
         true
     }
-}
 
-impl AnswerSink for Replies<'_> {
-    type Mark = usize;
-
+    /// Writes a text, and returns the space for its bytes. The caller has made room.
     #[inline(always)]
-    fn mark(&self) -> usize {
-        self.out.len()
-    }
-
-    #[inline(always)]
-    fn rewind(&mut self, mark: usize) {
-        self.out.truncate(mark);
-    }
-
-    #[inline]
-    fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
-        if let Answer::Value(value) = answer {
-            let room = self.value(position, value.len());
-            return room.map(|room| room.copy_from_slice(value)).is_some();
-        }
-        if !self.make_room(STATUS_BYTES_MAX) {
-            return false;
-        }
-        match answer {
-            Answer::Missing => self.null(),
-            Answer::Stored => self.ok(),
-            Answer::Deleted { existed } => self.integer(existed.into()),
-            other => {
-                let failure = Failure::of(other).unwrap_or(Failure::Elsewhere);
-                self.error(failure.to_string());
-            }
-        }
-        true
-    }
-
-    #[inline(always)]
-    fn value(&mut self, _: Position, value_bytes: usize) -> Option<&mut [u8]> {
-        if !self.make_room(HEADER_BYTES + value_bytes + 2) {
-            return None;
-        }
+    pub(super) fn value(&mut self, value_bytes: usize) -> &mut [u8] {
         if self.header.value_bytes != value_bytes {
             self.header = ValueHeader::of(value_bytes);
         }
@@ -260,50 +178,6 @@ impl AnswerSink for Replies<'_> {
         let value = &mut reply[line_bytes..][..value_bytes + 2];
         let (value, end) = value.split_at_mut(value_bytes);
         end.copy_from_slice(b"\r\n");
-        Some(value)
+        value
     }
-
-    #[inline(always)]
-    fn refer(&mut self, _: u64) {}
-}
-
-/// Counts what a command of many arguments did; its reply is one for all of them.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Tally {
-    /// Records that were found or deleted.
-    pub(super) records: u64,
-    /// Length of the last value that was found.
-    pub(super) value_bytes: usize,
-    /// The first failure.
-    pub(super) failure: Option<Failure>,
-}
-
-impl AnswerSink for Tally {
-    type Mark = Self;
-
-    fn mark(&self) -> Self {
-        *self
-    }
-
-    fn rewind(&mut self, mark: Self) {
-        *self = mark;
-    }
-
-    fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
-        match answer {
-            Answer::Value(value) => drop(self.value(position, value.len())),
-            Answer::Deleted { existed } => self.records += u64::from(existed),
-            other => self.failure = self.failure.or(Failure::of(other)),
-        }
-        true
-    }
-
-    /// Nothing of the value is copied.
-    fn value(&mut self, _: Position, value_bytes: usize) -> Option<&mut [u8]> {
-        self.records += 1;
-        self.value_bytes = value_bytes;
-        Some(&mut [])
-    }
-
-    fn refer(&mut self, _: u64) {}
 }

@@ -1,26 +1,28 @@
 //! One connection's state, from bytes to bytes.
 
-mod records;
-
 use std::sync::Arc;
 
+use batchkv_protocol::Counters;
 use batchkv_protocol::partition_map::Partitioning;
-use batchkv_protocol::{Counters, Operation};
 use batchkv_security::{PeerAccess, Rights};
-use batchkv_store::{ExportCursor, WINDOW_OPERATIONS};
+use batchkv_store::WINDOW_OPERATIONS;
 
+use super::answers::{Failure, Format, ReplySink, Tally};
 use super::arguments::{LongCommand, Next};
 use super::bytes::Bytes;
 use super::commands::{self, Command, Job, Words};
 use super::connection_commands::{ClientState, ServerFacts};
 use super::context::CommandContext;
+use super::fast_path;
 use super::inline;
-use super::operations::Operations;
+use super::keyspace;
 use super::parse::{self, Fault, LINE_BYTES_MAX};
-use super::pipeline;
-use super::replies::{Replies, Tally, ValueHeader};
+use super::replies::{Replies, ValueHeader};
+use super::staging::{Action, Staging};
+use super::task::Task;
+use crate::dispatch::{Dispatcher, Drained, Pipeline, Store as _};
 use crate::executor::Executor;
-use crate::native::session::{Progress, WindowBuffer};
+use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::stats::Stats;
 
 /// Most bytes of a command from a client that has not logged in, as in Redis.
@@ -28,30 +30,30 @@ const STRANGER_BYTES_MAX: usize = 16 << 10;
 
 /// The protocol state of one connection.
 ///
-/// Between two calls it holds a position in a command, never a lock and never a value.
-#[derive(Debug)]
-pub struct Session {
+/// Replies keep their order: a command that does not go through the pipeline first waits until all earlier ones are answered.
+pub struct Session<X> {
+    dispatcher: Arc<Dispatcher<X>>,
+    pipeline: Pipeline<X>,
+    staging: Staging,
+    tally: Tally,
+    /// Whether the earlier commands must be answered before the next one is read.
+    is_draining: bool,
+    task: Option<Arc<Task>>,
+    pub(super) identity: Option<Arc<ServerIdentity>>,
     partitioning: Partitioning,
     stats: Arc<Stats>,
     client: ClientState,
     context: CommandContext,
-    counters: Counters,
+
     frames: u64,
     /// Bytes of an argument to skip, then arguments to skip, before the next step.
     skipped_bytes: usize,
     skipped_arguments: usize,
-    current: Option<CurrentCommand>,
+    current: Option<LongCommand>,
     /// An inline command in the other form, as far as it is not used yet.
     inline: Bytes,
     end: Option<SessionEnd>,
     header: ValueHeader,
-}
-
-/// A command that is executed in steps.
-#[derive(Debug)]
-enum CurrentCommand {
-    Long(LongCommand),
-    Flush(u32, ExportCursor),
 }
 
 /// Why a session uses no more input.
@@ -71,6 +73,8 @@ enum Step {
     Done,
     /// The next command or argument is incomplete.
     Starved,
+    /// The step must be repeated when the earlier commands are answered.
+    Blocked,
     /// The output has no room for the next reply.
     Full,
 }
@@ -82,16 +86,23 @@ struct AdvanceContext<'t, 'o, X> {
     replies: Replies<'o>,
 }
 
-impl Session {
+impl<X: Executor> Session<X> {
     /// The session of a new connection.
     #[must_use]
-    pub fn new(partitioning: Partitioning, stats: Arc<Stats>) -> Self {
+    pub fn new(dispatcher: Arc<Dispatcher<X>>, stats: Arc<Stats>) -> Self {
         Self {
-            partitioning,
+            partitioning: dispatcher.partitioning(),
+            pipeline: Pipeline::new(Arc::clone(&dispatcher)),
+            dispatcher,
+            staging: Staging::default(),
+            tally: Tally::default(),
+            is_draining: false,
+            task: None,
+            identity: None,
             stats,
             client: ClientState::new(),
             context: CommandContext::default(),
-            counters: Counters::default(),
+
             frames: 0,
             skipped_bytes: 0,
             skipped_arguments: 0,
@@ -113,15 +124,34 @@ impl Session {
         self.end == Some(SessionEnd::Denied)
     }
 
-    /// Number of partitions.
-    pub(super) fn partitions(&self) -> u32 {
-        self.partitioning.partitions()
+    /// Whether commands wait for their replies.
+    pub(super) fn has_pending(&self) -> bool {
+        !self.staging.is_empty() || !self.pipeline.is_empty() || self.task.is_some()
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.pipeline.held_bytes() + self.staging.bytes()
+    }
+
+    /// Ready when a session that has returned [`Progress::Waiting`] can go on.
+    pub fn completed(&self) -> impl Future<Output = ()> + use<X> {
+        let (task, answered) = (
+            self.task.clone(),
+            (!self.pipeline.is_empty()).then(|| self.pipeline.ready()),
+        );
+        async move {
+            match (task, answered) {
+                (Some(task), _) => task.ended.notified().await,
+                (None, Some(answered)) => answered.await,
+                (None, None) => std::future::pending().await,
+            }
+        }
     }
 
     /// Operations that were executed so far.
     #[must_use]
     pub fn counters(&self) -> Counters {
-        self.counters
+        self.pipeline.counters()
     }
 
     /// Commands so far. Each window of a command's arguments counts as well, so the number grows while the command is
@@ -149,19 +179,7 @@ impl Session {
     /// then.
     pub fn advance(
         &mut self,
-        executor: &impl Executor,
-        scratch: &mut WindowBuffer,
-        input: &mut Bytes,
-        out: &mut Bytes,
-        bytes: usize,
-    ) -> Progress {
-        self.run(executor, scratch, input, out, bytes)
-    }
-
-    /// [`advance`](Self::advance) for anything that executes operations.
-    pub(super) fn run(
-        &mut self,
-        executor: &impl Operations,
+        executor: &X,
         scratch: &mut WindowBuffer,
         input: &mut Bytes,
         out: &mut Bytes,
@@ -174,6 +192,13 @@ impl Session {
             replies,
         };
         let progress = loop {
+            if self.is_draining || self.task.is_some() {
+                match self.drain(context) {
+                    Drained::All => {}
+                    Drained::Full => break Progress::More,
+                    Drained::Waiting => break Progress::Waiting,
+                }
+            }
             if self.end.is_some() {
                 break Progress::Failed;
             }
@@ -191,12 +216,15 @@ impl Session {
             };
             match step {
                 Ok(Step::Done) => {}
+                Ok(Step::Full) => break Progress::More,
+                Ok(Step::Blocked) => self.is_draining = true,
+                Ok(Step::Starved) | Err(_) if self.drain(context) != Drained::All => {}
                 Ok(Step::Starved) if self.is_long_for_a_stranger(input) => {
                     context.replies.error(Fault::NoLogin.text());
                     self.end = Some(SessionEnd::Fault);
                 }
                 Ok(Step::Starved) => break Progress::Idle,
-                Ok(Step::Full) => break Progress::More,
+
                 Err(fault) => {
                     context.replies.error(fault.text());
                     self.end = Some(SessionEnd::Fault);
@@ -230,56 +258,64 @@ impl Session {
             && (rights != Rights::NONE || command.is_for_strangers())
     }
 
-    /// Passes to `each` the operations that the next steps will execute, up to `most` of them, as far as they follow each
-    /// other in the input and nothing else is between them.
-    pub(super) fn look_ahead(
-        &self,
-        held: &[u8],
-        most: usize,
-        mut each: impl FnMut(&Operation<'_>),
-    ) {
-        let is_plain = self.skipped_bytes + self.skipped_arguments == 0 && self.inline.len() == 0;
-        let (mut at, mut count, mut window) = (0, 0, Vec::new());
-        while is_plain && count < most {
-            let (rest, mut ends) = (&held[at..], [0; WINDOW_OPERATIONS]);
-            window.clear();
-            match &self.current {
-                None if self.may_run_all() => {
-                    pipeline::fill(rest, self.partitioning, &mut window, &mut ends);
-                }
-                None => {}
-                Some(CurrentCommand::Long(command)) => {
-                    let command = command.after(count);
-                    // The step itself reports a fault.
-                    let _ = command.fill(rest, self.partitioning, &mut window, &mut ends);
-                }
-                Some(CurrentCommand::Flush(..)) => {}
-            }
-            if window.is_empty() {
-                return;
-            }
-            let wanted = window.iter().take(most - count);
-            wanted.for_each(|one| each(&one.operation));
-            at += ends[window.len() - 1] as usize;
-            count += window.len();
+    /// Submits the staged operations. Returns `false` if some are left.
+    fn submit(&mut self, context: &mut AdvanceContext<'_, '_, X>) -> bool {
+        if !self.staging.is_empty() {
+            let mut window = context.scratch.take();
+            window.extend(self.staging.window(self.partitioning));
+            let sink = &mut ReplySink {
+                replies: &mut context.replies,
+                tally: &mut self.tally,
+            };
+            let submitted = self.pipeline.submit(&window, sink);
+            context.scratch.give_back(window);
+            self.staging.consume(submitted);
         }
+        self.staging.is_empty()
+    }
+
+    /// Answers the commands that were read, as far as possible.
+    fn drain(&mut self, context: &mut AdvanceContext<'_, '_, X>) -> Drained {
+        self.is_draining = true;
+        if let Some(task) = &self.task {
+            let Some(replies) = task.replies.get() else {
+                return Drained::Waiting;
+            };
+            context.replies.raw(replies);
+            self.task = None;
+        }
+        while self.has_pending() {
+            if !self.submit(context) && self.pipeline.is_empty() {
+                return Drained::Full;
+            }
+            match self.pipeline.drain(&mut ReplySink {
+                replies: &mut context.replies,
+                tally: &mut self.tally,
+            }) {
+                Drained::All => {}
+                unfinished => return unfinished,
+            }
+        }
+        self.is_draining = false;
+        Drained::All
     }
 
     fn step(
         &mut self,
-        context: &mut AdvanceContext<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
         if self.skipped_bytes + self.skipped_arguments > 0 {
             return self.skip(input);
         }
-        match self.current.take() {
-            Some(CurrentCommand::Long(command)) => self.arguments(context, input, command),
-            Some(CurrentCommand::Flush(partition, cursor)) => {
-                Ok(self.flush(context, partition, &cursor))
-            }
+        if self.staging.is_full() && !self.submit(context) {
+            return Ok(Step::Blocked);
+        }
+        match self.current {
+            Some(command) => self.arguments(context, input, command),
             None => {
-                let step = self.may_run_all().then(|| self.pipeline(context, input));
+                let step = (self.staging.is_empty() && self.may_run_all())
+                    .then(|| self.fast_path(context, input));
                 step.flatten()
                     .map_or_else(|| self.command(context, input), Ok)
             }
@@ -307,18 +343,21 @@ impl Session {
 
     /// Executes a window of gets and sets. `None` if the next command is none, or incomplete.
     #[inline]
-    fn pipeline(
+    fn fast_path(
         &mut self,
-        context: &mut AdvanceContext<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
     ) -> Option<Step> {
         let mut window = context.scratch.take();
         let mut ends = [0; WINDOW_OPERATIONS];
-        pipeline::fill(input.held(), self.partitioning, &mut window, &mut ends);
-        let (executor, replies) = (context.executor, &mut context.replies);
+        fast_path::fill(input.held(), self.partitioning, &mut window, &mut ends);
+        let sink = &mut ReplySink {
+            replies: &mut context.replies,
+            tally: &mut self.tally,
+        };
         let (read, mut applied) = (window.len(), 0);
         if read > 0 {
-            applied = executor.apply(&window, replies, &mut self.counters);
+            applied = self.pipeline.submit(&window, sink);
         }
         context.scratch.give_back(window);
         if applied > 0 {
@@ -327,7 +366,8 @@ impl Session {
         }
         match read {
             0 => None,
-            _ if applied < read => Some(Step::Full),
+            _ if applied < read && self.pipeline.is_empty() => Some(Step::Full),
+            _ if applied < read => Some(Step::Blocked),
             _ => Some(Step::Done),
         }
     }
@@ -335,52 +375,48 @@ impl Session {
     /// Executes a window of a command's arguments.
     fn arguments(
         &mut self,
-        context: &mut AdvanceContext<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
         mut command: LongCommand,
     ) -> Result<Step, Fault> {
-        if command.left == 0 {
-            command.finish(&mut context.replies);
-            return Ok(Step::Done);
-        }
-        let mut window = context.scratch.take();
-        let (executor, counters) = (context.executor, &mut self.counters);
-        let mut ends = [0; WINDOW_OPERATIONS];
-        let next = command.fill(input.held(), self.partitioning, &mut window, &mut ends)?;
-        let applied = match command.job {
-            _ if window.is_empty() => 0,
-            Job::MultiGet => executor.apply(&window, &mut context.replies, counters),
-            _ => executor.apply(&window, &mut command.tally, counters),
-        };
-        let read = window.len();
-        context.scratch.give_back(window);
-        let step = match next {
-            Next::Incomplete => Step::Starved,
-            Next::Impossible(arguments, failure) => {
-                command.skip(failure, &mut context.replies);
-                self.skipped_arguments = arguments;
-                Step::Done
+        let before = command.left;
+        let step = loop {
+            if command.left == 0 || self.staging.is_full() || self.skipped_arguments > 0 {
+                break Ok(Step::Done);
             }
-            Next::Window => {
-                if applied > 0 {
-                    input.consume(ends[applied - 1] as usize);
-                    command.left -= applied * command.stride();
-                    self.frames += 1;
+            match command.next(input.held()) {
+                Ok(Next::Operation(key, action, bytes)) => {
+                    self.staging.push(b"", key, action, command.tag());
+                    input.consume(bytes);
                 }
-                match applied < read {
-                    true => Step::Full,
-                    false => Step::Done,
+                Ok(Next::Impossible(_)) if self.has_pending() => break Ok(Step::Blocked),
+                Ok(Next::Impossible(failure)) => {
+                    let found = if command.job == Job::MultiSet {
+                        Err(failure)
+                    } else {
+                        Ok(None)
+                    };
+                    ReplySink {
+                        replies: &mut context.replies,
+                        tally: &mut self.tally,
+                    }
+                    .status(command.tag(), found);
+                    self.skipped_arguments = command.stride();
                 }
+                Ok(Next::Incomplete) => break Ok(Step::Starved),
+                Err(fault) => break Err(fault),
             }
+            command.left -= command.stride();
         };
-        self.current = Some(CurrentCommand::Long(command));
-        Ok(step)
+        self.frames += u64::from(command.left < before);
+        self.current = (command.left > 0).then_some(command);
+        step
     }
 
     /// Reads a command that is no pipelined get or set.
     fn command(
         &mut self,
-        context: &mut AdvanceContext<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
         let held = input.held();
@@ -405,22 +441,19 @@ impl Session {
         let may_run = |command: &&Command| self.may_run(command) && self.context.is_default();
         if let Some(command) = command.filter(is_long).filter(may_run) {
             let left = count - 1;
-            if command.job == Job::MultiGet {
-                context.replies.array(left);
-            }
-            self.current = Some(CurrentCommand::Long(LongCommand {
+            self.current = Some(LongCommand {
                 job: command.job,
+                arguments: left,
                 left,
-                tally: Tally::default(),
-            }));
+            });
             input.consume(name.end());
             return Ok(Step::Done);
         }
         let Some(words) = Words::read(held, begin, count)? else {
             return Ok(Step::Starved);
         };
-        if !self.execute(context, command, &words, count) {
-            return Ok(Step::Full);
+        if self.drain(context) != Drained::All || !self.execute(context, command, &words, count) {
+            return Ok(Step::Blocked);
         }
         self.frames += 1;
         self.skipped_arguments = count - words.len();
@@ -458,7 +491,7 @@ impl Session {
     /// Executes a command as a whole. Returns `false` if the output has no room for its reply.
     fn execute(
         &mut self,
-        context: &mut AdvanceContext<'_, '_, impl Operations>,
+        context: &mut AdvanceContext<'_, '_, X>,
         command: Option<&Command>,
         words: &Words<'_>,
         count: usize,
@@ -491,23 +524,57 @@ impl Session {
         }
         let arguments = words.arguments();
         match (command.job, arguments) {
-            (Job::Get, [key]) => self.get(context, key, None),
+            (Job::Get | Job::Strlen, [key]) => {
+                let tag = if command.job == Job::Get {
+                    Format::Plain
+                } else {
+                    Format::Length
+                }
+                .tag();
+                match Failure::of_key(key.len()) {
+                    None => self.staging.push(b"", key, Action::Get, tag),
+                    Some(_) => ReplySink {
+                        replies,
+                        tally: &mut self.tally,
+                    }
+                    .status(tag, Ok(None)),
+                }
+                true
+            }
             (Job::GetRange, [key, first, last]) => {
                 match (parse::integer(first), parse::integer(last)) {
                     (Some(first), Some(last)) => {
-                        return self.get(context, key, Some([first, last]));
+                        self.task = Some(Task::start(keyspace::get_range(
+                            self.dispatcher.clone(),
+                            key.to_vec(),
+                            [first, last],
+                        )))
                     }
                     _ => replies.refuse("value is not an integer or out of range"),
                 }
                 true
             }
-            (Job::Strlen, [key]) => self.strlen(context, key),
-            (Job::Set, [key, value, options @ ..]) => self.set(context, key, value, options),
-            (Job::Flush, options) => {
-                self.begin_flush(context, options);
+            (Job::Set, [key, value]) => {
+                match Failure::of_key(key.len()).or(Failure::of_value(value.len())) {
+                    None => self
+                        .staging
+                        .push(b"", key, Action::Put(value), Format::Plain.tag()),
+                    Some(failure) => replies.error(failure.to_string()),
+                }
                 true
             }
-            (Job::DbSize, _) if !context.executor.is_whole() => context.count_cluster(),
+            (Job::Flush, [] | [_])
+                if arguments.iter().all(|it| {
+                    it.eq_ignore_ascii_case(b"sync") || it.eq_ignore_ascii_case(b"async")
+                }) =>
+            {
+                self.task = Some(Task::start(keyspace::flush(self.dispatcher.clone())));
+                true
+            }
+            (Job::DbSize, _) => {
+                self.task = Some(Task::start(keyspace::count(self.dispatcher.clone())));
+                true
+            }
             (Job::Quit, _) => {
                 replies.ok();
                 self.end = Some(SessionEnd::Quit);
@@ -516,8 +583,15 @@ impl Session {
             (job, _) => {
                 let facts = ServerFacts {
                     usage: &|| context.executor.usage(),
-                    is_durable: &|| context.executor.is_durable(),
-                    is_whole: context.executor.is_whole(),
+                    is_durable: &|| {
+                        // Only a server with a data directory has the setting `sync`.
+                        let details = self.identity.as_ref().and_then(|it| it.details.get());
+                        context.executor.commit_wait().is_some()
+                            || details.is_some_and(|it| {
+                                it.0().settings.iter().any(|(name, _)| name == "sync")
+                            })
+                    },
+                    records: &|| self.dispatcher.known_records(),
                     stats: &self.stats,
                 };
                 if self

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use batchkv_protocol::PartitionMap;
+use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::ImmediateExecutor;
 use batchkv_server::resp::{Bytes, Session};
 use batchkv_server::session::{Progress, WindowBuffer};
@@ -14,8 +15,8 @@ use proptest::prelude::*;
 
 /// A session on an empty store, and all that it has replied.
 struct Bench {
-    executor: ImmediateExecutor<Dashmap>,
-    session: Session,
+    executor: Arc<ImmediateExecutor<Dashmap>>,
+    session: Session<ImmediateExecutor<Dashmap>>,
     scratch: WindowBuffer,
     input: Bytes,
     out: Bytes,
@@ -26,9 +27,18 @@ impl Bench {
     fn new() -> Self {
         let map = PartitionMap::fixed(4, 1).unwrap();
         let shared = Arc::new(SharedMap::new(&map, Vec::new()));
+        let executor = Arc::new(ImmediateExecutor::new(Dashmap::new(4, None), shared, 0).listing());
         Self {
-            executor: ImmediateExecutor::new(Dashmap::new(4, None), shared, 0).listing(),
-            session: Session::new(map.partitioning(), Arc::new(Stats::new(1))),
+            session: Session::new(
+                Dispatcher::new(
+                    executor.clone(),
+                    map.partitioning(),
+                    Default::default(),
+                    |_, _| (),
+                ),
+                Arc::new(Stats::new(1)),
+            ),
+            executor,
             scratch: WindowBuffer::default(),
             input: Bytes::default(),
             out: Bytes::default(),

@@ -78,6 +78,9 @@ pub(crate) trait Protocol<X: Executor>: Sized {
     /// The protocol's word for a request, in messages to the peer.
     const REQUEST: &'static str;
 
+    /// Whether the input that has arrived is the connection's only batch. It has no pending groups, and waits for no other connection.
+    const IS_PIPELINED: bool = false;
+
     fn new(context: &ThreadContext<X>) -> Self;
 
     /// Sets what the peer may do. Without this call it may do everything.

@@ -5,8 +5,10 @@
 
 use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::partition_map::Partitioning;
-use batchkv_protocol::{Key, Operation, Position};
+use batchkv_protocol::{Key, Operation};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+
+use super::answers::Format;
 
 /// The fixed bytes of a get before the length of its key: `*2\r\n$3\r\nGET\r\n$`.
 const FIXED_BYTES: usize = 14;
@@ -22,23 +24,6 @@ const NAME_MASK: u64 = u64::MAX >> 16;
 /// The end of each operation's command in the input.
 pub(super) type Ends = [u32; WINDOW_OPERATIONS];
 
-/// One operation of a window that belongs to no request.
-#[inline(always)]
-pub(super) fn placed<'a>(
-    number: usize,
-    partitioning: Partitioning,
-    operation: Operation<'a>,
-) -> WindowOperation<'a> {
-    WindowOperation {
-        position: Position {
-            group: 0,
-            operation: number as u32,
-        },
-        partition: partitioning.of(operation.key()),
-        operation,
-    }
-}
-
 /// Reads commands from `held` into the empty `window` until it is full or another command comes.
 #[inline]
 pub(super) fn fill<'a>(
@@ -48,11 +33,15 @@ pub(super) fn fill<'a>(
     ends: &mut Ends,
 ) {
     let mut at = 0;
-    for (number, end) in ends.iter_mut().enumerate() {
+    for end in ends {
         let Some((operation, next)) = command(held, at) else {
             return;
         };
-        window.push(placed(number, partitioning, operation));
+        window.push(WindowOperation {
+            position: Format::Plain.tag(),
+            partition: partitioning.of(operation.key()),
+            operation,
+        });
         (at, *end) = (next, next as u32);
     }
 }

@@ -1,0 +1,39 @@
+//! Asynchronous work of a connection. Work that needs no waiting costs no task and no wake-up.
+
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Waker};
+
+use tokio::sync::Notify;
+
+/// Runs `work` until it waits, and spawns the rest. So it ends even if its connection stalls or closes.
+pub(super) fn start(work: impl Future<Output = ()> + Send + 'static) {
+    let mut work: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(work);
+    if work
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()))
+        .is_pending()
+    {
+        tokio::spawn(work);
+    }
+}
+
+/// Replies that come later.
+#[derive(Default)]
+pub(super) struct Task {
+    pub(super) replies: OnceLock<Vec<u8>>,
+    pub(super) ended: Notify,
+}
+
+impl Task {
+    pub(super) fn start(work: impl Future<Output = Vec<u8>> + Send + 'static) -> Arc<Self> {
+        let task = Arc::new(Self::default());
+        let running = Arc::clone(&task);
+        start(async move {
+            let replies = work.await;
+            running.replies.get_or_init(|| replies);
+            running.ended.notify_one();
+        });
+        task
+    }
+}
