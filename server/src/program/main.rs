@@ -76,9 +76,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     warn_if_open(bound, settings.missing_for_strangers.as_deref());
     let metrics = bind_optional(settings.metrics_listen, "--metrics-listen")?;
     let resp = bind_optional(settings.resp_listen, "--resp-listen")?;
-    let gateway = settings
-        .gateway
-        .bind(&settings.config, settings.cluster.is_some())?;
+    let gateway = settings.gateway.bind(&settings.config)?;
     let report = Report::new(
         settings.stats_file.as_deref(),
         settings.resources_file.as_deref(),
@@ -106,6 +104,9 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         let others = other_addresses(&access, resp.as_ref(), &gateway.addresses, metrics);
         let mut reporting = None;
         let started = |handle: batchkv_server::Handle| {
+            if let Some((policy, max_bytes)) = settings.eviction {
+                handle.evict_by(batchkv_store::Evictor::new(policy, max_bytes));
+            }
             handle.describe(described);
             let observer = handle.observer();
             let _started_once = probed.observer.set(observer.clone());

@@ -14,7 +14,7 @@ use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::Engine;
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
 
-use crate::announcement::{Announcement, FEATURE_ROOM, MemoryRoom};
+use crate::announcement::{Announcement, MemoryRoom};
 use crate::directory::Directory;
 use crate::gossip::LocalReplica;
 use crate::mutex::Mutex;
@@ -63,6 +63,16 @@ impl<E: Engine> Room<E> {
         })
     }
 
+    /// The least room among the voters of a partition; `None` if none has a limit.
+    #[must_use]
+    pub fn room_bytes(&self, partition: u32) -> Option<u64> {
+        let ceiling = self.ceilings[partition as usize].load(Ordering::Relaxed);
+        let others =
+            (ceiling != NO_CEILING).then(|| ceiling.saturating_sub(self.engine.live_bytes()));
+        let own = self.own().map(|own| own.room_bytes);
+        own.into_iter().chain(others).min()
+    }
+
     /// Admits the puts among `operations`, which this server is about to propose. The caller keeps the reservation until they
     /// are applied or refused. Other operations need none.
     ///
@@ -73,11 +83,7 @@ impl<E: Engine> Room<E> {
         partition: u32,
         operations: impl Iterator<Item = Operation<'a>>,
     ) -> Result<Option<Reservation>, Refusal> {
-        let ceiling = self.ceilings[partition as usize].load(Ordering::Relaxed);
-        let others =
-            (ceiling != NO_CEILING).then(|| ceiling.saturating_sub(self.engine.live_bytes()));
-        let own = self.own().map(|own| own.room_bytes);
-        let Some(room_bytes) = own.into_iter().chain(others).min() else {
+        let Some(room_bytes) = self.room_bytes(partition) else {
             return Ok(None);
         };
         let bytes = memory_limit::put_bytes(operations);
@@ -103,13 +109,6 @@ impl<E: Engine> Room<E> {
         let mut full: Vec<u64> = full.map(|(id, ..)| id).collect();
         full.sort_unstable();
         full
-    }
-
-    pub(super) fn announcement(&self) -> Announcement {
-        Announcement {
-            features: FEATURE_ROOM,
-            memory: self.own(),
-        }
     }
 
     pub(super) fn receive(&self, from: u64, announcement: Announcement) {

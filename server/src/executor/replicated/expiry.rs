@@ -12,6 +12,8 @@ use batchkv_cluster::{Proposal, Write};
 use batchkv_consensus::Role;
 use batchkv_protocol::record::{Change, Effect, Update};
 use batchkv_protocol::{Key, Operation, Refusal};
+#[cfg(feature = "simulation")]
+use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::{Exportable, Sweep};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -74,8 +76,23 @@ impl<E: Exportable> ReplicatedShared<E> {
         time: u64,
         keys: &[Box<[u8]>],
     ) -> Option<()> {
+        #[cfg(feature = "simulation")]
+        if keys.is_empty() && mutant::is(Mutant::UncommittedExpiry) {
+            return Some(());
+        }
         let update = &mut Vec::new();
         Update::new(Change::Keep).encode(update);
+        self.commit_updates(partition, time, keys, update).await
+    }
+
+    /// Commits and applies the time, and the same encoded update of each key.
+    pub(super) async fn commit_updates(
+        &self,
+        partition: u32,
+        time: u64,
+        keys: &[Box<[u8]>],
+        update: &[u8],
+    ) -> Option<()> {
         let proposal = Proposal::TimedWrites {
             time,
             sequence: None,
