@@ -129,7 +129,12 @@ pub async fn serve_with<X: Executor>(
         is_ready: None,
     };
     let identity = Arc::new(identity(&config, &map));
-    let Listeners { sockets, access } = listeners.into();
+    let listeners: Listeners = listeners.into();
+    #[cfg(feature = "resp")]
+    let resp = crate::resp::ServerState::new(listeners.has_single_key_transactions);
+    let Listeners {
+        sockets, access, ..
+    } = listeners;
     #[cfg(feature = "dispatch")]
     let dispatcher = dispatcher(&config, &executor, (&sockets[0].1, &access), &stats)?;
     let (stop, stopped) = watch::channel(false);
@@ -144,7 +149,7 @@ pub async fn serve_with<X: Executor>(
         budget: budget.clone(),
         native_buffers: OutputBuffers::default(),
         #[cfg(feature = "resp")]
-        resp: crate::resp::ThreadState::default(),
+        resp: crate::resp::ThreadState::new(resp.clone()),
         scratch: Cell::default(),
         time_limit: config.idle_timeout,
         shutdown: stopped.clone(),

@@ -141,7 +141,7 @@ fn operations_and_requests_allocate_nothing() {
     redis_commands_allocate_nothing(&Arc::new(executor), &map);
 }
 
-/// Pipelined gets and sets of Redis' clients. No test of its own: the counters are the program's.
+/// Pipelined gets, sets and updates of Redis' clients. No test of its own: the counters are the program's.
 fn redis_commands_allocate_nothing(executor: &Arc<impl Executor>, map: &PartitionMap) {
     let mut session = resp::Session::new(
         Dispatcher::new(
@@ -157,6 +157,13 @@ fn redis_commands_allocate_nothing(executor: &Arc<impl Executor>, map: &Partitio
     let commands: String = (0..OPERATIONS)
         .map(|n| match n % 20 {
             0 => format!("*3\r\n$3\r\nSET\r\n$5\r\n{:05}\r\n$4\r\n{n:04}\r\n", n),
+            5 => format!("*2\r\n$4\r\nINCR\r\n$5\r\n{n:05}\r\n"),
+            6 => format!("*4\r\n$5\r\nSETEX\r\n$5\r\n{n:05}\r\n$4\r\n9999\r\n$1\r\nv\r\n"),
+            7 => format!("*2\r\n$3\r\nTTL\r\n$5\r\n{n:05}\r\n"),
+            4 => format!(
+                "*4\r\n$3\r\nSET\r\n$5\r\n{:05}\r\n$1\r\n1\r\n$3\r\nGET\r\n",
+                n + 1
+            ),
             _ => format!("*2\r\n$3\r\nGET\r\n$5\r\n{:05}\r\n", n),
         })
         .collect();

@@ -19,6 +19,8 @@ pub enum ProtocolKind {
 pub struct Listeners {
     pub(crate) sockets: Vec<(ProtocolKind, TcpListener)>,
     pub(crate) access: AccessControl,
+    /// Whether Redis' clients get an error for a transaction on several keys.
+    pub has_single_key_transactions: bool,
 }
 
 impl Listeners {
@@ -34,6 +36,7 @@ impl From<TcpListener> for Listeners {
         Self {
             sockets: vec![(ProtocolKind::Native, native)],
             access: AccessControl::default(),
+            has_single_key_transactions: false,
         }
     }
 }

@@ -39,6 +39,9 @@ pub(crate) struct Args {
     /// Serve clients that speak the protocol of Redis on this address; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT")]
     resp_listen: Option<String>,
+    /// Refuse Redis transactions on several keys, which are atomic only for each key
+    #[arg(long, requires = "resp_listen")]
+    resp_single_key_transactions: bool,
     #[command(flatten)]
     gateway: GatewayArgs,
     #[command(flatten)]
@@ -201,6 +204,7 @@ pub(crate) struct ServerSettings {
     /// What a full store evicts, and its limit.
     pub(crate) eviction: Option<(EvictionPolicy, u64)>,
     pub(crate) resp_listen: Option<SocketAddr>,
+    pub(crate) has_single_key_transactions: bool,
     pub(crate) gateway: GatewaySettings,
     pub(crate) metrics_listen: Option<SocketAddr>,
     pub(crate) stats_file: Option<PathBuf>,
@@ -267,6 +271,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         missing_for_strangers: missing_for_strangers.filter(|_| !args.allow_public),
         listen,
         resp_listen,
+        has_single_key_transactions: args.resp_single_key_transactions,
         gateway,
         metrics_listen,
         stats_file: args.stats_file,

@@ -116,7 +116,8 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
                 report.start(observer.clone(), bound, others)
             }));
         };
-        let listeners = Listeners::from(listener).guarded_by(access.clone());
+        let mut listeners = Listeners::from(listener).guarded_by(access.clone());
+        listeners.has_single_key_transactions = settings.has_single_key_transactions;
         let config = settings.config;
         #[cfg(feature = "resp")]
         let listeners = match resp {

@@ -1,9 +1,11 @@
 //! Turns the answers of operations into replies. An operation's position is a tag that names its [`Format`].
 
+use batchkv_client::Answers;
 use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
 
-use super::replies::Replies;
+use super::replies::{Error, NO_INTEGER, Replies};
 
 /// Space for any reply besides a value: an error is the longest.
 const STATUS_BYTES_MAX: usize = 256;
@@ -22,6 +24,17 @@ pub(super) enum Format {
     /// OK, if no operation of the command has failed.
     LastStored,
     Length,
+    Type,
+    /// The value that an update returns, or nil.
+    Value,
+    /// The same as an integer.
+    Number,
+    /// 1 if the record has a new version.
+    Changed,
+    TtlSecs,
+    TtlMillis,
+    DeadlineSecs,
+    DeadlineMillis,
 }
 
 impl Format {
@@ -32,6 +45,14 @@ impl Format {
         Self::LastCounted,
         Self::LastStored,
         Self::Length,
+        Self::Type,
+        Self::Value,
+        Self::Number,
+        Self::Changed,
+        Self::TtlSecs,
+        Self::TtlMillis,
+        Self::DeadlineSecs,
+        Self::DeadlineMillis,
     ];
 
     #[inline(always)]
@@ -67,26 +88,45 @@ pub(super) enum Failure {
     ValueLength(usize),
     #[error("ERR the operation was not executed: another server has the key")]
     Elsewhere,
+    #[error("{NO_INTEGER}")]
+    NoInteger,
+    #[error("ERR increment or decrement would overflow")]
+    Overflow,
+    #[error("TRYAGAIN not executed: for {0} s other writers have always changed the key first")]
+    Conflicts(u64),
+}
+
+impl From<Refusal> for Failure {
+    fn from(reason: Refusal) -> Self {
+        match reason {
+            Refusal::OutOfMemory => Self::OutOfMemory,
+            Refusal::DiskFull | Refusal::DiskFailed => Self::Disk(reason),
+            Refusal::NotANumber { .. } => Self::NoInteger,
+            Refusal::Overflow { .. } => Self::Overflow,
+            _ => Self::Refused(reason),
+        }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        failure.to_string().into()
+    }
 }
 
 impl Failure {
     /// The failure that an answer reports, if it reports one.
     pub(super) fn of(answer: Answer<'_>) -> Option<Self> {
         match answer {
-            Answer::Refused(Refusal::OutOfMemory) => Some(Self::OutOfMemory),
-            Answer::Refused(reason @ (Refusal::DiskFull | Refusal::DiskFailed)) => {
-                Some(Self::Disk(reason))
-            }
-            Answer::Refused(reason) => Some(Self::Refused(reason)),
+            Answer::Refused(reason) => Some(reason.into()),
             Answer::WrongOwner(_) => Some(Self::Elsewhere),
             _ => None,
         }
     }
 
-    /// Checks the length of a key that is to be written.
-    pub(super) fn of_key(bytes: usize) -> Option<Self> {
-        let is_allowed = (1..=KEY_BYTES_MAX).contains(&bytes);
-        (!is_allowed).then_some(Self::KeyLength(bytes))
+    /// Why an operation lacks the expected answer.
+    pub(super) fn at(answers: &Answers, index: usize) -> Self {
+        Self::of(answers.to_answer(index)).unwrap_or(Self::Refused(Refusal::Unsettled))
     }
 
     /// Checks the length of a value.
@@ -122,8 +162,37 @@ impl ReplySink<'_, '_> {
             }
             (_, Err(failure)) => self.replies.error(failure.to_string()),
             (Format::Length, Ok(bytes)) => self.replies.integer(bytes.unwrap_or(0) as u64),
+            (Format::Type, Ok(None)) => self.replies.raw(b"+none\r\n"),
+            (Format::Type, Ok(Some(_))) => self.replies.raw(b"+string\r\n"),
             (_, Ok(None)) => self.replies.null(),
             (_, Ok(Some(_))) => self.replies.ok(),
+        }
+    }
+
+    /// Replies to an update.
+    pub(super) fn updated(&mut self, tag: Position, answer: &UpdateAnswer<'_>) {
+        let replies = &mut *self.replies;
+        let time = |millis: u64, unit: u64| match (answer.existed, answer.meta.deadline) {
+            (false, _) => -2,
+            (true, 0) => -1,
+            _ => ((millis + unit / 2) / unit) as i64,
+        };
+        match (Format::of(tag), answer.value) {
+            (Format::Plain, _) if answer.status != UpdateStatus::Unmet => replies.ok(),
+            (Format::Value, Some(value)) => replies.text(value),
+            (Format::Plain | Format::Value, _) => replies.null(),
+            (Format::Number, Some(digits)) => {
+                replies.raw(b":");
+                replies.raw(digits);
+                replies.raw(b"\r\n");
+            }
+            (Format::Length, _) => replies.integer(answer.value_bytes.into()),
+            (Format::Changed, _) => replies.integer((answer.status == UpdateStatus::Stored).into()),
+            (Format::TtlSecs, _) => replies.signed(time(answer.ttl_millis, 1000)),
+            (Format::TtlMillis, _) => replies.signed(time(answer.ttl_millis, 1)),
+            (Format::DeadlineSecs, _) => replies.signed(time(answer.meta.deadline, 1000)),
+            (Format::DeadlineMillis, _) => replies.signed(time(answer.meta.deadline, 1)),
+            _ => self.status(tag, Ok(answer.existed.then_some(0))),
         }
     }
 
@@ -180,6 +249,15 @@ impl AnswerSink for ReplySink<'_, '_> {
                 return room
                     .map(|room| room.copy_from_slice(&value[..room.len()]))
                     .is_some();
+            }
+            Answer::Updated(bytes) => {
+                if !self.replies.make_room(STATUS_BYTES_MAX + bytes.len()) {
+                    return false;
+                }
+                match UpdateAnswer::decode(bytes) {
+                    Ok(answer) => self.updated(tag, &answer),
+                    Err(_) => self.status(tag, Err(Refusal::Unsettled.into())),
+                }
             }
             _ if !self.replies.make_room(STATUS_BYTES_MAX) => return false,
             Answer::Stored if tag.operation == Format::Plain as u32 => self.replies.ok(),

@@ -4,6 +4,7 @@ use batchkv_protocol::Position;
 
 use super::answers::{Failure, Format};
 use super::commands::Job;
+use super::database::Database;
 use super::parse::{self, Fault};
 use super::staging::Action;
 
@@ -45,11 +46,11 @@ impl LongCommand {
     }
 
     #[inline]
-    pub(super) fn next<'a>(&self, held: &'a [u8]) -> Result<Next<'a>, Fault> {
+    pub(super) fn next<'a>(&self, held: &'a [u8], database: &Database) -> Result<Next<'a>, Fault> {
         let Some(first) = parse::argument(held, 0)? else {
             return Ok(Next::Incomplete);
         };
-        if let Some(failure) = Failure::of_key(first.bytes) {
+        if let Err(failure) = database.check_key(first.bytes) {
             return Ok(Next::Impossible(failure));
         }
         let Some(key) = first.within(held) else {

@@ -2,8 +2,12 @@
 
 use batchkv_security::Rights;
 
+use self::Time::{AtMillis, AtSecs, Millis, Secs};
+use super::answers::Format::{
+    self, DeadlineMillis, DeadlineSecs, Length, Plain, TtlMillis, TtlSecs, Type,
+};
 use super::parse::{self, Fault};
-use super::replies::Replies;
+use super::replies::Error;
 
 /// Most arguments of a command that is executed as a whole. An error names no more either.
 const ARGUMENTS_MAX: usize = 48;
@@ -12,19 +16,48 @@ const COMMAND_BYTES_MAX: usize = (1 << 20) + (128 << 10);
 /// Bytes of a command that an error repeats.
 const REPEATED_BYTES: usize = 128;
 
+/// The meaning of a number: a time to live, or a deadline since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Time {
+    Secs,
+    Millis,
+    AtSecs,
+    AtMillis,
+}
+
 /// A command's job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Job {
-    Get,
+    Get(Format),
     Set,
-    Strlen,
+    SetEx(Time),
+    SetNx,
+    GetSet,
+    GetEx,
+    GetDel,
+    Append,
+    SetRange,
+    /// With the sign of the amount.
+    Add(i64),
+    AddFloat,
+    Expire(Time),
+    Ttl(Format),
+    Persist,
+    Rename,
     GetRange,
     MultiGet,
     MultiSet,
     Delete,
     Exists,
     DbSize,
-    Flush,
+    FlushDb,
+    FlushAll,
+    Scan,
+    Keys,
+    Eval,
+    EvalSha,
+    Script,
+    Time,
     Auth,
     Client,
     Command,
@@ -40,6 +73,8 @@ pub(super) enum Job {
     Multi,
     Exec,
     Discard,
+    Watch,
+    Unwatch,
 }
 
 /// A command as clients know it.
@@ -50,6 +85,8 @@ pub(super) struct Command {
     /// Number of its words; if negative, the least number.
     pub(super) arity: i32,
     pub(super) flags: &'static [&'static str],
+    /// What a client must be allowed to do. A script needs the rights of the commands that it calls.
+    pub(super) rights: Rights,
     /// The first and the last word that is a key, and the distance between keys.
     pub(super) keys: [i32; 3],
 }
@@ -59,6 +96,8 @@ const FAST_READ: &[&str] = &["readonly", "fast"];
 const WRITE: &[&str] = &["write"];
 const BIG_WRITE: &[&str] = &["write", "denyoom"];
 const FAST: &[&str] = &["loading", "stale", "fast"];
+const SCRIPT: &[&str] = &["noscript", "stale"];
+const KEY: [i32; 3] = [1; 3];
 const NO_KEYS: [i32; 3] = [0; 3];
 
 const fn command(
@@ -73,23 +112,64 @@ const fn command(
         job,
         arity,
         flags,
+        rights: match flags[0].as_bytes() {
+            b"readonly" => Rights::READ,
+            b"write" => Rights::WRITE,
+            _ => Rights::NONE,
+        },
         keys,
     }
 }
 
-/// All commands.
-pub(super) static COMMANDS: [Command; 29] = [
-    command("get", Job::Get, 2, FAST_READ, [1, 1, 1]),
-    command("set", Job::Set, -3, BIG_WRITE, [1, 1, 1]),
+/// All commands. A search meets the frequent ones first.
+pub(super) static COMMANDS: &[Command] = &[
+    command("set", Job::Set, -3, BIG_WRITE, KEY),
+    command("get", Job::Get(Plain), 2, FAST_READ, KEY),
+    command("incr", Job::Add(1), 2, BIG_WRITE, KEY),
+    command("incrby", Job::Add(1), 3, BIG_WRITE, KEY),
+    command("setex", Job::SetEx(Secs), 4, BIG_WRITE, KEY),
+    command("expire", Job::Expire(Secs), -3, WRITE, KEY),
+    command("pexpire", Job::Expire(Millis), -3, WRITE, KEY),
+    command("ttl", Job::Ttl(TtlSecs), 2, FAST_READ, KEY),
+    command("pttl", Job::Ttl(TtlMillis), 2, FAST_READ, KEY),
+    command("evalsha", Job::EvalSha, -3, SCRIPT, NO_KEYS),
+    command("eval", Job::Eval, -3, SCRIPT, NO_KEYS),
     command("del", Job::Delete, -2, WRITE, [1, -1, 1]),
     command("exists", Job::Exists, -2, FAST_READ, [1, -1, 1]),
     command("mget", Job::MultiGet, -2, FAST_READ, [1, -1, 1]),
     command("mset", Job::MultiSet, -3, BIG_WRITE, [1, -1, 2]),
     command("unlink", Job::Delete, -2, WRITE, [1, -1, 1]),
     command("touch", Job::Exists, -2, FAST_READ, [1, -1, 1]),
-    command("strlen", Job::Strlen, 2, FAST_READ, [1, 1, 1]),
-    command("getrange", Job::GetRange, 4, READ, [1, 1, 1]),
-    command("substr", Job::GetRange, 4, READ, [1, 1, 1]),
+    command("strlen", Job::Get(Length), 2, FAST_READ, KEY),
+    command("getrange", Job::GetRange, 4, READ, KEY),
+    command("substr", Job::GetRange, 4, READ, KEY),
+    command("decr", Job::Add(-1), 2, BIG_WRITE, KEY),
+    command("decrby", Job::Add(-1), 3, BIG_WRITE, KEY),
+    command("psetex", Job::SetEx(Millis), 4, BIG_WRITE, KEY),
+    command("setnx", Job::SetNx, 3, BIG_WRITE, KEY),
+    command("msetnx", Job::SetNx, -3, BIG_WRITE, [1, -1, 2]),
+    command("getset", Job::GetSet, 3, BIG_WRITE, KEY),
+    command("getex", Job::GetEx, -2, WRITE, KEY),
+    command("getdel", Job::GetDel, 2, WRITE, KEY),
+    command("append", Job::Append, 3, BIG_WRITE, KEY),
+    command("setrange", Job::SetRange, 4, BIG_WRITE, KEY),
+    command("incrbyfloat", Job::AddFloat, 3, BIG_WRITE, KEY),
+    command("expireat", Job::Expire(AtSecs), -3, WRITE, KEY),
+    command("pexpireat", Job::Expire(AtMillis), -3, WRITE, KEY),
+    command("expiretime", Job::Ttl(DeadlineSecs), 2, FAST_READ, KEY),
+    command("pexpiretime", Job::Ttl(DeadlineMillis), 2, READ, KEY),
+    command("persist", Job::Persist, 2, WRITE, KEY),
+    command("type", Job::Get(Type), 2, FAST_READ, KEY),
+    command("rename", Job::Rename, 3, WRITE, [1, 2, 1]),
+    command("renamenx", Job::Rename, 3, WRITE, [1, 2, 1]),
+    command("watch", Job::Watch, -2, FAST_READ, [1, -1, 1]),
+    command("unwatch", Job::Unwatch, 1, FAST, NO_KEYS),
+    command("eval_ro", Job::Eval, -3, READ, NO_KEYS),
+    command("evalsha_ro", Job::EvalSha, -3, READ, NO_KEYS),
+    command("script", Job::Script, -2, SCRIPT, NO_KEYS),
+    command("scan", Job::Scan, -2, READ, NO_KEYS),
+    command("keys", Job::Keys, 2, READ, NO_KEYS),
+    command("time", Job::Time, 1, FAST, NO_KEYS),
     command("ping", Job::Ping, -1, FAST, NO_KEYS),
     command("echo", Job::Echo, 2, FAST, NO_KEYS),
     command("hello", Job::Hello, -1, FAST, NO_KEYS),
@@ -100,8 +180,8 @@ pub(super) static COMMANDS: [Command; 29] = [
     command("config", Job::Config, -2, FAST, NO_KEYS),
     command("info", Job::Info, -1, FAST, NO_KEYS),
     command("dbsize", Job::DbSize, 1, FAST_READ, NO_KEYS),
-    command("flushdb", Job::Flush, -1, WRITE, NO_KEYS),
-    command("flushall", Job::Flush, -1, WRITE, NO_KEYS),
+    command("flushdb", Job::FlushDb, -1, WRITE, NO_KEYS),
+    command("flushall", Job::FlushAll, -1, WRITE, NO_KEYS),
     command("function", Job::Function, -2, WRITE, NO_KEYS),
     command("multi", Job::Multi, 1, FAST, NO_KEYS),
     command("exec", Job::Exec, 1, FAST, NO_KEYS),
@@ -121,19 +201,54 @@ impl Command {
     pub(super) fn takes(&self, words: usize) -> bool {
         let least = self.arity.unsigned_abs() as usize;
         match self.job {
-            Job::MultiSet => words >= least && words % 2 == 1,
+            _ if self.keys[2] == 2 => words >= least && words % 2 == 1,
             Job::Ping => words <= 2,
             _ if self.arity < 0 => words >= least,
             _ => words == least,
         }
     }
 
-    /// What a client must be allowed to do.
-    pub(super) fn needed_rights(&self) -> Rights {
-        match self.flags.first() {
-            Some(&"readonly") => Rights::READ,
-            Some(&"write") => Rights::WRITE,
-            _ => Rights::NONE,
+    /// Whether the command reads or writes the keys that it names.
+    pub(super) fn has_keys(&self) -> bool {
+        self.keys[0] > 0 && !matches!(self.job, Job::Watch)
+    }
+
+    pub(super) fn is_script(&self) -> bool {
+        matches!(self.job, Job::Eval | Job::EvalSha)
+    }
+
+    /// Whether the command waits for `EXEC` in a transaction.
+    pub(super) fn is_queued(&self) -> bool {
+        !matches!(
+            self.job,
+            Job::Multi | Job::Exec | Job::Discard | Job::Watch | Job::Quit | Job::Reset
+        )
+    }
+
+    /// Each key with its arguments.
+    pub(super) fn split<'a>(&self, arguments: &'a [Vec<u8>]) -> std::slice::Chunks<'a, Vec<u8>> {
+        arguments.chunks(if self.is_long() || self.job == Job::Rename {
+            self.keys[2] as usize
+        } else {
+            arguments.len()
+        })
+    }
+
+    /// The command's reply, from those for each key.
+    pub(super) fn join(&self, mut parts: Vec<Vec<u8>>) -> Vec<u8> {
+        let errors: Vec<_> = parts
+            .iter()
+            .filter_map(|part| part.strip_prefix(b"-")?.strip_suffix(b"\r\n"))
+            .collect();
+        match self.job {
+            Job::MultiGet => [format!("*{}\r\n", parts.len()).into(), parts.concat()].concat(),
+            _ if !errors.is_empty() => [b"-", &errors.join(&b"; "[..])[..], b"\r\n"].concat(),
+            Job::Delete | Job::Exists => format!(
+                ":{}\r\n",
+                parts.iter().filter(|part| *part == b":1\r\n").count()
+            )
+            .into(),
+            _ => parts.swap_remove(0),
         }
     }
 
@@ -144,8 +259,10 @@ impl Command {
 
     /// Whether the arguments are executed while they arrive.
     pub(super) fn is_long(&self) -> bool {
-        let long = [Job::MultiGet, Job::MultiSet, Job::Delete, Job::Exists];
-        long.contains(&self.job)
+        matches!(
+            self.job,
+            Job::MultiGet | Job::MultiSet | Job::Delete | Job::Exists
+        )
     }
 }
 
@@ -161,6 +278,7 @@ pub(super) struct Words<'a> {
 
 impl<'a> Words<'a> {
     /// The first of `count` words, which begin at `from`. `None` if they have not all arrived.
+    #[inline]
     pub(super) fn read(held: &'a [u8], from: usize, count: usize) -> Result<Option<Self>, Fault> {
         let mut words = Self {
             words: [&[]; ARGUMENTS_MAX],
@@ -207,20 +325,37 @@ pub(super) fn printed(text: &[u8], bytes: usize) -> &[u8] {
     &text[..end.unwrap_or(text.len())]
 }
 
-/// Answers a command that the client may not send.
-pub(super) fn refuse_client(command: &Command, rights: Rights, replies: &mut Replies<'_>) {
-    match rights == Rights::NONE {
-        true => replies.error("NOAUTH Authentication required."),
-        false => replies.error(format!(
-            "NOPERM this user may not run '{}': that needs the role {}",
-            command.name,
-            command.needed_rights()
-        )),
+/// Whether these are valid arguments of `FLUSHDB` and its relatives.
+pub(super) fn are_flush_options(options: &[&[u8]]) -> bool {
+    options.len() <= 1
+        && options
+            .iter()
+            .all(|it| it.eq_ignore_ascii_case(b"sync") || it.eq_ignore_ascii_case(b"async"))
+}
+
+#[inline]
+pub(super) fn check_rights(command: &Command, needed: Rights, rights: Rights) -> Result<(), Error> {
+    match rights.include(needed) {
+        true => Ok(()),
+        false => Err(format!(
+            "NOPERM this user may not run '{}': that needs the role {needed}",
+            command.name
+        )
+        .into()),
     }
 }
 
-/// Answers a command that the server does not know.
-pub(super) fn refuse_unknown(words: &Words<'_>, replies: &mut Replies<'_>) {
+pub(super) fn unknown_subcommand(subcommand: &[u8], command: &str) -> Error {
+    let help = format!("'. Try {command} HELP.");
+    [
+        b"ERR unknown subcommand '",
+        printed(subcommand, REPEATED_BYTES),
+        help.as_bytes(),
+    ]
+    .concat()
+}
+
+pub(super) fn unknown(words: &Words<'_>) -> Error {
     let name = printed(words.name(), REPEATED_BYTES);
     let mut text = [
         b"ERR unknown command '",
@@ -238,20 +373,18 @@ pub(super) fn refuse_unknown(words: &Words<'_>, replies: &mut Replies<'_>) {
         text.extend(printed(argument, REPEATED_BYTES - repeated));
         text.extend(b"' ");
     }
-    replies.error(text);
+    text
 }
 
-/// Answers a command with the wrong number of arguments. `name` has the subcommand after a bar.
-pub(super) fn refuse_count(name: &str, replies: &mut Replies<'_>) {
-    replies.refuse(format_args!(
-        "wrong number of arguments for '{name}' command"
-    ));
+/// `name` has the subcommand after a bar.
+pub(super) fn wrong_count(name: &str) -> Error {
+    format!("ERR wrong number of arguments for '{name}' command").into()
 }
 
-/// Answers a command that is too long to be executed as a whole.
-pub(super) fn refuse_length(name: &str, replies: &mut Replies<'_>) {
-    replies.refuse(format_args!(
-        "'{name}' is too long: allowed are {ARGUMENTS_MAX} words and {COMMAND_BYTES_MAX} bytes; keys have up to 65535 \
+/// The error for a command that is too long to be executed as a whole.
+pub(super) fn too_long(name: &str) -> Error {
+    format!(
+        "ERR '{name}' is too long: allowed are {ARGUMENTS_MAX} words and {COMMAND_BYTES_MAX} bytes; keys have up to 65535 \
          bytes, values up to 1048576"
-    ));
+    ).into()
 }

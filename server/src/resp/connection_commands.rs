@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batchkv_security::{LoginFailed, PeerAccess, Rights};
 use batchkv_store::Usage;
-use batchkv_telemetry::kernel_counters::process_memory_bytes;
+use batchkv_telemetry::kernel_counters::{process_memory_bytes, unix_time};
 
 use super::commands::{self, COMMANDS, Command, Job, printed};
-use super::replies::Replies;
+use super::database::Database;
+use super::replies::{NO_INTEGER, Replies};
 use crate::stats::Stats;
 
 /// The version of Redis whose commands and replies the server has. Some clients decide by it what they send.
@@ -31,6 +32,9 @@ pub(super) struct ClientState {
     id: u64,
     name: Box<[u8]>,
     pub(super) is_resp3: bool,
+    pub(super) database: Database,
+    /// Whether the last `SELECT` has failed. Pipelined commands after it must not run in the earlier database.
+    pub(super) is_database_refused: bool,
     /// What the client may do.
     pub(super) peer: PeerAccess,
 }
@@ -49,6 +53,8 @@ impl ClientState {
             id: 1 + CLIENTS.fetch_add(1, Ordering::Relaxed),
             name: Box::default(),
             is_resp3: false,
+            database: Database::default(),
+            is_database_refused: false,
             peer: PeerAccess::full(),
         }
     }
@@ -64,10 +70,8 @@ impl ClientState {
         match (job, arguments) {
             (Job::Hello, _) => return self.hello(arguments, replies),
             (Job::Auth, _) => return self.auth(arguments, replies),
-            (Job::Ping, []) => replies.raw(b"+PONG\r\n"),
-            (Job::Ping | Job::Echo, [text, ..]) => replies.text(text),
-            (Job::Multi | Job::Discard, _) => replies.ok(),
-            (Job::Select, [number]) => select(number, replies),
+            _ if stateless(job, arguments.first().copied(), replies) => {}
+            (Job::Select, [number]) => self.select(number, replies),
             (Job::Client, [subcommand, rest @ ..]) => self.client(subcommand, rest, replies),
             (Job::Command, _) => command(arguments, replies),
             // There are no functions to delete.
@@ -80,6 +84,7 @@ impl ClientState {
 
             (Job::Reset, _) => {
                 (self.name, self.is_resp3) = (Box::default(), false);
+                (self.database, self.is_database_refused) = (Database::default(), false);
                 self.peer.log_out();
                 replies.is_resp3 = false;
                 replies.raw(b"+RESET\r\n");
@@ -87,6 +92,20 @@ impl ClientState {
             _ => replies.refuse("syntax error"),
         }
         Ok(())
+    }
+
+    fn select(&mut self, number: &[u8], replies: &mut Replies<'_>) {
+        let number = super::parse::integer(number)
+            .and_then(|it| i32::try_from(it).ok())
+            .ok_or(NO_INTEGER);
+        let database =
+            number.and_then(|it| Database::numbered(it).ok_or("ERR DB index is out of range"));
+        (self.database, self.is_database_refused) =
+            (database.unwrap_or_default(), database.is_err());
+        match database {
+            Ok(_) => replies.ok(),
+            Err(error) => replies.error(error),
+        }
     }
 
     fn auth(&mut self, arguments: &[&[u8]], replies: &mut Replies<'_>) -> Result<(), LoginFailed> {
@@ -200,7 +219,7 @@ impl ClientState {
         };
         if arguments.len() != counts {
             let name = String::from_utf8_lossy(&lower);
-            return commands::refuse_count(&format!("client|{name}"), replies);
+            return replies.error(commands::wrong_count(&format!("client|{name}")));
         }
         match (lower.as_slice(), arguments) {
             (b"id", _) => replies.integer(self.id),
@@ -234,17 +253,23 @@ impl ClientState {
 }
 
 fn refuse_subcommand(subcommand: &[u8], command: &str, replies: &mut Replies<'_>) {
-    let subcommand = printed(subcommand, 128);
-    let help = format!("'. Try {command} HELP.");
-    replies.error([b"ERR unknown subcommand '", subcommand, help.as_bytes()].concat());
+    replies.error(commands::unknown_subcommand(subcommand, command));
 }
 
-fn select(number: &[u8], replies: &mut Replies<'_>) {
-    match super::parse::integer(number).map(i32::try_from) {
-        Some(Ok(0)) => replies.ok(),
-        Some(Ok(_)) => replies.refuse("DB index is out of range"),
-        _ => replies.refuse("value is not an integer or out of range"),
+/// Answers a command that needs no connection, so that scripts can call it. Returns `false` for others.
+pub(super) fn stateless(job: Job, argument: Option<&[u8]>, replies: &mut Replies<'_>) -> bool {
+    match (job, argument) {
+        (Job::Ping, None) => replies.raw(b"+PONG\r\n"),
+        (Job::Ping | Job::Echo, Some(text)) => replies.text(text),
+        (Job::Time, _) => {
+            let now = unix_time();
+            replies.array(2);
+            replies.text(now.as_secs().to_string().as_bytes());
+            replies.text(now.subsec_micros().to_string().as_bytes());
+        }
+        _ => return false,
     }
+    true
 }
 
 fn command(arguments: &[&[u8]], replies: &mut Replies<'_>) {
@@ -292,10 +317,14 @@ fn config(subcommand: &[u8], names: &[&[u8]], facts: &ServerFacts<'_>, replies: 
         return refuse_subcommand(subcommand, "CONFIG", replies);
     }
     if names.is_empty() {
-        return commands::refuse_count("config|get", replies);
+        return replies.error(commands::wrong_count("config|get"));
     }
     let appendonly = if (facts.is_durable)() { "yes" } else { "no" };
-    let settings = [("save", ""), ("appendonly", appendonly), ("databases", "1")];
+    let settings = [
+        ("save", ""),
+        ("appendonly", appendonly),
+        ("databases", "16"),
+    ];
     let is_asked = |(setting, _): &(&str, &str)| {
         let mut names = names.iter();
         names.any(|name| *name == b"*" || name.eq_ignore_ascii_case(setting.as_bytes()))

@@ -9,6 +9,7 @@ use batchkv_protocol::{Key, Operation};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
 use super::answers::Format;
+use super::parse::length;
 
 /// The fixed bytes of a get before the length of its key: `*2\r\n$3\r\nGET\r\n$`.
 const FIXED_BYTES: usize = 14;
@@ -76,23 +77,4 @@ fn command(held: &[u8], at: usize) -> Option<(Operation<'_>, usize)> {
     }
     let value = &held[value_at..][..value_bytes];
     Some((Operation::Put { key, value }, end))
-}
-
-/// The place after the line with a length, and the length. `None` if it is none or unusually long: the slow path says
-/// then what is wrong.
-#[inline(always)]
-fn length(held: &[u8], at: usize) -> Option<(usize, usize)> {
-    const DIGITS_MAX: usize = 7;
-    let digits = held.get(at..)?;
-    let mut length = 0;
-    for (count, byte) in digits.iter().take(DIGITS_MAX + 1).enumerate() {
-        let digit = byte.wrapping_sub(b'0');
-        if digit > 9 {
-            let is_length = count > 0 && (digits[0] != b'0' || count == 1);
-            let ends = digits.get(count..count + 2) == Some(b"\r\n");
-            return (is_length && ends).then_some((at + count + 2, length));
-        }
-        length = length * 10 + usize::from(digit);
-    }
-    None
 }

@@ -1,87 +1,278 @@
-//! Commands that await the store.
+//! Commands on all keys of a database. They walk the store's listings, and other connections are served between two pages.
+//!
+//! ```text
+//! cursor of SCAN := random number below 2^40 * PARTITIONS_MAX + partition          the number 0 is the partition's start
+//! ```
+//!
+//! The server remembers the store's cursor under that number. A server that does not know it lists the partition again.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
-use batchkv_client::{Batch, key_pages::KeyPager};
-use batchkv_protocol::Answer;
+use batchkv_client::Batch;
+use batchkv_protocol::limits::PARTITIONS_MAX;
+use batchkv_protocol::listing::{ListedKeys, Listing};
+use batchkv_protocol::{Answer, Operation, Refusal};
 
 use super::answers::Failure;
-use super::replies::Replies;
+use super::bounded_map::BoundedMap;
+use super::database::{Database, HIDDEN};
+use super::glob;
+use super::replies::{Error, Replies, SYNTAX};
+use super::strings::integer;
+use super::task::TimeSlice;
 use crate::dispatch::Store;
 
-pub(super) async fn count(store: Arc<dyn Store>) -> Vec<u8> {
-    let records = store.count_records().await;
-    Replies::collect(false, |replies| match records {
-        Ok(records) => replies.integer(records),
-        Err(reason) => replies.refuse(reason),
-    })
+const PAGE_KEYS: usize = 1000;
+const PATTERN_BYTES_MAX: usize = 1024;
+/// Most keys that one command compares with its pattern, and most bytes of those that match.
+const COMPARED_KEYS_MAX: usize = 1_000_000;
+const FOUND_BYTES_MAX: usize = 32 << 20;
+/// A `SCAN` that has found few keys ends after so many pages.
+const SCAN_PAGES: usize = 64;
+
+/// The store's cursors, by the number and the prefix of their scan.
+pub(super) type Cursors = BoundedMap<Vec<u8>>;
+
+/// A position in the listing of all keys with a prefix.
+struct Walk {
+    store: Arc<dyn Store>,
+    prefix: Vec<u8>,
+    partition: u32,
+    cursor: Vec<u8>,
+    slice: TimeSlice,
 }
 
-pub(super) async fn flush(store: Arc<dyn Store>) -> Vec<u8> {
-    let deleted = delete_all(store).await;
-    Replies::collect(false, |replies| match deleted {
-        Ok(()) => replies.ok(),
-        Err(failure) => replies.error(failure.to_string()),
-    })
-}
-
-async fn delete_all(store: Arc<dyn Store>) -> Result<(), Failure> {
-    let mut cursor: Option<String> = None;
-    loop {
-        let mut pager = KeyPager::new(store.partitioning(), b"", cursor.as_deref(), 1000)
-            .expect("the store's cursor");
-        let page = loop {
-            let request = pager.request().expect("the store's cursor");
-            let answers = store.clone().execute(request).await;
-            let failure = |_| Failure::of(answers.to_answer(0)).unwrap_or(Failure::Elsewhere);
-            if let Some(page) = pager.take(&answers).map_err(failure)? {
-                break page;
-            }
-        };
-        let mut batch = Batch::new();
-        for key in &page.keys {
-            batch.delete(key).expect("the store's key");
+impl Walk {
+    fn new(store: Arc<dyn Store>, prefix: &[u8]) -> Self {
+        Self {
+            store,
+            prefix: prefix.to_vec(),
+            partition: 0,
+            cursor: Vec::new(),
+            slice: TimeSlice::new(),
         }
-        let answers = store.clone().execute(batch).await;
+    }
+
+    fn has_more(&self) -> bool {
+        self.partition < self.store.partitioning().partitions()
+    }
+
+    async fn page(&mut self, keys: usize) -> Result<Vec<Vec<u8>>, Failure> {
+        self.slice.check().await;
+        let (mut batch, listing) = (Batch::new(), &mut Vec::new());
+        Listing {
+            keys_max: keys.min(PAGE_KEYS) as u32,
+            prefix: &self.prefix,
+            cursor: &self.cursor,
+        }
+        .encode(listing);
+        let key = self.store.partitioning().any_key_of(self.partition);
+        batch
+            .add(&Operation::List {
+                key: (&key).into(),
+                listing,
+            })
+            .map_err(|_| Refusal::InvalidCursor)?;
+        let answers = Arc::clone(&self.store).execute(batch).await;
+        let (Answer::Value(page) | Answer::Keys(page)) = answers.to_answer(0) else {
+            return Err(Failure::at(&answers, 0));
+        };
+        let page = ListedKeys::decode(page).map_err(|_| Refusal::InvalidCursor)?;
+        self.partition += u32::from(page.is_last);
+        self.cursor = if page.is_last {
+            Vec::new()
+        } else {
+            page.cursor.to_vec()
+        };
+        Ok(page.keys.into_iter().map(Vec::from).collect())
+    }
+}
+
+/// The reply to `DBSIZE`. The store counts only all records, so those of the databases above 0 are listed.
+pub(super) async fn count(store: Arc<dyn Store>, database: Database) -> Result<Vec<u8>, Error> {
+    let is_first = database.prefix().is_empty();
+    let (mut walk, mut records) = (
+        Walk::new(store, if is_first { HIDDEN } else { database.prefix() }),
+        0,
+    );
+    while walk.has_more() {
+        match walk.page(PAGE_KEYS).await {
+            // During an upgrade from a release that had only one database.
+            Err(Failure::Refused(Refusal::NoUpdates)) if is_first => break,
+            page => records += page?.len() as u64,
+        }
+    }
+    if is_first {
+        let all = walk
+            .store
+            .count_records()
+            .await
+            .map_err(|reason| format!("ERR {reason}"))?;
+        records = all.saturating_sub(records);
+    }
+    Ok(format!(":{records}\r\n").into())
+}
+
+/// Deletes the records of one database, or of all.
+pub(super) async fn flush(
+    store: Arc<dyn Store>,
+    database: Option<Database>,
+) -> Result<Vec<u8>, Error> {
+    let mut walk = Walk::new(store, database.unwrap_or_default().prefix());
+    while walk.has_more() {
+        let mut batch = Batch::new();
+        for key in walk.page(PAGE_KEYS).await? {
+            if database.is_none_or(|it| it.shown(&key).is_some()) {
+                batch.delete(&key).expect("the store has this key");
+            }
+        }
+        let answers = Arc::clone(&walk.store).execute(batch).await;
         (0..answers.len())
             .find_map(|at| Failure::of(answers.to_answer(at)))
             .map_or(Ok(()), Err)?;
-        cursor = page.cursor;
-        if cursor.is_none() {
-            return Ok(());
+    }
+    Ok("+OK\r\n".into())
+}
+
+/// One `KEYS` or `SCAN`.
+pub(super) struct Search {
+    walk: Walk,
+    database: Database,
+    pattern: Vec<u8>,
+    compared: usize,
+    found: Vec<Vec<u8>>,
+    found_bytes: usize,
+}
+
+impl Search {
+    pub(super) fn new(
+        store: Arc<dyn Store>,
+        database: Database,
+        pattern: &[u8],
+    ) -> Result<Self, Error> {
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(format!(
+                "ERR the pattern has {} bytes; allowed are up to {PATTERN_BYTES_MAX}",
+                pattern.len()
+            )
+            .into());
         }
-        tokio::task::yield_now().await;
+        let walk = Walk::new(store, &[database.prefix(), glob::prefix(pattern)].concat());
+        Ok(Self {
+            walk,
+            database,
+            pattern: pattern.to_vec(),
+            compared: 0,
+            found: Vec::new(),
+            found_bytes: 0,
+        })
+    }
+
+    fn is_full(&self) -> bool {
+        self.compared > COMPARED_KEYS_MAX || self.found_bytes > FOUND_BYTES_MAX
+    }
+
+    async fn page(&mut self, keys: usize) -> Result<(), Failure> {
+        for key in self.walk.page(keys).await? {
+            if let Some(key) = self
+                .database
+                .shown(&key)
+                .filter(|key| glob::matches(&self.pattern, key))
+            {
+                self.found.push(key.to_vec());
+                self.found_bytes += key.len();
+            }
+            self.compared += 1;
+            self.walk.slice.check().await;
+        }
+        Ok(())
+    }
+
+    fn reply(&self, cursor: Option<u64>) -> Vec<u8> {
+        Replies::collect(false, |replies| {
+            if let Some(cursor) = cursor {
+                replies.array(2);
+                replies.text(cursor.to_string().as_bytes());
+            }
+            replies.array(self.found.len());
+            self.found.iter().for_each(|key| replies.text(key));
+            Ok(())
+        })
+    }
+
+    pub(super) async fn keys(mut self) -> Result<Vec<u8>, Error> {
+        while self.walk.has_more() {
+            self.page(PAGE_KEYS).await?;
+            if self.is_full() {
+                return Err(format!("ERR KEYS compares up to {COMPARED_KEYS_MAX} keys, and returns up to {FOUND_BYTES_MAX} bytes: use SCAN").into());
+            }
+        }
+        Ok(self.reply(None))
+    }
+
+    pub(super) async fn scan(
+        mut self,
+        cursors: &Cursors,
+        cursor: u64,
+        count: usize,
+    ) -> Result<Vec<u8>, Error> {
+        const PARTITIONS: u64 = PARTITIONS_MAX as u64;
+        let name = |cursor: u64, walk: &Walk| [&cursor.to_le_bytes()[..], &walk.prefix].concat();
+        let (first, known) = (
+            (cursor % PARTITIONS) as u32,
+            cursors.get(&name(cursor, &self.walk)),
+        );
+        // Completing the partition lets a scan end even if each call reaches another server.
+        let completes = known.is_none() && cursor >= PARTITIONS;
+        (self.walk.partition, self.walk.cursor) = (first, known.unwrap_or_default());
+        let mut pages = 0;
+        while self.walk.has_more() && !self.is_full() {
+            match completes && self.walk.partition == first {
+                true => self.page(PAGE_KEYS).await?,
+                false if self.compared < count && pages < SCAN_PAGES => {
+                    self.page(count - self.compared).await?
+                }
+                false => break,
+            }
+            pages += 1;
+        }
+        let mut next = if self.walk.has_more() {
+            self.walk.partition.into()
+        } else {
+            0
+        };
+        if !self.walk.cursor.is_empty() {
+            next += (RandomState::new().hash_one(cursor) >> 24).max(1) * PARTITIONS;
+            cursors.insert(
+                name(next, &self.walk),
+                self.walk.cursor.clone(),
+                self.walk.cursor.len(),
+            );
+        }
+        Ok(self.reply(Some(next)))
     }
 }
 
-pub(super) async fn get_range(
-    store: Arc<dyn Store>,
-    key: Vec<u8>,
-    [first, last]: [i64; 2],
-) -> Vec<u8> {
-    let mut batch = Batch::new();
-    if batch.get(&key).is_err() {
-        return Replies::collect(false, |replies| replies.text(b""));
-    }
-    let answers = store.execute(batch).await;
-    Replies::collect(false, |replies| {
-        match (answers.to_answer(0), Failure::of(answers.to_answer(0))) {
-            (_, Some(failure)) => replies.error(failure.to_string()),
-            (Answer::Value(value), _) if !(first < 0 && first > last) => {
-                let place = |at: i64| {
-                    if at < 0 {
-                        (at + value.len() as i64).max(0) as usize
-                    } else {
-                        at as usize
-                    }
-                };
-                replies.text(
-                    value
-                        .get(place(first)..value.len().min(place(last) + 1))
-                        .unwrap_or_default(),
-                );
+/// The cursor, the pattern and the count of a `SCAN`.
+pub(super) fn scan_arguments<'a>(arguments: &[&'a [u8]]) -> Result<(u64, &'a [u8], usize), Error> {
+    let cursor = String::from_utf8_lossy(arguments[0])
+        .parse()
+        .map_err(|_| "ERR invalid cursor")?;
+    let (mut pattern, mut count, mut wants_strings) = (&b"*"[..], 10, true);
+    for option in arguments[1..].chunks(2) {
+        match (option[0].to_ascii_lowercase().as_slice(), option.get(1)) {
+            (b"match", Some(given)) => pattern = given,
+            (b"count", Some(given)) => {
+                count = usize::try_from(integer(given)?)
+                    .ok()
+                    .filter(|it| *it > 0)
+                    .ok_or(SYNTAX)?
             }
-            _ => replies.text(b""),
+            (b"type", Some(given)) => wants_strings = given.eq_ignore_ascii_case(b"string"),
+            _ => return Err(SYNTAX.into()),
         }
-    })
+    }
+    // No key is empty.
+    Ok((cursor, if wants_strings { pattern } else { b"" }, count))
 }

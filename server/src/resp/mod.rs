@@ -1,36 +1,53 @@
 //! The protocol of Redis' clients: RESP2, RESP3 and inline commands.
 //!
 //! ```text
-//!  input -> pipeline   a run of GETs and SETs becomes a window of the engine, which writes the replies in place
-//!        -> arguments  MGET, MSET, DEL, EXISTS: windows over the arguments, as they arrive
-//!        -> commands   everything else, once its arguments have arrived
+//!  input -+- fast_path  a run of GETs and SETs ---------------------+-> dispatch::Pipeline -> answers -> replies
+//!         +- arguments  MGET, MSET, DEL, EXISTS ------+- staging ----'
+//!         +- strings    one operation for a command --'
+//!         +- scripts, transaction, rare commands -> key_queues -> buffered_record, lua -+-> dispatch::Store, in a task
+//!         +- keyspace   SCAN, KEYS, DBSIZE, FLUSHDB ------------------------------------'
+//!         '- connection_commands
 //! ```
 //!
-//! This folder knows the [`Executor`] and nothing of batchkv's own wire format. [`Session`] has no socket and no clock.
+//! The table in `commands` drives parsing, rights and `COMMAND`. `strings` defines what each command does to a record.
 //!
-//! A command of many arguments is executed while it arrives, so no command needs more memory than its longest argument.
+//! This folder does not know which kind of server it is on. [`Session`] has no socket.
+//!
+//! A command of many arguments is executed while it arrives, so it needs no more memory than its longest argument.
 //! Such a command is not atomic, as no batch is.
 //!
 //! Replies and errors are those of Redis 7, byte by byte; `tests/test_redis_clients.py` compares them.
 
 mod answers;
 mod arguments;
+mod bounded_map;
+mod buffered_record;
 mod bytes;
 mod commands;
 mod connection_commands;
-mod context;
+mod database;
 mod fast_path;
+mod glob;
 mod inline;
+mod key_queues;
 mod keyspace;
+mod lua;
 mod parse;
 mod replies;
+mod scripts;
+mod server_state;
 mod session;
 mod staging;
+mod strings;
 mod task;
+mod transaction;
 
 pub use bytes::Bytes;
 
+pub(crate) use server_state::ServerState;
 pub use session::Session;
+
+use std::sync::Arc;
 
 use crate::executor::Executor;
 use crate::native::session::{Progress, WindowBuffer};
@@ -40,9 +57,18 @@ use batchkv_protocol::Counters;
 use batchkv_security::PeerAccess;
 
 /// The state that the connections of one thread share.
-#[derive(Default)]
 pub(crate) struct ThreadState {
     buffers: OutputBuffers<Bytes>,
+    server: Arc<ServerState>,
+}
+
+impl ThreadState {
+    pub(crate) fn new(server: Arc<ServerState>) -> Self {
+        Self {
+            buffers: OutputBuffers::default(),
+            server,
+        }
+    }
 }
 
 /// An error reply, for a peer that is not served.
@@ -58,6 +84,7 @@ impl<X: Executor> Protocol<X> for Session<X> {
 
     fn new(context: &ThreadContext<X>) -> Self {
         let mut session = Self::new(context.dispatcher.clone(), context.stats.clone());
+        session.server = context.resp.server.clone();
         session.identity = Some(context.identity.clone());
         session
     }

@@ -1,5 +1,7 @@
 //! The framing of commands: `*COUNT\r\n`, then `$BYTES\r\n...\r\n` for each argument.
 
+pub(super) use batchkv_protocol::record::parse_number as integer;
+
 /// Longest line with a number, and longest inline command, in bytes.
 pub(super) const LINE_BYTES_MAX: usize = 64 << 10;
 /// Longest argument, in bytes: Redis' default of `proto-max-bulk-len`.
@@ -81,7 +83,13 @@ pub(super) fn count(held: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
 }
 
 /// The argument that begins at `from`. `None` if the line with its length is incomplete.
+#[inline]
 pub(super) fn argument(held: &[u8], from: usize) -> Result<Option<Argument>, Fault> {
+    if held.get(from) == Some(&b'$')
+        && let Some((start, bytes)) = length(held, from + 1)
+    {
+        return Ok(Some(Argument { start, bytes }));
+    }
     let rest = held.get(from..).unwrap_or(&[]);
     if rest.first().is_some_and(|first| *first != b'$') && rest.contains(&b'\r') {
         return Err(Fault::NoArgument(rest[0]));
@@ -98,6 +106,7 @@ pub(super) fn argument(held: &[u8], from: usize) -> Result<Option<Argument>, Fau
 }
 
 /// The number after the first byte of a line, and the line's length with its end.
+#[inline]
 fn number_line(
     held: &[u8],
     too_long: Fault,
@@ -116,14 +125,21 @@ fn number_line(
     }
 }
 
-/// A decimal number as Redis accepts it: without blanks, leading zeros or a plus sign.
-pub(super) fn integer(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_canonical = match digits {
-        [b'0'] => digits.len() == text.len(),
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    let text = std::str::from_utf8(text).ok().filter(|_| is_canonical)?;
-    text.parse().ok()
+/// The place after the line with a length, and the length. `None` if it is none or unusually long: the slow path says
+/// then what is wrong.
+#[inline(always)]
+pub(super) fn length(held: &[u8], at: usize) -> Option<(usize, usize)> {
+    const DIGITS_MAX: usize = 7;
+    let digits = held.get(at..)?;
+    let mut length = 0;
+    for (count, byte) in digits.iter().take(DIGITS_MAX + 1).enumerate() {
+        let digit = byte.wrapping_sub(b'0');
+        if digit > 9 {
+            let is_length = count > 0 && (digits[0] != b'0' || count == 1);
+            let ends = digits.get(count..count + 2) == Some(b"\r\n");
+            return (is_length && ends).then_some((at + count + 2, length));
+        }
+        length = length * 10 + usize::from(digit);
+    }
+    None
 }

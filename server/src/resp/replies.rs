@@ -4,6 +4,12 @@ use std::fmt::Display;
 
 use super::bytes::Bytes;
 
+/// The text of an error reply, beginning with its code.
+pub(super) type Error = Vec<u8>;
+
+pub(super) const SYNTAX: &str = "ERR syntax error";
+pub(super) const NO_INTEGER: &str = "ERR value is not an integer or out of range";
+
 /// The line with a value's length, and more: it is copied as a whole.
 const HEADER_BYTES: usize = 16;
 
@@ -63,16 +69,23 @@ impl<'o> Replies<'o> {
         }
     }
 
-    /// The bytes that `write` writes.
-    pub(super) fn collect(is_resp3: bool, write: impl FnOnce(&mut Replies<'_>)) -> Vec<u8> {
+    /// The bytes that `write` writes, or only its error.
+    pub(super) fn collect(
+        is_resp3: bool,
+        write: impl FnOnce(&mut Replies<'_>) -> Result<(), Error>,
+    ) -> Vec<u8> {
         let mut out = Bytes::default();
         out.reserve(4 * HEADER_BYTES);
-        write(&mut Replies {
+        let replies = &mut Replies {
             out: &mut out,
             bytes: usize::MAX,
             is_resp3,
             header: ValueHeader::of(0),
-        });
+        };
+        if let Err(error) = write(replies) {
+            replies.out.truncate(0);
+            replies.error(error);
+        }
         out.into_vec()
     }
 
@@ -97,6 +110,13 @@ impl<'o> Replies<'o> {
 
     pub(super) fn integer(&mut self, number: u64) {
         self.number_line(b':', number);
+    }
+
+    pub(super) fn signed(&mut self, number: i64) {
+        if number < 0 {
+            self.raw(b":");
+        }
+        self.number_line(if number < 0 { b'-' } else { b':' }, number.unsigned_abs());
     }
 
     fn number_line(&mut self, kind: u8, mut number: u64) {
@@ -139,14 +159,19 @@ impl<'o> Replies<'o> {
         }
     }
 
-    /// Writes an error that begins with its code. Line ends inside become blanks.
+    /// Writes an error that begins with its code.
     pub(super) fn error(&mut self, text: impl AsRef<[u8]>) {
+        self.line(b'-', text.as_ref());
+    }
+
+    /// Writes a status or an error. Line ends inside become blanks.
+    pub(super) fn line(&mut self, kind: u8, text: &[u8]) {
         let blank = |byte: &u8| match byte {
             b'\r' | b'\n' => b' ',
             other => *other,
         };
-        let text: Vec<u8> = text.as_ref().iter().map(blank).collect();
-        self.raw(b"-");
+        let text: Vec<u8> = text.iter().map(blank).collect();
+        self.raw(&[kind]);
         self.raw(&text);
         self.raw(b"\r\n");
     }

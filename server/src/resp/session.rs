@@ -1,5 +1,7 @@
 //! One connection's state, from bytes to bytes.
 
+mod execute;
+
 use std::sync::Arc;
 
 use batchkv_protocol::Counters;
@@ -7,19 +9,20 @@ use batchkv_protocol::partition_map::Partitioning;
 use batchkv_security::{PeerAccess, Rights};
 use batchkv_store::WINDOW_OPERATIONS;
 
-use super::answers::{Failure, Format, ReplySink, Tally};
+use super::answers::{ReplySink, Tally};
 use super::arguments::{LongCommand, Next};
 use super::bytes::Bytes;
 use super::commands::{self, Command, Job, Words};
-use super::connection_commands::{ClientState, ServerFacts};
-use super::context::CommandContext;
+use super::connection_commands::ClientState;
 use super::fast_path;
 use super::inline;
-use super::keyspace;
+use super::key_queues::KeyJob;
 use super::parse::{self, Fault, LINE_BYTES_MAX};
 use super::replies::{Replies, ValueHeader};
-use super::staging::{Action, Staging};
+use super::server_state::ServerState;
+use super::staging::Staging;
 use super::task::Task;
+use super::transaction::{Call, Transaction, Watch};
 use crate::dispatch::{Dispatcher, Drained, Pipeline, Store as _};
 use crate::executor::Executor;
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
@@ -27,6 +30,8 @@ use crate::stats::Stats;
 
 /// Most bytes of a command from a client that has not logged in, as in Redis.
 const STRANGER_BYTES_MAX: usize = 16 << 10;
+/// Each task may use a time slice. After so many, the thread's other connections have their turn.
+const TURN_TASKS: usize = 16;
 
 /// The protocol state of one connection.
 ///
@@ -43,7 +48,15 @@ pub struct Session<X> {
     partitioning: Partitioning,
     stats: Arc<Stats>,
     client: ClientState,
-    context: CommandContext,
+    pub(super) server: Arc<ServerState>,
+    /// Commands for the queues of their keys. They start when the pipeline is empty, and nothing enters the pipeline before they end.
+    jobs: Vec<KeyJob>,
+    transaction: Option<Transaction>,
+    watch: Option<Watch>,
+    /// A command whose arguments are being copied, and the number of those that are left.
+    collected: Option<(Call, usize)>,
+    /// The memory of that command, of `jobs` and of `transaction`.
+    queued_bytes: usize,
 
     frames: u64,
     /// Bytes of an argument to skip, then arguments to skip, before the next step.
@@ -84,6 +97,8 @@ struct AdvanceContext<'t, 'o, X> {
     executor: &'t X,
     scratch: &'t mut WindowBuffer,
     replies: Replies<'o>,
+    /// Tasks that have ended in this call.
+    tasks: usize,
 }
 
 impl<X: Executor> Session<X> {
@@ -101,7 +116,12 @@ impl<X: Executor> Session<X> {
             identity: None,
             stats,
             client: ClientState::new(),
-            context: CommandContext::default(),
+            server: Arc::default(),
+            jobs: Vec::new(),
+            transaction: None,
+            watch: None,
+            collected: None,
+            queued_bytes: 0,
 
             frames: 0,
             skipped_bytes: 0,
@@ -126,11 +146,14 @@ impl<X: Executor> Session<X> {
 
     /// Whether commands wait for their replies.
     pub(super) fn has_pending(&self) -> bool {
-        !self.staging.is_empty() || !self.pipeline.is_empty() || self.task.is_some()
+        !self.staging.is_empty()
+            || !self.pipeline.is_empty()
+            || !self.jobs.is_empty()
+            || self.task.is_some()
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        self.pipeline.held_bytes() + self.staging.bytes()
+        self.pipeline.held_bytes() + self.staging.bytes() + self.queued_bytes
     }
 
     /// Ready when a session that has returned [`Progress::Waiting`] can go on.
@@ -165,7 +188,7 @@ impl<X: Executor> Session<X> {
     #[must_use]
     pub fn is_mid_command(&self) -> bool {
         let is_skipping = self.skipped_bytes + self.skipped_arguments > 0;
-        is_skipping || self.current.is_some()
+        is_skipping || self.current.is_some() || self.collected.is_some()
     }
 
     /// Whether the session has ended because the client asked for it.
@@ -190,6 +213,7 @@ impl<X: Executor> Session<X> {
             executor,
             scratch,
             replies,
+            tasks: 0,
         };
         let progress = loop {
             if self.is_draining || self.task.is_some() {
@@ -202,7 +226,7 @@ impl<X: Executor> Session<X> {
             if self.end.is_some() {
                 break Progress::Failed;
             }
-            if context.replies.is_full() {
+            if context.replies.is_full() || context.tasks >= TURN_TASKS {
                 break Progress::More;
             }
             let step = match self.inline.held() {
@@ -245,17 +269,15 @@ impl<X: Executor> Session<X> {
         self.client.peer.rights() == Rights::NONE
     }
 
-    /// Whether the client may run every command that reads or writes records.
+    /// Whether gets and sets need no check, no prefix and no queue.
     #[inline]
-    fn may_run_all(&self) -> bool {
+    fn has_fast_path(&self) -> bool {
         let all = Rights::READ.and(Rights::WRITE);
-        self.client.peer.rights().include(all) && self.context.is_default()
-    }
-
-    fn may_run(&self, command: &Command) -> bool {
-        let rights = self.client.peer.rights();
-        rights.include(command.needed_rights())
-            && (rights != Rights::NONE || command.is_for_strangers())
+        self.client.peer.rights().include(all)
+            && self.transaction.is_none()
+            && self.jobs.is_empty()
+            && self.client.database.prefix().is_empty()
+            && !self.client.is_database_refused
     }
 
     /// Submits the staged operations. Returns `false` if some are left.
@@ -277,14 +299,7 @@ impl<X: Executor> Session<X> {
     /// Answers the commands that were read, as far as possible.
     fn drain(&mut self, context: &mut AdvanceContext<'_, '_, X>) -> Drained {
         self.is_draining = true;
-        if let Some(task) = &self.task {
-            let Some(replies) = task.replies.get() else {
-                return Drained::Waiting;
-            };
-            context.replies.raw(replies);
-            self.task = None;
-        }
-        while self.has_pending() {
+        while !self.staging.is_empty() || !self.pipeline.is_empty() {
             if !self.submit(context) && self.pipeline.is_empty() {
                 return Drained::Full;
             }
@@ -295,6 +310,17 @@ impl<X: Executor> Session<X> {
                 Drained::All => {}
                 unfinished => return unfinished,
             }
+        }
+        if !self.jobs.is_empty() {
+            self.start_jobs();
+        }
+        if let Some(task) = &self.task {
+            let Some(replies) = task.replies.get() else {
+                return Drained::Waiting;
+            };
+            context.replies.raw(replies);
+            context.tasks += 1;
+            (self.task, self.queued_bytes) = (None, 0);
         }
         self.is_draining = false;
         Drained::All
@@ -313,8 +339,9 @@ impl<X: Executor> Session<X> {
         }
         match self.current {
             Some(command) => self.arguments(context, input, command),
+            None if self.collected.is_some() => self.collect(&mut context.replies, input),
             None => {
-                let step = (self.staging.is_empty() && self.may_run_all())
+                let step = (self.staging.is_empty() && self.has_fast_path())
                     .then(|| self.fast_path(context, input));
                 step.flatten()
                     .map_or_else(|| self.command(context, input), Ok)
@@ -384,9 +411,10 @@ impl<X: Executor> Session<X> {
             if command.left == 0 || self.staging.is_full() || self.skipped_arguments > 0 {
                 break Ok(Step::Done);
             }
-            match command.next(input.held()) {
+            match command.next(input.held(), &self.client.database) {
                 Ok(Next::Operation(key, action, bytes)) => {
-                    self.staging.push(b"", key, action, command.tag());
+                    self.staging
+                        .push(self.client.database.prefix(), key, action, command.tag());
                     input.consume(bytes);
                 }
                 Ok(Next::Impossible(_)) if self.has_pending() => break Ok(Step::Blocked),
@@ -437,23 +465,56 @@ impl<X: Executor> Session<X> {
             return Ok(Step::Starved);
         };
         let command = name.within(held).and_then(Command::named);
-        let is_long = |command: &&Command| command.is_long() && command.takes(count);
-        let may_run = |command: &&Command| self.may_run(command) && self.context.is_default();
-        if let Some(command) = command.filter(is_long).filter(may_run) {
-            let left = count - 1;
-            self.current = Some(LongCommand {
-                job: command.job,
-                arguments: left,
-                left,
-            });
-            input.consume(name.end());
-            return Ok(Step::Done);
+        let admitted = command.map(|command| self.admit(command, count).map(|()| command));
+        if let Some(Ok(command)) = admitted {
+            let (is_copied, left) = (
+                command.is_script() || self.transaction.is_some() && command.is_queued(),
+                count - 1,
+            );
+            if is_copied || command.is_long() {
+                match is_copied {
+                    true => {
+                        self.collected = Some((
+                            Call {
+                                command,
+                                arguments: Vec::new(),
+                            },
+                            left,
+                        ))
+                    }
+                    false if !self.jobs.is_empty() => return Ok(Step::Blocked),
+                    false => {
+                        self.current = Some(LongCommand {
+                            job: command.job,
+                            arguments: left,
+                            left,
+                        })
+                    }
+                }
+                input.consume(name.end());
+                return Ok(Step::Done);
+            }
         }
-        let Some(words) = Words::read(held, begin, count)? else {
+        let Some(words) = &Words::read(held, begin, count)? else {
             return Ok(Step::Starved);
         };
-        if self.drain(context) != Drained::All || !self.execute(context, command, &words, count) {
-            return Ok(Step::Blocked);
+        let job = command.map(|it| it.job);
+        match admitted {
+            Some(Ok(command)) if !words.is_cut => {
+                if !self.execute(context, command, words) {
+                    return Ok(Step::Blocked);
+                }
+            }
+            _ if self.drain(context) != Drained::All => return Ok(Step::Blocked),
+            Some(Ok(command)) => {
+                self.refuse(job, &commands::too_long(command.name), &mut context.replies)
+            }
+            Some(Err(error)) => self.refuse(job, &error, &mut context.replies),
+            // A browser that was made to send a request here must not have its body executed.
+            None if matches!(&words.name().to_ascii_lowercase()[..], b"post" | b"host:") => {
+                self.end = Some(SessionEnd::Quit)
+            }
+            None => self.refuse(job, &commands::unknown(words), &mut context.replies),
         }
         self.frames += 1;
         self.skipped_arguments = count - words.len();
@@ -486,123 +547,5 @@ impl<X: Executor> Session<X> {
         }
         self.inline = command;
         Ok(Step::Done)
-    }
-
-    /// Executes a command as a whole. Returns `false` if the output has no room for its reply.
-    fn execute(
-        &mut self,
-        context: &mut AdvanceContext<'_, '_, X>,
-        command: Option<&Command>,
-        words: &Words<'_>,
-        count: usize,
-    ) -> bool {
-        let replies = &mut context.replies;
-        let Some(command) = command else {
-            // A browser that was made to send a request here must not have its body executed.
-            if [&b"post"[..], b"host:"].contains(&words.name().to_ascii_lowercase().as_slice()) {
-                self.end = Some(SessionEnd::Quit);
-            } else {
-                commands::refuse_unknown(words, replies);
-            }
-            return true;
-        };
-        if let Err(refusal) = self.context.admit(command, words.arguments()) {
-            replies.error(refusal);
-            return true;
-        }
-        if !command.takes(count) {
-            commands::refuse_count(command.name, replies);
-            return true;
-        }
-        if !self.may_run(command) {
-            commands::refuse_client(command, self.client.peer.rights(), replies);
-            return true;
-        }
-        if words.is_cut {
-            commands::refuse_length(command.name, replies);
-            return true;
-        }
-        let arguments = words.arguments();
-        match (command.job, arguments) {
-            (Job::Get | Job::Strlen, [key]) => {
-                let tag = if command.job == Job::Get {
-                    Format::Plain
-                } else {
-                    Format::Length
-                }
-                .tag();
-                match Failure::of_key(key.len()) {
-                    None => self.staging.push(b"", key, Action::Get, tag),
-                    Some(_) => ReplySink {
-                        replies,
-                        tally: &mut self.tally,
-                    }
-                    .status(tag, Ok(None)),
-                }
-                true
-            }
-            (Job::GetRange, [key, first, last]) => {
-                match (parse::integer(first), parse::integer(last)) {
-                    (Some(first), Some(last)) => {
-                        self.task = Some(Task::start(keyspace::get_range(
-                            self.dispatcher.clone(),
-                            key.to_vec(),
-                            [first, last],
-                        )))
-                    }
-                    _ => replies.refuse("value is not an integer or out of range"),
-                }
-                true
-            }
-            (Job::Set, [key, value]) => {
-                match Failure::of_key(key.len()).or(Failure::of_value(value.len())) {
-                    None => self
-                        .staging
-                        .push(b"", key, Action::Put(value), Format::Plain.tag()),
-                    Some(failure) => replies.error(failure.to_string()),
-                }
-                true
-            }
-            (Job::Flush, [] | [_])
-                if arguments.iter().all(|it| {
-                    it.eq_ignore_ascii_case(b"sync") || it.eq_ignore_ascii_case(b"async")
-                }) =>
-            {
-                self.task = Some(Task::start(keyspace::flush(self.dispatcher.clone())));
-                true
-            }
-            (Job::DbSize, _) => {
-                self.task = Some(Task::start(keyspace::count(self.dispatcher.clone())));
-                true
-            }
-            (Job::Quit, _) => {
-                replies.ok();
-                self.end = Some(SessionEnd::Quit);
-                true
-            }
-            (job, _) => {
-                let facts = ServerFacts {
-                    usage: &|| context.executor.usage(),
-                    is_durable: &|| {
-                        // Only a server with a data directory has the setting `sync`.
-                        let details = self.identity.as_ref().and_then(|it| it.details.get());
-                        context.executor.commit_wait().is_some()
-                            || details.is_some_and(|it| {
-                                it.0().settings.iter().any(|(name, _)| name == "sync")
-                            })
-                    },
-                    records: &|| self.dispatcher.known_records(),
-                    stats: &self.stats,
-                };
-                if self
-                    .client
-                    .execute(job, arguments, &facts, replies)
-                    .is_err()
-                {
-                    self.end = Some(SessionEnd::Denied);
-                }
-                true
-            }
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! Collects the operations of any commands into a window. Unlike those of the fast path, they are copied out of the input.
 
 use batchkv_client::Batch;
+use batchkv_protocol::record::Update;
 use batchkv_protocol::{Partitioning, Position};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
@@ -13,6 +14,7 @@ pub(super) enum Action<'a> {
     Get,
     Put(&'a [u8]),
     Delete,
+    Update(Update<'a>),
 }
 
 /// Operations that are not submitted yet.
@@ -51,6 +53,7 @@ impl Staging {
             Action::Get => self.batch.get(key),
             Action::Put(value) => self.batch.put(key, value),
             Action::Delete => self.batch.delete(key),
+            Action::Update(update) => self.batch.update(key, update),
         };
         added.expect("the session has checked the lengths");
         self.tags.push(tag);

@@ -21,6 +21,7 @@ struct Bench {
     input: Bytes,
     out: Bytes,
     replied: Vec<u8>,
+    runtime: tokio::runtime::Runtime,
 }
 
 impl Bench {
@@ -43,19 +44,25 @@ impl Bench {
             input: Bytes::default(),
             out: Bytes::default(),
             replied: Vec::new(),
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .build()
+                .unwrap(),
         }
     }
 
     /// Passes `bytes` to the session, and takes its replies whenever it has written about `limit` bytes.
     fn feed(&mut self, bytes: &[u8], limit: usize) -> Progress {
         self.input.push(bytes);
+        let _entered = self.runtime.enter();
         loop {
             let (input, out) = (&mut self.input, &mut self.out);
             let progress =
                 { &mut self.session }.advance(&self.executor, &mut self.scratch, input, out, limit);
             self.replied.extend(self.out.held());
             self.out.consume(self.out.held().len());
-            if progress != Progress::More {
+            if progress == Progress::Waiting {
+                self.runtime.block_on(self.session.completed());
+            } else if progress != Progress::More {
                 return progress;
             }
         }
@@ -77,7 +84,8 @@ fn encode(words: &[Vec<u8>]) -> Vec<u8> {
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let names = [
         "GET", "get", "SET", "set", "MGET", "MSET", "DEL", "EXISTS", "STRLEN", "GETRANGE", "ECHO",
-        "FLUSHALL", "COMMAND", "HELLO", "RESET", "NONSENSE", "MULTI", "EXEC", "SELECT",
+        "FLUSHALL", "COMMAND", "HELLO", "RESET", "NONSENSE", "MULTI", "EXEC", "SELECT", "INCR",
+        "APPEND", "SETRANGE", "GETDEL", "WATCH", "EVAL",
     ];
     let word = prop_oneof![
         8 => "[a-c]".prop_map(String::into_bytes),
@@ -177,7 +185,7 @@ fn replies_are_written_only_as_far_as_there_is_room() {
 }
 
 #[test]
-fn nothing_runs_in_a_context_that_the_server_does_not_have() {
+fn nothing_runs_in_a_database_that_the_server_does_not_have() {
     let commands = [
         "SET k new",
         "MSET k new",
@@ -188,10 +196,7 @@ fn nothing_runs_in_a_context_that_the_server_does_not_have() {
         "DBSIZE",
     ];
     for (enter, entered, leave, left) in [
-        ("MULTI", "+OK", "EXEC", "-EXECABORT"),
-        ("MULTI", "+OK", "DISCARD", "+OK"),
-        ("MULTI now", "-ERR wrong number", "RESET", "+RESET"),
-        ("SELECT 1", "-ERR DB index", "SELECT 0", "+OK"),
+        ("SELECT 16", "-ERR DB index", "SELECT 0", "+OK"),
         ("SELECT one", "-ERR value", "RESET", "+RESET"),
     ] {
         let lines = [

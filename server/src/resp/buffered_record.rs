@@ -1,0 +1,160 @@
+//! A copy of one record, on which commands run. One conditional write then stores their joint effect.
+
+use std::sync::Arc;
+
+use batchkv_protocol::record::{
+    Change, Effect, Expiry, Meta, Record, Returns, Update, UpdateAnswer, When, decide,
+};
+use batchkv_security::Rights;
+use batchkv_telemetry::kernel_counters::unix_time;
+
+use super::answers::{Failure, Format, ReplySink, Tally};
+use super::commands::Command;
+use super::replies::{Error, Replies};
+use super::staging::Action;
+use super::strings::{self, Plan};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct BufferedRecord {
+    value: Option<Arc<[u8]>>,
+    deadline: u64,
+    /// The version that was read; 0 if there was no record.
+    version: u64,
+    /// Stands still, so that the record does not expire between two commands.
+    now: u64,
+    /// `None` until a command changes the record. A time to live stays relative: only the leader's clock may set deadlines.
+    expiry: Option<Expiry>,
+    has_new_value: bool,
+}
+
+impl BufferedRecord {
+    /// The record that an update has found and not changed.
+    pub(super) fn found(answer: &UpdateAnswer<'_>) -> Self {
+        let Meta { version, deadline } = answer.meta;
+        let now = match deadline {
+            0 => unix_time().as_millis() as u64,
+            _ => deadline - answer.ttl_millis,
+        };
+        Self {
+            value: answer.value.map(Arc::from),
+            deadline,
+            version,
+            now,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_unchanged_since(&self, version: u64) -> bool {
+        self.expiry.is_none() && self.version == version
+    }
+
+    /// The write of all changes, if there are any. After a conflict its answer has the record for the next attempt.
+    pub(super) fn write(&self) -> Option<Update<'_>> {
+        let change = match &self.value {
+            None => Change::Remove,
+            Some(value) if self.has_new_value => Change::Set(value),
+            Some(_) => Change::Keep,
+        };
+        Some(
+            Update::new(change)
+                .expiry(self.expiry?)
+                .when(When::Version(self.version))
+                .returns(Returns::Old),
+        )
+    }
+
+    /// Executes a command, given the arguments after its key.
+    pub(super) fn execute(
+        &mut self,
+        command: &Command,
+        arguments: &[impl AsRef<[u8]>],
+        rights: Rights,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Error> {
+        let arguments: Vec<_> = arguments.iter().map(AsRef::as_ref).collect();
+        let old = self.value.as_deref().unwrap_or_default();
+        match strings::plan(command, &arguments, rights)? {
+            Plan::Operation(action, format) => {
+                let (update, format) = match action {
+                    Action::Get if format == Format::Plain => (Update::get(), Format::Value),
+                    Action::Get => (Update::get(), format),
+                    Action::Put(value) => (Update::put(value), format),
+                    Action::Delete => (Update::delete(), format),
+                    Action::Update(update) => (update, format),
+                };
+                self.apply(update, format, replies)?;
+            }
+            Plan::ExpireIf(expiry, [nx, xx, gt, lt]) => {
+                let new = expiry.deadline(0, self.now).map_err(Failure::from)?;
+                let is_unmet = match self.deadline {
+                    0 => xx || gt,
+                    old => nx || gt && new <= old || lt && new >= old,
+                };
+                match is_unmet {
+                    true => replies.integer(0),
+                    false => self.apply(Update::expire(expiry), Format::LastCounted, replies)?,
+                }
+            }
+            Plan::GetRange(first, last) => replies.text(strings::range(old, first, last)),
+            Plan::SetRange(_, []) => replies.integer(old.len() as u64),
+            Plan::SetRange(offset, bytes) => {
+                let end = offset + bytes.len();
+                Failure::of_value(end).map_or(Ok(()), Err)?;
+                let mut new = old.to_vec();
+                new.resize(end.max(old.len()), 0);
+                new[offset..end].copy_from_slice(bytes);
+                self.apply(Update::new(Change::Set(&new)), Format::Length, replies)?;
+            }
+            Plan::AddFloat(amount) => {
+                let sum = strings::add_floats([self.value.as_deref().unwrap_or(b"0"), amount])?;
+                self.apply(
+                    Update::new(Change::Set(sum.as_bytes())).returns(Returns::New),
+                    Format::Value,
+                    replies,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(
+        &mut self,
+        update: Update<'_>,
+        format: Format,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Failure> {
+        // No command names a version, so any two will do.
+        let (meta, scratch) = (
+            Meta {
+                version: 1,
+                deadline: self.deadline,
+            },
+            &mut Vec::new(),
+        );
+        let stored = self.value.as_deref().map(|value| Record { value, meta });
+        let (effect, answer) = decide(update, stored, self.now, 2, scratch)?;
+        ReplySink {
+            replies,
+            tally: &mut Tally::default(),
+        }
+        .updated(format.tag(), &answer);
+        match effect {
+            Effect::Keep => {}
+            Effect::Remove => {
+                (self.value, self.deadline, self.expiry) = (None, 0, Some(Expiry::Never))
+            }
+            Effect::Write(new) => {
+                self.expiry = Some(match update.expiry {
+                    Expiry::KeepOrIn(millis) if self.deadline == 0 => Expiry::In(millis),
+                    Expiry::Keep | Expiry::KeepOrIn(_) => self.expiry.unwrap_or(Expiry::Keep),
+                    expiry => expiry,
+                });
+                self.deadline = new.meta.deadline;
+                if update.change != Change::Keep {
+                    (self.value, self.has_new_value) = (Some(new.value.into()), true);
+                }
+            }
+        }
+        Ok(())
+    }
+}

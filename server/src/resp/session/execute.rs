@@ -1,0 +1,400 @@
+//! Sends each whole command on its way: to the pipeline, to its key's queue, into a transaction, or to a task.
+
+use std::sync::{Arc, OnceLock};
+
+use batchkv_client::Batch;
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::record::{Change, Update};
+use batchkv_security::Rights;
+
+use super::{AdvanceContext, Session, SessionEnd, Step};
+use crate::dispatch::{Drained, Store};
+use crate::executor::Executor;
+use crate::resp::answers::Failure;
+use crate::resp::bytes::Bytes;
+use crate::resp::commands::{self, Command, Job, Words};
+use crate::resp::connection_commands::ServerFacts;
+use crate::resp::database::Database;
+use crate::resp::key_queues::{self, KeyJob, Outcome, ROUND_KEYS};
+use crate::resp::keyspace::{self, Search};
+use crate::resp::parse::{self, Fault};
+use crate::resp::replies::{Error, Replies};
+use crate::resp::staging::Action;
+use crate::resp::strings::{self, Plan};
+use crate::resp::task::Task;
+use crate::resp::transaction::{
+    Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch,
+};
+
+impl<X: Executor> Session<X> {
+    /// Checks that the client may now send this command with `count` words.
+    #[inline]
+    pub(super) fn admit(&self, command: &Command, count: usize) -> Result<(), Error> {
+        if !command.takes(count) {
+            return Err(commands::wrong_count(command.name));
+        }
+        if self.is_stranger() && !command.is_for_strangers() {
+            return Err("NOAUTH Authentication required.".into());
+        }
+        commands::check_rights(command, command.rights, self.client.peer.rights())?;
+        if self.client.is_database_refused
+            && (command.rights != Rights::NONE || command.is_script())
+        {
+            return Err(
+                "ERR not executed: the last SELECT was refused. Select a database from 0 to 15"
+                    .into(),
+            );
+        }
+        match command.job {
+            Job::Rename => Err(
+                "ERR this server cannot rename keys, because no write is atomic across keys".into(),
+            ),
+            Job::DbSize
+            | Job::FlushDb
+            | Job::FlushAll
+            | Job::Scan
+            | Job::Keys
+            | Job::Hello
+            | Job::Auth
+                if self.transaction.is_some() =>
+            {
+                Err("ERR Command not allowed inside a transaction".into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Answers a command that is not admitted. Pipelined commands after it must not run outside the context that it asked for.
+    pub(super) fn refuse(&mut self, job: Option<Job>, error: &[u8], replies: &mut Replies<'_>) {
+        replies.error(error);
+        self.queued_bytes = 0;
+        if self.transaction.is_some() {
+            self.transaction = Some(Transaction {
+                calls: Vec::new(),
+                is_aborted: true,
+            });
+        } else if job == Some(Job::Select) && !self.is_stranger() {
+            self.client.is_database_refused = true;
+        } else if job == Some(Job::Watch) {
+            self.watch = Some(Watch::One(Vec::new(), Arc::default()));
+        }
+    }
+
+    /// Executes an admitted command. Returns `false` if it must wait for earlier ones.
+    #[inline]
+    pub(super) fn execute(
+        &mut self,
+        context: &mut AdvanceContext<'_, '_, X>,
+        command: &'static Command,
+        words: &Words<'_>,
+    ) -> bool {
+        let (arguments, database) = (words.arguments(), self.client.database);
+        if !command.has_keys() {
+            let is_next = self.drain(context) == Drained::All;
+            if is_next
+                && let Err(error) = self.execute_alone(
+                    context.executor,
+                    command.job,
+                    arguments,
+                    &mut context.replies,
+                )
+            {
+                context.replies.error(error);
+            }
+            return is_next;
+        }
+        let key = arguments[0];
+        let needs_queue = |action| {
+            database.check_key(key.len()).is_err()
+                || matches!(action, Action::Update(_))
+                    && self.server.queues.is_contended(&database, key)
+        };
+        match strings::plan(command, &arguments[1..], self.client.peer.rights()) {
+            Ok(Plan::Operation(action, format)) if !needs_queue(action) => {
+                if !self.jobs.is_empty() {
+                    return false;
+                }
+                self.staging
+                    .push(database.prefix(), key, action, format.tag());
+            }
+            Ok(_) => {
+                self.queued_bytes += words.end;
+                self.queue(Call {
+                    command,
+                    arguments: arguments.iter().map(|it| it.to_vec()).collect(),
+                });
+            }
+            Err(_) if self.drain(context) != Drained::All => return false,
+            Err(error) => context.replies.error(error),
+        }
+        true
+    }
+
+    /// Executes a command without a key of its own, after all earlier ones.
+    fn execute_alone(
+        &mut self,
+        executor: &X,
+        job: Job,
+        arguments: &[&[u8]],
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Error> {
+        let database = self.client.database;
+        match (job, self.transaction.is_some()) {
+            (Job::Multi, true) => return Err("ERR MULTI calls can not be nested".into()),
+            (Job::Watch, true) => return Err("ERR WATCH inside MULTI is not allowed".into()),
+            (Job::Discard, false) => return Err("ERR DISCARD without MULTI".into()),
+            (Job::Multi, false) => self.transaction = Some(Transaction::default()),
+            (Job::Discard | Job::Unwatch | Job::Reset, _) => {
+                (self.transaction, self.watch, self.queued_bytes) = (None, None, 0)
+            }
+            (Job::Quit, _) => self.end = Some(SessionEnd::Quit),
+            _ => {}
+        }
+        match job {
+            Job::Multi | Job::Discard | Job::Unwatch | Job::Quit => replies.ok(),
+            Job::Exec => self.exec(executor)?,
+            Job::Watch => self.watch(arguments, replies),
+            Job::Script => self
+                .server
+                .scripts
+                .command(arguments[0], &arguments[1..], replies)?,
+            Job::DbSize => self.start(keyspace::count(self.store(), database)),
+            Job::FlushDb | Job::FlushAll if commands::are_flush_options(arguments) => {
+                self.start(keyspace::flush(
+                    self.store(),
+                    (job == Job::FlushDb).then_some(database),
+                ));
+            }
+            Job::Keys => self.start(Search::new(self.store(), database, arguments[0])?.keys()),
+            Job::Scan => {
+                let (cursor, pattern, count) = keyspace::scan_arguments(arguments)?;
+                let (search, server) = (
+                    Search::new(self.store(), database, pattern)?,
+                    Arc::clone(&self.server),
+                );
+                self.start(async move { search.scan(&server.cursors, cursor, count).await });
+            }
+            _ => {
+                let details = self.identity.as_ref().and_then(|it| it.details.get());
+                let facts = ServerFacts {
+                    usage: &|| executor.usage(),
+                    // Only a server with a data directory has the setting `sync`.
+                    is_durable: &|| {
+                        executor.commit_wait().is_some()
+                            || details.is_some_and(|it| {
+                                it.0().settings.iter().any(|(name, _)| name == "sync")
+                            })
+                    },
+                    records: &|| self.dispatcher.known_records(),
+                    stats: &self.stats,
+                };
+                if self
+                    .client
+                    .execute(job, arguments, &facts, replies)
+                    .is_err()
+                {
+                    self.end = Some(SessionEnd::Denied);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn store(&self) -> Arc<dyn Store> {
+        self.dispatcher.clone()
+    }
+
+    fn start(&mut self, work: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static) {
+        self.task = Some(Task::start(work));
+    }
+
+    /// Copies the arguments of a script or of a command in a transaction, and queues it after the last one.
+    pub(super) fn collect(
+        &mut self,
+        replies: &mut Replies<'_>,
+        input: &mut Bytes,
+    ) -> Result<Step, Fault> {
+        let has_pending = self.has_pending();
+        while let Some((call, left @ 1..)) = &mut self.collected {
+            let Some(argument) = parse::argument(input.held(), 0)? else {
+                return Ok(Step::Starved);
+            };
+            if argument.bytes > VALUE_BYTES_MAX || self.queued_bytes > QUEUED_BYTES_MAX {
+                if has_pending {
+                    return Ok(Step::Blocked);
+                }
+                (self.skipped_arguments, self.collected) = (*left, None);
+                self.refuse(
+                    None,
+                    &Failure::of_value(argument.bytes).map_or_else(too_long, Error::from),
+                    replies,
+                );
+                return Ok(Step::Done);
+            }
+            let Some(word) = argument.within(input.held()) else {
+                return Ok(Step::Starved);
+            };
+            call.arguments.push(word.to_vec());
+            *left -= 1;
+            self.queued_bytes += WORD_BYTES + word.len();
+            input.consume(argument.end());
+        }
+        let (call, _) = self.collected.take().expect("the caller has checked it");
+        self.frames += 1;
+        self.queued_bytes += WORD_BYTES;
+        match &mut self.transaction {
+            None => self.queue(call),
+            Some(_) if self.queued_bytes > QUEUED_BYTES_MAX => {
+                self.refuse(None, &too_long(), replies)
+            }
+            Some(transaction) => {
+                replies.raw(b"+QUEUED\r\n");
+                match transaction.is_aborted {
+                    true => self.queued_bytes = 0,
+                    false => transaction.calls.push(call),
+                }
+            }
+        }
+        Ok(Step::Done)
+    }
+
+    /// The steps of a script or of a command with keys, each with the store's key.
+    fn steps(&self, call: Call) -> Vec<(Vec<u8>, key_queues::Step)> {
+        use key_queues::Step::{Command, Refused, Script};
+        let database = self.client.database;
+        if !call.command.is_script() {
+            let parts = call.command.split(&call.arguments);
+            return parts
+                .map(|part| {
+                    (
+                        database.stored(&part[0]),
+                        Command(call.command, part[1..].to_vec()),
+                    )
+                })
+                .collect();
+        }
+        vec![match self.server.scripts.invocation(call) {
+            Ok(invocation) => (database.stored(invocation.key()), Script(invocation)),
+            Err(error) => (Vec::new(), Refused(error)),
+        }]
+    }
+
+    /// Consecutive jobs of a pipeline start together, so that they share reads and writes.
+    fn queue(&mut self, call: Call) {
+        for (key, step) in self.steps(call) {
+            self.jobs.push(KeyJob {
+                key,
+                steps: vec![step],
+                watched: None,
+            });
+        }
+        self.is_draining = self.jobs.len() >= ROUND_KEYS;
+    }
+
+    fn run_jobs(&self, jobs: Vec<KeyJob>) -> impl Future<Output = Vec<Outcome>> + use<X> {
+        Arc::clone(&self.server.queues).run(
+            self.store(),
+            jobs,
+            self.client.peer.rights(),
+            self.client.is_resp3,
+        )
+    }
+
+    pub(super) fn start_jobs(&mut self) {
+        let jobs = std::mem::take(&mut self.jobs);
+        let outcomes = self.run_jobs(jobs);
+        self.start(async move {
+            let mut replies = Vec::new();
+            for outcome in outcomes.await {
+                match outcome {
+                    Ok(steps) => replies.extend(steps.into_iter().flatten()),
+                    Err(failure) => replies.push(Replies::collect(false, |_| Err(failure.into()))),
+                }
+            }
+            Ok(replies.concat())
+        });
+    }
+
+    /// `EXEC` refuses a watch of several keys. After an error here, clients would pool the connection without `UNWATCH`.
+    fn watch(&mut self, keys: &[&[u8]], replies: &mut Replies<'_>) {
+        let key = self.client.database.stored(keys[0]);
+        let is_one = keys.iter().all(|it| *it == keys[0]);
+        match &self.watch {
+            None if is_one => {
+                let (store, version) = (self.store(), Arc::new(OnceLock::new()));
+                self.watch = Some(Watch::One(key.clone(), Arc::clone(&version)));
+                return self.start(async move {
+                    Database::default().check_key(key.len())?;
+                    let mut batch = Batch::new();
+                    batch
+                        .update(&key, Update::new(Change::Keep))
+                        .expect("the key was checked");
+                    let answers = store.execute(batch).await;
+                    let found = answers.update(0).ok_or_else(|| Failure::at(&answers, 0))?;
+                    version.get_or_init(|| found.meta.version);
+                    Ok("+OK\r\n".into())
+                });
+            }
+            Some(Watch::One(watched, _)) if is_one && *watched == key => {}
+            _ => self.watch = Some(Watch::Several),
+        }
+        replies.ok();
+    }
+
+    fn exec(&mut self, executor: &X) -> Result<(), Error> {
+        let transaction = self.transaction.take().ok_or("ERR EXEC without MULTI")?;
+        let (watch, mut split) = (self.watch.take(), SplitTransaction::default());
+        let (is_resp3, queued_bytes) =
+            (self.client.is_resp3, std::mem::take(&mut self.queued_bytes));
+        if transaction.is_aborted {
+            return Err("EXECABORT Transaction discarded because of previous errors.".into());
+        }
+        // These commands run now, and no job can undo them.
+        let is_local = |call: &Call| !call.command.has_keys() && !call.command.is_script();
+        let has_effect =
+            |call: &Call| matches!(call.command.job, Job::Select | Job::Client | Job::Script);
+        if (watch.is_some() || self.server.has_single_key_transactions)
+            && transaction.calls.iter().any(has_effect)
+        {
+            return Err("EXECABORT Transaction discarded because it is limited to one key: send SELECT, CLIENT and SCRIPT before it.".into());
+        }
+        if transaction
+            .calls
+            .iter()
+            .filter(|call| is_local(call))
+            .count()
+            > KEYLESS_COMMANDS_MAX
+        {
+            return Err(format!("EXECABORT Transaction discarded because it has more than {KEYLESS_COMMANDS_MAX} commands without a key.").into());
+        }
+        for call in transaction.calls {
+            if let Err(error) = self.admit(call.command, 1 + call.arguments.len()) {
+                split.add_reply(Replies::collect(is_resp3, |_| Err(error)));
+            } else if is_local(&call) {
+                let arguments: Vec<_> = call.arguments.iter().map(Vec::as_slice).collect();
+                split.add_reply(Replies::collect(is_resp3, |replies| {
+                    self.execute_alone(executor, call.command.job, &arguments, replies)
+                }));
+            } else {
+                split.add_steps(call.command, self.steps(call));
+            }
+        }
+        let outcomes = self
+            .run_jobs(split.take_jobs(watch.as_ref(), self.server.has_single_key_transactions)?);
+        self.queued_bytes = queued_bytes;
+        self.start(async move {
+            let outcomes = outcomes.await;
+            Ok(Replies::collect(is_resp3, |replies| {
+                split.reply(outcomes, replies)
+            }))
+        });
+        Ok(())
+    }
+}
+
+/// Such commands of a transaction run without a pause, and some have long replies.
+const KEYLESS_COMMANDS_MAX: usize = 1000;
+
+fn too_long() -> Error {
+    format!("ERR a transaction or a script's call may have {QUEUED_BYTES_MAX} bytes, counting {WORD_BYTES} more per word: split it").into()
+}
