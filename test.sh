@@ -101,10 +101,11 @@ install_containers() {
         podman=5 netavark aardvark-dns conmon runc docker-compose
 }
 
-# A client of --resp-listen for Node.js.
-install_ioredis() {
-    if [ -d .cache/node/node_modules/ioredis ] || ! command -v npm >/dev/null; then return; fi
-    npm install --prefix .cache/node --cache .cache/npm --silent --ignore-scripts --no-audit --no-fund ioredis@6.2.0
+# Clients of --resp-listen for Node.js.
+install_node_clients() {
+    if [ -d .cache/node/node_modules/connect-redis ] || ! command -v npm >/dev/null; then return; fi
+    npm install --prefix .cache/node --cache .cache/npm --silent --ignore-scripts --no-audit --no-fund ioredis@6.2.0 \
+        redis@6.4.0 express@5.3.0 express-session@1.19.0 connect-redis@9.0.0
 }
 
 step() {
@@ -205,7 +206,7 @@ full_tier() {
         pytest_flags=(-p tests.no_skips)
         beside 'podman and Kubernetes' install_containers
     fi
-    install_ioredis
+    install_node_clients
     simulation=$(build_simulation)
     loom=$(executable cargo test --workspace --features batchkv-store/loom --test loom --no-run)
     export -f untimed_checks run_seeds

@@ -103,9 +103,9 @@ def running(*words: object) -> Iterator[tuple[Address, str]]:
 
 @contextmanager
 def redis(directory: Path) -> Iterator[str]:
-    """The socket of a real Redis with one database."""
+    """The socket of a real Redis."""
     path = str(directory / "redis")
-    command = ["redis-server", "--port", "0", "--unixsocket", path, "--databases", "1", "--save", ""]
+    command = ["redis-server", "--port", "0", "--unixsocket", path, "--save", ""]
     with subprocess.Popen([*command, "--dir", str(directory)], stdout=subprocess.PIPE, text=True) as process:
         try:
             assert any("ready to accept" in line.lower() for line in process.stdout)
@@ -253,9 +253,8 @@ def test_what_clients_send_when_they_connect_is_answered() -> None:
 def test_what_the_store_cannot_do_is_refused_by_name() -> None:
     with serving() as address:
         peer = Peer(address)
-        for option in ("EX", "px", "NX", "KEEPTTL"):
-            reply = peer.ask("SET", "k", "v", option, 10)
-            assert reply.startswith(b"-ERR SET has no option '%s'" % option.upper().encode())
+        for words in (("RENAME", "a", "b"), ("MSETNX", "a", 1, "b", 2)):
+            assert b"no write is atomic across keys" in peer.ask(*words)
         assert peer.ask("SET", "k", "v", "nonsense") == b"-ERR syntax error\r\n"
         assert peer.ask("SET", "", "v").startswith(b"-ERR the key has 0 bytes")
         # The rest of what is too long is skipped, and the next command is answered.

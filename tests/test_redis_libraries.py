@@ -21,7 +21,7 @@ const store = new Redis(Number(process.argv[2]), process.argv[1], {connectionNam
     const pipeline = store.pipeline();
     for (let number = 0; number < 1000; number++) pipeline.set(`key:${number}`, number).get(`key:${number}`);
     const replies = await pipeline.exec();
-    const refused = await store.set("key:1", "x", "EX", 10).catch((error) => error.message);
+    const refused = await store.hset("key:1", "x", 10).catch((error) => error.message);
     console.log(replies.length, replies.at(-1)[1], await store.del("key:1", "absent"), await store.get("key:1"));
     console.log(refused);
     await store.quit();
@@ -46,10 +46,7 @@ def test_redis_py(address: Address, protocol: int) -> None:
         assert store.mget([*records, "absent"]) == [*records.values(), None]
         pipeline = store.pipeline(transaction=False).set("fruit", "apple").get("fruit").delete("fruit").exists("fruit")
         assert pipeline.execute() == [True, b"apple", 1, 0]
-        with pytest.raises(redis.ResponseError, match="SET has no option 'EX'"):
-            store.set("fruit", "apple", ex=10)
-        with pytest.raises(redis.ResponseError, match="no transactions"):
-            store.pipeline().set("fruit", "apple").delete("key:1").execute()
+        assert store.pipeline().set("fruit", "apple", ex=10).ttl("fruit").getdel("fruit").execute() == [True, 10, b"apple"]
         assert store.dbsize() == len(records) and store.get("fruit") is None
 
 
@@ -72,4 +69,4 @@ def test_ioredis(address: Address) -> None:
     variables = os.environ | {"NODE_PATH": str(NODE_MODULES)}
     done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, env=variables, check=False)
     assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout.startswith("2000 999 1 null\nERR SET has no option 'EX'")
+    assert done.stdout.startswith("2000 999 1 null\nERR unknown command 'hset'")

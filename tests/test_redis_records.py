@@ -1,0 +1,109 @@
+"""Deadlines, counters, transactions, scripts and listings for Redis' clients: the replies of Redis, and the limits."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support import PROGRAMS_ABSENT, programs_absent
+from test_redis_clients import Peer, encode, needs_redis, redis, serving
+
+pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+
+# Capital letters are drawn. Deadlines are past or far away, and only absolute ones are read, so no reply depends on a clock.
+FORMS = """set K V,set K V O,set K V O O,set K V exat T O,set K V pxat T,setnx K V,getset K V,getdel K,get K,type K,incr K,decr K
+incrby K V,decrby K V,append K V,setrange K N V,getrange K N N,strlen K,expireat K T,pexpireat K T C,expireat K T C C,persist K
+expiretime K,pexpiretime K,getex K persist,getex K exat 9000000000000,mget K K,exists K K,del K,mset K V,expire K -1,ttl none
+setex r T V,psetex r T V,set r V ex T O,expire r T nx,persist r,incrbyfloat f F""".replace("\n", ",").split(",")
+CHOICES = {
+    "V": ["1", "-7", "x", "", "01", "12"],
+    "O": ["nx", "XX", "get", "keepttl", "ex"],
+    "T": ["0", "-1", "x", "9000000000499", "9000000000500"],
+    "C": ["nx", "xx", "GT", "lt", "no"],
+    "N": ["0", "2", "-1", "x"],
+    "F": ["0.5", "-1.25", "1e2", "x"],
+}
+SCRIPTS = [
+    "return redis.pcall(unpack(ARGV))",
+    "local it = redis.call(unpack(ARGV))\nreturn {type(it), it, true, -3.7, redis.status_reply('A'), nil, 1}",
+    "redis.pcall(unpack(ARGV))\nreturn unknown",
+    "return {string.match('a:12', '(%a+):(%d+)'), (('a-b'):gsub('-', '+')), redis.error_reply('MY fault')}",
+]
+
+
+def command(draw: random.Random) -> list[str]:
+    choices = CHOICES | {"K": [draw.choice("abc")]}
+    words = [draw.choice(choices.get(word, [word])) for word in draw.choice(FORMS).split()]
+    return ["eval", draw.choice(SCRIPTS), "1", words[1], *words] if draw.random() < 0.3 else words
+
+
+@pytest.fixture(params=["", "--cluster --bootstrap --replicas 1"], ids=["alone", "member"])
+def peer(request: pytest.FixtureRequest) -> Iterator[Peer]:
+    with serving(*request.param.split()) as address, closing(Peer(address)) as peer:
+        yield peer
+
+
+@needs_redis
+@pytest.mark.full
+def test_replies_are_those_of_redis(tmp_path: Path, peer: Peer) -> None:
+    draw = random.Random(1)
+    with redis(tmp_path) as path, closing(Peer(path)) as real:
+        for number in range(200):
+            for each in (real, peer):
+                each.ask("HELLO", 2 + number % 2)
+            commands = [["select", draw.choice("01")], *(command(draw) for _ in range(20)), ["multi"]]
+            commands += [command(draw) for _ in range(draw.randrange(8))]
+            others = ["mset a 1 b 2", "del a c", "mget a b", "ping", "get", "multi", "watch a", "exec", "discard", "select 2"]
+            lines = [draw.choice(others), "exec", "watch a", draw.choice(["set a 1", "get a"]), "multi", "incr a", "exec"]
+            lines += [draw.choice(["flushdb", "keys [^b-z]*", "keys \\b"]), "dbsize"]
+            commands += [line.split() for line in lines]
+            for each in (real, peer):
+                each.send(b"".join(encode([word.encode() for word in words]) for words in commands))
+            for words in commands:
+                assert peer.reply() == real.reply(), words
+
+
+@pytest.mark.full
+def test_scripts_keep_their_limits(peer: Peer) -> None:
+    for script, error in {
+        "while true do pcall(function() while true do end end) end": b"250 ms",
+        "xpcall(function() while true do end end, function() while true do end end)": b"250 ms",
+        "local s = ('x'):rep(4e6) return s..s..s..s..s..s..s..s..s": b"memory",
+        "return string.rep('', 2e9)": b"allowed is",
+        "return ('a'):rep(999):find('.*.*.*.*b')": b"worst case",
+        "local t = {} t[1] = t return t": b"levels",
+        "string.len = nil": b"readonly",
+        "return loadfile": b"nonexistent",
+        "redis.call('set', KEYS[1], 1) pcall(redis.call, 'get', 'other')": b"one key",
+        " " * 70_000: b"70000 bytes",
+    }.items():
+        assert error in peer.ask("EVAL", script, 1, "k"), script
+        assert peer.ask("EVAL", "return redis.call('exists', KEYS[1])", 1, "k") == b":0\r\n"
+
+
+def test_a_scan_survives_cursors_that_the_server_does_not_know(peer: Peer) -> None:
+    keys = {b"key:%d" % number for number in range(500)}
+    peer.ask("MSET", *(word for key in keys for word in (key, 1)))
+    for foreign in (0, 1 << 20):
+        cursor, found = None, set()
+        while cursor != 0:
+            lines = peer.ask("SCAN", cursor or 0, "MATCH", "k?y*").split()
+            cursor, found = int(lines[2]), found | set(lines[5::2])
+            assert cursor < 2**53
+            cursor ^= foreign * (cursor >= 4096)
+        assert found == keys
+
+
+@pytest.mark.parametrize(
+    ("flags", "first", "value", "count"),
+    [([], "WATCH 0", "v", 2), (["--resp-single-key-transactions"], "PING", "v", 2), ([], "PING", "v" * 2**20, 34)],
+    ids=["watch", "flag", "size"],
+)
+def test_a_refused_transaction_has_no_effect(flags: list[str], first: str, value: str, count: int) -> None:
+    with serving(*flags) as address, closing(Peer(address)) as peer:
+        for words in (first.split(), ["MULTI"], *(["SET", key, value] for key in range(count))):
+            peer.ask(*words)
+        assert peer.ask("EXEC").startswith(b"-EXECABORT") and peer.ask("DBSIZE") == b":0\r\n"
