@@ -141,6 +141,8 @@ pub(super) struct Tally {
     /// Records that were found or deleted; negative after a failure. A mark needs only this word.
     records: i64,
     failure: Option<Failure>,
+    /// All refusals of the connection that were not for lack of memory.
+    pub(super) ruled_out: u64,
 }
 
 /// Receives answers, and writes their replies.
@@ -262,6 +264,10 @@ impl AnswerSink for ReplySink<'_, '_> {
             _ if !self.replies.make_room(STATUS_BYTES_MAX) => return false,
             Answer::Stored if tag.operation == Format::Plain as u32 => self.replies.ok(),
             Answer::Stored | Answer::Deleted { existed: true } => self.status(tag, Ok(Some(0))),
+            Answer::Refused(reason) => {
+                self.tally.ruled_out += u64::from(reason != Refusal::OutOfMemory);
+                self.status(tag, Err(reason.into()));
+            }
             other => self.status(tag, Failure::of(other).map_or(Ok(None), Err)),
         }
         true

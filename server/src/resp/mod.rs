@@ -93,6 +93,10 @@ impl<X: Executor> Protocol<X> for Session<X> {
         self.has_pending()
     }
 
+    fn ruled_out(&self) -> u64 {
+        self.ruled_out()
+    }
+
     fn held_bytes(&self) -> usize {
         self.held_bytes()
     }

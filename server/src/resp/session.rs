@@ -152,6 +152,11 @@ impl<X: Executor> Session<X> {
             || self.task.is_some()
     }
 
+    /// Leaders count the refusals of forwarded operations themselves.
+    pub(super) fn ruled_out(&self) -> u64 {
+        self.tally.ruled_out.min(self.counters().refused)
+    }
+
     pub(super) fn held_bytes(&self) -> usize {
         self.pipeline.held_bytes() + self.staging.bytes() + self.queued_bytes
     }
