@@ -114,15 +114,14 @@ pub async fn serve_with<X: Executor>(
     let budget = Arc::new(Budget::new(config.buffer_bytes_max));
     let observer = observer(&config, &executor, &stats, &budget);
     let identity = Arc::new(identity(&config, &map));
-    let Listeners { sockets, access } = listeners.into();
+    let listeners: Listeners = listeners.into();
+    #[cfg(feature = "resp")]
+    let resp = crate::resp::ServerState::new(listeners.has_single_key_transactions);
+    let Listeners {
+        sockets, access, ..
+    } = listeners;
     #[cfg(feature = "dispatch")]
     let dispatcher = dispatcher(&config, &executor, (&sockets[0].1, &access), &stats)?;
-    #[cfg(feature = "resp")]
-    let resp = crate::resp::ThreadState::for_threads(
-        executor.admin_api().is_some(),
-        &sockets[0].1,
-        &access,
-    )?;
     let (stop, stopped) = watch::channel(false);
     #[cfg(feature = "gateway")]
     let (gateway, shutdown) = crate::net::gateway::start(
@@ -142,7 +141,7 @@ pub async fn serve_with<X: Executor>(
         budget: budget.clone(),
         native_buffers: OutputBuffers::default(),
         #[cfg(feature = "resp")]
-        resp: resp(),
+        resp: crate::resp::ThreadState::new(resp.clone()),
         scratch: Cell::default(),
         time_limit: config.idle_timeout,
         shutdown: stopped.clone(),

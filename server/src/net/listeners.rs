@@ -40,6 +40,8 @@ impl ProtocolKind {
 pub struct Listeners {
     pub(crate) sockets: Vec<(ProtocolKind, TcpListener)>,
     pub(crate) access: AccessControl,
+    /// Whether Redis' clients get an error for a transaction on several keys.
+    pub has_single_key_transactions: bool,
 }
 
 impl Listeners {
@@ -55,6 +57,7 @@ impl From<TcpListener> for Listeners {
         Self {
             sockets: vec![(ProtocolKind::Native, native)],
             access: AccessControl::default(),
+            has_single_key_transactions: false,
         }
     }
 }

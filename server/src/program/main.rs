@@ -103,7 +103,8 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             let _started_once = probed.observer.set(observer.clone());
             reporting = Some(report.start(observer.clone(), bound, others));
         };
-        let (config, listeners) = (settings.config, listeners.guarded_by(access.clone()));
+        let (config, mut listeners) = (settings.config, listeners.guarded_by(access.clone()));
+        listeners.has_single_key_transactions = settings.has_single_key_transactions;
         let totals = match (membership, durability) {
             (Some(membership), _) => {
                 member::run_member(config, membership, listeners, started, stopping).await?

@@ -1,77 +1,73 @@
 //! The protocol of Redis' clients: RESP2, RESP3 and inline commands.
 //!
 //! ```text
-//!  input -> pipeline   a run of GETs and SETs becomes a window of the engine, which writes the replies in place
-//!        -> arguments  MGET, MSET, DEL, EXISTS: windows over the arguments, as they arrive
-//!        -> commands   everything else, once its arguments have arrived
+//!  input -+- fast_path  a run of GETs and SETs ---------------------+-> dispatch::Pipeline -> answers -> replies
+//!         +- arguments  MGET, MSET, DEL, EXISTS ------+- staging ----'
+//!         +- strings    one operation for a command --'
+//!         +- scripts, transaction, rare commands -> key_queues -> buffered_record, lua -+-> dispatch::Store, in a task
+//!         +- keyspace   SCAN, KEYS, DBSIZE, FLUSHDB ------------------------------------'
+//!         '- connection_commands
 //! ```
 //!
-//! A member of a cluster has only a part of the keys. There the client library executes the operations (`cluster`).
+//! The table in `commands` drives parsing, rights and `COMMAND`. `strings` defines what each command does to a record.
 //!
-//! This folder knows the [`Executor`] and nothing of batchkv's own wire format. [`Session`] has no socket and no clock.
+//! This folder does not know which kind of server it is on. [`Session`] has no socket.
 //!
-//! A command of many arguments is executed while it arrives, so no command needs more memory than its longest argument.
+//! A command of many arguments is executed while it arrives, so it needs no more memory than its longest argument.
 //! Such a command is not atomic, as no batch is.
 //!
 //! Replies and errors are those of Redis 7, byte by byte; `tests/test_redis_clients.py` compares them.
 
-mod all_records;
+mod answers;
 mod arguments;
+mod bounded_map;
+mod buffered_record;
 mod bytes;
-mod cluster;
 mod commands;
 mod connection_commands;
-mod context;
+mod database;
+mod fast_path;
+mod glob;
 mod inline;
-mod operations;
+mod key_queues;
+mod keyspace;
+mod lua;
 mod parse;
-mod pipeline;
 mod replies;
+mod scripts;
+mod server_state;
 mod session;
+mod staging;
+mod strings;
+mod task;
+mod transaction;
 
 pub use bytes::Bytes;
-pub(crate) use cluster::ClusterSession;
+
+pub(crate) use server_state::ServerState;
 pub use session::Session;
 
-use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
-
-use cluster::Forwarder;
 
 use crate::executor::Executor;
 use crate::native::session::{Progress, WindowBuffer};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::{OutputBuffers, Protocol};
 use batchkv_protocol::Counters;
-use batchkv_security::{AccessControl, PeerAccess};
+use batchkv_security::PeerAccess;
 
 /// The state that the connections of one thread share.
 pub(crate) struct ThreadState {
     buffers: OutputBuffers<Bytes>,
-    /// Set if the server is a member of a cluster.
-    forwarder: Option<Arc<Forwarder>>,
+    server: Arc<ServerState>,
 }
 
 impl ThreadState {
-    /// One state for each of the server's threads. `native` accepts native clients, if `access` lets them in.
-    pub(crate) fn for_threads(
-        is_member: bool,
-        native: &TcpListener,
-        access: &AccessControl,
-    ) -> io::Result<impl Fn() -> Self + use<>> {
-        let forwarder = match is_member {
-            true => Some(Forwarder::for_threads(native.local_addr()?, access)),
-            false => None,
-        };
-        Ok(move || Self {
+    pub(crate) fn new(server: Arc<ServerState>) -> Self {
+        Self {
             buffers: OutputBuffers::default(),
-            forwarder: forwarder.as_ref().map(|forwarder| forwarder()),
-        })
-    }
-
-    pub(crate) fn is_of_a_member(&self) -> bool {
-        self.forwarder.is_some()
+            server,
+        }
     }
 }
 
@@ -80,14 +76,33 @@ pub(crate) fn error_line(text: &str) -> Vec<u8> {
     format!("-ERR {text}\r\n").into_bytes()
 }
 
-impl<X: Executor> Protocol<X> for Session {
+impl<X: Executor> Protocol<X> for Session<X> {
     type Input = Bytes;
     type Output = Bytes;
     const REQUEST: &'static str = "command";
+    const IS_PIPELINED: bool = true;
 
     fn new(context: &ThreadContext<X>) -> Self {
-        let partitioning = context.identity.map.live().partitioning();
-        Self::new(partitioning, context.stats.clone())
+        let mut session = Self::new(context.dispatcher.clone(), context.stats.clone());
+        session.server = context.resp.server.clone();
+        session.identity = Some(context.identity.clone());
+        session
+    }
+
+    fn has_pending(&self) -> bool {
+        self.has_pending()
+    }
+
+    fn ruled_out(&self) -> u64 {
+        self.ruled_out()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes()
+    }
+
+    fn completed(&self) -> impl Future<Output = ()> + use<X> {
+        self.completed()
     }
 
     fn let_in(&mut self, peer: PeerAccess) {

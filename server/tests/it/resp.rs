@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use batchkv_protocol::PartitionMap;
+use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::ImmediateExecutor;
 use batchkv_server::resp::{Bytes, Session};
 use batchkv_server::session::{Progress, WindowBuffer};
@@ -14,38 +15,54 @@ use proptest::prelude::*;
 
 /// A session on an empty store, and all that it has replied.
 struct Bench {
-    executor: ImmediateExecutor<Dashmap>,
-    session: Session,
+    executor: Arc<ImmediateExecutor<Dashmap>>,
+    session: Session<ImmediateExecutor<Dashmap>>,
     scratch: WindowBuffer,
     input: Bytes,
     out: Bytes,
     replied: Vec<u8>,
+    runtime: tokio::runtime::Runtime,
 }
 
 impl Bench {
     fn new() -> Self {
         let map = PartitionMap::fixed(4, 1).unwrap();
         let shared = Arc::new(SharedMap::new(&map, Vec::new()));
+        let executor = Arc::new(ImmediateExecutor::new(Dashmap::new(4, None), shared, 0).listing());
         Self {
-            executor: ImmediateExecutor::new(Dashmap::new(4, None), shared, 0).listing(),
-            session: Session::new(map.partitioning(), Arc::new(Stats::new(1))),
+            session: Session::new(
+                Dispatcher::new(
+                    executor.clone(),
+                    map.partitioning(),
+                    Default::default(),
+                    |_, _| (),
+                ),
+                Arc::new(Stats::new(1)),
+            ),
+            executor,
             scratch: WindowBuffer::default(),
             input: Bytes::default(),
             out: Bytes::default(),
             replied: Vec::new(),
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .build()
+                .unwrap(),
         }
     }
 
     /// Passes `bytes` to the session, and takes its replies whenever it has written about `limit` bytes.
     fn feed(&mut self, bytes: &[u8], limit: usize) -> Progress {
         self.input.push(bytes);
+        let _entered = self.runtime.enter();
         loop {
             let (input, out) = (&mut self.input, &mut self.out);
             let progress =
                 { &mut self.session }.advance(&self.executor, &mut self.scratch, input, out, limit);
             self.replied.extend(self.out.held());
             self.out.consume(self.out.held().len());
-            if progress != Progress::More {
+            if progress == Progress::Waiting {
+                self.runtime.block_on(self.session.completed());
+            } else if progress != Progress::More {
                 return progress;
             }
         }
@@ -67,7 +84,8 @@ fn encode(words: &[Vec<u8>]) -> Vec<u8> {
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let names = [
         "GET", "get", "SET", "set", "MGET", "MSET", "DEL", "EXISTS", "STRLEN", "GETRANGE", "ECHO",
-        "FLUSHALL", "COMMAND", "HELLO", "RESET", "NONSENSE", "MULTI", "EXEC", "SELECT",
+        "FLUSHALL", "COMMAND", "HELLO", "RESET", "NONSENSE", "MULTI", "EXEC", "SELECT", "INCR",
+        "APPEND", "SETRANGE", "GETDEL", "WATCH", "EVAL",
     ];
     let word = prop_oneof![
         8 => "[a-c]".prop_map(String::into_bytes),
@@ -167,7 +185,7 @@ fn replies_are_written_only_as_far_as_there_is_room() {
 }
 
 #[test]
-fn nothing_runs_in_a_context_that_the_server_does_not_have() {
+fn nothing_runs_in_a_database_that_the_server_does_not_have() {
     let commands = [
         "SET k new",
         "MSET k new",
@@ -178,10 +196,7 @@ fn nothing_runs_in_a_context_that_the_server_does_not_have() {
         "DBSIZE",
     ];
     for (enter, entered, leave, left) in [
-        ("MULTI", "+OK", "EXEC", "-EXECABORT"),
-        ("MULTI", "+OK", "DISCARD", "+OK"),
-        ("MULTI now", "-ERR wrong number", "RESET", "+RESET"),
-        ("SELECT 1", "-ERR DB index", "SELECT 0", "+OK"),
+        ("SELECT 16", "-ERR DB index", "SELECT 0", "+OK"),
         ("SELECT one", "-ERR value", "RESET", "+RESET"),
     ] {
         let lines = [

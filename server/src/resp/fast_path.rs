@@ -5,8 +5,11 @@
 
 use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::partition_map::Partitioning;
-use batchkv_protocol::{Key, Operation, Position};
+use batchkv_protocol::{Key, Operation};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+
+use super::answers::Format;
+use super::parse::length;
 
 /// The fixed bytes of a get before the length of its key: `*2\r\n$3\r\nGET\r\n$`.
 const FIXED_BYTES: usize = 14;
@@ -22,23 +25,6 @@ const NAME_MASK: u64 = u64::MAX >> 16;
 /// The end of each operation's command in the input.
 pub(super) type Ends = [u32; WINDOW_OPERATIONS];
 
-/// One operation of a window that belongs to no request.
-#[inline(always)]
-pub(super) fn placed<'a>(
-    number: usize,
-    partitioning: Partitioning,
-    operation: Operation<'a>,
-) -> WindowOperation<'a> {
-    WindowOperation {
-        position: Position {
-            group: 0,
-            operation: number as u32,
-        },
-        partition: partitioning.of(operation.key()),
-        operation,
-    }
-}
-
 /// Reads commands from `held` into the empty `window` until it is full or another command comes.
 #[inline]
 pub(super) fn fill<'a>(
@@ -48,11 +34,15 @@ pub(super) fn fill<'a>(
     ends: &mut Ends,
 ) {
     let mut at = 0;
-    for (number, end) in ends.iter_mut().enumerate() {
+    for end in ends {
         let Some((operation, next)) = command(held, at) else {
             return;
         };
-        window.push(placed(number, partitioning, operation));
+        window.push(WindowOperation {
+            position: Format::Plain.tag(),
+            partition: partitioning.of(operation.key()),
+            operation,
+        });
         (at, *end) = (next, next as u32);
     }
 }
@@ -87,23 +77,4 @@ fn command(held: &[u8], at: usize) -> Option<(Operation<'_>, usize)> {
     }
     let value = &held[value_at..][..value_bytes];
     Some((Operation::Put { key, value }, end))
-}
-
-/// The place after the line with a length, and the length. `None` if it is none or unusually long: the slow path says
-/// then what is wrong.
-#[inline(always)]
-fn length(held: &[u8], at: usize) -> Option<(usize, usize)> {
-    const DIGITS_MAX: usize = 7;
-    let digits = held.get(at..)?;
-    let mut length = 0;
-    for (count, byte) in digits.iter().take(DIGITS_MAX + 1).enumerate() {
-        let digit = byte.wrapping_sub(b'0');
-        if digit > 9 {
-            let is_length = count > 0 && (digits[0] != b'0' || count == 1);
-            let ends = digits.get(count..count + 2) == Some(b"\r\n");
-            return (is_length && ends).then_some((at + count + 2, length));
-        }
-        length = length * 10 + usize::from(digit);
-    }
-    None
 }

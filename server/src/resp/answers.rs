@@ -1,0 +1,289 @@
+//! Turns the answers of operations into replies. An operation's position is a tag that names its [`Format`].
+
+use batchkv_client::Answers;
+use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
+use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
+
+use super::replies::{Error, NO_INTEGER, Replies};
+
+/// Space for any reply besides a value: an error is the longest.
+const STATUS_BYTES_MAX: usize = 256;
+
+/// The reply that an answer becomes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    /// The value, nil or OK.
+    Plain,
+    /// The same, after the header of an array whose length the tag has.
+    FirstOfArray,
+    /// No reply: the record counts for a later operation of its command.
+    Counted,
+    /// The number of records that the command has found.
+    LastCounted,
+    /// OK, if no operation of the command has failed.
+    LastStored,
+    Length,
+    Type,
+    /// The value that an update returns, or nil.
+    Value,
+    /// The same as an integer.
+    Number,
+    /// 1 if the record has a new version.
+    Changed,
+    TtlSecs,
+    TtlMillis,
+    DeadlineSecs,
+    DeadlineMillis,
+}
+
+impl Format {
+    const ALL: &[Self] = &[
+        Self::Plain,
+        Self::FirstOfArray,
+        Self::Counted,
+        Self::LastCounted,
+        Self::LastStored,
+        Self::Length,
+        Self::Type,
+        Self::Value,
+        Self::Number,
+        Self::Changed,
+        Self::TtlSecs,
+        Self::TtlMillis,
+        Self::DeadlineSecs,
+        Self::DeadlineMillis,
+    ];
+
+    #[inline(always)]
+    pub(super) fn tag(self) -> Position {
+        self.tag_with(0)
+    }
+
+    #[inline(always)]
+    pub(super) fn tag_with(self, group: u32) -> Position {
+        Position {
+            group,
+            operation: self as u32,
+        }
+    }
+
+    fn of(tag: Position) -> Self {
+        Self::ALL[tag.operation as usize]
+    }
+}
+
+/// Why an operation of a command was not executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("OOM command not allowed when used memory > 'maxmemory'.")]
+    OutOfMemory,
+    #[error("MISCONF {0}")]
+    Disk(Refusal),
+    #[error("ERR {0}")]
+    Refused(Refusal),
+    #[error("ERR the key has {0} bytes; allowed are 1 to {KEY_BYTES_MAX}")]
+    KeyLength(usize),
+    #[error("ERR the value has {0} bytes; allowed are up to {VALUE_BYTES_MAX}")]
+    ValueLength(usize),
+    #[error("ERR the operation was not executed: another server has the key")]
+    Elsewhere,
+    #[error("{NO_INTEGER}")]
+    NoInteger,
+    #[error("ERR increment or decrement would overflow")]
+    Overflow,
+    #[error("TRYAGAIN not executed: for {0} s other writers have always changed the key first")]
+    Conflicts(u64),
+}
+
+impl From<Refusal> for Failure {
+    fn from(reason: Refusal) -> Self {
+        match reason {
+            Refusal::OutOfMemory => Self::OutOfMemory,
+            Refusal::DiskFull | Refusal::DiskFailed => Self::Disk(reason),
+            Refusal::NotANumber { .. } => Self::NoInteger,
+            Refusal::Overflow { .. } => Self::Overflow,
+            _ => Self::Refused(reason),
+        }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        failure.to_string().into()
+    }
+}
+
+impl Failure {
+    /// The failure that an answer reports, if it reports one.
+    pub(super) fn of(answer: Answer<'_>) -> Option<Self> {
+        match answer {
+            Answer::Refused(reason) => Some(reason.into()),
+            Answer::WrongOwner(_) => Some(Self::Elsewhere),
+            _ => None,
+        }
+    }
+
+    /// Why an operation lacks the expected answer.
+    pub(super) fn at(answers: &Answers, index: usize) -> Self {
+        Self::of(answers.to_answer(index)).unwrap_or(Self::Refused(Refusal::Unsettled))
+    }
+
+    /// Checks the length of a value.
+    pub(super) fn of_value(bytes: usize) -> Option<Self> {
+        (bytes > VALUE_BYTES_MAX).then_some(Self::ValueLength(bytes))
+    }
+}
+
+/// The answers so far of a command that has one reply for many operations.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Tally {
+    /// Records that were found or deleted; negative after a failure. A mark needs only this word.
+    records: i64,
+    failure: Option<Failure>,
+    /// All refusals of the connection that were not for lack of memory.
+    pub(super) ruled_out: u64,
+}
+
+/// Receives answers, and writes their replies.
+pub(super) struct ReplySink<'r, 'o> {
+    pub(super) replies: &'r mut Replies<'o>,
+    pub(super) tally: &'r mut Tally,
+}
+
+impl ReplySink<'_, '_> {
+    /// Replies without a value. `found` has the length of the record, if there was one.
+    pub(super) fn status(&mut self, tag: Position, found: Result<Option<usize>, Failure>) {
+        let format = Format::of(tag);
+        if format == Format::FirstOfArray {
+            self.replies.array(tag.group as usize);
+        }
+        match (format, found) {
+            (Format::Counted | Format::LastCounted | Format::LastStored, _) => {
+                self.count(format, found)
+            }
+            (_, Err(failure)) => self.replies.error(failure.to_string()),
+            (Format::Length, Ok(bytes)) => self.replies.integer(bytes.unwrap_or(0) as u64),
+            (Format::Type, Ok(None)) => self.replies.raw(b"+none\r\n"),
+            (Format::Type, Ok(Some(_))) => self.replies.raw(b"+string\r\n"),
+            (_, Ok(None)) => self.replies.null(),
+            (_, Ok(Some(_))) => self.replies.ok(),
+        }
+    }
+
+    /// Replies to an update.
+    pub(super) fn updated(&mut self, tag: Position, answer: &UpdateAnswer<'_>) {
+        let replies = &mut *self.replies;
+        let time = |millis: u64, unit: u64| match (answer.existed, answer.meta.deadline) {
+            (false, _) => -2,
+            (true, 0) => -1,
+            _ => ((millis + unit / 2) / unit) as i64,
+        };
+        match (Format::of(tag), answer.value) {
+            (Format::Plain, _) if answer.status != UpdateStatus::Unmet => replies.ok(),
+            (Format::Value, Some(value)) => replies.text(value),
+            (Format::Plain | Format::Value, _) => replies.null(),
+            (Format::Number, Some(digits)) => {
+                replies.raw(b":");
+                replies.raw(digits);
+                replies.raw(b"\r\n");
+            }
+            (Format::Length, _) => replies.integer(answer.value_bytes.into()),
+            (Format::Changed, _) => replies.integer((answer.status == UpdateStatus::Stored).into()),
+            (Format::TtlSecs, _) => replies.signed(time(answer.ttl_millis, 1000)),
+            (Format::TtlMillis, _) => replies.signed(time(answer.ttl_millis, 1)),
+            (Format::DeadlineSecs, _) => replies.signed(time(answer.meta.deadline, 1000)),
+            (Format::DeadlineMillis, _) => replies.signed(time(answer.meta.deadline, 1)),
+            _ => self.status(tag, Ok(answer.existed.then_some(0))),
+        }
+    }
+
+    fn count(&mut self, format: Format, found: Result<Option<usize>, Failure>) {
+        match found {
+            _ if self.tally.records < 0 => {}
+            Ok(found) => self.tally.records += i64::from(found.is_some()),
+            Err(failure) => (self.tally.records, self.tally.failure) = (-1, Some(failure)),
+        }
+        if format != Format::Counted {
+            match (std::mem::take(&mut self.tally.records), self.tally.failure) {
+                (..0, Some(failure)) => self.replies.error(failure.to_string()),
+                _ if format == Format::LastStored => self.replies.ok(),
+                (records, _) => self.replies.integer(records as u64),
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn tagged_value(&mut self, tag: Position, value_bytes: usize) -> Option<&mut [u8]> {
+        if Format::of(tag) == Format::FirstOfArray {
+            self.replies
+                .make_room(STATUS_BYTES_MAX + value_bytes)
+                .then_some(())?;
+            self.replies.array(tag.group as usize);
+            return Some(self.replies.value(value_bytes));
+        }
+        self.replies.make_room(STATUS_BYTES_MAX).then_some(())?;
+        self.status(tag, Ok(Some(value_bytes)));
+        // Nothing of the value is copied.
+        Some(&mut [])
+    }
+}
+
+impl AnswerSink for ReplySink<'_, '_> {
+    type Mark = (usize, i64);
+
+    #[inline(always)]
+    fn mark(&self) -> Self::Mark {
+        (self.replies.out.len(), self.tally.records)
+    }
+
+    #[inline(always)]
+    fn rewind(&mut self, (bytes, records): Self::Mark) {
+        self.replies.out.truncate(bytes);
+        self.tally.records = records;
+    }
+
+    #[inline]
+    fn answer(&mut self, tag: Position, answer: Answer<'_>) -> bool {
+        match answer {
+            Answer::Value(value) => {
+                let room = self.value(tag, value.len());
+                return room
+                    .map(|room| room.copy_from_slice(&value[..room.len()]))
+                    .is_some();
+            }
+            Answer::Updated(bytes) => {
+                if !self.replies.make_room(STATUS_BYTES_MAX + bytes.len()) {
+                    return false;
+                }
+                match UpdateAnswer::decode(bytes) {
+                    Ok(answer) => self.updated(tag, &answer),
+                    Err(_) => self.status(tag, Err(Refusal::Unsettled.into())),
+                }
+            }
+            _ if !self.replies.make_room(STATUS_BYTES_MAX) => return false,
+            Answer::Stored if tag.operation == Format::Plain as u32 => self.replies.ok(),
+            Answer::Stored | Answer::Deleted { existed: true } => self.status(tag, Ok(Some(0))),
+            Answer::Refused(reason) => {
+                self.tally.ruled_out += u64::from(reason != Refusal::OutOfMemory);
+                self.status(tag, Err(reason.into()));
+            }
+            other => self.status(tag, Failure::of(other).map_or(Ok(None), Err)),
+        }
+        true
+    }
+
+    #[inline(always)]
+    fn value(&mut self, tag: Position, value_bytes: usize) -> Option<&mut [u8]> {
+        if tag.operation != Format::Plain as u32 {
+            return self.tagged_value(tag, value_bytes);
+        }
+        self.replies
+            .make_room(STATUS_BYTES_MAX + value_bytes)
+            .then_some(())?;
+        Some(self.replies.value(value_bytes))
+    }
+
+    #[inline(always)]
+    fn refer(&mut self, _: u64) {}
+}
