@@ -11,12 +11,15 @@ use std::sync::OnceLock;
 pub const VARIABLE: &str = "BATCHKV_MUTANT";
 
 /// The faults that a real process can have. A real cluster manages its membership and node ids itself.
-const OF_PROCESSES: [Mutant; 5] = [
+const OF_PROCESSES: [Mutant; 8] = [
     Mutant::EarlyAcknowledgement,
     Mutant::SequencesIgnored,
     Mutant::UnconfirmedRead,
     Mutant::ReadBeforeApplied,
     Mutant::ImageWithoutStreams,
+    Mutant::EarlierConfirmation,
+    Mutant::CommitOfOlderTerm,
+    Mutant::FollowerReadBeforeApplied,
 ];
 
 /// A fault of every server of this thread's world.
