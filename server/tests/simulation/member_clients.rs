@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::chosen;
-use crate::clients::{number, partition, shared_key};
+use crate::clients::{connect, number, partition, shared_key};
 use crate::network::cut_off;
 use crate::operation_history::{SHARED_KEYS, Span};
 use crate::sim_cluster::{PARTITIONS, SimCluster, join_all, run_as};
@@ -79,6 +79,25 @@ async fn execute(world: &SimCluster, machine: usize, operations: &[SharedOperati
     }
 }
 
+/// Reads the first shared key at its leader, whose answers must fit those of the followers.
+async fn read_at_leaders(world: Rc<SimCluster>) {
+    let client = connect(&world).await;
+    while !world.ended.get() {
+        sleep(Duration::from_millis(4)).await;
+        let sent = world.book.borrow_mut().moment();
+        if let Ok(value) = client.get(shared_key(0)).await {
+            let mut book = world.book.borrow_mut();
+            let answered = book.moment();
+            book.event(
+                0,
+                Action::Read(value.as_deref().map(number)),
+                Span { sent, answered },
+                true,
+            );
+        }
+    }
+}
+
 /// All members read one key all the time, on a slow network. Its leaders are cut off just after they have acknowledged a write.
 async fn reads_race_with_elections(world: &Rc<SimCluster>) -> Result<(), String> {
     world.found().await?;
@@ -89,7 +108,7 @@ async fn reads_race_with_elections(world: &Rc<SimCluster>) -> Result<(), String>
         ..Faults::default()
     });
     let readers = world.spawn(async move |world| {
-        let mut reads = Vec::new();
+        let mut reads = vec![world.spawn(read_at_leaders)];
         while !world.ended.get() {
             sleep(Duration::from_millis(4)).await;
             let machine = below(machines as u64) as usize;
@@ -143,12 +162,13 @@ fn reads_at_all_members_are_linearizable_during_elections() {
 }
 
 #[test]
-fn each_broken_rule_of_polls_is_caught() {
+fn each_broken_rule_of_reads_is_caught() {
     for mutant in [
         Mutant::FollowerReadBeforeApplied,
         Mutant::EarlierConfirmation,
         Mutant::UnconfirmedRead,
         Mutant::CommitOfOlderTerm,
+        Mutant::ReadBeforeApplied,
     ] {
         let is_stale =
             |seed: &u64| race(*seed, Some(mutant)).is_err_and(|fault| fault.starts_with("key 0"));

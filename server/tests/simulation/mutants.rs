@@ -48,11 +48,6 @@ fn a_read_from_an_unconfirmed_leader_is_caught() {
 }
 
 #[test]
-fn a_read_before_its_point_is_applied_is_caught() {
-    is_caught(Mutant::ReadBeforeApplied);
-}
-
-#[test]
 fn a_snapshot_without_client_sessions_is_caught() {
     is_caught(Mutant::ImageWithoutStreams);
 }
