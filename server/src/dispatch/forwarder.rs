@@ -14,6 +14,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+#[cfg(feature = "cluster")]
+use super::all_records::{count, delete, retry};
+
 /// Most awaited answers of all connections that may have a value of the greatest length.
 const VALUES_MAX: usize = (1 << 30) / VALUE_BYTES_MAX;
 /// How long after a wave the next one waits for more batches.
@@ -103,7 +106,27 @@ impl Forwarder {
     /// The number of the cluster's records, after all acknowledged writes.
     #[cfg(feature = "cluster")]
     pub(super) async fn count_records(&self, partitions: u32) -> Result<u64, String> {
-        super::record_count::count_all(&self.address, partitions, &self.access).await
+        let mut records = 0;
+        for partition in 0..partitions {
+            records += retry(|| count(&self.address, partition, &self.access)).await?;
+        }
+        Ok(records)
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(super) async fn delete_records(
+        &self,
+        partitions: u32,
+        is_chosen: &(dyn Fn(&[u8]) -> bool + Sync),
+    ) -> Result<(), String> {
+        let client = self
+            .client()
+            .await
+            .ok_or_else(|| Refusal::NoLeader.to_string())?;
+        for partition in 0..partitions {
+            retry(|| delete(client, &self.address, partition, &self.access, is_chosen)).await?;
+        }
+        Ok(())
     }
 }
 

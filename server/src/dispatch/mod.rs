@@ -9,11 +9,11 @@
 //! A protocol that streams has a [`Pipeline`] for each connection. Others call [`Store::execute`], which uses one.
 //! Neither shows which kind of server this is.
 
+#[cfg(feature = "cluster")]
+mod all_records;
 mod forwarder;
 mod pipeline;
 mod plan;
-#[cfg(feature = "cluster")]
-mod record_count;
 
 use std::sync::Arc;
 
@@ -37,6 +37,12 @@ pub trait Store: Send + Sync {
 
     /// The number of records, with expired ones that are not freed yet.
     fn count_records(&self) -> SendFuture<'_, Result<u64, String>>;
+
+    /// Deletes the chosen keys of a cluster that refuses listings, because it has members of b2cc451.
+    fn delete_unlisted<'a>(
+        &'a self,
+        is_chosen: &'a (dyn Fn(&[u8]) -> bool + Sync),
+    ) -> SendFuture<'a, Result<(), String>>;
 
     /// The partitions that a listing walks.
     fn partitioning(&self) -> Partitioning;
@@ -182,6 +188,20 @@ impl<X: Executor> Store for Dispatcher<X> {
                 _ => Ok(self.executor.usage().records),
             }
         })
+    }
+
+    #[cfg_attr(not(feature = "cluster"), expect(unused_variables))]
+    fn delete_unlisted<'a>(
+        &'a self,
+        is_chosen: &'a (dyn Fn(&[u8]) -> bool + Sync),
+    ) -> SendFuture<'a, Result<(), String>> {
+        match &self.forwarder {
+            #[cfg(feature = "cluster")]
+            Some(forwarder) => {
+                Box::pin(forwarder.delete_records(self.partitioning.partitions(), is_chosen))
+            }
+            _ => Box::pin(async { Err("this server is no member of a cluster".to_owned()) }),
+        }
     }
 
     fn partitioning(&self) -> Partitioning {

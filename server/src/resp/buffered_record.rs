@@ -44,6 +44,14 @@ impl BufferedRecord {
         }
     }
 
+    /// A record for commands that only read its value.
+    pub(super) fn with_value(value: &[u8]) -> Self {
+        Self {
+            value: Some(value.into()),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_unchanged_since(&self, version: u64) -> bool {
         self.expiry.is_none() && self.version == version
     }

@@ -372,9 +372,10 @@ fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
         (
             "Stats",
             format!(
-                "total_commands_processed:{}\r\nkeyspace_hits:{hits}\r\nkeyspace_misses:{}\r\n",
+                "total_commands_processed:{}\r\nkeyspace_hits:{hits}\r\nkeyspace_misses:{}\r\nevicted_keys:{}\r\n",
                 now.frames,
-                gets.saturating_sub(hits)
+                gets.saturating_sub(hits),
+                now.evicted
             ),
         ),
         (

@@ -15,14 +15,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use batchkv_client::Batch;
-use batchkv_protocol::Refusal;
 use batchkv_protocol::record::{Update, UpdateStatus};
+use batchkv_protocol::{Answer, Refusal};
 use batchkv_security::Rights;
 use tokio::sync::oneshot;
 
 use super::answers::Failure;
 use super::buffered_record::BufferedRecord;
-use super::commands::Command;
+use super::commands::{Command, Job};
 use super::database::Database;
 use super::lua::{self, Invocation};
 use super::replies::{Error, Replies};
@@ -194,6 +194,12 @@ impl Runner {
                 .await;
             for (at, (key, mut jobs)) in std::mem::take(&mut open).into_iter().enumerate() {
                 let result = match (answers.update(at), read_at) {
+                    (None, None)
+                        if answers.to_answer(at) == Answer::Refused(Refusal::NoUpdates) =>
+                    {
+                        read_ranges(Arc::clone(&self.store), key, jobs, slice).await;
+                        continue;
+                    }
                     (None, _) => Err(Failure::at(&answers, at)),
                     (Some(written), Some(_)) if written.status != UpdateStatus::Unmet => Ok(()),
                     (_, Some(time)) if time.elapsed() > CONFLICT_TIME_MAX => {
@@ -230,6 +236,32 @@ impl Drop for Runner {
         // Keys are left only after a panic or at the server's end.
         for key in &self.keys {
             self.queues.lock().remove(key);
+        }
+    }
+}
+
+/// A cluster with members of b2cc451 has no updates. `GETRANGE` is the one job that this release had, and a plain get serves it.
+async fn read_ranges(
+    store: Arc<dyn Store>,
+    key: &[u8],
+    jobs: Vec<QueuedJob>,
+    slice: &mut TimeSlice,
+) {
+    let mut batch = Batch::new();
+    batch.get(key).expect("the key was checked");
+    let answers = store.execute(batch).await;
+    let mut record = match answers.to_answer(0) {
+        Answer::Value(value) => BufferedRecord::with_value(value),
+        Answer::Missing => BufferedRecord::default(),
+        _ => return finish(jobs, Err(Failure::at(&answers, 0))),
+    };
+    for mut queued in jobs {
+        if matches!(queued.job.steps[..], [Step::Command(command, _)] if command.job == Job::GetRange)
+        {
+            queued.run(&mut record, slice).await;
+            finish([queued], Ok(()));
+        } else {
+            finish([queued], Err(Refusal::NoUpdates.into()));
         }
     }
 }

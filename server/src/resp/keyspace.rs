@@ -120,10 +120,19 @@ pub(super) async fn flush(
     database: Option<Database>,
 ) -> Result<Vec<u8>, Error> {
     let mut walk = Walk::new(store, database.unwrap_or_default().prefix());
+    let is_flushed = |key: &[u8]| database.is_none_or(|it| it.shown(key).is_some());
     while walk.has_more() {
         let mut batch = Batch::new();
-        for key in walk.page(PAGE_KEYS).await? {
-            if database.is_none_or(|it| it.shown(&key).is_some()) {
+        let page = match walk.page(PAGE_KEYS).await {
+            Err(Failure::Refused(Refusal::NoUpdates)) => {
+                let deleted = walk.store.delete_unlisted(&is_flushed).await;
+                deleted.map_err(|reason| format!("ERR {reason}"))?;
+                break;
+            }
+            page => page?,
+        };
+        for key in page {
+            if is_flushed(&key) {
                 batch.delete(&key).expect("the store has this key");
             }
         }

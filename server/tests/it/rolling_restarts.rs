@@ -7,7 +7,7 @@ use crate::common::cluster::{
 use crate::common::running::runtime;
 use crate::common::{Server, TIMEOUT, directory};
 use batchkv_client::{Batch, Client, Outcome, Update};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -186,11 +186,17 @@ fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails()
         // A member can be rolled back as long as another one is old.
         for program in [CURRENT.into(), released()] {
             members[1].stop("-TERM");
-            members[1].start(&program, &["--join", &seed]);
+            let resp = (program == Path::new(CURRENT)).then(free);
+            let mut flags = vec!["--join", &seed];
+            flags.extend(resp.iter().flat_map(|it| ["--resp-listen", it]));
+            members[1].start(&program, &flags);
             until(first, "a leader on each server", |it| {
                 is_whole(it) && it.servers.iter().all(|server| server.leads > 0)
             });
             runtime().block_on(async { check_refusals(&patient(first).await).await });
+            if let Some(address) = resp {
+                check_released_commands(&address);
+            }
         }
         let mut members = roll(members);
         until(first, "a whole upgraded cluster", is_whole);
@@ -222,6 +228,19 @@ async fn check_refusals(client: &Client) {
         let refusal = client.increment(key, 1).await.unwrap_err().to_string();
         assert!(refusal.contains("upgrade all servers"), "{refusal}");
     }
+}
+
+/// Checks that the released commands of Redis need no updates.
+fn check_released_commands(address: &str) {
+    let commands = "MSET a apple b pear\nGET a\nGETRANGE a 1 2\nSTRLEN a\nEXISTS a c\nDEL b\nDBSIZE\nFLUSHDB\nMGET a\nQUIT\n";
+    let (mut stream, mut replies) = (TcpStream::connect(address).unwrap(), String::new());
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.write_all(commands.as_bytes()).unwrap();
+    stream.read_to_string(&mut replies).unwrap();
+    assert_eq!(
+        replies.replace("\r\n", " "),
+        "+OK $5 apple $2 pp :5 :1 :1 :1 +OK *1 $-1 +OK "
+    );
 }
 
 /// Checks that the released server ends with these words instead of becoming ready.
