@@ -12,14 +12,14 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_security::AccessControl;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 #[cfg(feature = "cluster")]
 use super::all_records::{count, delete, retry};
 
 /// Most awaited answers of all connections that may have a value of the greatest length.
 const VALUES_MAX: usize = (1 << 30) / VALUE_BYTES_MAX;
-/// How long after a wave the next one waits for more batches.
+/// The next wave waits for more batches half as long as the last one took, but at least this long.
 const GATHER_TIME: Duration = Duration::from_millis(1);
 /// A slower wave does not delay the next one: it may wait for a silent leader.
 const WAVE_TIME_MAX: Duration = Duration::from_millis(10);
@@ -131,29 +131,39 @@ impl Forwarder {
 }
 
 async fn send_waves(forwarder: Weak<Forwarder>, mut queue: mpsc::UnboundedReceiver<QueuedBatch>) {
-    let mut last_batches = 0;
-    while let Some(wave) = gather(&mut queue, last_batches).await
+    let (mut wanted, mut gather_time) = (0, GATHER_TIME);
+    while let Some(wave) = gather(&mut queue, wanted, gather_time).await
         && let Some(client) = forwarder.upgrade().and_then(|it| it.client.get().cloned())
     {
-        last_batches = wave.len();
+        let (began, sent) = (Instant::now(), wave.len());
         let (batches, replies): (Vec<_>, Vec<_>) = wave.into_iter().unzip();
-        // The channel closes when the last batch is answered.
+        // The channel reports answers, and closes after the last.
         let (running, mut ended) = mpsc::channel::<()>(1);
         for (answers, reply) in client.execute_together(batches).into_iter().zip(replies) {
             let running = running.clone();
             tokio::spawn(async move {
                 let _connection_closed = reply.send(answers.await);
-                drop(running);
+                let _reported = running.try_send(());
             });
         }
         drop(running);
-        let _slow = timeout(WAVE_TIME_MAX, ended.recv()).await;
+        let mut others = None;
+        while let Ok(Some(())) = timeout_at(began + WAVE_TIME_MAX, ended.recv()).await {
+            // After the first answer, the queue also has clients of this wave.
+            others.get_or_insert(queue.len());
+        }
+        wanted = others.unwrap_or(queue.len()) + sent * 3 / 4;
+        gather_time = (began.elapsed() / 2).clamp(GATHER_TIME, WAVE_TIME_MAX);
     }
 }
 
-/// The next wave, after one of `last` batches has just ended.
-async fn gather<T>(queue: &mut mpsc::UnboundedReceiver<T>, last: usize) -> Option<Vec<T>> {
-    let (wanted, until) = (queue.len() + last * 3 / 4, Instant::now() + GATHER_TIME);
+/// The next wave. It waits up to `time` for `wanted` batches, and without a limit for the first.
+async fn gather<T>(
+    queue: &mut mpsc::UnboundedReceiver<T>,
+    wanted: usize,
+    time: Duration,
+) -> Option<Vec<T>> {
+    let until = Instant::now() + time;
     let mut wave = Vec::new();
     let mut is_open = queue.recv_many(&mut wave, usize::MAX).await > 0;
     while is_open && wave.len() < wanted && Instant::now() < until {
@@ -168,10 +178,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_crowd_waits_for_company() {
-        for (last, returning, waited) in [
-            (1, 1, Duration::ZERO),
-            (8, 6, Duration::ZERO),
-            (8, 5, GATHER_TIME),
+        for (wanted, returning, waited) in [
+            (0, 1, Duration::ZERO),
+            (6, 6, Duration::ZERO),
+            (6, 5, GATHER_TIME),
         ] {
             let ((sender, mut queue), began) = (mpsc::unbounded_channel(), Instant::now());
             let clients = async {
@@ -180,7 +190,7 @@ mod tests {
                     sender.send(()).unwrap();
                 }
             };
-            let (wave, ()) = tokio::join!(gather(&mut queue, last), clients);
+            let (wave, ()) = tokio::join!(gather(&mut queue, wanted, GATHER_TIME), clients);
             assert_eq!((wave.unwrap().len(), began.elapsed()), (returning, waited));
         }
     }

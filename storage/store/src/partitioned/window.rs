@@ -213,34 +213,31 @@ impl Partitioned {
         delegate: &mut dyn Delegate<A>,
     ) -> bool {
         let position = placed.position;
-        let lookup = || {
-            Lookup::new(
-                &self.slab,
-                self.table(placed.partition, hint.key.hash),
-                hint.key,
-            )
-        };
         match placed.operation {
-            Operation::Get { .. } => {
-                if hint.is_current()
-                    && !self.is_expired(hint, delegate)
-                    && let Some(fits) = self.read(hint, position, answers, counters)
-                {
+            Operation::Update { .. } | Operation::List { .. } => {
+                return delegate.execute(placed, answers, counters);
+            }
+            Operation::Get { .. } if hint.is_current() && !self.is_expired(hint, delegate) => {
+                if let Some(fits) = self.read(hint, position, answers, counters) {
                     return fits;
                 }
-                let fits = self.get(&mut lookup(), position, answers, counters, delegate);
+            }
+            _ => {}
+        }
+        let table = self.table(placed.partition, hint.key.hash);
+        let lookup = &mut Lookup::new(&self.slab, table, hint.key);
+        match placed.operation {
+            Operation::Get { .. } => {
+                let fits = self.get(lookup, position, answers, counters, delegate);
                 fits.unwrap_or_else(|_expired| delegate.execute(placed, answers, counters))
             }
-            Operation::Put { value, .. } => answer_put(position, answers, counters, || {
-                self.put(&mut lookup(), value)
-            }),
-            Operation::Delete { .. } => answer_delete(position, answers, counters, || {
-                self.remove(&mut lookup())
+            Operation::Put { value, .. } => {
+                answer_put(position, answers, counters, || self.put(lookup, value))
+            }
+            _delete => answer_delete(position, answers, counters, || {
+                self.remove(lookup)
                     .is_some_and(|old| !delegate.is_expired(old))
             }),
-            Operation::Update { .. } | Operation::List { .. } => {
-                delegate.execute(placed, answers, counters)
-            }
         }
     }
 }
