@@ -107,3 +107,28 @@ def test_a_refused_transaction_has_no_effect(flags: list[str], first: str, value
         for words in (first.split(), ["MULTI"], *(["SET", key, value] for key in range(count))):
             peer.ask(*words)
         assert peer.ask("EXEC").startswith(b"-EXECABORT") and peer.ask("DBSIZE") == b":0\r\n"
+
+
+def test_a_transaction_names_the_key_that_a_full_store_has_refused() -> None:
+    with serving("--max-memory", "4MiB") as address, closing(Peer(address)) as peer:
+        value = "x" * 500_000
+        assert [peer.ask("SET", number, value) for number in range(10)][-1].startswith(b"-OOM")
+        for words in (["MULTI"], ["SET", "large", value], ["EXPIRE", 0, -1]):
+            peer.ask(*words)
+        count, refused, expired = peer.ask("EXEC").splitlines()
+        assert (count, refused[:4], b"large" in refused, expired) == (b"*2", b"-OOM", True, b":1")
+        assert peer.ask("EXISTS", "large", 0) == b":0\r\n"
+
+
+def test_a_cache_counts_its_evictions() -> None:
+    with serving("--max-memory", "4MiB", "--when-full", "evict") as address, closing(Peer(address)) as peer:
+        assert {peer.ask("SET", number, "x" * 20_000) for number in range(500)} == {b"+OK\r\n"}
+        assert b"evicted_keys:%d\r\n" % (500 - int(peer.ask("DBSIZE")[1:])) in peer.ask("INFO")
+
+
+@pytest.mark.full
+def test_keys_refuses_a_huge_reply() -> None:
+    with serving() as address, closing(Peer(address)) as peer:
+        for number in range(600):
+            peer.ask("SET", f"{number:060000}", "")
+        assert peer.ask("KEYS", "*").endswith(b"use SCAN\r\n")
