@@ -47,11 +47,14 @@ impl PartSender {
     /// Groups of one kind follow each other on one connection, so that their leader takes them into the same round.
     pub(super) fn send(self: &Arc<Self>, mut parts: Vec<DuePart>) {
         parts.sort_by_key(|due| due.part().group_kind());
+        // On one connection, the reads of a server arrive together and share a confirmation of its leaders.
+        let are_few_reads = parts.iter().all(|due| due.part().group_kind().only_reads)
+            && fits(parts.iter().map(|due| due.part().operations.bytes()).sum());
         let (mut parts, mut last) = (parts.into_iter().peekable(), None);
         while let Some(first) = parts.next() {
             let kind = first.part().group_kind();
             let turn = match last {
-                Some((last_kind, turn)) if last_kind == kind => turn,
+                Some((last_kind, turn)) if last_kind == kind || are_few_reads => turn,
                 _ => self.turn.fetch_add(1, Ordering::Relaxed),
             };
             last = Some((kind, turn));

@@ -152,7 +152,7 @@ async fn send_waves(forwarder: Weak<Forwarder>, mut queue: mpsc::UnboundedReceiv
             // After the first answer, the queue also has clients of this wave.
             others.get_or_insert(queue.len());
         }
-        wanted = others.unwrap_or(queue.len()) + sent * 3 / 4;
+        wanted = others.unwrap_or(queue.len()) + (sent * 3).div_ceil(4);
         gather_time = (began.elapsed() / 2).clamp(GATHER_TIME, WAVE_TIME_MAX);
     }
 }

@@ -14,7 +14,7 @@ use crate::executor::Executor;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
 /// A member takes no further window into a batch with this many bytes.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_BYTES: usize = 1 << 20;
 /// The memory of a queued operation beside its key and value.
 const OPERATION_BYTES: usize = 48;
 /// Bytes of values that a forwarded batch should bring, judged by the one before. They stay in memory until the peer reads them.
