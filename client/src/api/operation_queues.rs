@@ -26,7 +26,7 @@ const KINDS: usize = 8;
 pub(crate) struct OperationQueues {
     queues: Box<[Arc<OperationQueue>]>,
     /// Whether a partition is the destination of writes. Otherwise a server is, and for reads, which share its confirmation.
-    by_partition: bool,
+    pub(super) by_partition: bool,
 }
 
 impl OperationQueues {

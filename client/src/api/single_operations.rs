@@ -24,6 +24,9 @@ use tokio::time::timeout;
 /// batch leaves meanwhile.
 const HOLD_TIME: Duration = Duration::from_millis(10);
 
+/// About as many other tasks run while one yields.
+const TASKS_PER_YIELD: usize = 32;
+
 /// Operations with more bytes travel alone, so that small ones do not wait for them.
 const SHARED_BYTES_MAX: usize = REQUEST_FRAME_BYTES / 4;
 
@@ -332,7 +335,14 @@ async fn send_all(client: Arc<ClientShared>, mut sender: BatchSender) {
                 return;
             }
         };
+        let callers = answers.len();
         // This wakes the rest of the batch before.
         last_batch = Some(promise.end(answers));
+        if client.queues.by_partition {
+            // A cluster pays for each batch, so the woken callers get the time to join the next one.
+            for _ in 0..callers / TASKS_PER_YIELD {
+                tokio::task::yield_now().await;
+            }
+        }
     }
 }
