@@ -372,22 +372,16 @@ async fn a_version_with_the_highest_bit_is_a_mismatch_and_restores_nothing() {
 }
 
 #[tokio::test]
-async fn servers_outside_a_cluster_have_versions_too() {
+async fn old_servers_outside_a_cluster_have_no_versions() {
     let host = common::start(0, 1);
     let client = Client::connect(&[host], Options::default()).await.unwrap();
     let mut batch = Batch::new();
     batch.put(b"a", b"v").unwrap();
     batch.get_with_version(b"a").unwrap();
     let answers = client.execute(batch).await;
-    let Some(Outcome::Versioned {
-        value: b"v",
-        version,
-    }) = answers.get(1)
-    else {
-        panic!("{answers:?}")
-    };
-    assert!(client.put_if("a", "w", version).await.unwrap() > version);
-    assert!(client.put_if("a", "x", version).await.is_err());
+    let refused = Outcome::Refused(Refusal::NoUpdates);
+    assert!(answers.iter().all(|outcome| outcome == refused));
+    assert_eq!(client.close().await.unwrap()[0].served.executed(), 0);
 }
 
 #[tokio::test]
