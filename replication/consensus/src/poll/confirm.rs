@@ -168,7 +168,7 @@ mod tests {
             Failed
         );
         assert_eq!(
-            decide(|id, it| it.voters = [[1, 3, 6 - 2 * id].into()].into()),
+            decide(|id, it| it.voters = [[1, 3, if id == 1 { 4 } else { 2 }].into()].into()),
             Failed
         );
     }
