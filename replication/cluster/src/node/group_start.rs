@@ -143,7 +143,8 @@ async fn start_with<E: Exportable, P: ProposalContext>(
         Arc::clone(&shared.slots),
         Arc::clone(&shared.workers),
     )
-    .copying_within(Arc::clone(&shared.room.max_bytes));
+    .copying_within(Arc::clone(&shared.room.max_bytes))
+    .reserving_in(shared.room.reservations.clone());
     let replica = machine.watch();
     let (consensus, config) = (&shared.consensus, system::config());
     let (group, machine) = (incarnation::group(partition, incarnation), move || machine);

@@ -34,7 +34,7 @@ pub struct Room<E> {
     ceilings: Box<[AtomicU64]>,
     /// The number of servers that may lead partitions.
     servers: AtomicU64,
-    reservations: Reservations,
+    pub(super) reservations: Reservations,
 }
 
 impl<E: Engine> Room<E> {

@@ -8,6 +8,7 @@ use batchkv_consensus::{
     CommittedEntry, ProposeError, SnapshotImport, SnapshotStream, StateMachine,
 };
 use batchkv_store::Exportable;
+use batchkv_store::memory_limit::Reservations;
 use bytes::Bytes;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -76,6 +77,7 @@ impl<P: ProposalContext> ProposalContext for Option<P> {
 #[derive(Debug)]
 pub struct PartitionMachine<E, P = ()> {
     member: Arc<ReplicaMember<E>>,
+    reservations: Reservations,
     context: PhantomData<fn(P)>,
 }
 
@@ -136,6 +138,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 newest: AtomicU64::new(newest),
                 time: AtomicU64::new(time),
             }),
+            reservations: Reservations::default(),
             context: PhantomData,
         }
     }
@@ -146,6 +149,16 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
     pub(crate) fn copying_within(self, max_bytes: Arc<OnceLock<u64>>) -> Self {
         let _set_once = self.member.max_bytes.set(max_bytes);
         self
+    }
+
+    /// Makes other leaders' proposals count as puts in flight while they wait for a worker. Otherwise this server would give their
+    /// room to its own partitions, too.
+    #[must_use]
+    pub(crate) fn reserving_in(self, reservations: Reservations) -> Self {
+        Self {
+            reservations,
+            ..self
+        }
     }
 
     /// A view of the replica for code outside its group.
@@ -264,6 +277,10 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
         if let Some(last) = entries.last() {
             self.member.newest.fetch_max(last.index, Ordering::Relaxed);
         }
+        let proposals = entries.iter().flat_map(|entry| &entry.proposals);
+        let of_others = proposals.filter(|it| it.context.is_none());
+        let bytes = of_others.map(|it| it.bytes.len() as u64).sum();
+        let _until_applied = self.reservations.reserve(bytes, u64::MAX, 1);
         let member = Arc::clone(&self.member);
         let work = move |replica: &mut Replica<E>| {
             let mut done = Vec::new();
