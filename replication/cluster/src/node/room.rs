@@ -22,14 +22,36 @@ use crate::placement::ServerState;
 
 const NO_CEILING: u64 = u64::MAX;
 
+/// Another server with a memory limit.
+#[derive(Debug)]
+struct LimitedServer {
+    max_bytes: u64,
+    ceiling: u64,
+    /// This server's live bytes at the other's last announcements.
+    live_bytes: [u64; 2],
+}
+
+impl LimitedServer {
+    /// The other server may not have applied this one's latest gains yet, so they do not raise the ceiling.
+    fn after(known: Option<&Self>, memory: MemoryRoom, live_bytes: u64) -> Self {
+        let (ceiling, [older, old]) =
+            known.map_or((0, [live_bytes; 2]), |it| (it.ceiling, it.live_bytes));
+        let at = |live_bytes| memory.room_bytes.saturating_add(live_bytes);
+        Self {
+            max_bytes: memory.max_bytes,
+            ceiling: ceiling.max(at(older.min(old))).min(at(live_bytes)),
+            live_bytes: [old, live_bytes],
+        }
+    }
+}
+
 /// A member's knowledge of its own memory and of the others'.
 #[derive(Debug)]
 pub struct Room<E> {
     engine: Arc<E>,
     /// Empty if this server's memory has no limit.
     pub(super) max_bytes: Arc<OnceLock<u64>>,
-    /// The servers with a limit: the limit, and the ceiling.
-    others: Mutex<BTreeMap<u64, (u64, u64)>>,
+    others: Mutex<BTreeMap<u64, LimitedServer>>,
     /// The lowest ceiling among each partition's voters.
     ceilings: Box<[AtomicU64]>,
     /// The number of servers that may lead partitions.
@@ -102,7 +124,7 @@ impl<E: Engine> Room<E> {
         let own = self.own().map(|own| (me, own.room_bytes, own.max_bytes));
         let others = self.others.lock();
         let others = { others.iter() }
-            .map(|(id, (max, ceiling))| (*id, ceiling.saturating_sub(live_bytes), *max));
+            .map(|(id, it)| (*id, it.ceiling.saturating_sub(live_bytes), it.max_bytes));
         let full = others
             .chain(own)
             .filter(|(_, room, max)| memory_limit::is_full(*room, *max));
@@ -116,14 +138,14 @@ impl<E: Engine> Room<E> {
         if mutant::is(Mutant::OthersRoomIgnored) {
             return;
         }
-        let ceiling = |it: MemoryRoom| it.room_bytes.saturating_add(self.engine.live_bytes());
-        match announcement.memory {
-            Some(memory) => self
-                .others
-                .lock()
-                .insert(from, (memory.max_bytes, ceiling(memory))),
-            None => self.others.lock().remove(&from),
-        };
+        let mut others = self.others.lock();
+        let known = others.remove(&from);
+        if let Some(memory) = announcement.memory {
+            others.insert(
+                from,
+                LimitedServer::after(known.as_ref(), memory, self.engine.live_bytes()),
+            );
+        }
     }
 
     /// Forgets servers that have left, and finds the ceiling of each partition that runs here.
@@ -142,7 +164,7 @@ impl<E: Engine> Room<E> {
             let ceilings = local
                 .status
                 .voters()
-                .filter_map(|id| Some(others.get(&id)?.1));
+                .filter_map(|id| Some(others.get(&id)?.ceiling));
             self.ceilings[partition as usize]
                 .store(ceilings.min().unwrap_or(NO_CEILING), Ordering::Relaxed);
         }
