@@ -90,10 +90,10 @@ fn read_request(body: &[u8]) -> Result<Vec<Owned>, Malformed> {
     let request = RequestFrame::parse(body)?;
     let content = request.validate(map().partitioning())?;
     let (mut cursor, mut read) = (request.cursor(), Vec::new());
-    let mut flagged = 0;
+    let mut skipped = 0;
     while let Some(group) = cursor.next_group(body)? {
         if group.flags != 0 {
-            flagged += usize::from(group.operations);
+            skipped += usize::from(group.operations);
             cursor.skip_group();
             continue;
         }
@@ -103,11 +103,14 @@ fn read_request(body: &[u8]) -> Result<Vec<Owned>, Malformed> {
                 Operation::Put { key, value } => Owned::Put(key.to_vec(), value.to_vec()),
                 Operation::Delete { key } => Owned::Delete(key.to_vec()),
                 // A flipped bit can make these.
-                Operation::Update { .. } | Operation::List { .. } => continue,
+                Operation::Update { .. } | Operation::List { .. } => {
+                    skipped += 1;
+                    continue;
+                }
             });
         }
     }
-    assert_eq!(content.operations, read.len() + flagged);
+    assert_eq!(content.operations, read.len() + skipped);
     Ok(read)
 }
 

@@ -32,7 +32,10 @@ pub struct Server {
 impl Server {
     /// Server `index` of `servers`, with the default engine.
     pub fn start(index: u32, servers: u32) -> Self {
-        Self::with(index, servers, Partitioned::new(PARTITIONS, None))
+        let engine = Partitioned::new(PARTITIONS, None);
+        Self::executing((index, servers), move |map| {
+            ImmediateExecutor::new(engine, map, index).listing()
+        })
     }
 
     /// A single server with this memory limit.
