@@ -10,8 +10,7 @@ use std::thread;
 
 use crate::common::cluster::{bootstrap, is_whole, join, options, until};
 use crate::common::{Server, TIMEOUT};
-use batchkv_client::{Batch, Client, Options, Outcome};
-use batchkv_protocol::group_options::ANY_VERSION;
+use batchkv_client::{Batch, Client, Options, Outcome, Update};
 use batchkv_protocol::{Control, SendBuffer};
 
 const CUTS: u64 = 1000;
@@ -124,10 +123,9 @@ fn drawn(number: u64) -> u64 {
 }
 
 /// One client's batches on its own keys, until enough connections were lost. Every answer must be the same as without
-/// losses. Returns the number of writes.
+/// losses. Returns the number of batches; each increments a shared counter.
 async fn work(client: Client, proxies: &Proxies, own: u64) -> u64 {
     let mut model: HashMap<u64, u64> = HashMap::new();
-    let mut writes = 0;
     for round in 0.. {
         let (mut batch, mut expected) = (Batch::new(), Vec::new());
         for operation in 0..1 + drawn(own << 32 | round) % 8 {
@@ -149,13 +147,13 @@ async fn work(client: Client, proxies: &Proxies, own: u64) -> u64 {
                     format!("deleted {}", model.remove(&record).is_some())
                 }
             });
-            writes += u64::from(!drawn(!value).is_multiple_of(3));
         }
+        batch.update(b"batches", Update::increment(1)).unwrap();
         let answers = client.execute(batch).await;
-        let told: Vec<String> = answers.iter().map(told).collect();
+        let told: Vec<String> = answers.iter().take(expected.len()).map(told).collect();
         assert_eq!(told, expected, "{:?}", answers.lost());
         if proxies.is_over() {
-            return writes;
+            return round + 1;
         }
     }
     unreachable!("there are rounds enough")
@@ -173,30 +171,12 @@ fn told(outcome: Outcome<'_>) -> String {
     }
 }
 
-/// The number of writes that a cluster's partitions have applied. One more write to each partition returns its
-/// version.
-async fn count(client: &Client, partitions: u32) -> u64 {
-    let map = batchkv_protocol::PartitionMap::fixed(partitions, 1).unwrap();
-    let mut writes = 0;
-    for partition in 0..partitions {
-        let mut keys = (0_u32..).map(|number| format!("last {number}").into_bytes());
-        let key = keys.find(|key| map.partitioning().of(key) == partition);
-        let mut batch = Batch::new();
-        batch.put_if(&key.unwrap(), b"", ANY_VERSION).unwrap();
-        match client.execute(batch).await.get(0) {
-            Some(Outcome::StoredAs { version }) => writes += version - 1,
-            other => panic!("{other:?}"),
-        }
-    }
-    writes
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full tier"]
 async fn writes_over_a_thousand_lost_connections_apply_once() {
     let first = bootstrap("3");
     let (second, third) = (join(first.address, &[]), join(first.address, &[]));
-    let whole = until(first.address, "a whole cluster", is_whole);
+    until(first.address, "a whole cluster", is_whole);
     let servers = [first, second, third];
     let proxies = Proxies::start(&servers);
     let seeds: Vec<String> = proxies.addresses.values().cloned().collect();
@@ -212,13 +192,13 @@ async fn writes_over_a_thousand_lost_connections_apply_once() {
             async move { work(client, &proxies, own).await },
         ));
     }
-    let mut writes = 0;
+    let mut batches = 0;
     for client in clients {
-        writes += client.await.unwrap();
+        batches += client.await.unwrap();
     }
     let direct = Client::connect(&[servers[0].address.to_string()], patient).await;
-    let partitions = whole.partitions.len() as u32;
-    assert_eq!(count(&direct.unwrap(), partitions).await, writes);
+    let counted = direct.unwrap().get("batches").await.unwrap();
+    assert_eq!(counted.unwrap(), batches.to_string());
     for server in servers {
         let (status, _, complaints) = server.stop();
         assert!(status.success(), "{status}: {complaints}");

@@ -107,11 +107,17 @@ impl<E: Exportable> ReplicatedShared<E> {
             .map(|(it, _)| records(*it))
             .sum::<u64>()
             .checked_div(local.len() as u64)?;
-        // A quick leader would otherwise empty its partitions for those of the others.
-        let is_large = |partition| waiting_bytes > 0 || records(partition) >= mean - mean / 16;
+        // Small partitions give only what a waiting put needs. A quick leader would otherwise empty its own for the others.
+        let is_due = |partition| match records(partition) >= mean - mean / 16 {
+            true => self.lacks_room(partition, waiting_bytes),
+            false => self
+                .room
+                .room_bytes(partition)
+                .is_some_and(|room| room < waiting_bytes),
+        };
         let due = local
             .into_iter()
-            .filter(|&(it, is_led)| is_led && is_large(it) && self.lacks_room(it, waiting_bytes));
+            .filter(|&(it, is_led)| is_led && is_due(it));
         let due: Vec<_> = due.map(|(partition, _)| partition).collect();
         let (replica, shared) = (
             self.groups.with(*due.first()?, |it| it.replica.clone())?,
