@@ -64,18 +64,28 @@ impl Member {
     /// Starts `program`, and waits until it is ready. It is live before that.
     fn start(&mut self, program: &Path, flags: &[&str]) {
         let mut command = Command::new(program);
-        command.args(["--cluster", "--listen", &self.listen]);
+        // A cluster drops a joining server that is silent for --dead-secs, which a busy machine can cause.
+        command.args(["--cluster", "--listen", &self.listen, "--dead-secs", "30"]);
         command
             .args(["--metrics-listen", &self.metrics])
             .args(flags);
         if let Some(directory) = &self.directory {
             command.arg("--data-dir").arg(directory);
         }
-        let quiet = command.stdout(Stdio::null()).stderr(Stdio::null());
+        let log =
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("member-{}.log", self.listen));
+        let quiet = command
+            .stdout(Stdio::null())
+            .stderr(std::fs::File::create(&log).unwrap());
         let child = self.child.insert(quiet.spawn().unwrap());
         let end = Instant::now() + TIMEOUT;
         while asked(&self.metrics, "/ready").is_none_or(|it| !it.ends_with("200 OK")) {
-            assert_eq!(child.try_wait().unwrap(), None, "{command:?} has ended");
+            assert_eq!(
+                child.try_wait().unwrap(),
+                None,
+                "{command:?} has ended: {}",
+                std::fs::read_to_string(&log).unwrap()
+            );
             assert!(Instant::now() < end, "{command:?} is never ready");
             std::thread::sleep(Duration::from_millis(50));
         }
