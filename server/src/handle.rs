@@ -115,7 +115,7 @@ impl Observer {
     pub fn snapshot(&self) -> Snapshot {
         Snapshot {
             usage: (self.usage)(),
-            evicted: self.stats.evictor.get().map_or(0, Evictor::evicted),
+            evicted: self.stats.evicted(),
             pending_bytes: self.budget.pending_bytes(),
             ..self.stats.snapshot()
         }

@@ -187,6 +187,10 @@ impl Snapshot {
 }
 
 impl Stats {
+    pub(crate) fn evicted(&self) -> u64 {
+        self.evictor.get().map_or(0, Evictor::evicted)
+    }
+
     /// Counters for this number of threads.
     #[must_use]
     pub fn new(threads: usize) -> Self {

@@ -375,7 +375,7 @@ fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
                 "total_commands_processed:{}\r\nkeyspace_hits:{hits}\r\nkeyspace_misses:{}\r\nevicted_keys:{}\r\n",
                 now.frames,
                 gets.saturating_sub(hits),
-                now.evicted
+                facts.stats.evicted()
             ),
         ),
         (
