@@ -173,9 +173,7 @@ impl WindowCursor {
     #[inline]
     fn fill_with_gets<'a>(&mut self, body: &'a [u8], window: &mut Vec<WindowOperation<'a>>) {
         let mut copy = *self;
-        // One bound for the window and its capacity, so that `push` needs no check.
-        let end = WINDOW_OPERATIONS.min(window.capacity());
-        while window.len() < end
+        while window.len() < WINDOW_OPERATIONS
             && let Some(key) = copy.cursor.next_short_get(body)
         {
             window.push(copy.place(Operation::Get { key }));
