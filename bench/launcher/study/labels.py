@@ -48,5 +48,5 @@ def check_programs(programs: dict[str, str], earlier: list[Row]) -> None:
 
 
 def _labelled(definition: Definition, row: Row, name: str) -> Labelled:
-    label = description.label_of(definition.point_words(Run(0, row["part"], row["point"], 0)))
+    label = description.label_of(definition.point_words(Run(0, row["part"], row["point"], row["repetition"])))
     return Labelled(f"{name} ({describe(row['point'])})", label, description.describe(row["summary"]))

@@ -102,3 +102,15 @@ def test_earlier_files_are_kept(tmp_path: Path) -> None:
 def test_passwords_are_hidden(user: str) -> None:
     said = hidden(f"redis://a:1 and redis://{user}@b:2/0 fail")
     assert "se" not in said and "et" not in said and said.startswith("redis://a:1 and") and said.endswith("***@b:2/0 fail")
+
+
+def test_each_repetition_is_checked_against_its_own_seed() -> None:
+    study = presets.definition(arguments.parse(["sweep", "tasks=2"]), presets.Room(cores=2, nodes=0, cuts=False))
+
+    def row(repetition: int, seed: int) -> dict:
+        summary = {"flags": {"tasks": "2", "seed": str(seed)}}
+        return {"part": "grid", "point": {"tasks": 2}, "repetition": repetition, "verdict": "VALID", "summary": summary}
+
+    labels.check(study, row(1, seed=2), [row(0, seed=1)])
+    with pytest.raises(Mislabelled, match="labelled seed 2, but ran with seed 1"):
+        labels.check(study, row(1, seed=1), [row(0, seed=1)])
