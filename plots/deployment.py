@@ -46,6 +46,11 @@ def scale(summary: dict) -> float | None:
     return (of(summary).get("testbed") or {}).get("scale")
 
 
+def projected_rate(summary: dict) -> float | None:
+    """The operations per second that a run on the testbed projects for real links; None if it makes no projection."""
+    return (summary.get("projection") or {}).get("ops_per_sec")
+
+
 def counts(summary: dict) -> dict[str, int]:
     """The servers and the clients that ran; empty if the summary does not name them."""
     if "per_server" not in summary or "clients" not in summary:
