@@ -3,15 +3,26 @@
     python -m plots.report DIRECTORY     the figures and report.html of a run or of a study
     python -m plots.plot DIRECTORY       the figures of a run
 
-Start reading at `report`, then from top to bottom:
+Start reading at `report`, which chooses one of the pages:
 
-    study          a study's files as values            style          the look of every figure
-    hdr_log        latency logs                         figures        a run's figures
-    findings       a study's results in words           study_figures  a study's figures
-    plot           reads and draws a run's files        page           the parts of a page
-    deployment     a run's nodes and testbed            run_page       a run's page
-    record         the steps to the course record       study_page     a study's page
-    turns          the page of compare and of knee
+    run_page       a run's page                         run_tables     its tables
+    plot           reads and draws a run's files        figures        a run's charts
+    hdr_log        latency logs                         events         a run's events
+
+    study_page     a study's page                       study_tables   its tables
+    study          a study's files as values            findings       a study's results in words
+    study_figures  a study's charts                     curves         their lines, marks and axes
+    course, faults, record                              what only these studies show
+    stores, turns                                       the pages of stores, and of compare and knee
+
+    page           the parts of a page                  style          the look of every chart
+    bars           charts of named bars                 interrupt      Ctrl-C
+
+These need only the standard library, so that the launcher can import them:
+
+    deployment     nodes, testbed and projection        caveats        findings as captions
+    workload       the workload in one line             units          figures as text
+    record_steps   the record's steps in words
 
 A new figure of a study is one function in `study_figures`.
 """

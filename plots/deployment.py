@@ -5,12 +5,14 @@ Studies print these figures too, so this module needs only the standard library.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 # The placements of summary.json, for readers.
 PLACEMENTS = {
-    "load": "dealt by load",
-    "modulo": "placed by p mod N",
+    "load": "balanced by load",
+    "modulo": "placed by hash",
     "stored": "placed as the data directories store",
     "given": "placed as the servers' flags say",
 }
@@ -49,6 +51,16 @@ def scale(summary: dict) -> float | None:
 def projected_rate(summary: dict) -> float | None:
     """The operations per second that a run on the testbed projects for real links; None if it makes no projection."""
     return (summary.get("projection") or {}).get("ops_per_sec")
+
+
+def lacks_projection(runs: Sequence[dict]) -> bool:
+    """Whether these repetitions ran on a testbed, and at most half have a projection. The median of those would be too high."""
+    return any(map(scale, runs)) and 2 * sum(projected_rate(run) is not None for run in runs) <= len(runs)
+
+
+def bottleneck(summary: dict) -> str:
+    """The words that follow `Limited by`; empty in results of older programs."""
+    return (summary.get("bottleneck") or {}).get("text", "")
 
 
 def counts(summary: dict) -> dict[str, int]:
@@ -122,21 +134,42 @@ def nodes_note(summary: dict) -> str:
     return "A machine counts once, even with a server and a client."
 
 
-def testbed_notice(summary: dict) -> str:
-    """Says what a testbed's figures mean; empty without a testbed."""
+def emulation(summary: dict) -> str:
+    """Says what the testbed emulates; empty without a testbed."""
     testbed = of(summary).get("testbed")
     if not testbed:
         return ""
-    return (
-        f"Testbed {testbed['name']}: only the links are emulated, at {testbed['link_bits_per_sec'] / 1e6:g} Mbit/s. "
-        f"A scaled rate is the measured one times {testbed['scale']:g}. It shows what real links allow, not whether real CPUs keep up."
-    )
+    return f"Testbed {testbed['name']}: only the links are emulated, at {testbed['link_bits_per_sec'] / 1e6:g} Mbit/s."
+
+
+def testbed_notice(*summaries: dict) -> str:
+    """Says what the projections of these runs mean, and why some have none; empty without a testbed."""
+    runs = list(filter(scale, summaries))
+    if not runs:
+        return ""
+    said = [emulation(runs[0])]
+    lacking = [run for run in runs if projected_rate(run) is None]
+    if len(lacking) < len(runs):
+        said.append(f"A projected rate is the measured one times {scale(runs[0]):g}; it was not measured on real nodes.")
+    if lacking:
+        which = "" if len(lacking) == len(runs) else f" for {len(lacking)} of {len(runs)} runs"
+        said.append(f"No projection{which}: {'; '.join(_projection_reasons(lacking))}.")
+    return " ".join(said)
+
+
+def _projection_reasons(runs: list[dict]) -> list[str]:
+    """Why these runs have no projection. One example stands for the reasons that differ only in their figures."""
+    kinds: dict[str, list[str]] = {}
+    for run in runs:
+        reason = (run.get("projection") or {}).get("reason") or "the results are from an older program"
+        kinds.setdefault(re.sub(r"\d[\d.,]*", "", reason), []).append(reason.rstrip("."))
+    return [same[0] if len(set(same)) == 1 else f"for example, {same[0]}" for same in kinds.values()]
 
 
 def placement(summary: dict) -> str:
-    """How the partitions were assigned to the servers: `128 partitions dealt by load`; empty if unknown."""
+    """How the partitions were assigned to the servers: `128 partitions balanced by load`; empty if unknown."""
     name, partitions = of(summary).get("placement"), of(summary).get("partitions")
     if not name:
         return ""
-    how = "dealt by bytes" if name == "load" and summary.get("reference_answers") else PLACEMENTS.get(name, name)
+    how = "balanced by bytes" if name == "load" and summary.get("reference_answers") else PLACEMENTS.get(name, name)
     return f"{partitions} partitions {how}" if partitions else f"partitions {how}"

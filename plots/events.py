@@ -9,7 +9,8 @@ from pathlib import Path
 
 from matplotlib.axes import Axes
 
-from plots.style import FAINT, INK, ops_text, percent
+from plots.style import FAINT, INK
+from plots.units import ops_text, percent
 
 # Shorter effects are drawn as a moment.
 MOMENT_SECS = 0.2

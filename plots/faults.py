@@ -9,8 +9,8 @@ from typing import Any
 from plots import study
 from plots.page import Figure
 from plots.study import Point, Study
-from plots.study_figures import Picture
-from plots.style import COLOURS, SIZE_INCHES, new_axes, save
+from plots.study_figures import Picture, finish
+from plots.style import COLOURS, SIZE_INCHES, new_axes
 
 # The kinds of studies that are about the cost of events.
 KINDS = ("faults", "kubernetes")
@@ -51,11 +51,11 @@ def _fault(point: Point) -> str:
 
 
 def _cost(point: Point) -> str:
-    said = f"operations waited for at most {point.median('longest_pause_secs'):.2g} s"
+    said = f"operations waited for at most {point.median('longest_pause_secs'):.3g} s"
     back = point.median("recovery_secs")
     if back is None:
         return f"{said}, and the throughput did not recover to 95 % during the run"
-    return f"{said}, and the throughput recovered to 95 % after {back:.2g} s"
+    return f"{said}, and the throughput recovered to 95 % after {back:.3g} s"
 
 
 def _total(data: Study, *path: str) -> int:
@@ -77,7 +77,7 @@ def figures(data: Study) -> list[Figure]:
         return []
     longest, point = max(pauses, key=lambda pause: pause[0])
     return [
-        Figure("Longest pause", f"{longest:.2f} s", f"with {_fault(point)}"),
+        Figure("Longest pause", f"{longest:.3g} s", f"with {_fault(point)}"),
         Figure("Lost writes", f"{_total(data, 'audit', 'lost'):,}", f"of {_total(data, 'audit', 'acknowledged'):,} acknowledged"),
     ]
 
@@ -90,16 +90,21 @@ def draw(data: Study, directory: Path) -> Picture:
     for index, (metric, name) in enumerate(BARS):
         places = [place + (index - 0.5) * 0.38 for place in range(len(data.points))]
         lengths = [point.median(metric) or 0 for point in data.points]
-        axes.barh(places, lengths, height=0.36, color=COLOURS[index], label=name)
+        drawn = axes.barh(places, lengths, height=0.36, color=COLOURS[index], label=name)
+        axes.bar_label(drawn, [_secs_text(point, metric) for point in data.points], padding=3, fontsize=8)
     labels = [", ".join(filter(None, (_fault(p), study.label(p.values, varied)))) for p in data.points]
     axes.set_yticks(range(len(data.points)), labels)
     axes.invert_yaxis()
+    axes.grid(False, axis="y")
+    axes.margins(x=0.1)
     axes.set_xlabel("seconds")
     figure.legend(loc="outside lower center", ncols=2, frameon=False)
-    save(figure, directory / "faults")
-    return Picture(
-        "faults",
-        "Cost of each fault",
-        "Medians of each point's runs. No second bar: the throughput never fell below 95 %, or did not recover during the "
-        "run; the table shows which.",
-    )
+    caption = "Medians of each point's runs. A recovery of 0 means that the throughput never fell below 95 %."
+    return finish(data, Picture("faults", "Cost of each fault", caption, data.points, counts_invalid=True), figure, directory)
+
+
+def _secs_text(point: Point, metric: str) -> str:
+    secs = point.median(metric)
+    if secs is not None:
+        return f"{secs:.3g}"
+    return "not within the run" if "longest_pause_secs" in point.metrics else "not measured"

@@ -15,20 +15,8 @@ from matplotlib.ticker import FuncFormatter, MaxNLocator, NullLocator
 
 from plots.events import RunEvent, mark
 from plots.hdr_log import Interval
-from plots.style import (
-    COLOURS,
-    FAINT,
-    INK,
-    MARKERS,
-    PAPER,
-    SIZE_INCHES,
-    STYLES,
-    ms_text,
-    new_axes,
-    ops_text,
-    plain,
-    save,
-)
+from plots.style import COLOURS, FAINT, INK, MARKERS, PAPER, SIZE_INCHES, STYLES, new_axes, plain, save
+from plots.units import ms_text, ops_text
 
 OVER_TIME = ((0.5, "p50"), (0.95, "p95"), (0.99, "p99"), (1.0, "max"))
 LABELLED_PERCENTILES = (50, 90, 99, 99.9, 99.99)
@@ -54,7 +42,7 @@ class Node:
     role: str
     seconds: list[int]
     cpu: list[float]  # busy cores, in percent of all
-    memory: list[float]  # bytes in use on the machine
+    memory: list[float]  # resident bytes of the node's programs
     network: list[float]  # bytes received and sent
 
 
@@ -78,10 +66,10 @@ def draw_throughput(
             linewidth=1.2,
             label=f"server {index}",
         )
-    rates = f"mean {ops_text(fmean(data.total))} ops/s, median second {ops_text(median(data.total))}"
+    rates = f"mean {ops_text(fmean(data.total))} ops/s, median {ops_text(median(data.total))}"
     axes.set_title(f"Throughput: {rates}{note}", loc="left")
     axes.set_xlabel("time in the measured window (s)")
-    axes.set_ylabel("answered operations (ops/s)")
+    axes.set_ylabel("throughput (ops/s)")
     axes.set_xlim(0, data.seconds[-1] + 0.5)
     axes.set_ylim(0, max(max(data.total) * 1.08, 1))
     axes.xaxis.set_major_locator(MaxNLocator(integer=True, steps=[1, 2, 5, 10]))
@@ -237,7 +225,7 @@ def draw_nodes(
     """CPU, memory and network of every node, one above the other."""
     width, height = SIZE_INCHES
     figure, rows = pyplot.subplots(
-        3, 1, figsize=(width, 2 * height), sharex=True, layout="constrained"
+        3, 1, figsize=(width, 1.4 * height), sharex=True, layout="constrained"
     )
     for axes in rows:
         plain(axes)
@@ -251,22 +239,24 @@ def draw_nodes(
             "linewidth": 1.2,
             "label": f"{node.name} ({node.role})",
         }
-        for axes, values in zip(rows, (node.cpu, node.memory, node.network), strict=True):
+        mebibytes = [count / 2**20 for count in node.memory]
+        gigabits = [8 * count / 1e9 for count in node.network]
+        for axes, values in zip(rows, (node.cpu, mebibytes, gigabits), strict=True):
             axes.plot(node.seconds, values, **look)
     mark(rows, events)
     cpu, memory, network = rows
     cpu.set_title(f"Resource usage of the nodes{note}", loc="left")
-    cpu.set_ylabel("CPU (% of all cores)")
+    cpu.set_ylabel("machine CPU\n(% of all cores)")
     cpu.set_ylim(0, 105)
-    memory.set_ylabel("memory in use (B)")
-    network.set_ylabel("network, both ways (B/s)")
+    memory.set_ylabel("program memory\n(MiB)")
+    network.set_ylabel("sent + received\n(Gbit/s)")
     network.set_xlabel("time in the measured window (s)")
     network.xaxis.set_major_locator(MaxNLocator(integer=True, steps=[1, 2, 5, 10]))
     network.set_xlim(0, max(node.seconds[-1] for node in nodes) + 0.5)
     for axes in (memory, network):
-        axes.set_ylim(bottom=0)
-        axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
-    cpu.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False)
+        axes.set_ylim(0, 1.1 * axes.get_ylim()[1])
+    figure.align_ylabels()
+    figure.legend(*cpu.get_legend_handles_labels(), loc="outside lower center", ncols=min(3, len(nodes)), frameon=False)
     save(figure, path)
 
 

@@ -7,22 +7,14 @@ from dataclasses import dataclass
 
 from plots import deployment
 from plots.study import Point, Study, label, swept, value_text
-from plots.style import ms_text, ops_text, percent
+from plots.units import ms_text, ops_text, percent
 
-# A sentence mentions the hottest server if its share exceeds the mean by this factor.
-HOT = 1.1
 # Other programs may use this share of a machine's cores without being mentioned.
 CROWDED = 0.1
-# A link is a bottleneck from this share of its rate; packet headers take some of the rest.
-LINK_FULL = 0.9
 # Axes that change the work itself, or its guarantees. The other axes change how much of it is in progress.
 WORK_AXES = (
     "theta", "mix", "ttl", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
 )  # fmt: skip
-
-
-# Rules of the verdict that name a bottleneck; some are of older programs.
-LIMITING_RULES = ("clients-limit", "link-full", "steal", "retransmissions", "rate-missed")
 
 
 @dataclass(frozen=True)
@@ -117,37 +109,72 @@ def _scaled_to(reference: Point, point: Point) -> Scaled:
 
 
 def sentences(study: Study) -> list[str]:
-    """The study's results in plain words: the best point, the knee, the bottleneck."""
+    """The study's results in plain words: the peak with its bottleneck, scaling, the saturation point."""
     points = study.measured
     top = best(points)
     if top is None:
         return ["No run counts yet, so there is nothing to compare."]
-    said = [_best_sentence(top, points), *_knee_sentences(points)]
+    run = study.typical_run(top)
+    peak = " ".join([_best_sentence(top), *limits(run.summary if run else {})])
+    said = [peak, *_split_sentences(study), *_rival_sentences(top, points), *_knee_sentences(points)]
     said += _mix_sentences(points) + _failure_sentences(points)
     for _, part in study.parts:
         said += _scaling_sentences(study, part)
         for placement in dict.fromkeys(point.values.get("placement") for point in part):
             said += _skew_sentences([point for point in part if point.values.get("placement") == placement], placement)
-    return [*said, _limit_sentence(study, top)]
+    return said
 
 
-def _best_sentence(top: Point, points: list[Point]) -> str:
+def _best_sentence(top: Point) -> str:
     interval = top.metrics["throughput"]
     span = f" ({range_text(interval.low, interval.high)})" if interval.low is not None and interval.high is not None else ""
-    text = f"The highest throughput is {ops_text(interval.median)} ops/s{span}"
-    if scaled := top.median("scaled_throughput"):
-        text += f", or {ops_text(scaled)} after scaling"
-    text += f", with {top.name}"
-    if p99 := top.median("latency_p99_us"):
-        text += f"; 99 % of its operations were answered within {ms_text(p99 / 1e3)} ms"
-    rivals = sum(
-        point is not top and (point.metrics["throughput"].high or 0) >= (interval.low or math.inf)
-        for point in points
+    return f"The highest measured throughput is {ops_text(interval.median)} ops/s{span}, with {top.name}."
+
+
+def _rival_sentences(top: Point, points: list[Point]) -> list[str]:
+    low = top.metrics["throughput"].low
+    if low is None:
+        return []
+    rivals = sum(point is not top and (point.metrics["throughput"].high or -math.inf) >= low for point in points)
+    overlap = "point's interval overlaps" if rivals == 1 else "points' intervals overlap"
+    return [f"{rivals} other {overlap} with that of the peak, so the order is uncertain."] if rivals else []
+
+
+def _split_sentences(study: Study) -> list[str]:
+    """Scaling over servers and clients together, from the first grid that has several splits."""
+    points = next((part for _, part in study.parts if "split" in swept(part)), [])
+    top = best(points)
+    if top is None:
+        return []
+    others = [axis for axis in swept(points) if axis != "split"]
+    setting = label(top.values, others)
+    first, *larger = sorted((point for point in points if label(point.values, others) == setting), key=_split)
+    if not larger:
+        return []
+    servers, clients = _split(first)
+    # Linear scaling is defined only if both roles grow by the same factor.
+    proportional = [point for point in larger if _split(point)[0] * clients == _split(point)[1] * servers]
+    last = (proportional or larger)[-1]
+    before, after = first.known("throughput"), last.known("throughput")
+    text = (
+        f"From {first.values['split']} to {last.values['split']} servers+clients{f' ({setting})' if setting else ''}, throughput "
+        f"goes from {ops_text(before)} to {ops_text(after)} ops/s: a factor of {after / before:.2f}"
     )
-    if rivals:
-        many = "point's interval overlaps" if rivals == 1 else "points' intervals overlap"
-        text += f". {rivals} other {many} with it: they may be as fast"
-    return text + "."
+    if proportional:
+        text += f", or {percent(after / before * servers / _split(last)[0])} of linear scaling"
+    return [f"{text}.{_one_machine_remark(study, last)}"]
+
+
+def _split(point: Point) -> tuple[int, int]:
+    servers, clients = point.values["split"].split("+")
+    return int(servers), int(clients)
+
+
+def _one_machine_remark(study: Study, point: Point) -> str:
+    run = study.typical_run(point)
+    if run and deployment.on_loopback(run.summary):
+        return " All servers shared one machine: this shows their overhead, not their scaling."
+    return ""
 
 
 def range_text(low: float, high: float) -> str:
@@ -169,9 +196,9 @@ def _knee_sentences(points: list[Point]) -> list[str]:
         f"{ms_text(bend.known('latency_p99_us') / 1e3)} ms)"
         for bend in bends
     ]
-    which = "The knee" if len(bends) == 1 else "For each kind of work, the knee"
+    which = "The saturation point" if len(bends) == 1 else "For each kind of work, the saturation point"
     return [
-        f"{which} of throughput against latency is at {'; '.join(places)}. More load than that "
+        f"{which} is at {'; '.join(places)}. More load than that "
         "mostly adds latency."
     ]
 
@@ -217,10 +244,7 @@ def _scaling_sentences(study: Study, points: list[Point]) -> list[str]:
             f"; skew limits it to {percent(top.ceiling / top.ideal)}, because the hottest server gets "
             f"{percent(top.point.known('hottest_server_share'), 1)} of the operations"
         )
-    run = study.typical_run(top.point)
-    if run and deployment.on_loopback(run.summary):
-        text += ". All servers shared one machine: this shows their overhead, not their scaling"
-    return [text + "."]
+    return [f"{text}.{_one_machine_remark(study, top.point)}"]
 
 
 def _skew_sentences(points: list[Point], placement: str | None) -> list[str]:
@@ -251,38 +275,10 @@ def _share_text(point: Point) -> str:
     return text if expected is None else f"{text} (in theory {percent(expected, 1)})"
 
 
-def _limit_sentence(study: Study, top: Point) -> str:
-    run = study.typical_run(top)
-    found = limits(run.summary if run else {})
-    seen = {rule: text for other in study.runs_of(top) for rule, text in other.findings.items()}
-    found += [seen[rule] for rule in LIMITING_RULES if rule in seen]
-    if not found:
-        return "The runs recorded no bottleneck for the best point."
-    return "Bottleneck of the best point: " + " ".join(found)
-
-
 def limits(summary: dict) -> list[str]:
-    """Sentences about a run's bottleneck, from its figures."""
-    servers = summary.get("per_server", [])
-    said = []
-    if len(servers) > 1:
-        share = max(server["share"] for server in servers)
-        if share * len(servers) > HOT:
-            said.append(
-                f"The hottest of {len(servers)} servers got {percent(share, 1)} of the "
-                f"operations, {share * len(servers):.2f} times an even share, and limits the throughput."
-            )
-    # A full link is the purpose of a testbed, so no rule of the verdict names it there.
-    nodes = deployment.nodes(summary) if deployment.scale(summary) else []
-    if full := [node for node in nodes if (node.link_use or 0) >= LINK_FULL]:
-        said.append(f"The links of {len(full)} of {len(nodes)} nodes carried at least {percent(LINK_FULL)} of their rate.")
-    cores = summary.get("host", {}).get("cores")
-    if cores and deployment.on_loopback(summary):
-        usages = [node["usage"] for node in summary.get("nodes", ())]
-        busy = max((deployment.busy_cores(usage) for usage in usages), default=None)
-        part = f", of which {busy:.2f} were busy" if busy else ""
-        said.append(f"Clients and servers shared one machine's {cores} cores{part}.")
-    return said
+    """The sentence about a run's bottleneck; none in results of older programs."""
+    text = deployment.bottleneck(summary)
+    return [f"Limited by {text}."] if text else []
 
 
 def is_crowded(summary: dict) -> bool:

@@ -56,27 +56,36 @@ class Figure:
 
 @dataclass(frozen=True)
 class Image:
-    name: str  # of NAME.svg and NAME.png in the page's directory
+    name: str  # of NAME.pdf, NAME.svg and NAME.png in the page's directory
     title: str
     caption: str
     source: str  # a data: address
+    formats: list[str]  # the suffixes of the files that exist
 
 
 @dataclass(frozen=True)
 class Page:
     kind: str  # the subject of the page: `study` or `run`
     title: str
+    workload: str
     byline: str
     badges: list[tuple[str, int]]  # verdict, runs
-    notices: list[str]  # warnings that a reader needs before the figures
-    sentences: list[str]
-    reasons: list[tuple[str, str]]  # verdict, sentence
+    notices: list[str]  # warnings that are never folded away
+    sentences: list[str]  # the result comes first
+    reasons: list[tuple[str, str]]  # FAILED or a level of `caveats`, sentence
     figures: list[Figure]
-    images: list[Image]
+    images: list[Image]  # the main chart comes first
     tables: list[Table]
     facts: list[tuple[str, str]]
     notes: list[str] = field(default_factory=list)
     command: str = ""  # the command that repeats everything
+    folded_images: list[Image] = field(default_factory=list)
+    folded_tables: list[Table] = field(default_factory=list)
+
+    @property
+    def first_fault(self) -> tuple[str, str] | None:
+        """The reason that stands above all figures. The others are folded away."""
+        return next((reason for reason in self.reasons if reason[0] in ("INVALID", "FAILED")), None)
 
 
 def number(text: str, sort: float | None, detail: str = "") -> Cell:
@@ -94,7 +103,12 @@ def command(text: str) -> Cell:
     return Cell(text, text, "command")
 
 
-def dense(table: Table) -> Table:
+def filled(tables: list[Table]) -> list[Table]:
+    """The tables without those that have no rows, and without empty columns."""
+    return [_dense(table) for table in tables if table.rows]
+
+
+def _dense(table: Table) -> Table:
     """The table without the columns that contain no known value."""
     known = [
         any(row[place].sort != "" for row in table.rows) for place in range(len(table.columns))
@@ -111,7 +125,8 @@ def image(directory: Path, name: str, title: str, caption: str) -> Image:
     else:
         kind, content = "png", (directory / f"{name}.png").read_bytes()
     source = f"data:image/{kind};base64,{base64.b64encode(content).decode()}"
-    return Image(name, title, caption, source)
+    formats = [suffix for suffix in ("pdf", "svg", "png") if (directory / f"{name}.{suffix}").is_file()]
+    return Image(name, title, caption.strip(), source, formats)
 
 
 def _with_code(text: str) -> Markup:
@@ -129,4 +144,7 @@ def write(page: Page, path: Path) -> None:
     )
     environment.filters["code"] = _with_code
     text = environment.get_template("report.html").render(page=page)
-    path.write_text(text, encoding="utf-8")
+    # Ctrl-C must not leave half a page.
+    partial = path.with_name(f".{path.name}")
+    partial.write_text(text, encoding="utf-8")
+    partial.replace(path)

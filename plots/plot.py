@@ -2,7 +2,7 @@
 """Draws a run's result files: `python -m plots.plot logs/latest`.
 
 Reads throughput.csv and latency.hlog. Also uses summary.json (for the verdict, the latency's parts and the servers'
-shares) and nodes.csv, if they exist. Writes the figures to the same directory, each as PNG and as SVG. If a figure
+shares) and nodes.csv, if they exist. Writes the figures to the same directory, each as PNG, SVG and PDF. If a figure
 cannot be drawn, the program prints a sentence that names the file, draws the others, and ends with exit code 1.
 """
 
@@ -15,6 +15,10 @@ from dataclasses import replace
 from pathlib import Path
 
 try:
+    from plots import interrupt
+
+    if __name__ == "__main__":
+        interrupt.end_quietly()  # before the slow imports
     from plots import deployment, events, figures, hdr_log
 except ModuleNotFoundError as error:
     sys.exit(
@@ -78,7 +82,7 @@ def read_nodes(path: Path, summary: dict) -> list[figures.Node]:
             try:
                 network = sum(deployment.traffic_bytes(row, summary))
                 cpu = 100 * deployment.busy_cores(row) / float(row["cores"])
-                second, memory = int(row["second"]), float(row["memory_used_bytes"])
+                second, memory = int(row["second"]), float(row["process_memory_bytes"])
             except (KeyError, TypeError, ValueError, ZeroDivisionError) as error:
                 warn(f"{path}, line {rows.line_num} is left out: {error}")
                 continue
@@ -88,7 +92,15 @@ def read_nodes(path: Path, summary: dict) -> list[figures.Node]:
             node.cpu.append(cpu)
             node.memory.append(memory)
             node.network.append(network)
-    return [replace(next(iter(roles.values())), role=" and ".join(roles)) for roles in programs.values()]
+    return [_joined(list(roles.values())) for roles in programs.values()]
+
+
+def _joined(programs: list[figures.Node]) -> figures.Node:
+    """The programs of one machine report the same CPU and network, but each has its own memory."""
+    first = programs[0]
+    by_second = [dict(zip(program.seconds, program.memory, strict=True)) for program in programs]
+    memory = [sum(each.get(second, 0) for each in by_second) for second in first.seconds]
+    return replace(first, role=" and ".join(program.role for program in programs), memory=memory)
 
 
 def _require(path: Path) -> None:
@@ -117,9 +129,8 @@ def _read_json(path: Path) -> dict:
 
 
 def verdict_note(summary: dict) -> str:
-    """The remark in the title of a run that is not VALID."""
-    verdict = summary.get("verdict", "VALID")
-    return "" if verdict == "VALID" else f" ({verdict} run)"
+    """The remark in the title of an INVALID run, which must survive copying the chart. Caveats are in the captions."""
+    return " (INVALID run)" if summary.get("verdict") == "INVALID" else ""
 
 
 def draw_throughput(directory: Path, summary: dict) -> None:
@@ -165,8 +176,7 @@ def draw_nodes(directory: Path, summary: dict) -> None:
     path = directory / "nodes.csv"
     if path.is_file() and (nodes := read_nodes(path, summary)):
         marks = events.read(directory)
-        shared = "\nCPU and memory: of the testbed's one real machine" if deployment.scale(summary) else ""
-        figures.draw_nodes(nodes, verdict_note(summary) + shared, directory / "nodes.png", marks)
+        figures.draw_nodes(nodes, verdict_note(summary), directory / "nodes.png", marks)
 
 
 # Each function draws one or more figures from a run's directory and its summary.

@@ -1,73 +1,82 @@
-"""The study `record`: its steps beside the course record, as a figure and in words."""
+"""The study `record`: its steps beside the course record, as a chart and in words."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from matplotlib.ticker import FuncFormatter
-
-from plots import study
-from plots.study import Interval, Point, Study
-from plots.study_figures import Picture
-from plots.style import COLOURS, FAINT, INK, PAPER, SIZE_INCHES, new_axes, ops_text, save
+from plots import bars, record_steps, study
+from plots.bars import Bar, Panel
+from plots.study import PROJECTED, Point, Study
+from plots.study_figures import Picture, finish
+from plots.style import COLOURS, FAINT, INK
+from plots.units import ops_text
 
 KIND = "record"
-
-
-def _rate(point: Point) -> Interval:
-    """The rate that real links allow."""
-    return point.metrics.get("scaled_throughput", point.metrics["throughput"])
+WIDTH_INCHES = 7.6
 
 
 def _name(data: Study, point: Point) -> str:
     """The step, with the values of the axes that the user added."""
     added = study.swept(other for other in data.points if other.part == point.part)
-    return ", ".join(filter(None, (point.part, study.label(point.values, added))))
+    run = data.typical_run(point)
+    step = record_steps.label(point.part, run.summary if run else {})
+    return ", ".join(filter(None, (step, study.label(point.values, added))))
 
 
 def _record(data: Study) -> float | None:
     """The record in ops/s; None if no step can be compared with it."""
-    return next((_rate(point).median / ratio for point in data.measured if (ratio := point.median("record_ratio"))), None)
+    for point in data.measured:
+        if ratio := point.median("record_ratio"):
+            return (point.median(PROJECTED) or point.known("throughput")) / ratio
+    return None
 
 
 def sentences(data: Study) -> list[str]:
-    """Each step's rate, and its ratio to the record."""
+    """Each step's measured rate, then its projection and its ratio to the record."""
     if not data.measured:
         return ["No run counts yet, so there is nothing to compare."]
-    record = _record(data)
-    said = [
-        f"The course record is {ops_text(record)} ops/s, as published for four servers and four clients on eight m510."
-        if record
-        else "These runs are not the standard job on eight nodes, so they are not compared with the course record."
-    ]
-    for point in data.measured:
-        name, ratio = _name(data, point), point.median("record_ratio")
-        rate = f"{ops_text(_rate(point).median)} ops/s{' after scaling' if data.scale else ''}"
-        said.append(f"{name[0].upper()}{name[1:]}: {rate}" + (f", {ratio:.2f} times the record." if ratio else "."))
-    return said
+    said = [_step_sentence(data, point) for point in data.measured]
+    if record := _record(data):
+        return [*said, f"The course record is {ops_text(record)} ops/s, as published for 4 servers + 4 clients on eight m510."]
+    needs = "the record's workload on eight nodes" + (", and a projection" if data.scale else "")
+    return [*said, f"No step is compared with the course record. That needs {needs}."]
+
+
+def _step_sentence(data: Study, point: Point) -> str:
+    name = _name(data, point)
+    text = f"{name[0].upper()}{name[1:]}: {ops_text(point.known('throughput'))} ops/s measured"
+    if projected := point.median(PROJECTED):
+        text += f", {ops_text(projected)} projected"
+    if ratio := point.median("record_ratio"):
+        text += f" ({ratio:.2f} times the record)"
+    return text + "."
+
+
+def _bar(point: Point, metric: str, has_ratio: bool) -> Bar:
+    rate = point.metrics.get(metric)
+    if rate is None:
+        return Bar(None, remark="no projection")
+    ratio = point.median("record_ratio")
+    remark = f"\n{ratio:.2f} x record" if has_ratio and ratio else ""
+    return Bar(rate.median, rate.low, rate.high, remark, COLOURS[5] if metric == PROJECTED else COLOURS[0])
 
 
 def draw(data: Study, directory: Path) -> Picture:
-    """A bar for each step, below that of the record."""
-    figure, axes = new_axes()
-    figure.set_size_inches(SIZE_INCHES[0], 1.4 + 0.45 * len(data.measured))
-    bars = [(_name(data, point), _rate(point), point.median("record_ratio")) for point in data.measured]
+    """A bar for each step. Projections have a panel of their own, after the measurements."""
+    points = data.measured
+    titles = {"throughput": "measured (ops/s)" + (f"\nlinks at 1/{data.scale:g} speed" if data.scale else "")}
+    if any(PROJECTED in point.metrics for point in points):
+        titles[PROJECTED] = f"projected (ops/s)\nmeasured x {data.scale:g}"
+    compared = list(titles)[-1]
+    names = [_name(data, point).replace(", ", ",\n", 2) for point in points]
+    columns = {metric: [_bar(point, metric, metric == compared) for point in points] for metric in titles}
+    caption = "Median of each step's runs, with its 95 % confidence interval if it has several."
     if record := _record(data):
-        bars.insert(0, ("course record, published", Interval(record, None, None, 1), None))
-        axes.axvline(record, color=INK, linestyle="--", linewidth=1, zorder=1.5)
-    for place, (_, rate, ratio) in enumerate(bars):
-        axes.barh(place, rate.median, height=0.65, color=FAINT if record and place == 0 else COLOURS[0])
-        if rate.low is not None and rate.high is not None:
-            axes.errorbar(rate.median, place, xerr=[[rate.median - rate.low], [rate.high - rate.median]], ecolor=INK, capsize=3)
-        text = ops_text(rate.median) + (f" ({ratio:.2f} x)" if ratio else "")
-        behind = {"facecolor": PAPER, "edgecolor": "none", "pad": 1}
-        axes.annotate(text, (rate.high or rate.median, place), (5, 0), textcoords="offset points", va="center", bbox=behind)
-    axes.set_yticks(range(len(bars)), [name.replace(", ", ",\n", 1) for name, _, _ in bars])
-    axes.set_xlim(0, 1.35 * max(rate.high or rate.median for _, rate, _ in bars))
-    axes.invert_yaxis()
-    axes.grid(False, axis="y")
-    axes.set_xlabel(f"ops/s, measured x {data.scale:g}; only the links are emulated" if data.scale else "throughput (ops/s)")
-    axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
-    save(figure, directory / KIND)
-    caption = "Median of each step's runs with its confidence interval. The record was not measured here."
-    return Picture(KIND, "Steps to the course record", caption)
+        names.append("course record, published:\n4 servers + 4 clients on m510")
+        for metric, column in columns.items():
+            column.append(Bar(record, remark=" on real nodes", colour=FAINT) if metric == compared else Bar(None))
+        caption += " The record was not measured here."
+    figure = bars.chart(names, [Panel(titles[metric], column) for metric, column in columns.items()], WIDTH_INCHES)
+    if record:
+        figure.axes[-1].axvline(record, color=INK, linestyle="--", linewidth=1, zorder=1.5)
+    return finish(data, Picture(KIND, "Steps to the course record", caption, data.points), figure, directory)

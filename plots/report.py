@@ -2,7 +2,7 @@
 """Creates report.html, a page that needs no network: `python -m plots.report DIRECTORY`.
 
 The directory is that of a run (logs/latest) or of a study (studies/NAME). The figures are written to the same
-directory, each as PNG and as SVG. The page also shows the cost of each layer if the last line of `batchkv-bench
+directory, each as PNG, SVG and PDF. The page also shows the cost of each layer if the last line of `batchkv-bench
 ceilings` was saved as ceilings*.json, in the directory or in bench/out/.
 """
 
@@ -12,6 +12,10 @@ import sys
 from pathlib import Path
 
 try:
+    from plots import interrupt
+
+    if __name__ == "__main__":
+        interrupt.end_quietly()  # before the slow imports
     from plots import page, run_page, stores, study, study_page, turns
 except ModuleNotFoundError as error:
     sys.exit(

@@ -7,14 +7,16 @@ import re
 from collections import Counter
 from pathlib import Path
 
-from matplotlib.ticker import FuncFormatter
-
-from plots import page
+from plots import bars, page, workload
+from plots.bars import Bar, Panel
 from plots.page import Cell, Column, Image, Page, Table
 from plots.run_page import host_text
-from plots.style import COLOURS, INK, SIZE_INCHES, new_axes, ops_text, save
+from plots.style import COLOURS, FAINT, save
+from plots.units import many, ms_text
 
 TITLES = {"single": "Single servers", "replicated": "Replicated stores", "stores": "Stores"}
+# The unit of the bars, unless the study had events.
+RATE_UNIT = "ops/s"
 COMMANDS = {"flags": "first member", "client": "client", "reason": "reason for the flags"}
 # Columns that the page shows below another one.
 DETAILS = {"store": "version", "ops/s": "lowest, highest", "in flight": "runs", "form": "unequal"}
@@ -22,10 +24,10 @@ SHARED_MACHINE = (
     "The stores and the client shared one machine, so the client's CPU time also limits each store. "
     "The rule crowded counts another store's own CPU time as that of other programs."
 )
-FIGURES_NOTE = "Medians, with the lowest and highest rate. Each form is followed by the differences that no flag removes."
+FIGURES_NOTE = "Medians, with the lowest and highest rate. Each configuration is followed by the differences that no flag removes."
 METHOD = [
     "Each run starts its store anew, with all files in memory, and loads the records first. The stores take turns. "
-    "Figures are medians. Trials choose a store's form, and are not among its runs.",
+    "Figures are medians. Trials choose a store's configuration, and are not among its runs.",
     "An operation's latency runs from its generation to its answer, so it includes the wait for its batch. "
     "In flight is the measured mean of operations that were generated and not yet answered.",
     "Store CPU is the user and kernel time of all members and sentinels. "
@@ -33,6 +35,8 @@ METHOD = [
 ]
 
 Rows = list[dict[str, str]]
+# A store's name, and its median, lowest and highest run.
+Span = tuple[str, float, float, float]
 
 
 def make(directory: Path) -> Page:
@@ -43,25 +47,28 @@ def make(directory: Path) -> Page:
     tables = []
     for group, names in data.get("groups", {"stores": [row["store"] for row in rows]}).items():
         picture = f"stores-{group}" if images else "stores"
-        draw([bar for bar in data["bars"] if bar[0] in names], data["unit"], directory / picture)
-        images.append(page.image(directory, picture, f"{TITLES[group]}.", "Medians, with the lowest and highest run."))
-        figures = [figures_of(row) for row in rows if row["store"] in names]
+        ordered = best_first([bar for bar in data["bars"] if bar[0] in names], data["unit"])
+        images += charts(data, ordered, group, directory / picture)
+        figures = [figures_of(row) for name, *_ in ordered for row in rows if row["store"] == name]
         tables.append(table(group, TITLES[group], FIGURES_NOTE, figures))
+    folded = []
     if trials := data.get("trials"):
-        tables.append(table("trials", "Forms tried", "One run each. A trial changes one setting of the best form so far.", trials))
+        folded.append(table("trials", "Configurations tried", "One run each. A trial changes one setting of the best configuration so far.", trials))
     commands = [{"store": row["store"]} | {title: row[name].strip("`") for name, title in COMMANDS.items()} for row in rows]
     summary, hosts = data["summary"], data.get("hosts")
     return Page(
         kind="study",
         title="Stores with the same load",
-        byline=f"{len(rows)} stores, one after the other, " + ("with the client on a host of its own" if hosts else "beside the client"),
+        workload=workload.line([summary]),
+        byline=f"{many(len(rows), 'store')}, one after the other, " + ("with the client on a host of its own" if hosts else "beside the client"),
         badges=list(Counter(data.get("verdicts", ())).items()),
         notices=[*data.get("notices", []), *([] if hosts else [SHARED_MACHINE])],
         sentences=data.get("sentences", []),
         reasons=data.get("reasons", []),
         figures=[],
         images=images,
-        tables=[*tables, table("runs", "Commands", "As they ran in the first round.", commands)],
+        tables=tables,
+        folded_tables=[*folded, table("runs", "Commands", "As they ran in the first round.", commands)],
         facts=[
             ("client's machine", host_text(summary)),
             ("hosts", "; ".join(hosts) if hosts else "one machine for the stores and the client"),
@@ -77,13 +84,13 @@ def make(directory: Path) -> Page:
 def figures_of(row: dict[str, str]) -> dict[str, str]:
     """A store's columns without its commands. A detail follows its figure after a line break."""
     shown = (name for name in row if name not in COMMANDS and name not in DETAILS.values())
-    folded = {"ratio" if name.startswith("of ") else name: row[name] for name in shown}
+    folded = {f"ratio, to {name.removeprefix('of ')}" if name.startswith("of ") else name: row[name] for name in shown}
     return folded | {name: f"{row[name]}\n{row[detail]}" for name, detail in DETAILS.items() if row.get(detail)}
 
 
 def table(key: str, title: str, note: str, rows: Rows) -> Table:
     cells = [[cell(name, text) for name, text in row.items()] for row in rows]
-    headings = [name.partition(", ") for name in rows[0]]
+    headings = [("configuration" if name == "form" else name).partition(", ") for name in rows[0]]
     kinds = ["number" if first.kind == "number" else "text" for first in cells[0]]
     return Table(key, title, note, [Column(name, unit, kind) for (name, _, unit), kind in zip(headings, kinds)], cells)
 
@@ -97,20 +104,33 @@ def cell(column: str, content: str) -> Cell:
     return Cell(text, text, "word" if column == "store" else "prose", detail)
 
 
-def draw(bars: list[tuple[str, float, float, float]], unit: str, path: Path) -> None:
-    """A bar for each store: its median, lowest and highest run."""
-    figure, axes = new_axes()
-    figure.set_size_inches(SIZE_INCHES[0], 1 + 0.34 * len(bars))
-    places, medians = range(len(bars)), [middle for _, middle, _, _ in bars]
-    spans = [[middle - low for _, middle, low, _ in bars], [high - middle for _, middle, _, high in bars]]
-    axes.barh(places, medians, height=0.65, color=COLOURS[0])
-    axes.errorbar(medians, places, xerr=spans, fmt="none", ecolor=INK, capsize=3)
-    for place, (_, middle, _, high) in enumerate(bars):
-        text = ops_text(middle)
-        axes.annotate(text, (high, place), (5, 0), textcoords="offset points", va="center")
-    axes.set_yticks(places, [name for name, *_ in bars])
-    axes.set_xlim(0, 1.15 * max(high for *_, high in bars))
-    axes.invert_yaxis()
-    axes.set_xlabel(unit)
-    axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
-    save(figure, path)
+def best_first(spans: list[Span], unit: str) -> list[Span]:
+    """By falling rate, or by rising wait."""
+    return sorted(spans, key=lambda span: span[1], reverse=unit == RATE_UNIT)
+
+
+def charts(data: dict, spans: list[Span], group: str, path: Path) -> list[Image]:
+    """Draws a group's main chart, and its latencies in the same order if the file has them."""
+    names = [name for name, *_ in spans]
+    for_disks = set(data.get("for_disks", ())) & set(names)
+    invalid = {row["store"] for row in data["table"] if row.get("verdict") == "INVALID"}
+    labels = [name + " (built for disks)" * (name in for_disks) + " (INVALID)" * (name in invalid) for name in names]
+    caption = "Medians, with the lowest and highest run. "
+    if for_disks:
+        caption += "Grey stores are built for disks, and wrote their files to memory. "
+    caption += data.get("caveats", {}).get(group, "")
+
+    def column(of: list[Span]) -> list[Bar]:
+        found = {name: Bar(middle, low, high, colour=FAINT if name in for_disks else COLOURS[0]) for name, middle, low, high in of}
+        return [found[name] for name in names]
+
+    def image(name: str, subject: str, panels: list[Panel]) -> Image:
+        save(bars.chart(labels, panels), path.with_name(name))
+        return page.image(path.parent, name, f"{TITLES[group]}: {subject}", caption)
+
+    subject, unit = ("throughput", RATE_UNIT) if data["unit"] == RATE_UNIT else ("longest wait", "s")
+    made = [image(path.name, subject, [Panel(f"{subject} ({unit})", column(spans))])]
+    if latencies := data.get("latency_ms"):
+        panels = [Panel(f"{percentile} latency (ms)", column(of), ms_text) for percentile, of in latencies.items()]
+        made.append(image(f"{path.name}-latency", "latency", panels))
+    return made

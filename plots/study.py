@@ -16,6 +16,8 @@ from plots import deployment
 
 FORMAT_VERSION = 1
 VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
+# The metric with the projected rate, by its name in study.json.
+PROJECTED = "scaled_throughput"
 # The names of the axes, and the units of their values.
 AXES = {
     "batch-size": ("batch size", "operations per request"),
@@ -165,10 +167,10 @@ class Study:
         ]
 
     def typical_run(self, point: Point) -> Run | None:
-        """The run of a point whose throughput is closest to the point's median, among those that count."""
+        """The run with the median throughput among those that count; of two, the faster one, as in the printed tables."""
         runs = [run for run in self.runs_of(point) if run.counts and "ops_per_sec" in run.summary]
-        wanted = point.median("throughput") or 0
-        return min(runs, key=lambda run: abs(run.summary["ops_per_sec"] - wanted), default=None)
+        runs.sort(key=lambda run: run.summary["ops_per_sec"])
+        return runs[len(runs) // 2] if runs else None
 
 
 def swept(points: Iterable[Point]) -> dict[str, list]:
@@ -239,10 +241,15 @@ def read(directory: Path) -> Study:
             runs=runs,
             broken_lines=broken,
             left_out=[each["point"] for each in study.get("left_out", ())],
-            tables=study.get("tables", []),
+            tables=[table for table in study.get("tables", ()) if not _has_unchecked_projections(table)],
         )
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise StudyError(f"{path} is no study: {error!r}") from None
+
+
+def _has_unchecked_projections(table: dict[str, Any]) -> bool:
+    """Files of older programs have every testbed rate multiplied by the scale, even if its links were idle."""
+    return any("scaled" in text for text in (table["note"], *table["columns"]))
 
 
 def _in_order(values: dict[str, object], axes: list[str]) -> dict[str, object]:
@@ -252,7 +259,9 @@ def _in_order(values: dict[str, object], axes: list[str]) -> dict[str, object]:
 
 def _point(point: dict, axes: list[str], runs: list[Run]) -> Point:
     part, values = point.get("part") or "", _in_order(point["point"], axes)
-    ran = (deployment.counts(run.summary) for run in runs if run.values == values and run.part in ("", part))
+    own = [run for run in runs if run.values == values and run.part in ("", part)]
+    ran = (deployment.counts(run.summary) for run in own)
+    withheld = (PROJECTED, "record_ratio") if deployment.lacks_projection([run.summary for run in own if run.counts]) else ()
     counts = {} if "split" in values else next(filter(None, ran), {})
     return Point(
         part=part,
@@ -265,7 +274,7 @@ def _point(point: dict, axes: list[str], runs: list[Run]) -> Point:
                 metric["median"], metric.get("low"), metric.get("high"), metric.get("n", 0)
             )
             for name, metric in point["metrics"].items()
-            if metric and metric.get("median") is not None
+            if metric and metric.get("median") is not None and name not in withheld
         },
     )
 

@@ -1,45 +1,33 @@
-"""A study's page: its figures, texts and tables."""
+"""A study's page: its charts and texts."""
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
-from plots import deployment, faults, findings, page, plot, record, run_page, study, study_figures
-from plots.page import Cell, Column, Figure, Page, Table
-from plots.run_page import host_text, network
-from plots.study import VERDICTS, Interval, Point, Run, Study
-from plots.style import ms_text, ops_text
-
-# Metric, column, and the format of a value.
-METRICS: tuple[tuple[str, Column, Callable[[float], str]], ...] = (
-    ("throughput", Column("throughput", "ops/s", "number"), ops_text),
-    ("scaled_throughput", Column("scaled", "ops/s", "number"), ops_text),
-    ("in_progress_mean", Column("in flight", "ops", "number"), lambda ops: f"{ops:,.0f}"),
-    ("latency_mean_us", Column("mean", "ms", "number"), lambda us: ms_text(us / 1e3)),
-    ("latency_p50_us", Column("p50", "ms", "number"), lambda us: ms_text(us / 1e3)),
-    ("latency_p95_us", Column("p95", "ms", "number"), lambda us: ms_text(us / 1e3)),
-    ("latency_p99_us", Column("p99", "ms", "number"), lambda us: ms_text(us / 1e3)),
-    ("latency_p999_us", Column("p99.9", "ms", "number"), lambda us: ms_text(us / 1e3)),
-    ("hit_rate", Column("hits", "% of gets", "number"), lambda rate: f"{rate * 100:.4g}"),
-    ("failure_rate", Column("failed", "%", "number"), lambda rate: f"{rate * 100:.3g}"),
-    ("hottest_server_share", Column("hottest", "% of ops", "number"), lambda s: f"{s * 100:.1f}"),
-    ("cpu_ns_per_op", Column("CPU", "ns/op", "number"), lambda ns: f"{ns:.3g}"),
-    ("longest_pause_secs", Column("longest pause", "s", "number"), lambda secs: f"{secs:.3g}"),
-    ("recovery_secs", Column("recovery to 95 %", "s", "number"), lambda secs: f"{secs:.3g}"),
-    ("failed_ops", Column("failed", "ops", "number"), lambda ops: f"{ops:,.0f}"),
-    ("unknown_ops", Column("unknown", "ops", "number"), lambda ops: f"{ops:,.0f}"),
-    ("lost_writes", Column("lost", "writes", "number"), lambda ops: f"{ops:,.0f}"),
-    ("wrong_values", Column("wrong", "values", "number"), lambda ops: f"{ops:,.0f}"),
+from plots import (
+    caveats,
+    course,
+    deployment,
+    faults,
+    findings,
+    page,
+    plot,
+    record,
+    run_page,
+    study,
+    study_figures,
+    study_tables,
+    workload,
 )
-# Metrics that only faults affect, which have their own table.
-OF_FAULTS = (
-    "longest_pause_secs", "recovery_secs", "failed_ops", "unknown_ops", "lost_writes", "wrong_values",
-)  # fmt: skip
+from plots.page import Figure, Page
+from plots.run_page import host_text
+from plots.study import PROJECTED, VERDICTS, Run, Study
+from plots.study_figures import Picture
+from plots.units import many, ms_text, ops_text
+
 FAULTS_SHOWN = 6
 FACTS_SHOWN = 8
 
@@ -48,31 +36,51 @@ def make(directory: Path, ceilings: Path | None) -> Page:
     """Draws the study's figures and writes its page."""
     data = study.read(directory)
     faulty, steady = faults.split(data)
+    main, others = _draw(data, directory, ceilings)
+    of_run = _best_run_images(data, directory)
+    # A study of a single point has no curve, so its run gives the main chart.
+    images = _images(main, directory) or of_run[:1]
+    tables, folded_tables = study_tables.tables(data)
     if data.kind == record.KIND:
-        pictures, sentences = [record.draw(data, directory)] if data.measured else [], record.sentences(data)
+        sentences, figures = record.sentences(data), []
     else:
-        pictures, sentences = study_figures.draw_all(steady, directory), findings.sentences(steady) if steady.points else []
-    if faulty.points:
-        pictures.append(faults.draw(faulty, directory))
-    if ceilings:
-        pictures.append(study_figures.draw_layers(ceilings, directory))
+        sentences = (faults.sentences(faulty) if faulty.points else []) + (findings.sentences(steady) if steady.points else [])
+        figures = [*faults.figures(faulty), *_figures(steady)]
     return Page(
         kind="study",
         title=data.title,
+        workload=workload.line(run.summary for run in data.runs),
         byline=_byline(data),
         badges=_badges(data),
         notices=_notices(data),
-        sentences=[*sentences, *(faults.sentences(faulty) if faulty.points else [])],
+        sentences=sentences,
         reasons=_reasons(data),
-        figures=[*_figures(steady), *faults.figures(faulty)],
-        images=[
-            *(page.image(directory, p.name, p.title, p.caption) for p in pictures),
-            *_best_run_images(data, directory),
-        ],
-        tables=[page.dense(table) for table in _tables(data) if table.rows],
+        figures=figures,
+        images=images,
+        folded_images=[*_images(others, directory), *(image for image in of_run if image not in images)],
+        tables=tables,
+        folded_tables=folded_tables,
         facts=_facts(data),
         notes=[f"Intervals: {data.interval}"] if data.interval else [],
     )
+
+
+def _draw(data: Study, directory: Path, ceilings: Path | None) -> tuple[list[Picture], list[Picture]]:
+    """Draws the study's charts. Returns those that the page shows, and those that it folds away."""
+    layers = [study_figures.draw_layers(ceilings, directory)] if ceilings else []
+    if data.kind == record.KIND:
+        return [record.draw(data, directory)] if data.measured else [], layers
+    faulty, steady = faults.split(data)
+    pictures = [faults.draw(faulty, directory)] if faulty.points else []
+    pictures += study_figures.draw_all(steady, directory)
+    if data.kind != course.KIND:
+        return pictures, layers
+    main = course.main_charts(pictures + course.draw_utilisation(data, directory))
+    return main, [picture for picture in pictures if picture not in main] + layers
+
+
+def _images(pictures: list[Picture], directory: Path) -> list[page.Image]:
+    return [page.image(directory, picture.name, picture.title, picture.caption) for picture in pictures]
 
 
 def _best_run_images(data: Study, directory: Path) -> list[page.Image]:
@@ -83,12 +91,12 @@ def _best_run_images(data: Study, directory: Path) -> list[page.Image]:
     if run is None or not run.files or not (directory / run.files / "throughput.csv").is_file():
         return []
     plot.draw_run(directory / run.files)
-    images = run_page.images(directory, run.files)
+    images = run_page.images(directory, run.summary, run.files)
     return [replace(image, title=f"{image.title} · {study.label(run.values)}") for image in images]
 
 
 def _byline(data: Study) -> str:
-    words = [f"{len(data.points)} points, {data.runs_done} of {data.runs_total} runs"]
+    words = [f"{many(len(data.points), 'point')}, {data.runs_done} of {data.runs_total} runs"]
     if data.runs:
         days = sorted({run.started_at[:10] for run in data.runs if run.started_at})
         words.append(" to ".join(dict.fromkeys((days[0], days[-1]))) if days else "")
@@ -107,10 +115,12 @@ def _badges(data: Study) -> list[tuple[str, int]]:
 
 
 def _notices(data: Study) -> list[str]:
-    said = list(dict.fromkeys(filter(None, (deployment.testbed_notice(run.summary) for run in data.runs))))
+    said = list(filter(None, [deployment.testbed_notice(*(run.summary for run in data.runs if run.counts))]))
     if data.left_out:
-        shown = [study.label(values) for values in data.left_out[:FACTS_SHOWN]]
-        more = "; and more" if len(data.left_out) > len(shown) else ""
+        # Many points share the split that is too large.
+        labels = list(dict.fromkeys(study.label(values, ["split"] if "split" in values else None) for values in data.left_out))
+        shown = labels[:FACTS_SHOWN]
+        more = "; and more" if len(labels) > len(shown) else ""
         said.append(f"Points that do not fit the nodes and were left out: {len(data.left_out)} ({'; '.join(shown)}{more}).")
     if not data.complete:
         said.append(
@@ -120,8 +130,7 @@ def _notices(data: Study) -> list[str]:
     thin = [point for point in data.measured if point.metrics["throughput"].low is None]
     if thin:
         said.append(
-            f"{len(thin)} of {len(data.points)} points have too few runs for an interval; they are "
-            "drawn without a bar."
+            f"{len(thin)} of {len(data.points)} points have too few runs for an interval, and so no error bar."
         )
     empty = len(data.points) - len(data.measured)
     if empty:
@@ -145,21 +154,22 @@ def _notices(data: Study) -> list[str]:
 
 
 def _reasons(data: Study) -> list[tuple[str, str]]:
-    """The faults of the runs that do not count, and the reasons for QUALIFIED ones: once for each rule."""
-    qualified = [run for run in data.runs if run.verdict == "QUALIFIED"]
-    rules = Counter(rule for run in qualified for rule in run.findings)
-    said = {rule: text for run in reversed(qualified) for rule, text in run.findings.items()}
-    reasons = [
-        ("QUALIFIED", f"{many} run{'s' * (many != 1)}, {rule}. {said[rule]}")
-        for rule, many in rules.most_common()
+    """The faults of the runs that do not count, then the caveats and notes of the others: one example for each rule."""
+    runs: dict[str, list[Run]] = {}
+    for run in data.runs:
+        for rule in run.findings if run.counts else ():
+            runs.setdefault(rule, []).append(run)
+    found = [
+        (caveats.level(rule, same[0].verdict), f"{many(len(same), 'run')}, {rule}. {same[0].findings[rule]}")
+        for rule, same in runs.items()
     ]
-    return _faults(data) + reasons
+    return _faults(data) + sorted(found, key=lambda reason: reason[0] == caveats.NOTE)
 
 
 def _faults(data: Study) -> list[tuple[str, str]]:
     """Describes the runs that do not count, and so are in no curve."""
     faults = [
-        (run.verdict, f"{study.label(run.values)}, repetition {run.repetition + 1}: {_why(run)}")
+        (run.verdict, f"{study.label(run.values)}, repetition {run.repetition + 1}: {study_tables.fault_text(run)}")
         for run in data.runs
         if not run.counts
     ]
@@ -168,284 +178,28 @@ def _faults(data: Study) -> list[tuple[str, str]]:
     return [*shown, (faults[-1][0], f"and {left} more, see the runs below")] if left > 0 else shown
 
 
-def _why(run: Run) -> str:
-    """The failure, or else the most serious reasons, which come first."""
-    return run.failure or " ".join(run.reasons[:2]) or "no reason was given"
-
-
 def _figures(data: Study) -> list[Figure]:
     top = findings.best(data.measured)
     if top is None:
         return []
     interval = top.metrics["throughput"]
-    detail = f"{_interval_text(interval, ops_text)}, {top.name}"
-    made = [Figure("Final throughput", f"{ops_text(interval.median)} ops/s", detail)]
-    if scaled := top.metrics.get("scaled_throughput"):
-        made.append(Figure("Scaled", f"{ops_text(scaled.median)} ops/s", f"x {data.scale:g}; only the links are emulated"))
+    run = data.typical_run(top)
+    summary = run.summary if run else {}
+    made = [Figure("Peak throughput", f"{ops_text(interval.median)} ops/s", study_tables.interval_text(interval, ops_text))]
+    if (projected := top.median(PROJECTED)) and summary:
+        made.append(run_page.projection_figure(projected, summary))
     if (p50 := top.median("latency_p50_us")) and (p99 := top.median("latency_p99_us")):
-        made.append(Figure("p99 there", f"{ms_text(p99 / 1e3)} ms", f"p50 {ms_text(p50 / 1e3)} ms"))
-    bends = [] if data.kind == record.KIND else findings.knees(data.measured)
+        made.append(Figure("p99 at the peak", f"{ms_text(p99 / 1e3)} ms", f"p50 {ms_text(p50 / 1e3)} ms"))
+    at_peak = run_page.hit_rate_figures(top.median("hit_rate")) + run_page.usage_figures(summary)
+    made += [replace(figure, name=f"{figure.name} at the peak") for figure in at_peak]
+    bends = findings.knees(data.measured)
     for bend in bends if len(bends) == 1 else ():  # several knees have their own sentence
         value = f"{ops_text(bend.known('throughput'))} ops/s"
         detail = (
             f"{bend.name}, p99 {ms_text(bend.known('latency_p99_us') / 1e3)} ms"
         )
-        made.append(Figure("Knee", value, detail))
-    if (run := data.typical_run(top)) and (moved := network(run.summary)):
-        made.append(Figure("Network there", moved.rate, moved.detail))
+        made.append(Figure("Saturation point", value, detail))
     return made
-
-
-def _interval_text(interval: Interval, write: Callable[[float], str]) -> str:
-    if interval.low is None or interval.high is None:
-        return f"{interval.n} run{'s' * (interval.n != 1)}: no interval"
-    return f"{write(interval.low)} to {write(interval.high)}"
-
-
-def _tables(data: Study) -> list[Table]:
-    scaled = [(name, findings.scaling(points)) for name, points in data.parts]
-    # Each step to the record is a grid of one point.
-    grids = [("", data.points)] if data.kind == record.KIND else data.grids
-    return [
-        *map(printed_table, data.tables),
-        *(_faults_table(name, points) for name, points in grids),
-        *(_scaling_table(name, rows) for name, rows in scaled if rows),
-        *(_points_table(name, points) for name, points in grids),
-        _use_table(data),
-        _runs_table(data),
-    ]
-
-
-def printed_table(table: dict[str, Any], key: str = "") -> Table:
-    """A table that the study printed. A cell that begins with a number is sorted by it."""
-
-    def cell(text: str) -> Cell:
-        number = re.fullmatch(r"(\d[\d,.]*(?:e-?\d+)?)(?: \(.*\))?", text)
-        return page.number(text, float(number[1].replace(",", ""))) if number else Cell(text, text, "word")
-
-    rows = [list(map(cell, row)) for row in table["rows"]]
-    kinds = ["number" if any(each.kind == "number" for each in column) else "text" for column in zip(*rows)]
-    columns = [Column(name, "", kind) for name, kind in zip(table["columns"], kinds)]
-    return Table(key or study_figures.file_name("table", table["title"]), table["title"], table["note"], columns, rows)
-
-
-def _key(title: str, part: str) -> str:
-    return study_figures.file_name(title.lower(), part)
-
-
-def _titled(title: str, part: str) -> str:
-    return study_figures.titled(title, part)
-
-
-def _axis_cells(axes: list[str], values: dict[str, Any]) -> list[Cell]:
-    return [
-        page.number(study.value_text(value), value)
-        if study.is_number(value)
-        else Cell(study.value_text(value), str(value), "word")
-        for value in (values.get(axis, "–") for axis in axes)
-    ]
-
-
-def _axis_columns(axes: list[str], points: list[Point]) -> list[Column]:
-    def kind(axis: str) -> str:
-        found = [point.settings[axis] for point in points if axis in point.settings]
-        return "number" if all(map(study.is_number, found)) else "text"
-
-    return [Column(study.axis_name(axis), "", kind(axis)) for axis in axes]
-
-
-def _axes(points: list[Point]) -> list[str]:
-    return list(dict.fromkeys(axis for point in points for axis in point.settings))
-
-
-def _faults_table(part: str, points: list[Point]) -> Table:
-    """The cost of servers' faults for the clients; without rows if there were no faults."""
-    points = [point for point in points if "event" in point.values]
-    axes = [axis for axis in _axes(points) if axis == "event" or axis in study.swept(points)]
-    known = [metric for metric in METRICS if metric[0] in (*OF_FAULTS, "in_progress_mean")]
-
-    def row(point: Point) -> list[Cell]:
-        medians = [(point.median(name), write) for name, _, write in known]
-        figures = [page.number("" if found is None else write(found), found) for found, write in medians]
-        return [*_axis_cells(axes, point.values), *figures, _worst(point)]
-
-    return Table(
-        key=_key("Faults", part),
-        title="Faults",
-        note="Medians of all runs, INVALID ones too. Longest pause: of an operation, from its sending until it was "
-        "answered. Recovery: to 95 % of the throughput before the event. Failed: refused permanently. Unknown: abandoned with "
-        "an unknown outcome. Lost: acknowledged writes that the final read-back did not find.",
-        columns=[*_axis_columns(axes, points), *(column for _, column, _ in known), Column("runs")],
-        rows=[row(point) for point in points],
-    )
-
-
-def _points_table(part: str, points: list[Point]) -> Table:
-    axes = _axes(points)
-    known = [m for m in METRICS if any(m[0] in point.metrics for point in points)]
-    if any("event" in point.values for point in points):
-        known = [metric for metric in known if metric[0] not in OF_FAULTS]
-    if all(point.median("hottest_server_share") == 1 for point in points):  # a single server
-        known = [m for m in known if m[0] != "hottest_server_share"]
-
-    def row(point: Point) -> list[Cell]:
-        cells = _axis_cells(axes, point.settings)
-        for metric, _, write in known:
-            interval = point.metrics.get(metric)
-            detail = _interval_text(interval, write) if interval and metric == "throughput" else ""
-            text = write(interval.median) if interval else ""
-            cells.append(page.number(text, point.median(metric), detail))
-        return [*cells, _worst(point), page.command(point.command)]
-
-    return Table(
-        key=_key("Points", part),
-        title=_titled("Points", part),
-        note="Medians of the runs that count; under the throughput its confidence interval. Sorted "
-        "by runs, the worst verdict comes last.",
-        columns=[
-            *_axis_columns(axes, points),
-            *(column for _, column, _ in known),
-            Column("runs"),
-            Column("command"),
-        ],
-        rows=[row(point) for point in points],
-    )
-
-
-def _worst(point: Point) -> Cell:
-    seen = [verdict for verdict in VERDICTS if point.runs[verdict]]
-    text = ", ".join(f"{point.runs[verdict]} {verdict}" for verdict in seen)
-    return Cell(text or "none yet", VERDICTS.index(seen[-1]) if seen else "", "word")
-
-
-def _scaling_table(part: str, rows: list[findings.Scaled]) -> Table:
-    points = [row.point for row in rows]
-    axes = _axes(points)
-    return Table(
-        key=_key("Scaling", part),
-        title="Scaling",
-        note="Ideal: each server is as fast as with the fewest servers and otherwise equal settings. Ceiling: "
-        "the throughput limit if the hottest server runs at that rate.",
-        columns=[
-            *_axis_columns(axes, points),
-            Column("throughput", "ops/s", "number"),
-            Column("in flight", "ops", "number"),
-            Column("speedup", "", "number"),
-            Column("ideal", "ops/s", "number"),
-            Column("of ideal", "%", "number"),
-            Column("hottest", "% of ops", "number"),
-            Column("ceiling", "ops/s", "number"),
-        ],
-        rows=[_scaled_cells(axes, row) for row in rows],
-    )
-
-
-def _scaled_cells(axes: list[str], row: findings.Scaled) -> list[Cell]:
-    throughput = row.point.metrics["throughput"]
-    share, reached = row.point.median("hottest_server_share"), throughput.median / row.ideal
-    return [
-        *_axis_cells(axes, row.point.settings),
-        page.number(
-            ops_text(throughput.median), throughput.median, _interval_text(throughput, ops_text)
-        ),
-        _in_flight_cell(row.point.median("in_progress_mean")),
-        page.number(f"{row.speedup:.2f}", row.speedup),
-        page.number(ops_text(row.ideal), row.ideal),
-        page.number(f"{reached * 100:.0f}", reached),
-        page.number(f"{(share or 0) * 100:.1f}", share),
-        page.number(ops_text(row.ceiling or 0), row.ceiling),
-    ]
-
-
-def _in_flight_cell(operations: float | None) -> Cell:
-    return page.number(f"{operations or 0:,.0f}", operations)
-
-
-def _point_cell(values: dict[str, object]) -> Cell:
-    text = study.label(values) or "default flags"
-    return Cell(text, text)
-
-
-def _use_table(data: Study) -> Table:
-    """The network and processor use of each point's typical run."""
-    rows = []
-    for point in data.measured:
-        run = data.typical_run(point)
-        if run and (use := network(run.summary)):
-            cpu = point.median("cpu_ns_per_op")
-            busy = cpu * point.known("throughput") / 1e9 if cpu else None
-            rows.append(
-                [
-                    Cell(point.name, point.name),
-                    page.number(ops_text(run.summary["ops_per_sec"]), run.summary["ops_per_sec"]),
-                    _in_flight_cell(run.summary.get("in_progress_mean")),
-                    page.number(f"{use.sent * 8 / 1e9:.3g}", use.sent),
-                    page.number(f"{use.received * 8 / 1e9:.3g}", use.received),
-                    page.number(f"{use.bytes_per_op:.1f}", use.bytes_per_op),
-                    page.number(f"{busy or 0:.2f}", busy),
-                ]
-            )
-    return Table(
-        key="utilisation",
-        title="Utilisation",
-        note="Of the run nearest to each point's median. Network as the clients' connections saw "
-        "it, framing included; busy cores are CPU time per operation times throughput.",
-        columns=[
-            Column("point"),
-            Column("throughput", "ops/s", "number"),
-            Column("in flight", "ops", "number"),
-            Column("to servers", "Gbit/s", "number"),
-            Column("from servers", "Gbit/s", "number"),
-            Column("network", "bytes/op", "number"),
-            Column("busy cores", "", "number"),
-        ],
-        rows=rows,
-    )
-
-
-def _reasons_cell(run: Run) -> Cell:
-    """The rules' names, whose sentences stand above the table; for a failure, its own text."""
-    rules = {*run.findings, *(["crowded"] if findings.is_crowded(run.summary) else [])}
-    text = ", ".join(sorted(rules)) if run.counts else _why(run)
-    return Cell(text, text)
-
-
-def _runs_table(data: Study) -> Table:
-    def row(run: Run) -> list[Cell]:
-        ops = run.summary.get("ops_per_sec")
-        return [
-            page.number(str(run.order), run.order),
-            _point_cell(run.values),
-            page.number(str(run.repetition + 1), run.repetition),
-            page.verdict(run.verdict),
-            page.number(ops_text(ops or 0), ops),
-            _in_flight_cell(run.summary.get("in_progress_mean")),
-            _reasons_cell(run),
-            page.number(f"{run.elapsed_secs:.1f}", run.elapsed_secs),
-            Cell(run.started_at[5:19].replace("T", " "), run.started_at, "word"),
-            Cell(run.files and "open", run.files, "link" if run.files else "text"),
-            page.command(run.command),
-        ]
-
-    return Table(
-        key="runs",
-        title="Runs",
-        note="Every run in the order it was made. INVALID and FAILED ones are in no curve.",
-        columns=[
-            Column("order", "", "number"),
-            Column("point"),
-            Column("run", "of its point", "number"),
-            Column("verdict"),
-            Column("throughput", "ops/s", "number"),
-            Column("in flight", "ops", "number"),
-            Column("reasons"),
-            Column("took", "s", "number"),
-            Column("started", "UTC"),
-            Column("files"),
-            Column("command"),
-        ],
-        rows=[row(run) for run in data.runs],
-    )
 
 
 def _facts(data: Study) -> list[tuple[str, str]]:

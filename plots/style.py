@@ -40,6 +40,7 @@ matplotlib.rcParams.update(
         "axes.titlesize": 11,
         "legend.fontsize": 9,
         "text.parse_math": False,  # labels hold users' flags, where $ is a letter
+        "pdf.fonttype": 42,  # TrueType: publishers refuse the default, Type 3
         "svg.hashsalt": "batchkv",  # the same data gives the same file
         "figure.facecolor": PAPER,
         "axes.facecolor": PAPER,
@@ -65,12 +66,13 @@ def plain(axes: Axes) -> None:
 
 
 def save(figure: Figure, path: Path) -> None:
-    """Writes the figure as PNG and as SVG; `path` names either."""
+    """Writes the figure as PNG, SVG and PDF; `path` names any of them."""
     if engine := figure.get_layout_engine():
         engine.execute(figure)
-    figure.set_layout_engine("none")  # the same layout in both files, computed once
+    figure.set_layout_engine("none")  # the same layout in all files, computed once
     figure.savefig(path.with_suffix(".png"), dpi=DPI)
     figure.savefig(path.with_suffix(".svg"), metadata={"Date": None})
+    figure.savefig(path.with_suffix(".pdf"), metadata={"CreationDate": None})
     pyplot.close(figure)
 
 
@@ -87,20 +89,3 @@ def themed(svg: str) -> str:
         "@media print{svg{" + light + "}}</style>"
     )
     return coloured.replace("<defs>", f"{rule}<defs>", 1)
-
-
-def percent(share: float, decimals: int = 0) -> str:
-    return f"{share * 100:.{decimals}f} %"
-
-
-def ms_text(value: float) -> str:
-    """Three digits without an exponent: 1,290 or 12.3 or 0.0123."""
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
-def ops_text(value: float) -> str:
-    """A count with its SI prefix: 13.2 M, 640 k, 0."""
-    for limit, prefix in ((1e9, "G"), (1e6, "M"), (1e3, "k")):
-        if value >= limit * 0.9995:  # values that round to 1,000 get the next prefix
-            return f"{value / limit:.3g} {prefix}"
-    return f"{value:.3g}"

@@ -1,14 +1,27 @@
-"""The page of `run-study.sh compare` and of `run-study.sh knee`, from page.json."""
+"""The page of `run-study.sh compare` and of `run-study.sh knee`, from page.json.
+
+Its key `sides` (compare) or `search` (knee) has the data of the chart. Files of released programs have neither.
+"""
 
 from __future__ import annotations
 
 import json
+import textwrap
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
+from statistics import median
 
-from plots.page import Page
+from matplotlib.ticker import FuncFormatter
+
+from plots import bars, caveats, page, workload
+from plots.bars import Bar, Panel
+from plots.curves import US_TO_MS, scale_milliseconds
+from plots.page import Image, Page
 from plots.run_page import host_text
-from plots.study_page import printed_table
+from plots.study_tables import printed_table
+from plots.style import COLOURS, FAINT, INK, new_axes, save
+from plots.units import many, ms_text, ops_text
 
 FILE = "page.json"
 
@@ -16,18 +29,73 @@ FILE = "page.json"
 def make(directory: Path) -> Page:
     data = json.loads((directory / FILE).read_text(encoding="utf-8"))
     runs = data["runs"]
-    reasons = {found["rule"]: (run["verdict"], found["reason"]) for run in runs for found in run.get("findings", ())}
+    reasons = {
+        found["rule"]: (caveats.level(found["rule"], run["verdict"]), found["reason"])
+        for run in runs
+        for found in run.get("findings", ())
+    }
+    images = []
+    if "sides" in data:
+        images.append(_draw_sides(data["sides"], runs, directory))
+    if "search" in data:
+        images.append(_draw_search(data["search"], runs, directory))
+    run_table, *others = (printed_table(table, table["title"].lower()) for table in data["tables"])
     return Page(
         kind="study",
         title=data["title"],
-        byline=f"{len(runs)} runs",
+        workload=workload.line(runs),
+        byline=many(len(runs), "run"),
         badges=list(Counter(run["verdict"] for run in runs).items()),
         notices=data["notices"],
         sentences=data["sentences"],
         reasons=list(reasons.values()),
         figures=[],
-        images=[],
-        tables=[printed_table(table, table["title"].lower()) for table in data["tables"]],
+        images=images,
+        tables=[run_table],
+        folded_tables=others,
         facts=[("machine", host_text(runs[0]))],
         command=data["command"],
     )
+
+
+def _draw_sides(sides: list[str], runs: list[dict], directory: Path) -> Image:
+    """Throughput and latency of A and B. `sides` has the side's label for each run."""
+    names = list(dict.fromkeys(sides))
+
+    def column(read: Callable[[dict], float]) -> list[Bar]:
+        samples = ([read(run) for side, run in zip(sides, runs, strict=True) if side == name] for name in names)
+        return [Bar(median(each), min(each), max(each), colour=colour) for each, colour in zip(samples, COLOURS)]
+
+    panels = [
+        Panel("throughput (ops/s)", column(lambda run: run["ops_per_sec"])),
+        Panel("p99 latency (ms)", column(lambda run: run["latency_us"]["p99"] * US_TO_MS), ms_text),
+    ]
+    labels = [textwrap.fill(name, 26, max_lines=4, break_on_hyphens=False) for name in names]
+    save(bars.chart(labels, panels), directory / "compare")
+    caption = f"Median of each side's {len(runs) // len(names)} runs, with the lowest and the highest. {caveats.caption(runs)}"
+    return page.image(directory, "compare", "Throughput and latency of A and B", caption)
+
+
+def _draw_search(search: dict, runs: list[dict], directory: Path) -> Image:
+    """Latency over throughput, with the limit. The first run is the closed loop."""
+    figure, axes = new_axes()
+    name = search["percentile"].replace("p999", "p99.9")
+    micros = [run["latency_us"][search["percentile"]] for run in runs]
+    places = [(run["ops_per_sec"], latency * US_TO_MS) for run, latency in zip(runs, micros, strict=True)]
+    if offered := sorted(places[1:]):
+        axes.plot(*zip(*offered, strict=True), "o-", color=COLOURS[0], label="at an offered rate")
+    axes.plot(*places[0], "s", color=COLOURS[1], label="closed loop")
+    limit_ms = search["limit_us"] * US_TO_MS
+    axes.axhline(limit_ms, color=FAINT, linestyle="--", label=f"limit, {ms_text(limit_ms)} ms")
+    if search["best_run"] is not None:
+        rate, latency = places[search["best_run"]]
+        label = f"highest within the limit, {ops_text(rate)} ops/s"
+        axes.plot(rate, latency, "o", color=INK, markersize=14, markerfacecolor="none", label=label)
+    axes.set_xlabel("throughput (ops/s)")
+    axes.set_ylabel(f"{name} latency (ms)")
+    axes.set_xlim(0, 1.08 * max(rate for rate, _ in places))
+    axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
+    scale_milliseconds(axes.yaxis, [*micros, search["limit_us"]])
+    figure.legend(loc="outside lower center", ncols=2, frameon=False)
+    save(figure, directory / "knee")
+    return page.image(directory, "knee", "Latency over throughput", f"Each mark is one run. {caveats.caption(runs)}")

@@ -108,3 +108,8 @@ all("[data-markdown]").forEach((button) => {
 all("[data-command]").forEach((button) => {
   button.addEventListener("click", () => copy(button.previousElementSibling.textContent, "Command"));
 });
+
+// Not every browser unfolds the target of a link by itself.
+all('a[href^="#"]').forEach((link) => {
+  link.addEventListener("click", () => byId(link.hash.slice(1))?.closest("details")?.setAttribute("open", ""));
+});

@@ -58,6 +58,8 @@ def page(study_dir: Path) -> Path:
 @pytest.fixture
 def study(browser: webdriver.Chrome, page: Path) -> webdriver.Chrome:
     show(browser, page)
+    assert not one(browser, "#runs-table").is_displayed()
+    one(browser, ".badges a").click()  # unfolds the runs
     return browser
 
 
@@ -133,6 +135,16 @@ def test_every_picture_shows_and_nothing_is_loaded(
         assert browser.get_log("browser") == []
 
 
+def test_the_first_screen_has_the_workload_the_results_and_a_chart(
+    browser: webdriver.Chrome, page: Path, run_dir_with_report: Path
+) -> None:
+    for path in (page, run_dir_with_report / "report.html"):
+        show(browser, path)
+        assert all(pictures(browser)) and "YCSB-B" in one(browser, ".workload").text
+        for selector in (".workload", "#final", ".pictures img"):
+            assert browser.execute_script("return arguments[0].getBoundingClientRect().bottom <= innerHeight", one(browser, selector))
+
+
 def test_dark_is_dark(browser: webdriver.Chrome, page: Path) -> None:
     def lightness(scheme: str) -> int:
         show(browser, page, scheme=scheme)
@@ -191,7 +203,7 @@ def test_tables_are_copied_as_markdown(study: webdriver.Chrome) -> None:
     assert lines[1] == "|" + " --- |" * (lines[0].count("|") - 1)
     assert len(lines) == 2 + 4 and all(line.count("|") == lines[0].count("|") for line in lines)
     press(study, "[data-markdown=final]", "Table copied")
-    assert clipboard(study).startswith("| figure | value |\n| --- | --- |\n| Final throughput | ")
+    assert clipboard(study).startswith("| figure | value |\n| --- | --- |\n| Peak throughput | ")
 
 
 def test_a_command_is_copied_whole(study: webdriver.Chrome) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import csv
+import json
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -32,6 +34,7 @@ def summary(servers: int, clients: int, colocated: bool = False, testbed: bool =
         "ops_per_sec": ops_per_sec, "reads_per_sec": ops_per_sec, "writes_per_sec": 0, "measured_secs": 2.0,
         "verified": 1, "verify_failures": 0, "errors": 0,
         "clients": clients,
+        **({"projection": {"ops_per_sec": 200 * ops_per_sec, "reason": None}} if testbed else {}),
         "per_server": [server | {"ops_per_sec": 1000, "median_ops_per_sec": 1000}] * servers,
         "nodes": [{"name": f"node{index}", "role": role, "cpu_ns_per_op": 50.0, "usage": USAGE} for index, role in programs],
         "deployment": {"placement": "load", "partitions": 128, "colocated": colocated, "testbed": TESTBED if testbed else None},
@@ -50,7 +53,7 @@ def studied(line: str, nodes: int, directory: Path, summary_of: Callable[[dict],
 
 
 def column(page: Page, title: str, name: str) -> list[str]:
-    table = next(table for table in page.tables if table.title == title)
+    table = next(table for table in page.tables + page.folded_tables if table.title == title)
     return [row[[each.name for each in table.columns].index(name)].text for row in table.rows]
 
 
@@ -76,29 +79,24 @@ def test_a_node_of_the_testbed_has_a_link_but_no_machine() -> None:
     assert findings.others_cores(run) == 0
 
 
-def test_a_full_link_of_the_testbed_is_named_as_the_limit() -> None:
-    run = summary(1, 1, testbed=True)
-    assert findings.limits(run) == []
-    run["nodes"][0]["usage"] = USAGE | {"link_sent_bytes": 1.2e7}
-    assert findings.limits(run) == ["The links of 1 of 2 nodes carried at least 90 % of their rate."]
-
-
 def test_the_picture_of_the_nodes_has_one_line_for_a_colocated_machine(tmp_path: Path) -> None:
     rows = [USAGE | {"second": second, "node": "node0", "role": role} for second in (1, 2) for role in ("server", "client")]
     with (tmp_path / "nodes.csv").open("w", newline="") as file:
         csv.writer(file).writerows([rows[0].keys(), *(row.values() for row in rows)])
     (node,) = plot.read_nodes(tmp_path / "nodes.csv", summary(1, 1, colocated=True))
     assert (node.role, node.seconds, node.network) == ("server and client", [1, 2], [1.1e7, 1.1e7])
+    assert node.memory == [deployment.nodes(summary(1, 1, colocated=True))[0].process_memory_bytes] * 2
 
 
 def test_the_page_of_a_run_names_its_deployment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = summary(2, 2, colocated=True, testbed=True) | {"reference_answers": {"count": 1}}
     monkeypatch.setattr(plot, "read_summary", lambda _: run)
     page, _ = run_page.make(tmp_path, None)
-    assert page.title.endswith("on average") and "only the links are emulated" in page.notices[0]
-    assert "128 partitions dealt by bytes, the servers answered 50.0 %, 50.0 %" in page.sentences[1] and "colocated" in page.byline
+    assert page.title.endswith("on emulated links") and "only the links are emulated" in page.notices[0]
+    assert "128 partitions balanced by bytes, the servers answered 50.0 %, 50.0 %" in page.sentences[1] and "colocated" in page.byline
     figures = {figure.name: figure.value for figure in page.figures}
-    assert (figures["Scaled"], figures["Sum of medians"]) == ("31.3 M ops/s", "2 k ops/s")
+    assert (figures["Projected"], figures["Sum of medians"]) == ("31.3 M ops/s", "2 k ops/s")
+    assert (figures["CPU"], figures["Memory"]) == ("1.00 cores", "128 MiB")
     assert column(page, "Utilisation", "node") == ["node0", "node1"]
 
 
@@ -125,7 +123,10 @@ def test_the_steps_to_the_record_are_a_table_and_a_picture(nodes: int, tmp_path:
     page = studied("record", nodes, tmp_path, run)
     title = "Steps to the course record"
     assert [image.title for image in page.images] == [title] and "only the links are emulated" in page.notices[0]
-    assert column(page, title, "scaled M ops/s") == ["31.3", "31.3", "62.6", "62.6"]
+    assert column(page, title, "projected ops/s") == ["31.3 M", "31.3 M", "62.6 M", "62.6 M"]
+    assert column(page, title, "step")[0] == f"{nodes // 2} servers + {nodes // 2} clients, hash placement"
+    for rate in column(page, title, "ops/s") + column(page, title, "projected ops/s"):
+        assert f"<!-- {rate} -->" in (tmp_path / "study" / "record.svg").read_text()
     assert ("published" in (tmp_path / "study" / "record.svg").read_text()) == (nodes == 8)
     if nodes == 8:
         assert column(page, title, "of the record") == ["1.00", "1.00", "2.00", "2.00"]
@@ -134,15 +135,18 @@ def test_the_steps_to_the_record_are_a_table_and_a_picture(nodes: int, tmp_path:
 @pytest.mark.full
 def test_a_course_report_has_the_peak_its_nodes_and_a_curve_for_each_split(tmp_path: Path) -> None:
     def run(flags: dict) -> dict:
-        return summary(flags["servers"], flags["clients"], ops_per_sec=1000 * flags["servers"] + flags.get("tasks", 0))
+        return summary(flags["servers"], flags["clients"], ops_per_sec=1000 * flags["servers"] + 10 * flags.get("tasks", 0))
 
     page = studied("course --quick", 4, tmp_path, run)
     assert "do not fit the nodes and were left out: 8" in page.notices[0]
     assert column(page, "Peak throughput", "point") == ["split 2+2, tasks 4"]
     assert column(page, "Nodes at the peak", "machine CPU %") == ["25"] * 4
     assert column(page, "Nodes at the peak", "Gbit/s out") == ["0.04"] * 4
-    assert column(page, "Throughput by servers and clients", "ops/s") == ["1,000", "2,000"]
-    assert column(page, "Throughput by tasks", "1+1") == ["1,001", "1,004"]
+    assert column(page, "Throughput by servers and clients", "ops/s") == ["1 k", "2 k"]
+    assert column(page, "Throughput by tasks", "1+1") == ["1.01 k", "1.04 k"]
+    charts = ["throughput-split-servers-and-clients", "utilisation", "throughput-batch-size", "throughput-tasks"]
+    assert [image.name for image in page.images] == charts and page.folded_images
+    assert len(page.tables) == 5 and "100 % of linear scaling" in page.sentences[1]
     for name in ("throughput-batch-size", "throughput-tasks"):
         picture = (tmp_path / "study" / f"{name}.svg").read_text()
         assert "clients 1+1" in picture and "clients 2+2" in picture
@@ -153,3 +157,41 @@ def test_a_sweep_of_servers_shows_the_clients_that_ran(tmp_path: Path) -> None:
     assert column(page, "Points", "clients") == ["3", "2", "1"]
     assert "clients 3" in (tmp_path / "study" / "throughput-servers.svg").read_text()
     assert "ideal" not in " ".join(page.sentences) and "Scaling" not in [table.title for table in page.tables]
+
+
+@pytest.mark.parametrize(
+    ("projection", "reason"), [({"ops_per_sec": None, "reason": "no link was full"}, "no link was full"), (None, "an older program")]
+)
+def test_without_a_projection_a_page_has_only_the_reason(projection: dict | None, reason: str, tmp_path: Path) -> None:
+    run = summary(4, 4, testbed=True) | {"projection": projection, "hit_rate": 0.25}
+    (tmp_path / "summary.json").write_text(json.dumps(run))
+    steps = studied("record", 8, tmp_path, lambda _: run)
+    for page in (run_page.make(tmp_path, None)[0], steps):
+        text = str(replace(page, images=[]))
+        assert text.count(reason) == 1 and "25 %" in text
+        assert not any(word in text.lower() for word in ("projected", "scaled", "times the record"))
+    assert "projected" not in (tmp_path / "study" / "record.svg").read_text()
+
+
+def test_a_point_needs_a_projection_in_most_of_its_runs() -> None:
+    full = summary(1, 1, testbed=True)
+    idle = full | {"projection": None}
+    assert deployment.lacks_projection([full, idle, idle]) and not deployment.lacks_projection([full, full, idle])
+    assert not deployment.lacks_projection([summary(1, 1)])
+
+
+@pytest.mark.parametrize("verdict", ["QUALIFIED", "INVALID"])
+def test_caveats_are_in_captions_and_invalid_is_in_the_chart(verdict: str, tmp_path: Path) -> None:
+    rules = ["refused"] * (verdict == "INVALID") + ["shared-machine", "link-full"]
+    checked = [{"rule": rule, "outcome": "spoke", "on": ""} for rule in rules] + [{"rule": "lost-writes", "outcome": "not-asked", "on": ""}]
+    run = summary(1, 1) | {"verdict": verdict, "findings": [{"rule": rule, "reason": rule} for rule in rules], "checked": checked}
+    (tmp_path / "summary.json").write_text(json.dumps(run))
+    (tmp_path / "throughput.csv").write_text("second,ops\n1,100\n")
+    page, _ = run_page.make(tmp_path, None)
+    assert column(page, "Checks", "outcome") == ["failed", "caveat", "note"][-len(rules) :]
+    chart = (tmp_path / "throughput.svg").read_text()
+    if verdict == "INVALID":
+        assert verdict in chart and page.first_fault == (verdict, "refused")
+    else:
+        assert verdict not in chart and page.first_fault is None
+        assert page.images[0].caption.endswith("Caveat: clients and servers shared a machine.")

@@ -29,13 +29,13 @@ def study(points: list[Point]) -> Study:
 def test_it_says_what_happens_when_a_leader_dies() -> None:
     data = study([point("3s kill leader", 1.23, 2.9), point("3s pause leader 2s", 1.9, None), point("3s kill 0", None, None)])
     assert faults.sentences(data) == [
-        "Effect on clients of “kill leader”: operations waited for at most 1.2 s, and the throughput recovered to 95 % after "
+        "Effect on clients of “kill leader”: operations waited for at most 1.23 s, and the throughput recovered to 95 % after "
         "2.9 s.",
         "The longest pause of all came with “pause leader 2s”: operations waited for at most 1.9 s, and the throughput "
         "did not recover to 95 % during the run.",
         "In all 3 runs 3 operations failed, 6 have an unknown outcome, and 3 acknowledged writes were lost.",
     ]
-    assert [figure.value for figure in faults.figures(data)] == ["1.90 s", "3"]
+    assert [figure.value for figure in faults.figures(data)] == ["1.9 s", "3"]
 
 
 def test_a_study_may_have_points_without_faults() -> None:

@@ -74,9 +74,9 @@ def test_the_best_point_names_its_rivals() -> None:
         of([point(10e6, tasks=1), point(9.9e6, tasks=8), point(1e6, tasks=64)])
     )
     assert text[0].startswith(
-        "The highest throughput is 10 M ops/s (9.9 M to 10.1 M), with tasks 1;"
+        "The highest measured throughput is 10 M ops/s (9.9 M to 10.1 M), with tasks 1."
     )
-    assert "1 other point's interval overlaps" in text[0]
+    assert "1 other point's interval overlaps" in text[1]
 
 
 def test_failures_are_said_or_their_absence() -> None:
@@ -99,10 +99,21 @@ def test_nothing_is_claimed_without_a_run() -> None:
     assert findings.sentences(of([])) == ["No run counts yet, so there is nothing to compare."]
 
 
-def test_the_hottest_server_is_named_as_a_limit() -> None:
-    servers = [{"share": 0.6, "address": "10.0.0.1:1"}, {"share": 0.4, "address": "10.0.0.2:1"}]
-    said = findings.limits({"per_server": servers, "host": {"cores": 8}})
-    assert len(said) == 1 and "60.0 % of the operations, 1.20 times" in said[0]
+def test_only_the_summary_names_the_bottleneck() -> None:
+    skewed = {"per_server": [{"share": 0.6}, {"share": 0.4}]}
+    assert findings.limits(skewed) == []
+    assert findings.limits(skewed | {"bottleneck": {"kind": "link", "text": "the link of node0"}}) == ["Limited by the link of node0."]
+
+
+@pytest.mark.parametrize(
+    ("rates", "words"),
+    [
+        ({"1+1": 1e6, "4+4": 3e6, "6+2": 4e6}, "from 1 M to 3 M ops/s: a factor of 3.00, or 75 % of linear scaling."),
+        ({"2+6": 3e6, "2+2": 2e6}, "from 2 M to 3 M ops/s: a factor of 1.50."),
+    ],
+)
+def test_splits_are_compared_with_linear_scaling_only_if_both_roles_grow_alike(rates: dict, words: str) -> None:
+    assert findings.sentences(of([point(rate, split=split) for split, rate in rates.items()]))[1].endswith(words)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import shutil
+import signal
 import subprocess
 import sys
 import zlib
@@ -14,7 +16,7 @@ from pathlib import Path
 import pytest
 from support import RUN_SECS_MAX
 
-from plots import figures, hdr_log, style
+from plots import figures, hdr_log, units
 from plots import plot as plot_module
 
 DATA = Path(__file__).resolve().parent / "data"
@@ -47,6 +49,20 @@ def test_draws_all_pictures(run_dir: Path) -> None:
     for name in ("throughput", "latency", "latency-over-time"):
         assert drawn(run_dir / f"{name}.png")
         assert "<svg" in (run_dir / f"{name}.svg").read_text()
+        pdf = (run_dir / f"{name}.pdf").read_bytes()
+        assert pdf.startswith(b"%PDF") and b"/FontFile2" in pdf and b"/Type3" not in pdf
+
+
+@pytest.mark.parametrize("program", ["plots.plot", "plots.report"])
+def test_ctrl_c_prints_no_traceback(tmp_path: Path, program: str) -> None:
+    os.mkfifo(tmp_path / "summary.json")
+    # Tests that run in the background would pass on an ignored SIGINT.
+    command = ["env", "--default-signal=INT", sys.executable, "-m", program, tmp_path]
+    # Opening the pipe waits until the program reads it.
+    with subprocess.Popen(command, cwd=CHECKOUT, stderr=subprocess.PIPE, text=True) as drawing, (tmp_path / "summary.json").open("w"):
+        drawing.send_signal(signal.SIGINT)
+        _, complaints = drawing.communicate(timeout=RUN_SECS_MAX)
+    assert (drawing.returncode, complaints) == (-signal.SIGINT, "")
 
 
 @pytest.mark.parametrize("expected", [(0.42, 0.58), (None, None)])
@@ -80,7 +96,7 @@ def test_latency_is_drawn_in_parts(run_dir: Path) -> None:
     svg = (run_dir / "latency-parts.svg").read_text()
     assert "<!-- total 7 -->" in svg
     for micros in (*fill.values(), *queue.values(), *service.values(), *range(7100, 7400, 100)):
-        assert f"<!-- {style.ms_text(micros / 1e3)} -->" in svg
+        assert f"<!-- {units.ms_text(micros / 1e3)} -->" in svg
 
 
 @pytest.mark.parametrize(
@@ -204,7 +220,7 @@ def test_ticks_reach_as_far_as_the_curve() -> None:
 
 def test_numbers_are_short() -> None:
     values = (0, 640_000, 999_700, 13_240_000)
-    assert [style.ops_text(value) for value in values] == ["0", "640 k", "1 M", "13.2 M"]
+    assert [units.ops_text(value) for value in values] == ["0", "640 k", "1 M", "13.2 M"]
 
 
 @pytest.mark.full

@@ -45,7 +45,7 @@ def small(study_dir: Path, tmp_path: Path) -> Path:
 
 def test_every_kind_of_picture_is_there(made: Path) -> None:
     names = {path.stem for path in made.glob("*.svg")}
-    assert names == {path.stem for path in made.glob("*.png")}
+    assert names == {path.stem for path in made.glob("*.png")} == {path.stem for path in made.glob("*.pdf")}
     assert {
         "throughput-batch-size-load",
         "throughput-tasks-load",
@@ -147,7 +147,7 @@ def test_a_run_leaves_its_report(run_dir_with_report: Path) -> None:
     assert 'id="latency-table"' in page and "ms until its batch was closed, " in page
     assert "To repeat it: " in page and "./run-cluster.sh --servers 2 --local" in page
     for name in ("throughput", "latency", "latency-parts", "latency-over-time", "shares"):
-        assert f'href="{name}.svg"' in page
+        assert f'href="{name}.svg"' in page and f'href="{name}.pdf"' in page
 
 
 def test_colours_follow_the_reader() -> None:

@@ -26,7 +26,7 @@ from statistics import median
 from bench.launcher import tools
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.passwords import hidden
-from bench.launcher.study import description, measurement, turns_page
+from bench.launcher.study import default_load, description, measurement, turns_page
 from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate
 from bench.launcher.study.description import Labelled, Mislabelled
 from bench.launcher.study.measurement import Summary
@@ -133,19 +133,22 @@ def check_flags(sides: dict[str, Side], common: list[str]) -> None:
         say("A and B have the same label: this comparison shows the machine's noise")
 
 
-def check(sides: dict[str, Side], summaries: dict[str, Summary]) -> None:
+def check(sides: dict[str, Side], common: list[str], summaries: dict[str, Summary]) -> None:
     """Raises Mislabelled unless the runs of both sides differ as their labels say, and in nothing else."""
     a, b = (Labelled(name, each.label, description.describe(summaries[name])) for name, each in sides.items())
     description.check_label(a)
     description.check_label(b)
     description.check_differ(a, b)
-    description.check_no_more(a, b, ["in-flight"] if sides["A"].bound else [])
+    allowed = ["in-flight"] if sides["A"].bound else []
+    if any(default_load.applies([*each.words, *common]) for each in sides.values()):
+        allowed += default_load.SETTINGS
+    description.check_no_more(a, b, allowed)
 
 
 def probe(sides: dict[str, Side], common: list[str], files: Path) -> dict[str, Summary]:
     """A run of each side that does not count. It builds a commit, and finds wrong labels early."""
     summaries = {name: each.run(common, 0, files / name) for name, each in sides.items()}
-    check(sides, summaries)
+    check(sides, common, summaries)
     return summaries
 
 
@@ -153,6 +156,16 @@ def load_is_labelled(sides: dict[str, Side], summaries: dict[str, Summary]) -> b
     """Whether the labels ask for different loads, or a rate sets the load."""
     has_rate = any("rate" in summary["flags"] for summary in summaries.values())
     return has_rate or bool(LOAD & {*description.differing(sides["A"].label, sides["B"].label)})
+
+
+def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary]) -> list[str]:
+    """The flags for the larger load, which keeps both sides busy, if their clients chose different ones; else none."""
+    is_open = all(default_load.applies([*each.words, *common]) for each in sides.values())
+    is_labelled = LOAD & {*description.differing(sides["A"].label, sides["B"].label)}
+    if not is_open or is_labelled or default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
+        return []
+    larger = max(probes.values(), key=lambda run: math.prod(int(run["flags"][name]) for name in default_load.SETTINGS))
+    return default_load.flags_of(larger)
 
 
 def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary], files: Path) -> dict[str, Side]:
@@ -214,7 +227,7 @@ def conclude(runs: list[Summary], allowed: float | None, latency_allowed: float 
     # Reciprocals, so that a higher figure is better here too.
     latencies = {name: compared([[1 / run["latency_us"][name] for run in each] for each in in_rounds]) for name in PERCENTILES}
     said = [
-        f"B's {name} latency is {1 / found.ratio:.3f} times A's ({1 / found.high:.3f} to {1 / found.low:.3f}): {found.verdict}"
+        f"B's {name} latency is {found.inverse.ratio:.3f} times A's ({found.inverse.interval_text}): {found.verdict}"
         for name, found in latencies.items()
     ]
     gated = [] if allowed is None else [(throughput, allowed)]
@@ -249,11 +262,18 @@ def main(argv: list[str]) -> int:
     check_flags(sides, common)
     files = turns_page.new_directory(studies, "compare")
     probes = probe(sides, common, files / "probe")
+    if load := common_load(sides, common, probes):
+        say(f"the sides' default loads differ, so both get {shlex.join(load)}")
+        common = [*common, *load]
+        probes = probe(sides, common, files / "probe-load")
     sides = with_equal_load(sides, common, probes, files / "probe-in-flight")
     runs = measure(sides, common, probes, typed.rounds, files)
     noticed = notices(sides, runs)
     said, code = conclude(list(runs.values()), typed.fail_on_regression, typed.fail_on_latency)
     settings = turns_page.settings_table(dict(zip("AB", runs.values())))
-    turns_page.write(files, ["compare", *argv], [*named, *reversed(said)], noticed, runs, settings)
+    labels = [named["AB".index(name)] for name in ORDER * typed.rounds]
+    sentences = [*named, *(f"{sentence}." for sentence in reversed(said))]
+    result = turns_page.Result("Comparison of A and B", sentences, noticed, {"sides": labels})
+    turns_page.write(files, ["compare", *argv], result, runs, settings)
     say("\n".join((*noticed, *said)))
     return code

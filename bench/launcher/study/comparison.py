@@ -16,6 +16,9 @@ ORDER = "ABBA"
 # Higher than elsewhere: of 20 comparisons of equal programs at least 19 must show no difference.
 CONFIDENCE = 0.98
 ROUNDS_MIN = 2
+NOT_SIGNIFICANT = "the difference is not significant"
+# Beyond this share the smallest detectable difference says only that there were too few rounds.
+DETECTABLE_MAX = 1.0
 # The exit codes of a gate. 2 is wrong usage.
 PASSED, REGRESSED, UNDECIDED = 0, 1, 3
 # Sums over the logarithms of a round's runs. The first is B's gain. The second varies as much by chance, but neither a gain
@@ -36,7 +39,7 @@ class Comparison:
     def verdict(self) -> str:
         if self.low > 1:
             return "faster"
-        return "slower" if self.high < 1 else "no difference shown"
+        return "slower" if self.high < 1 else NOT_SIGNIFICANT
 
     @property
     def smallest(self) -> float:
@@ -51,10 +54,21 @@ class Comparison:
         """Whether B is certainly not slower by more than this share."""
         return self.low >= 1 - allowed
 
+    @property
+    def inverse(self) -> Comparison:
+        return Comparison(1 / self.ratio, 1 / self.high, 1 / self.low)
+
+    @property
+    def interval_text(self) -> str:
+        if self.smallest > DETECTABLE_MAX and self.verdict == NOT_SIGNIFICANT:
+            return "too few rounds for a useful interval"
+        return f"{CONFIDENCE:.0%} interval {self.low:.3f} to {self.high:.3f}"
+
     def __str__(self) -> str:
+        smallest = f"over {DETECTABLE_MAX:.0%}, so use more --rounds" if self.smallest > DETECTABLE_MAX else f"{self.smallest:.1%}"
         return (
-            f"B is {self.ratio:.3f} times as fast as A ({CONFIDENCE:.0%} interval {self.low:.3f} to {self.high:.3f}): "
-            f"{self.verdict}; the smallest detectable difference is {self.smallest:.1%}"
+            f"B is {self.ratio:.3f} times as fast as A ({self.interval_text}): "
+            f"{self.verdict}; the smallest detectable difference is {smallest}"
         )
 
 

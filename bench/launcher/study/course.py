@@ -13,7 +13,8 @@ from bench.launcher.study.plan import Definition
 from bench.launcher.study.progress import describe
 from bench.launcher.study.study_dir import Row
 from bench.launcher.study.tables import THROUGHPUT, median_of
-from plots import deployment
+from plots import deployment, record_steps
+from plots.units import hit_rate_text, ms_text, ops_text
 
 UNKNOWN = "–"
 # The grids of `course`.
@@ -60,23 +61,37 @@ class Result:
     verdicts: Counter[str]
     runs: list[Summary]  # those that count
 
-    def text(self, metric: str, form: str, unit: float = 1) -> str:
-        """The median in this unit; empty if no run has the figure."""
+    def text(self, metric: str, write: Callable[[float], str]) -> str:
+        """The median; empty if no run has the figure."""
         is_known = any(METRICS[metric].of(run) is not None for run in self.runs)
-        return format(median_of(METRICS[metric], self.runs) / unit, form) if is_known else ""
+        return write(median_of(METRICS[metric], self.runs)) if is_known else ""
+
+    @property
+    def median_run(self) -> Summary:
+        """Empty if no run counts."""
+        return sorted(self.runs, key=lambda run: run["ops_per_sec"])[len(self.runs) // 2] if self.runs else {}
+
+    @property
+    def projected(self) -> str:
+        return "" if deployment.lacks_projection(self.runs) else self.text("scaled_throughput", ops_text)
+
+    @property
+    def record_ratio(self) -> str:
+        return "" if deployment.lacks_projection(self.runs) else self.text("record_ratio", "{:.2f}".format)
 
     @property
     def rates(self) -> dict[str, str]:
-        return {"ops/s": self.text("throughput", ",.0f"), "scaled M ops/s": self.text("scaled_throughput", ".1f", 1e6)}
+        hits = self.text("hit_rate", lambda share: hit_rate_text(share) if share < 1 else "")
+        return {"ops/s": self.text("throughput", ops_text), "projected ops/s": self.projected, "hit rate": hits}
 
     @property
     def latencies(self) -> dict[str, str]:
-        return {f"{name} ms": self.text(f"latency_{name}_us", ",.2f", 1e3) for name in ("p50", "p99")}
+        return {f"{name} ms": self.text(f"latency_{name}_us", lambda micros: ms_text(micros / 1e3)) for name in ("p50", "p99")}
 
     @property
     def checks(self) -> dict[str, str]:
         verdicts = ", ".join(f"{self.verdicts[verdict]} {verdict}" for verdict in VERDICTS if self.verdicts[verdict])
-        load = {"in flight": self.text("in_progress_mean", ",.0f"), "hottest / mean": self.text("hottest_server_load", ".2f")}
+        load = {"in flight": self.text("in_progress_mean", "{:,.0f}".format), "hottest / mean": self.text("hottest_server_load", "{:.2f}".format)}
         return load | {"runs": verdicts or "none yet"}
 
 
@@ -95,18 +110,17 @@ def record(definition: Definition, rows: list[Row]) -> list[Table]:
     """Each step's rate and its ratio to the record."""
     steps = [
         {
-            "step": result.part,
+            "step": record_steps.label(result.part, result.median_run),
             "with": _without(result.point, "placement", "colocate", "dedup-answers"),
-            "servers+clients": deployment.split(result.runs[0]) if result.runs else "",
             **result.rates,
-            "of the record": result.text("record_ratio", ".2f"),
+            "of the record": result.record_ratio,
             **result.checks,
         }
         for result in _results(definition, rows)
     ]
     note = (
-        f"Medians. The record is {RECORD_OPS_PER_SEC / 1e6:g} M ops/s, published for 4+4 on eight m510. "
-        "Only the standard job on eight nodes has a ratio to it."
+        f"Medians of the measured runs. The record is {RECORD_OPS_PER_SEC / 1e6:g} M ops/s, published for 4+4 on eight m510. "
+        "A ratio needs the record's workload on eight nodes, and on the testbed a projection."
     )
     return [Table("Steps to the course record", note, steps)]
 
@@ -131,16 +145,16 @@ def _peak(results: list[Result]) -> list[Table]:
     if not results:
         return []
     top = max(results, key=lambda result: median_of(THROUGHPUT, result.runs))
-    run = sorted(top.runs, key=lambda run: run["ops_per_sec"])[len(top.runs) // 2]
-    peak = {"point": describe(top.point)} | top.rates | top.latencies | top.checks
-    nodes = [_node(node, deployment.scale(run)) for node in deployment.nodes(run)]
+    run = top.median_run
+    peak = {"point": describe(top.point)} | top.rates | top.latencies | top.checks | {"limited by": deployment.bottleneck(run)}
+    nodes = [_node(node) for node in deployment.nodes(run)]
     return [
         Table("Peak throughput", "The point with the highest median.", [peak]),
         Table("Nodes at the peak", f"Of the peak's median run. {deployment.nodes_note(run)}", nodes),
     ]
 
 
-def _node(node: deployment.NodeUse, scale: float | None) -> dict[str, str]:
+def _node(node: deployment.NodeUse) -> dict[str, str]:
     received, sent = node.received_bits_per_sec / 1e9, node.sent_bits_per_sec / 1e9
     return {
         "node": node.name,
@@ -151,8 +165,6 @@ def _node(node: deployment.NodeUse, scale: float | None) -> dict[str, str]:
         "program MiB": f"{node.process_memory_bytes / 2**20:,.0f}",
         "Gbit/s in": f"{received:.3g}",
         "Gbit/s out": f"{sent:.3g}",
-        "scaled in": f"{received * scale:.2f}" if scale else "",
-        "scaled out": f"{sent * scale:.2f}" if scale else "",
         "link %": f"{100 * node.link_use:.0f}" if node.link_use else "",
     }
 
@@ -162,9 +174,10 @@ def _sweep(part: str, results: list[Result]) -> Table:
     rows: dict[str, dict[str, str]] = {}
     note = "Median ops/s of each split into servers+clients."
     for result in results:
-        name, (measured, scaled) = _without(result.point, "split"), result.rates.values()
-        rows.setdefault(name, {"point": name})[str(result.point["split"])] = f"{measured} ({scaled} M)" if scaled else measured
-        rows[name][f"{result.point['split']} in flight"] = result.text("in_progress_mean", ",.0f")
-    if any(deployment.scale(run) for result in results for run in result.runs):
-        note += " The scaled rate is in brackets."
+        name = _without(result.point, "split")
+        measured = result.text("throughput", ops_text)
+        rows.setdefault(name, {"point": name})[str(result.point["split"])] = f"{measured} ({result.projected})" if result.projected else measured
+        rows[name][f"{result.point['split']} in flight"] = result.text("in_progress_mean", "{:,.0f}".format)
+    if any(result.projected for result in results):
+        note += " A projected rate follows in brackets."
     return Table(f"Throughput by {part}", note, list(rows.values()))

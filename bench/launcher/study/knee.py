@@ -12,9 +12,10 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from bench.launcher.errors import UsageError
-from bench.launcher.study import description, measurement, servers, turns_page
+from bench.launcher.study import default_load, description, measurement, servers, turns_page
 from bench.launcher.study.description import Labelled
 from bench.launcher.terminal import say
+from plots.units import ms_text, ops_text
 
 PERCENTILES = ("p50", "p90", "p95", "p99", "p999")
 MICROS = {"us": 1.0, "ms": 1e3, "s": 1e6}
@@ -91,13 +92,15 @@ def main(argv: list[str]) -> int:
             summary = measurement.run_client(programs, [*flags, *offered], files / str(len(search.points)))
             runs[f"{len(runs)}: {' '.join(offered) or 'closed loop'}"] = summary
             check(runs, offered)
+            if default_load.applies(flags):  # the runs may differ in their rate alone
+                flags = [*flags, *default_load.flags_of(summary)]
             point = Point(rate, summary["ops_per_sec"], summary["latency_us"][percentile])
             search.points.append(point)
             say(f"{point.throughput:>14,.0f} ops/s  {percentile} {point.latency_us / 1e3:>9.3f} ms  {summary['in_progress_mean']:>9,.0f} in flight  {'good' if search.is_good(point) else ''}")
-    result = conclusion(search, percentile)
-    turns_page.write(files, ["knee", *argv], [result], [], runs, turns_page.settings_table({"first run": next(iter(runs.values()))}))
+    settings = turns_page.settings_table({"first run": next(iter(runs.values()))})
+    turns_page.write(files, ["knee", *argv], page_result(search, percentile), runs, settings)
     drawn(search, percentile)
-    say(result)
+    say(conclusion(search, percentile))
     return int(search.best is None)
 
 
@@ -113,6 +116,22 @@ def conclusion(search: Search, percentile: str) -> str:
     if search.best is None:
         return f"no rate keeps {percentile} below {search.limit_us / 1e3:g} ms"
     return f"knee {search.best.throughput:.2f} ops/s with {percentile} of {search.best.latency_us / 1e3:.3f} ms"
+
+
+def page_result(search: Search, percentile: str) -> turns_page.Result:
+    name = percentile.replace("p999", "p99.9")
+    limit = f"{name} latency below {ms_text(search.limit_us / 1e3)} ms"
+
+    def figures(point: Point) -> str:
+        return f"{ops_text(point.throughput)} ops/s, with a {name} of {ms_text(point.latency_us / 1e3)} ms"
+
+    best = search.best
+    sentences = [
+        f"The highest throughput within the limit is {figures(best)}." if best else f"No rate keeps the {limit}.",
+        f"The closed loop reached {figures(search.points[0])}.",
+    ]
+    chart = {"percentile": percentile, "limit_us": search.limit_us, "best_run": search.points.index(best) if best else None}
+    return turns_page.Result(f"Highest throughput with a {limit}", sentences, [], {"search": chart})
 
 
 def drawn(search: Search, percentile: str) -> None:

@@ -48,6 +48,11 @@ class Store:
     def is_batchkv(self) -> bool:
         return self.program == "batchkv-server"
 
+    @property
+    def is_for_disks(self) -> bool:
+        """Whether it always writes files, which the stores in memory do not pay for."""
+        return self.program in ("kvrocks", "etcd")
+
     def thread_counts(self, cores: int) -> list[int]:
         """The threads that are worth a trial on a machine with these cores. The first count is the documents' advice."""
         if "{threads}" not in self.flags:

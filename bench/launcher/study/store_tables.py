@@ -8,6 +8,7 @@ from statistics import median
 
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import STORES
+from plots import caveats
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID")
 # Measured operations in flight that differ by more than this factor are no equal load.
@@ -92,6 +93,27 @@ class Row:
         return f"{median(known):,.0f}" if median(known) >= 100 else f"{median(known):.3g}"
 
 
+def best_first(rows: list[Row], has_events: bool) -> list[Row]:
+    """By falling throughput, or with events by rising wait."""
+    return sorted(rows, key=lambda row: median(row.pauses_secs) if has_events else -median(row.rates))
+
+
+def chart_data(groups: list[list[Row]], has_events: bool) -> dict[str, object]:
+    """The keys of stores.json that the charts are drawn from."""
+    rows = [row for group in groups for row in best_first(group, has_events)]
+
+    def span(row: Row, values: list[float]) -> tuple[str, float, float, float]:
+        return row.name, median(values), min(values), max(values)
+
+    return {
+        "unit": "longest wait, s" if has_events else "ops/s",
+        "bars": [span(row, row.pauses_secs if has_events else row.rates) for row in rows],
+        "latency_ms": {name: [span(row, [run.latency_ms(name) for run in row.runs]) for row in rows] for name in ("p50", "p99")},
+        "for_disks": [row.name for row in rows if STORES[row.name].is_for_disks],
+        "caveats": {group[0].group: caveats.caption([run.summary for row in group for run in row.runs]) for group in groups},
+    }
+
+
 def speed_of(row: Row, first: Row) -> dict[str, str]:
     return {
         "ops/s": f"{median(row.rates):,.0f}",
@@ -153,7 +175,7 @@ def reasons(rows: list[Row]) -> list[tuple[str, str]]:
     listed = [("FAILED", f"{row.name}: {failure}") for row in rows for failure in dict.fromkeys(row.failures)]
     for rule, stores in found.items():
         name, (verdict, reason) = min(stores.items(), key=lambda item: VERDICTS.index(item[1][0]))
-        listed.append((verdict, f"{rule}, for {', '.join(stores)}. In a run of {name}: {reason}"))
+        listed.append((caveats.level(rule, verdict), f"{rule}, for {', '.join(stores)}. In a run of {name}: {reason}"))
     return listed
 
 
@@ -189,7 +211,7 @@ def _ratio_sentence(row: Row, rival: Row) -> str:
     if min(len(row.runs), len(rival.runs)) < 2:
         return f"{said}, by a single run."
     overlaps = min(row.rates) <= max(rival.rates) and min(rival.rates) <= max(row.rates)
-    return f"{said}, but their runs overlap, so no difference is shown." if overlaps else f"{said}."
+    return f"{said}, but their runs overlap, so the difference is not significant." if overlaps else f"{said}."
 
 
 def fault_sentence(row: Row) -> str:

@@ -16,7 +16,6 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import median
 
 from bench.launcher import preflight, properties, tools
 from bench.launcher.errors import LaunchError, UsageError
@@ -159,20 +158,20 @@ def write(series: Series, command: str) -> None:
     has_events = bool(series.job.events)
     rows = [row for row in series.rows if row.runs]
     groups = [group for name in ("single", "replicated") if (group := [row for row in rows if row.group == name])]
-    tables = [[store_tables.table_row(row, group[0], has_events) for row in group] for group in groups]
+    tables = [[store_tables.table_row(row, group[0], has_events) for row in store_tables.best_first(group, has_events)] for group in groups]
     say(f"\nmedians of runs in turns: {command}")
     for table in tables:
         show([{name: text for name, text in row.items() if name not in WIDE_COLUMNS} for row in table])
     notices = [notice for group in groups if (notice := store_tables.unequal_load(group))]
     sentences = [sentence for group in groups for sentence in store_tables.speed_sentences(group)]
     sentences = [store_tables.fault_sentence(row) for row in rows] if has_events else sentences
+    if for_disks := [row.name for row in rows if STORES[row.name].is_for_disks]:
+        sentences.append(f"Built for disks, and measured with their files in memory: {', '.join(for_disks)}.")
     say("\n".join(["", *notices, *sentences]))
-    spans = {row.name: row.pauses_secs if has_events else row.rates for row in rows}
     machines = series.job.machines
     content = {
         "command": command,
-        "unit": "longest wait, s" if has_events else "ops/s",
-        "bars": [(name, median(values), min(values), max(values)) for name, values in spans.items()],
+        **store_tables.chart_data(groups, has_events),
         "table": [row for table in tables for row in table],
         "summary": rows[0].runs[0].summary,
         "groups": {group[0].group: [row.name for row in group] for group in groups},

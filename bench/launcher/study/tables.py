@@ -25,7 +25,8 @@ def heading(rows: list[Row]) -> str:
     if run is None:
         return "no results"
     machine = "{cpu_model}, {cores} cores, Linux {kernel}; commit {0}".format(run["commit"], **run["host"])
-    return f"{machine}\n{deployment.testbed_notice(run)}".rstrip()
+    notice = deployment.testbed_notice(*(row["summary"] for row in rows if row["verdict"] in COUNTED))
+    return f"{machine}\n{notice}".rstrip()
 
 
 def counted(definition: Definition, rows: list[Row]) -> Iterator[tuple[str, str, list[Summary]]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +16,7 @@ from bench.launcher.study.store_catalog import STORES, Form
 from bench.launcher.study.store_nodes import prepared
 from bench.launcher.study.store_run import Job, client_words
 from bench.launcher.study.store_tables import Row, Run
+from plots import stores as stores_page
 
 
 def summary(achieved: float, p99: float = 1000, in_flight: float = 16_000, store: str = "Redis 8.8.0", **flags: str) -> dict:
@@ -109,7 +111,7 @@ def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
     [
         ((50, 60, 70), "batchkv is 3.00 times as fast."),
         ((5, 10, 15), "batchkv is slower, at 0.50 of that rate."),
-        ((20, 30, 40), "so no difference is shown."),
+        ((20, 30, 40), "so the difference is not significant."),
         ((60,), "by a single run."),
     ],
 )
@@ -122,3 +124,16 @@ def test_batchkv_is_compared_with_the_fastest_other_store(rates: tuple, words: s
 def test_an_unequal_load_is_named() -> None:
     assert store_tables.unequal_load([row("redis", 1), row("etcd", 1, in_flight=14_000)]) is None
     assert "etcd had 96,400" in store_tables.unequal_load([row("redis", 1), row("etcd", 1, in_flight=96_400)])
+
+
+def test_the_page_sorts_the_stores_shows_their_latency_and_marks_those_for_disks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = [row("etcd", 1e4), row("batchkv", 8e6), row("redis", 1e6)]
+    rows[0].runs[0].summary.update(workload={"line": ""}, measured_secs=1, commit="abc")
+    rows[2].runs[0].summary["verdict"] = "INVALID"
+    monkeypatch.setattr(stores, "report", lambda _: True)
+    stores.write(stores.Series(Job(SimpleNamespace(is_local=True), [], [], [], 0), tmp_path, rows), "command")
+    page = stores_page.make(tmp_path)
+    assert [cells[0].text for cells in page.tables[0].rows] == ["batchkv", "redis", "etcd"]
+    for name in ("stores", "stores-latency"):
+        chart = (tmp_path / f"{name}.svg").read_text()
+        assert chart.index("<!-- batchkv") < chart.index("redis (INVALID)") < chart.index("etcd (built for disks)")

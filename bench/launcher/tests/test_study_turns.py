@@ -5,14 +5,17 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
 from bench.launcher.errors import UsageError
-from bench.launcher.study import compare, knee
-from bench.launcher.study.comparison import ORDER, Comparison, compared
+from bench.launcher.study import compare, knee, measurement, turns_page
+from bench.launcher.study.comparison import NOT_SIGNIFICANT, ORDER, Comparison, compared
+from bench.launcher.study.description import label_of
 from bench.launcher.study.faults import parse_event
 from bench.launcher.study.knee import RUNS_MAX, Point, Search
+from plots import turns
 
 ROUNDS = 5
 TRIES = 400
@@ -37,14 +40,14 @@ def measured(draw: random.Random, memory: float, drift: float, gain: float) -> C
 
 def test_rounds_that_agree_more_closely_than_their_runs_show_no_difference() -> None:
     assert compared([[100, 104, 104, 100], [100, 104.1, 104, 100], [100, 104, 104, 100.1]]).verdict == "faster"
-    assert compared([[100, 98, 110, 100], [100, 110, 98.1, 100], [94, 104, 104, 106]]).verdict == "no difference shown"
+    assert compared([[100, 98, 110, 100], [100, 110, 98.1, 100], [94, 104, 104, 106]]).verdict == NOT_SIGNIFICANT
 
 
 @pytest.mark.parametrize(("memory", "drift"), [(0, 0), (0.5, 0), (0.9, 0), (0.98, 0), (0, 0.02), (0.9, -0.02)])
 def test_equal_programs_show_no_difference_in_19_of_20_comparisons(memory: float, drift: float) -> None:
     draw = random.Random(1)
     verdicts = [measured(draw, memory, drift, 0).verdict for _ in range(TRIES)]
-    assert verdicts.count("no difference shown") >= 0.95 * TRIES
+    assert verdicts.count(NOT_SIGNIFICANT) >= 0.95 * TRIES
 
 
 def test_a_faster_program_is_found() -> None:
@@ -102,3 +105,41 @@ def test_events_of_a_store_have_a_member() -> None:
     for text in ("3s drain 1", "3s kill directory", "3s kill 7"):
         with pytest.raises(UsageError, match="kill, stop, pause"):
             parse_event(text)
+
+
+def test_two_noisy_rounds_ask_for_more_instead_of_an_absurd_figure() -> None:
+    said = str(compared([[100, 150, 140, 100], [100, 70, 80, 100]]))
+    assert "too few rounds" in said and said.endswith("the smallest detectable difference is over 100%, so use more --rounds")
+
+
+@pytest.fixture
+def loads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The tasks of each run of a mock client, whose default load depends on its other flags."""
+    seen = []
+
+    def run(_programs: Path, words: list[str], _files: Path) -> dict:
+        given = label_of(words)
+        flags = {"tasks": "16" if given.get("threads") == "4" or "rate" in given else "8", "batch-size": "2048"} | given
+        seen.append(flags["tasks"])
+        rate = float(flags.get("rate", 1e6))
+        latency = {"p50": 100, "p99": rate / 100}
+        return {"flags": flags, "ops_per_sec": rate, "latency_us": latency, "in_progress_mean": 1, "verdict": "VALID"}
+
+    monkeypatch.setattr(measurement, "programs", lambda _: Path())
+    monkeypatch.setattr(measurement, "run_client", run)
+    monkeypatch.setattr(measurement, "run_cluster", run)
+    monkeypatch.setattr(turns_page, "report", lambda _: True)
+    return seen
+
+
+@pytest.mark.parametrize(("b", "tasks"), [("--threads 4", {"16"}), ("--tasks 2", {"8", "2"})])
+def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, loads: list[str], tmp_path: Path) -> None:
+    assert compare.main(["--threads 2", b, "--rounds", "2", "--studies", str(tmp_path)]) == 0
+    assert set(loads[-8:]) == tasks
+    assert turns.make(tmp_path / "compare").images and f"B: {b}".replace("--", "- -") in (tmp_path / "compare/compare.svg").read_text()
+
+
+def test_knee_keeps_the_load_of_its_first_run_and_has_a_chart(loads: list[str], tmp_path: Path) -> None:
+    assert knee.main(["--p99", "5ms", "--studies", str(tmp_path), "--", "--hosts", "mock:1"]) == 0
+    assert set(loads) == {"8"}
+    assert turns.make(tmp_path / "knee").images and "within the limit, 500 k ops/s" in (tmp_path / "knee/knee.svg").read_text()

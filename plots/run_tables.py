@@ -1,0 +1,163 @@
+"""The tables of a run's page."""
+
+from __future__ import annotations
+
+from plots import caveats, deployment, page
+from plots.page import Cell, Column, Table
+from plots.units import ms_text, ops_text
+
+# Statistics of the latencies in summary.json, and their labels.
+LATENCIES = {name: name for name in ("mean", "p50", "p95", "p99")} | {"p999": "p99.9", "max": "max"}
+
+
+def results(summary: dict) -> list[Table]:
+    return page.filled([_latency_table(summary), _nodes_table(summary), _servers_table(summary)])
+
+
+def details(summary: dict) -> list[Table]:
+    """The tables that the page folds away."""
+    return page.filled([_checks_table(summary), _flags_table(summary)])
+
+
+def _latency_table(summary: dict) -> Table:
+    """The latency of operations and its parts; without rows if nothing was measured."""
+    meanings = {
+        "fill": "until its batch was closed",
+        "queue": "until its frame was written",
+        "service": "network and server, until its answer was decoded",
+        "server": "of the service: from reading a frame to finishing its answers",
+        "network": "of the service: the rest, waiting in sockets included",
+        "total": "from its generation to its answer",
+    }
+    total = summary.get("latency_us")
+    parts = {**(summary.get("latency_parts_us") or {}), "total": total} if total else {}
+
+    def row(name: str, micros: dict) -> list[Cell]:
+        figures = [page.number(ms_text(micros[key] / 1e3), micros[key]) for key in LATENCIES]
+        return [Cell(name, name, "word"), Cell(meanings[name], meanings[name]), *figures]
+
+    return Table(
+        key="latency",
+        title="Response time",
+        note=f"{summary.get('pacing', '')}. The means of fill, queue and service add up to the "
+        "total's; percentiles do not.",
+        columns=[
+            Column("part"),
+            Column("meaning"),
+            *(Column(name, "ms", "number") for name in LATENCIES.values()),
+        ],
+        rows=[row(name, parts[name]) for name in meanings if name in parts],
+    )
+
+
+def _nodes_table(summary: dict) -> Table:
+    """Utilization; without rows if the run did not observe its nodes."""
+
+    def cell(value: float | None, form: str, unit: float = 1, detail: str = "") -> Cell:
+        return page.number(format((value or 0) / unit, form), value, detail)
+
+    def row(node: deployment.NodeUse) -> list[Cell]:
+        return [
+            Cell(node.name, node.name, "word"),
+            Cell(node.roles, node.roles, "word"),
+            cell(node.busy_cores, ".2f", detail=f"of {node.cores}"),
+            cell(node.busiest_core, ".0f", 0.01),
+            cell(node.process_cores, ".1f", 0.01),
+            cell(node.cpu_ns_per_op, ",.0f"),
+            cell(node.process_memory_bytes, ",.0f", 2**20),
+            cell(node.received_bits_per_sec, ".3g", 1e9),
+            cell(node.sent_bits_per_sec, ".3g", 1e9),
+            cell(node.link_use, ".0f", 0.01),
+        ]
+
+    return Table(
+        key="utilisation",
+        title="Utilisation",
+        note="Averages over the measured window. CPU and memory are the sums of a node's programs; the other figures are its "
+        f"machine's. {deployment.nodes_note(summary)}",
+        columns=[
+            Column("node"),
+            Column("role"),
+            Column("busy cores", "", "number"),
+            Column("busiest core", "%", "number"),
+            Column("CPU", "% of a core", "number"),
+            Column("CPU", "ns/op", "number"),
+            Column("memory", "MiB", "number"),
+            Column("received", "Gbit/s", "number"),
+            Column("sent", "Gbit/s", "number"),
+            Column("link", "%", "number"),
+        ],
+        rows=[row(node) for node in deployment.nodes(summary)],
+    )
+
+
+def _servers_table(summary: dict) -> Table:
+    def row(index: int, server: dict) -> list[Cell]:
+        answered, unknown = server["answered"], server["unknown"]
+        expected = server.get("expected_share")
+        return [
+            page.number(str(index), index),
+            Cell(server["address"], server["address"]),
+            page.number(ops_text(server["ops_per_sec"]), server["ops_per_sec"]),
+            page.number(ops_text(server["median_ops_per_sec"]), server["median_ops_per_sec"]),
+            page.number(f"{server['share'] * 100:.1f}", server["share"]),
+            page.number(f"{(expected or 0) * 100:.1f}", expected),
+            page.number(f"{answered['gets']:,}", answered["gets"]),
+            page.number(f"{answered['puts']:,}", answered["puts"]),
+            page.number(f"{sum(unknown.values()):,}", sum(unknown.values())),
+        ]
+
+    return Table(
+        key="servers",
+        title="Servers",
+        note="Rates and shares are of the measured window, counts of the whole run.",
+        columns=[
+            Column("server", "", "number"),
+            Column("address"),
+            Column("throughput", "ops/s", "number"),
+            Column("median second", "ops/s", "number"),
+            Column("share", "%", "number"),
+            Column("in theory", "%", "number"),
+            Column("gets", "answered", "number"),
+            Column("puts", "answered", "number"),
+            Column("unknown", "", "number"),
+        ],
+        rows=[row(index, server) for index, server in enumerate(summary["per_server"])],
+    )
+
+
+# The words for a check: by the level of its finding, or else by its outcome in summary.json. The most serious come first.
+OUTCOMES = {caveats.INVALID: "failed", caveats.CAVEAT: "caveat", caveats.NOTE: "note", "not-made": "no data", "fine": "passed"}
+
+
+def _checks_table(summary: dict) -> Table:
+    """The checks that apply to the run; without rows in results of older programs."""
+    reasons = {found["rule"]: found["reason"] for found in reversed(summary.get("findings", ()))}
+
+    def row(check: dict) -> list[Cell]:
+        rule = check["rule"]
+        outcome = caveats.level(rule, summary["verdict"]) if check["outcome"] == "spoke" else check["outcome"]
+        detail = reasons.get(rule, check["on"])
+        return [Cell(rule, rule, "word"), Cell(OUTCOMES[outcome], list(OUTCOMES).index(outcome), "word"), Cell(detail, detail)]
+
+    rows = [row(check) for check in summary.get("checked", ()) if check["outcome"] != "not-asked"]
+    return Table(
+        key="checks",
+        title="Checks",
+        note="The checks that apply to this run. `batchkv-client rules` explains each.",
+        columns=[Column("check"), Column("outcome"), Column("detail")],
+        rows=sorted(rows, key=lambda cells: cells[1].sort),
+    )
+
+
+def _flags_table(summary: dict) -> Table:
+    return Table(
+        key="flags",
+        title="Flags",
+        note="The flags of one client of the run, with defaults.",
+        columns=[Column("flag"), Column("value")],
+        rows=[
+            [Cell(f"--{name}", name), Cell(value, value)]
+            for name, value in sorted(summary["flags"].items())
+        ],
+    )

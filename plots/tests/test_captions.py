@@ -1,0 +1,69 @@
+"""The words around a chart, and those that may stand in it."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from matplotlib import pyplot
+from support import CHECKOUT
+
+from plots import caveats, curves, study_figures, units, workload
+from plots.study import PROJECTED, Interval, Point, Study
+from plots.style import new_axes
+
+RATE = Interval(1e6, None, None, 1)
+
+
+def point(qualified: int = 0, invalid: int = 0, **values: object) -> Point:
+    return Point("", values, "", {"QUALIFIED": qualified, "INVALID": invalid}, {"throughput": RATE})
+
+
+def test_every_rule_has_the_weight_that_the_documents_give_it() -> None:
+    """Summaries do not report a rule's weight. Another test compares the documents' table with the client's."""
+    table = (CHECKOUT / "docs/results.md").read_text().split("| **QUALIFIED** | |")[1].split("\n\n")[0]
+    qualifying, notes = (set(re.findall(r"^\| `([\w-]+)`", rows, re.MULTILINE)) for rows in table.split("| **notes** | |"))
+    assert (qualifying, notes) == (set(caveats.CLAUSES), set(caveats.NOTES))
+
+
+def test_a_caption_counts_the_runs_of_a_caveat_that_not_all_have() -> None:
+    rules = (["shared-machine", "unsteady"], ["stalled", "stalled", "shared-machine"])
+    runs = [{"verdict": "QUALIFIED", "findings": [{"rule": rule} for rule in each]} for each in rules]
+    assert caveats.caption(runs) == "Caveats: clients and servers shared a machine; a server stalled (1 of 2 runs)."
+
+
+def test_the_workload_of_a_study_is_what_its_runs_share() -> None:
+    spec = {"name": "YCSB-B", "mix": "read=0.95,update=0.05", "chooser": "zipf", "theta": "0.99", "records": "1000"}
+    assert workload.line([{"workload": spec}, {}]) == "YCSB-B · 95 % read, 5 % update · zipf keys, theta 0.99 · 1,000 records"
+    assert "theta" not in workload.line([{"workload": spec}, {"workload": spec | {"theta": "0"}}])
+
+
+def test_misses_are_not_rounded_away() -> None:
+    assert [units.hit_rate_text(share) for share in (0.5, 0.999999, 1)] == ["50 %", "over 99.99 %", "100 %"]
+
+
+@pytest.mark.parametrize(("values", "is_joined"), [((1, 2), True), (("1+1", "2+2"), False)])
+def test_no_line_joins_categories(values: tuple, is_joined: bool) -> None:
+    figure, axes = new_axes()
+    curves.draw(axes, [point(axis=value) for value in values], "axis", "throughput", 1)
+    pyplot.close(figure)
+    assert any(len(line.get_xdata()) > 1 for line in axes.get_lines()) == is_joined
+
+
+@pytest.mark.parametrize("projected", [1, 2])
+def test_a_second_axis_needs_a_projection_for_every_point(projected: int) -> None:
+    points = [point(tasks=1), point(tasks=2)]
+    for each in points[:projected]:
+        each.metrics[PROJECTED] = RATE
+    figure, axes = new_axes()
+    curves.scale_rates(axes, points, 200)
+    pyplot.close(figure)
+    assert bool(axes.child_axes) == (projected == 2)
+
+
+def test_a_chart_of_a_study_names_invalid_runs_but_no_other_verdict(tmp_path: Path) -> None:
+    data = Study("s", "S", "sweep", True, 3, 3, "", [point(qualified=1, tasks=1), point(invalid=1, tasks=2)], [], 0)
+    (picture,) = study_figures.draw_all(data, tmp_path)
+    chart = (tmp_path / f"{picture.name}.svg").read_text()
+    assert "1 INVALID run left out" in chart and "QUALIFIED" not in chart and "Hollow marks" in picture.caption

@@ -1,0 +1,41 @@
+"""Pure: the workload of runs in one line, for the top of a page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+
+def line(summaries: Iterable[dict]) -> str:
+    """The properties that all these runs share. A study's axes name the others."""
+    described = [_properties(summary) for summary in summaries if summary.get("workload")]
+    if not described:
+        return ""
+    return " · ".join(text for text in described[0] if all(text in other for other in described))
+
+
+def _properties(summary: dict) -> list[str]:
+    spec = summary["workload"]
+    said = [spec.get("name", ""), _mix(spec.get("mix", "")), _distribution(spec)]
+    if records := spec.get("records"):
+        said.append(f"{int(records):,} records")
+    if size := spec.get("value_bytes"):
+        said.append(f"values of {size} bytes")
+    if ttl := spec.get("ttl"):
+        said.append(f"expiry after {ttl}")
+    if summary.get("flags", {}).get("cache") == "true":
+        said.append("a put after each miss")
+    return list(filter(None, said))
+
+
+def _mix(text: str) -> str:
+    """Converts `read=0.95,update=0.05`."""
+    pairs = (pair.split("=") for pair in text.split(",") if "=" in pair)
+    return ", ".join(f"{float(share) * 100:.4g} % {kind}" for kind, share in pairs)
+
+
+def _distribution(spec: dict) -> str:
+    chooser = spec.get("chooser")
+    if not chooser:
+        return ""
+    has_theta = not chooser.startswith(("uniform", "hotspot"))
+    return f"{chooser} keys" + (f", theta {spec['theta']}" if has_theta else "")
