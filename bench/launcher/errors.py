@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+# In every message about a failure of ssh. A study looks for it in the error output of its runs.
+SSH_FAILURE = "ssh failed"
+
 
 class LaunchError(Exception):
     """A failed run; the text is the complete message for the user."""
@@ -13,6 +16,10 @@ class UsageError(LaunchError):
     """An impossible command line: the text names the flag, its value and the allowed values."""
 
     exit_code = 2
+
+
+class SshFailed(LaunchError):
+    """A node was not reached, which says nothing about the measured programs."""
 
 
 def reason(error: OSError) -> str:

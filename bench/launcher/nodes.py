@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from xml.etree import ElementTree
 
 from bench.launcher import text_file
-from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.errors import LaunchError, UsageError, reason
 
 TMCC = Path("/usr/local/etc/emulab/tmcc")
 DISCOVERY_SECS = 20
@@ -111,26 +113,52 @@ def discover_cloudlab(tmcc: Path = TMCC) -> list[Host]:
 
     Only names of the form nodeK are used: they resolve to the experiment's own network. Other names of the manifest
     may lead to the public control network.
+
+    Raises a LaunchError if the machine has CloudLab's programs, but none of them answers.
     """
-    manifest = _output(["geni-get", "-a"])
-    if manifest is not None:
-        return [Host(name) for name in manifest_nodes(manifest)]
-    names = _output([str(tmcc), "hostnames"])
-    if names is not None:
-        count = sum(1 for line in names.splitlines() if line.strip())
-        return [Host(f"node{index}") for index in range(count)]
+    failures = []
+    for name, argument, parse in (("geni-get", "-a", manifest_nodes), (str(tmcc), "hostnames", tmcc_nodes)):
+        if program := shutil.which(name):
+            try:
+                return [Host(node) for node in parse(_output(program, argument))]
+            except _NoAnswer as failure:
+                failures.append(f"`{name} {argument}` failed: {failure}")
+    if failures:
+        raise LaunchError(
+            f"the nodes of this CloudLab experiment are unknown, because {'; '.join(failures)}\n"
+            "Try again, name the nodes in a --hosts-file, or run on this machine alone with --local."
+        )
     return []
 
 
-def _output(command: list[str]) -> str | None:
-    """The output of a command, or None if it does not exist or fails."""
+class _NoAnswer(Exception):
+    """A program of CloudLab failed; the text is the reason."""
+
+
+@cache
+def _output(program: str, argument: str) -> str:
+    """Cached, so that the later runs of a study do not depend on CloudLab's servers."""
     try:
         done = subprocess.run(
-            command, capture_output=True, text=True, timeout=DISCOVERY_SECS, check=True
+            [program, argument], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DISCOVERY_SECS, check=False
         )
-    except (OSError, subprocess.SubprocessError):
-        return None
+    except OSError as error:
+        raise _NoAnswer(reason(error)) from None
+    except subprocess.TimeoutExpired:
+        raise _NoAnswer(f"no answer within {DISCOVERY_SECS} s") from None
+    if done.returncode != 0 or not done.stdout.strip():
+        # The last line of a traceback has the cause.
+        last_line = (done.stderr.strip() or done.stdout.strip()).rpartition("\n")[2]
+        raise _NoAnswer(last_line or f"no output, exit code {done.returncode}")
     return done.stdout
+
+
+def tmcc_nodes(text: str) -> list[str]:
+    """The names nodeK in the output of `tmcc hostnames`, which has a line `NAME=node0-lan IP=...` for each interface."""
+    names = re.findall(r"^NAME=([^\s-]+)", text, re.MULTILINE)
+    if not names:
+        raise _NoAnswer("it printed no names")
+    return _numbered(list(dict.fromkeys(names)))
 
 
 def manifest_nodes(text: str) -> list[str]:
@@ -150,6 +178,11 @@ def manifest_nodes(text: str) -> list[str]:
         for element in root.iter()
         if element.tag.rpartition("}")[2] == "node"
     ]
+    return _numbered(names)
+
+
+def _numbered(names: list[str]) -> list[str]:
+    """The names of the form nodeK, in the order of their numbers."""
     usable = [name for name in names if re.fullmatch(r"node\d+", name)]
     if names and not usable:
         raise LaunchError(

@@ -73,7 +73,7 @@ def _check(shell: Shell, programs: Programs) -> NodeCheck:
             f"were built for {here}: use nodes of one kind"
         )
     if not said.get("address"):
-        raise LaunchError(f"{shell.node.label}: the name {name!r} does not resolve there")
+        raise LaunchError(f"{shell.node.label}: the name {name!r} does not resolve there: give its data address in a hosts file")
     own = [hashlib.sha256(binary.read_bytes()).hexdigest() for binary in binaries]
     return NodeCheck(shell, said["address"], said.get("sha256") == " ".join(own))
 

@@ -69,6 +69,11 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
   exit "$code\"""")
 
 
+def await_end_of_input() -> str:
+    """Keeps a connection open for as long as the launcher holds its input."""
+    return _script("  cat >/dev/null")
+
+
 # Executes a command as root.
 _AS_ROOT = 'as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$@"; fi; }'
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TypeVar
 
-from bench.launcher import scripts
-from bench.launcher.errors import LaunchError, UsageError, reason
+from bench.launcher import causes, scripts
+from bench.launcher.errors import SSH_FAILURE, LaunchError, SshFailed, UsageError, reason
 from bench.launcher.nodes import Host, Node
 from bench.launcher.signals import postponed
 
@@ -17,6 +18,8 @@ CONNECT_SECS = 10
 SCRIPT_SECS = 30
 COPY_SECS = 300
 SSH_FAILED = 255
+# The environment variable with the sockets of `ssh_masters`, while these are open.
+CONTROL_PATH = "BATCHKV_SSH_CONTROL_PATH"
 
 BEGIN = f"\n{scripts.BEGIN}\n".encode()
 NOT_BEGUN = (
@@ -24,16 +27,11 @@ NOT_BEGUN = (
     "or reads input, and limit that line to interactive shells (`[[ $- == *i* ]]`)"
 )
 HELD_OPEN = ", although the command started: does a login script start a program that keeps the output open?"
+# Parts of ssh's error output.
+NEW_HOST_KEY = "Warning: Permanently added"
+CHANGED_HOST_KEY = "IDENTIFICATION HAS CHANGED"
 
 T = TypeVar("T")
-
-
-class ScriptFailed(LaunchError):
-    """A script ended with an exit code other than 0; `code` is 255 if ssh itself failed."""
-
-    def __init__(self, message: str, code: int) -> None:
-        super().__init__(message)
-        self.code = code
 
 
 @dataclass(frozen=True)
@@ -56,26 +54,39 @@ class Shell:
         except OSError as error:
             raise LaunchError(f"{self.node.label}: {self.argv[0]}: {reason(error)}") from None
         except subprocess.TimeoutExpired as late:
-            cause = HELD_OPEN if BEGIN in (late.stdout or b"") else ""
-            raise LaunchError(f"{self.node.label}: no answer within {timeout_secs} s{cause}") from None
-        complaint = done.stderr.decode(errors="replace").strip()
+            raise self.timeout_error(timeout_secs, has_begun=BEGIN in (late.stdout or b"")) from None
         _, begun, output = done.stdout.partition(BEGIN)
-        if not begun and done.returncode != SSH_FAILED:
-            raise LaunchError(f"{self.node.label}: {NOT_BEGUN}; its output: {complaint or 'nothing'}")
-        if done.returncode != 0:
-            raise ScriptFailed(self._explain(done.returncode, complaint), done.returncode)
+        if done.returncode != 0 or not begun:
+            raise self.exit_error(done.returncode, done.stderr, has_begun=bool(begun))
         return output
 
-    def _explain(self, code: int, complaint: str) -> str:
+    def timeout_error(self, timeout_secs: int, has_begun: bool) -> LaunchError:
+        """The error for a script that did not end in time."""
+        cause = f"no answer within {timeout_secs} s"
+        if self.node.host and not has_begun:
+            return self._ssh_error(self.node.host, cause)
+        return LaunchError(f"{self.node.label}: {cause}{HELD_OPEN if has_begun else ''}")
+
+    def exit_error(self, code: int, error_output: bytes, has_begun: bool) -> LaunchError:
+        """The error for a script that failed or never began."""
+        lines = error_output.decode(errors="replace").strip().splitlines()
+        complaint = "\n".join(line for line in lines if not line.startswith(NEW_HOST_KEY))
         if code == SSH_FAILED and self.node.host:
-            return f"{self.node.label}: ssh failed: {complaint or 'no reason given'}\n{_ssh_cure(self.node.host, complaint)}"
-        return f"{self.node.label}: {complaint or f'a command ended with exit code {code}'}"
+            return self._ssh_error(self.node.host, complaint or "the connection was lost")
+        if not has_begun:
+            return LaunchError(f"{self.node.label}: {NOT_BEGUN}; its output: {complaint or 'nothing'}")
+        return LaunchError(f"{self.node.label}: {complaint or f'a command ended with exit code {code}'}")
+
+    def _ssh_error(self, host: Host, complaint: str) -> SshFailed:
+        # The cure says in one line what ssh's warning about a changed key says in a dozen.
+        cause = complaint.splitlines()[-1] if CHANGED_HOST_KEY in complaint else complaint
+        return SshFailed(f"{self.node.label}: {SSH_FAILURE}: {cause}\n{_ssh_cure(host, complaint)}")
 
 
 def _ssh_cure(host: Host, complaint: str) -> str:
     """What to do about this error output of ssh."""
     command = f"`ssh {host.login}`" if host.ssh_port is None else f"`ssh -p {host.ssh_port} {host.login}`"
-    if "IDENTIFICATION HAS CHANGED" in complaint:
+    if CHANGED_HOST_KEY in complaint:
         known = host.name if host.ssh_port in (None, 22) else f"'[{host.name}]:{host.ssh_port}'"
         return f"The node's host key has changed. If the node was installed anew, remove the old key: `ssh-keygen -R {known}`."
     if "Host key verification failed" in complaint:
@@ -95,10 +106,16 @@ def shell_for(node: Node, ssh_options: tuple[str, ...]) -> Shell:
     return Shell(node, ("ssh", *_ssh_flags(node.host, ssh_options), node.host.login, "bash -s"))
 
 
+def shared_connection_options() -> list[str]:
+    """The options by which ssh uses the connections of `ssh_masters`. Without a master it connects by itself."""
+    return [f"ControlPath={os.environ[CONTROL_PATH]}", "ControlMaster=no"] if CONTROL_PATH in os.environ else []
+
+
 def _ssh_flags(host: Host, ssh_options: tuple[str, ...]) -> list[str]:
     # ssh uses the first value of an option, so the user's options come first.
     options = [
         *ssh_options,
+        *shared_connection_options(),
         "BatchMode=yes",
         "StrictHostKeyChecking=accept-new",
         f"ConnectTimeout={CONNECT_SECS}",
@@ -129,11 +146,13 @@ def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T 
 
 
 def on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T]:
-    """Like `attempt_on_all`, but raises one LaunchError that names every failed node."""
+    """Like `attempt_on_all`, but raises one LaunchError that names every failed node, and each cause once."""
     outcomes = attempt_on_all(shells, action)
     failures = [outcome for outcome in outcomes if isinstance(outcome, LaunchError)]
     if failures:
-        usage = any(isinstance(failure, UsageError) for failure in failures)
-        message = "\n".join(dict.fromkeys(str(failure) for failure in failures))
-        raise UsageError(message) if usage else LaunchError(message)
+        message = "\n".join(causes.once_each(failures, [shell.node for shell in shells]))
+        for kind in (UsageError, SshFailed):
+            if any(isinstance(failure, kind) for failure in failures):
+                raise kind(message)
+        raise LaunchError(message)
     return outcomes  # type: ignore[return-value]

@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import IO
 
 from bench.launcher import scripts
-from bench.launcher.errors import LaunchError, reason
+from bench.launcher.errors import SSH_FAILURE, LaunchError, reason
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Program, again
-from bench.launcher.shell import Shell
+from bench.launcher.shell import SSH_FAILED, Shell
 from bench.launcher.signals import postponed
 
 # Longer than the time after which the node itself sends SIGKILL, so that the node acts first.
@@ -208,6 +208,8 @@ class Supervisor:
     def failure(self, node: Node, what: str, code: int = 1) -> NodeFailed:
         """An error about a node, with the last lines of its log."""
         running = self._running[node]
+        if node.host and running.exit_code == SSH_FAILED:
+            what = f"lost its connection ({SSH_FAILURE}): check that the node is up"
         return NodeFailed(node, what, running.log.path, list(running.tail), code)
 
     def exit_codes(self) -> dict[Node, int | None]:

@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import os
+import signal
+import subprocess
 import sys
-from typing import TextIO
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, TextIO
 
 NAME = "run-cluster.sh"
+
+_log: Path | None = None
 
 
 def say(text: str) -> None:
@@ -24,9 +31,57 @@ def warn(text: str, name: str = NAME) -> None:
     _print(f"{name}: {text}", sys.stderr)
 
 
-def _print(text: str, stream: TextIO) -> None:
+def draw(text: str) -> None:
+    """Prints a part of a line, and only on a terminal."""
+    if sys.stdout.isatty():
+        _write(text, sys.stdout)
+
+
+@contextmanager
+def copied_to(log: Path | None) -> Iterator[None]:
+    """Also appends the lines that the block prints to a file; with None to no file."""
+    global _log
+    outer = _log
+    _log = log
     try:
-        print(text, file=stream, flush=True)
+        yield
+    finally:
+        _log = outer
+
+
+def run_shown(command: list[str], stream: TextIO, **options: Any) -> int:  # noqa: ANN401 (those of Popen)
+    """Runs a program whose output is for people, and returns its exit code.
+
+    Programs fail when they write to a closed terminal. So a process that outlives its terminal relays their output to `stream`.
+    """
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        return subprocess.run(command, check=False, **options).returncode
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace", **options) as program:
+        try:
+            for line in program.stdout or ():
+                _print(line.rstrip("\n"), stream)
+        except BaseException:
+            program.kill()
+            raise
+    return program.returncode
+
+
+def _print(text: str, stream: TextIO) -> None:
+    global _log
+    _write(f"{text}\n", stream)
+    if _log is None:
+        return
+    try:
+        with _log.open("a", encoding="utf-8", errors="replace") as file:
+            file.write(f"{text}\n")
+    except OSError as error:
+        _write(f"{_log} is incomplete: {error.strerror}\n", sys.stderr)
+        _log = None
+
+
+def _write(text: str, stream: TextIO) -> None:
+    try:
+        print(text, end="", file=stream, flush=True)
     except OSError:
         # Buffered output must not fail again when Python flushes it at its end.
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())

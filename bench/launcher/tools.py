@@ -18,7 +18,7 @@ from pathlib import Path
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.plan import SERVER_BINARY
 from bench.launcher.sudo_user import as_owner_of
-from bench.launcher.terminal import note
+from bench.launcher.terminal import note, run_shown
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 VENV = CHECKOUT / ".venv"
@@ -71,9 +71,15 @@ def _version(text: str) -> tuple[int, ...]:
 
 
 def check_tools() -> None:
-    """Raises a LaunchError that names every missing tool."""
+    """Raises a LaunchError that names every missing tool. Puts rustup's cargo on PATH if the one there does not suffice."""
     least = least_cargo_version((CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"))
-    missing = missing_tools(_cargo_version(), shutil.which("cc") is not None, least)
+    version = _cargo_version()
+    if missing_tools(version, has_compiler=True, least_cargo=least):
+        # rustup changes PATH only for later logins, and not for every shell.
+        cargo_home = os.environ.get("CARGO_HOME") or os.path.expanduser("~/.cargo")
+        os.environ["PATH"] = f"{cargo_home}/bin:{os.environ.get('PATH', os.defpath)}"
+        version = _cargo_version()
+    missing = missing_tools(version, shutil.which("cc") is not None, least)
     if missing:
         raise LaunchError("\n".join(missing))
 
@@ -106,8 +112,7 @@ def build(programs: Iterable[str], minimal: bool = False) -> Path:
     flags = [word for program in programs for word in ("--package", PACKAGES.get(program, program))]
     if minimal:
         flags.append("--no-default-features")
-    done = subprocess.run(["cargo", "build", "--release", *flags], cwd=CHECKOUT, check=False, **as_owner_of(CHECKOUT))
-    if done.returncode != 0:
+    if run_shown(["cargo", "build", "--release", *flags], sys.stderr, cwd=CHECKOUT, **as_owner_of(CHECKOUT)) != 0:
         raise LaunchError("the build failed: see above")
     return directory
 

@@ -1,10 +1,13 @@
 """Studies: many runs over a grid of flags, with a report. `run-study.sh` starts `main`.
 
     arguments   the command line and study files -> Arguments, or a UsageError
+    usage       the texts of -h and --help
     axes        pure: the flags that can be varied, and the values along an axis
     presets     pure: the grids and defaults of the named studies
     plan        pure: a study's definition -> its runs, their order and their commands
     runner      executes the runs, one after the other, in this process
+    logout      keeps a study running after its user has logged out
+    time_estimate  pure: how long runs will take
     description pure: a run's summary -> its settings; compares them with its label and with other runs
     labels      pure: applies that to the runs of a study
     programs    the identity of the programs that ran
@@ -19,6 +22,7 @@
 
 Other commands measure a few programs, mostly in turns, instead of a grid:
 
+    turns_commands  starts these commands; turns_parser prints their help
     measurement one run of batchkv's client or of run-cluster.sh -> its summary; runs in turns
     compare     two commits, settings or stores; comparison has the statistics
     turns_page  the directory and the page of compare and of knee

@@ -21,68 +21,6 @@ from bench.launcher import config_file, tools
 from bench.launcher.errors import UsageError
 from bench.launcher.study.axes import Axes, Value, checked, parse_axes, parse_value, parse_values
 
-USAGE = """\
-Usage: ./run-study.sh STUDY [AXIS=VALUES...] [flags] [-- flags of run-cluster.sh]
-
-Runs batchkv's benchmark over a grid of flags with several repetitions, and reports the results in studies/NAME/report.html.
-To continue an interrupted study, type the same command again.
-
-  record               the steps that beat the course record on eight nodes: even load, colocation, repeated values;
-                       without nodes it uses --testbed m510, which needs root
-  course               the figures of a course report: peak, each node's CPU, memory and network, and throughput by
-                       servers and clients, batch size and tasks
-  scaling              throughput over batch size, over tasks, and over servers and clients
-  load                 latency and failures of 95/5, 50/50 and 5/95 reads/updates over rising concurrency
-  skew                 each server's share over theta, 0 to 1.2, with partitions placed by p mod N and dealt by load
-  replication          load of 95/5, 50/50 and 5/95 reads/updates over rising concurrency, with 1 and with 3 replicas
-  faults               the effect of killing or pausing a server of a cluster: pauses, recovery, failed operations
-  elastic              throughput and success of a cluster of 1 to 20 servers, and while a server joins or leaves
-  kubernetes           throughput of 3 to 5 pods that deploy/kubernetes started, and the effect of deleting, restarting and
-                       draining them: pauses, recovery, failed and lost operations
-  knobs                throughput of the standard job with one setting changed at a time
-  data-sizes           throughput and memory by record count and value size
-  honest-runs          findings of 30 correct runs, every second one with a busy core; none may be INVALID
-  kills                pauses and losses when a leader is killed, 20 times
-  large-cluster        pauses and losses of 20 servers while one is killed and one is drained
-  durability           seconds for 100 to 1,000,000 puts, gets and deletes on this machine's disk, by engine, sync and batch size
-  sweep                Any grid: sweep batch-size=64..16384*2 tasks=1,8,128
-  report NAME          regenerates a study's report.html
-
-  compare A B          compares the speed of two commits, settings or stores: compare --help
-  stores               batchkv compared with the other installed stores: stores --help
-  knee                 the highest rate that keeps a percentile of the latency below a limit: knee --help
-  replication-cost     batchkv with and without replicas, and replicated Redis and etcd: replication-cost --help
-  idle                 start time, CPU time and memory of a cluster without load: idle --help
-
-An axis is a flag with its values: theta=0.5,0.99 or tasks=1..256*2 or theta=0..1.2+0.2. In a named study it replaces the
-study's own. The axes client-args and server-args vary any flags: 'client-args=--verify;--no-verify'.
-split=1+1,2+6 gives servers and clients in pairs. Points that do not fit the nodes are left out at the start.
-
-  --quick              few points and short runs: within three minutes on two cores
-  --name NAME          the study's name, below --studies [default: the study's, followed by -quick with that flag]
-  --repetitions COUNT  runs of each point [default: 3 in most studies]
-  --secs SECONDS       seconds that each run measures [default: 10 in most studies, --quick 1]
-  --warmup-secs SECONDS
-                       seconds before the measured ones [default: 2, --quick 1]
-  --order-seed NUMBER  shuffles the runs [default: 1]
-  --server-args ARGS   flags for every batchkv-server, in one quoted string
-  --client-args ARGS   flags for every batchkv-client, in one quoted string
-  --file FILE          of sweep: takes the grid, and flags that are not given here, from a TOML file
-
-  --pause SECONDS      seconds between two runs [default: 1]
-  --run-limit SECONDS  seconds after which a run is stopped as FAILED [default: 120 plus three times its measured seconds;
-                       more on a testbed]
-  --on-failure WHAT    after a FAILED run: continue with the next one, or stop [default: continue]
-  --retry-failed       repeats the runs that FAILED
-  --dry-run            prints the runs' commands in their order and runs none
-  --no-report          makes no report at the end
-  --launcher PATH      another run-cluster.sh that executes the runs
-  --studies DIR        the directory for studies [default: studies, in the checkout]
-  --help               this text
-
-Exit codes: 0 every run is VALID or QUALIFIED, 1 one is INVALID or FAILED, 2 wrong usage, 130 interrupted.
-"""
-
 # The value of a flag.
 Setting = str | int | float | Path
 
@@ -153,7 +91,7 @@ def parse(argv: list[str]) -> Arguments:
     at = argv.index("--") if "--" in argv else len(argv)
     flags, positionals = _split(argv[:at])
     if "--help" in flags or positionals[:1] == ["help"]:
-        return Arguments("help")
+        return Arguments("short-help" if "-h" in argv[:at] else "help")
     command, *rest = positionals or [""]
     if command not in COMMANDS:
         named = f"{command!r} is no study" if command else "no study is named"

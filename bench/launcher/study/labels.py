@@ -41,10 +41,14 @@ def check(definition: Definition, row: Row, earlier: list[Row]) -> None:
 
 
 def check_programs(programs: dict[str, str], earlier: list[Row]) -> None:
-    """Raises Mislabelled if a study is continued with other programs."""
-    now = Labelled("this session", {}, description.describe({"programs": programs}))
+    """Raises Mislabelled if the study's runs are from other programs."""
     for row in earlier:
-        description.check_no_more(Labelled("an earlier run", {}, description.describe(row["summary"] or {})), now)
+        for role, digest in (row["summary"] or {}).get("programs", {}).items():
+            if programs.get(role, digest) != digest:
+                raise Mislabelled(
+                    f"the {role} program differs from the one that this study measured: its SHA-256 was {digest}, "
+                    f"and is now {programs[role]}"
+                )
 
 
 def _labelled(definition: Definition, row: Row, name: str) -> Labelled:

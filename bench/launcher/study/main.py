@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
-import subprocess
+import shlex
+import sys
 from collections import Counter
 from dataclasses import replace
 from functools import partial
+from itertools import count
 
 from bench.launcher import isolation, launch, sudo_user, tools
 from bench.launcher.arguments import Config
@@ -16,38 +18,34 @@ from bench.launcher.passwords import hidden
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.study import (
     arguments,
-    compare,
-    idle,
-    knee,
     labels,
+    logout,
     presets,
     programs,
-    replication_cost,
     runner,
-    stores,
     tables,
+    time_estimate,
+    usage,
 )
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.description import Mislabelled
 from bench.launcher.study.outcome import COUNTED, VERDICTS
-from bench.launcher.study.plan import Definition
-from bench.launcher.study.progress import Progress, describe
+from bench.launcher.study.plan import Definition, Run
+from bench.launcher.study.progress import Progress, describe, duration
 from bench.launcher.study.report import complain, report
-from bench.launcher.study.study_dir import Row, StudyDir, default_placement
-from bench.launcher.terminal import say
+from bench.launcher.study.study_dir import LOG, Row, StudyDir, default_placement
+from bench.launcher.study.turns_commands import OWN_FLAGS
+from bench.launcher.terminal import copied_to, run_shown, say
 
 LAUNCHER = tools.CHECKOUT / "run-cluster.sh"
 # The flags of the study `record` where it has no nodes.
 RECORD_TESTBED = ("--testbed", "m510")
 # The most points that a notice names.
 POINTS_NAMED_MAX = 8
-# The commands with flags of their own.
-OWN_FLAGS = {
-    "compare": compare.main, "stores": stores.main, "knee": knee.main, "replication-cost": replication_cost.main, "idle": idle.main,
-}  # fmt: skip
 
 
 def main(argv: list[str]) -> int:
+    logout.ignore_hangups()
     try:
         if argv and argv[0] in OWN_FLAGS:
             return OWN_FLAGS[argv[0]](argv[1:])
@@ -57,7 +55,7 @@ def main(argv: list[str]) -> int:
                 raise UsageError(f"{word!r} has a password, which the study's files would show: use REDISCLI_AUTH")
         # The launcher looks for its input files in the caller's directory, and then here.
         os.chdir(tools.CHECKOUT)
-        commands = {"help": show_help, "report": report_again, "durability": durability}
+        commands = {"help": show_help, "short-help": show_help, "report": report_again, "durability": durability}
         return commands.get(typed.command, study)(typed)
     except LaunchError as error:
         complain(str(error))
@@ -70,8 +68,9 @@ def main(argv: list[str]) -> int:
         return launch.INTERRUPTED
 
 
-def show_help(_typed: Arguments) -> int:
-    say(arguments.USAGE.rstrip())
+def show_help(typed: Arguments) -> int:
+    text = usage.FULL if typed.command == "help" else usage.SHORT
+    say(text.rstrip())
     return 0
 
 
@@ -91,22 +90,70 @@ def study(typed: Arguments) -> int:
     folder = StudyDir(
         typed.studies, name, definition, lambda rows: [table.to_json() for table in preset.report_tables(definition, rows)]
     )
+    try:
+        with copied_to(folder.path / LOG):
+            return measure_and_conclude(typed, folder, room)
+    finally:
+        sudo_user.hand_over(folder.path)
+
+
+def measure_and_conclude(typed: Arguments, folder: StudyDir, room: presets.Room) -> int:
+    """Prints its errors itself, so that the study's log has them."""
+    try:
+        ended = measure(typed, folder, room)
+    except Mislabelled as error:
+        complain(f"{error}\nThe earlier runs are kept. {how_to_begin_anew(folder)}")
+        return error.exit_code
+    except LaunchError as error:
+        complain(f"{error}\n{kept(folder)}")
+        return 1
+    except OSError as error:
+        complain(f"{reason(error)}\n{kept(folder)}")
+        return 1
+    return conclude(typed, folder, ended)
+
+
+def measure(typed: Arguments, folder: StudyDir, room: presets.Room) -> str | None:
+    """Executes the pending runs. Returns the reason if it ends early."""
+    definition = folder.definition
     runs = folder.pending(typed.retry_failed)
     total = definition.runs_total
-    say(f"study {name}: {len(runs)} of {total} runs to do; files: {folder.path}")
-    progress = Progress(total, total - len(runs))
-    ended = None
-    try:
-        if runs:
-            execute = executor(typed, definition, folder.rows)
-            execute = runner.with_busy_loops(execute) if preset.has_busy_loops else execute
-            ended = runner.run_all(folder, runs, execute, manner(typed, definition, room), progress)
-    except Mislabelled as error:
-        raise Mislabelled(f"{error}. The earlier runs are kept; another --name begins a new study") from None
-    except LaunchError as error:
-        raise LaunchError(f"{kept(folder)}: {error}") from None
-    finally:
-        progress.clear()
+    say(f"study {folder.path.name}: {len(runs)} of {total} runs to do; files: {folder.path}")
+    # Another launcher reaches the nodes in its own way.
+    own_runs = runs if has_own_launcher(typed) else []
+    with logout.connected([parse_launcher_args(definition.words(run)) for run in own_runs]):
+        announce(folder, runs, typed.pause)
+        # A finished study needs this too: it compares the programs with those that it measured.
+        execute = executor(typed, definition, folder.rows)
+        if not runs:
+            say(f"Nothing was measured now: the figures are from {folder.rows[-1]['started_at'][:10]}. {how_to_begin_anew(folder)}")
+            return None
+        if presets.PRESETS[typed.command].has_busy_loops:
+            execute = runner.with_busy_loops(execute)
+        progress = Progress(total, total - len(runs))
+        try:
+            return runner.run_all(folder, runs, execute, manner(typed, definition, room), progress)
+        finally:
+            progress.clear()
+
+
+def announce(folder: StudyDir, runs: list[Run], pause_secs: float) -> None:
+    if runs:
+        secs = time_estimate.of_study(folder.definition, runs, folder.rows, pause_secs)
+        say(f"the runs take about {duration(secs)}, and go on if you log out; Ctrl-C or `kill {os.getpid()}` stops them")
+        say(f"this output is also in {folder.path / LOG}")
+
+
+def how_to_begin_anew(folder: StudyDir) -> str:
+    names = (f"{folder.path.name}-{number}" for number in count(2))
+    unused = next(name for name in names if not folder.path.with_name(name).exists())
+    return f"To measure anew, use --name {shlex.quote(unused)}"
+
+
+def conclude(typed: Arguments, folder: StudyDir, ended: str | None) -> int:
+    """Prints the tables, makes the report, and returns the exit code."""
+    preset = presets.PRESETS[typed.command]
+    definition = folder.definition
     lines = [*preset.table(definition, folder.rows)] if preset.table else []
     lines += [line for table in preset.report_tables(definition, folder.rows) for line in table.lines()]
     if lines:
@@ -117,7 +164,6 @@ def study(typed: Arguments) -> int:
         complain(f"{ended}; {kept(folder)}")
     elif not typed.no_report:
         report(folder.path)
-    sudo_user.hand_over(folder.path)
     if ended == runner.INTERRUPTED:
         return launch.INTERRUPTED
     has_losses = preset.forbids_losses and not all(map(tables.is_lossless, folder.rows))
@@ -188,8 +234,12 @@ def executor(typed: Arguments, definition: Definition, earlier: list[Row]) -> ru
     program = typed.launcher or LAUNCHER
     if not program.is_file():
         raise LaunchError(f"{program} is missing: --launcher names a run-cluster.sh")
-    start = runner.run_here if program.resolve() == LAUNCHER else partial(runner.run_elsewhere, program)
+    start = runner.run_here if has_own_launcher(typed) else partial(runner.run_elsewhere, program)
     return runner.with_digests(lambda run, logs: start([*definition.words(run), *words], logs), directory)
+
+
+def has_own_launcher(typed: Arguments) -> bool:
+    return typed.launcher is None or typed.launcher.resolve() == LAUNCHER
 
 
 def manner(typed: Arguments, definition: Definition, room: presets.Room) -> runner.Manner:
@@ -219,7 +269,7 @@ def durability(typed: Arguments) -> int:
     table = directory / "results.csv"
     program = tools.build(["batchkv-bench"]) / "batchkv-bench"
     words = ["durability", "--directory", str(directory), "--output", str(table), *quick]
-    if subprocess.run([str(program), *words], check=False).returncode != 0:
+    if run_shown([str(program), *words], sys.stdout) != 0:
         return 1
     say(f"the rows are in {table}")
     return 0

@@ -10,14 +10,16 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 from bench.launcher import results, tools
-from bench.launcher.errors import LaunchError
+from bench.launcher.errors import LaunchError, SshFailed
 from bench.launcher.passwords import hidden
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag_value
-from bench.launcher.study.outcome import complaint
+from bench.launcher.shell import shared_connection_options
+from bench.launcher.study.outcome import complaint, ssh_failure
 from bench.launcher.study.programs import digests
+from bench.launcher.study.turns_parser import TurnsParser
 from bench.launcher.terminal import say
 
 Summary = dict[str, Any]
@@ -26,16 +28,9 @@ WindowHook = Callable[[str], None]
 SHORT = ("--secs", "10", "--warmup-secs", "2")
 
 
-class _Parser(argparse.ArgumentParser):
-    def error(self, message: str) -> NoReturn:
-        super().error(hidden(message))
-
-
 def parser(name: str, text: str, *aliases: str) -> argparse.ArgumentParser:
     """The flags that all these commands have; `aliases` are other names of --bin-dir."""
-    made = _Parser(
-        prog=f"./run-study.sh {name}", description=text, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
+    made = TurnsParser(name, text)
     made.add_argument("--bin-dir", *aliases, type=Path, help="runs the programs in this directory and builds nothing")
     made.add_argument("--studies", type=Path, default=tools.CHECKOUT / "studies", help="the directory for the runs' files")
     return made
@@ -48,9 +43,8 @@ def split(argv: list[str]) -> tuple[list[str], list[str]]:
 
 
 def programs(typed: argparse.Namespace) -> Path:
-    """The directory of batchkv's programs. Signals then end this process in order, with all that it has started."""
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda number, _frame: sys.exit(128 + number))
+    """The directory of batchkv's programs. SIGTERM then ends this process in order, with all that it has started."""
+    signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     if typed.bin_dir:
         return Path(typed.bin_dir).absolute()
     tools.check_tools()
@@ -66,6 +60,8 @@ def in_turns(
         for name, turn in turns.items():
             try:
                 summary = turn(files / f"{number}-{name}")
+            except SshFailed:
+                raise
             except LaunchError as error:
                 say(f"{number:3} {name:<24} {error}")
                 continue
@@ -83,7 +79,9 @@ def run_client(directory: Path, words: list[str], files: Path) -> Summary:
 
 def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
     """The summary of a run of a run-cluster.sh, with the identity of the programs of --bin-dir."""
-    command = [str(launcher), "--no-plots", *words, "--logs", str(files)]
+    # As flags, which the launcher of any commit understands.
+    shared = [word for option in shared_connection_options() for word in ("--ssh-option", option)]
+    command = [str(launcher), "--no-plots", *words, *shared, "--logs", str(files)]
     directory = flag_value(words, "--bin-dir")
     identity = digests(Path(directory) if directory else None)
     # Checkouts that share cargo's directory would run each other's programs.
@@ -111,7 +109,11 @@ def run(
     files.mkdir(parents=True, exist_ok=True)
     summary.unlink(missing_ok=True)
     errors = files / "errors.log"
-    with errors.open("w") as said, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running:
+    with (
+        errors.open("w") as said,
+        # In a background job, an ssh that reads the terminal would be suspended.
+        subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running,
+    ):
         try:
             _follow(running, files / "output.log", on_window)
         except BaseException:
@@ -121,6 +123,8 @@ def run(
             running.wait()
             complaints = hidden(errors.read_text(encoding="utf-8", errors="replace"))
             errors.write_text(complaints, encoding="utf-8")
+    if running.returncode != 0 and (failure := ssh_failure(complaints)):
+        raise SshFailed(failure)
     if collect:
         collect()
     if not summary.is_file():

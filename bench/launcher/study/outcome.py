@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from bench.launcher import run_record
+from bench.launcher.errors import SSH_FAILURE
+from bench.launcher.terminal import NAME
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
 # The runs whose figures are used.
@@ -28,6 +31,7 @@ class Outcome:
     complaint: str | None
     record: dict[str, Any] | None  # run.json
     summary: dict[str, Any] | None
+    ssh_failure: str | None = None
 
     @staticmethod
     def of(exit_code: int | None, logs: Path) -> Outcome:
@@ -36,7 +40,7 @@ class Outcome:
         files = logs / os.readlink(latest) if latest.is_symlink() else logs
         text = (logs / COMPLAINTS).read_text(encoding="utf-8", errors="replace")
         record, summary = (_read(files / name) for name in (run_record.NAME, "summary.json"))
-        return Outcome(exit_code, files, complaint(text), record, summary)
+        return Outcome(exit_code, files, complaint(text), record, summary, ssh_failure(text))
 
     @property
     def reason(self) -> str | None:
@@ -67,6 +71,12 @@ def complaint(text: str) -> str | None:
     """The last lines of error messages, joined into one."""
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     return "; ".join(lines[-COMPLAINT_LINES_MAX:]) or None
+
+
+def ssh_failure(text: str) -> str | None:
+    """The first of a launcher's error messages that reports a failure of ssh."""
+    messages = re.split(rf"^{re.escape(NAME)}: (?:FAILED: )?", text, flags=re.MULTILINE)
+    return next((message.strip() for message in messages if SSH_FAILURE in message), None)
 
 
 def _read(path: Path) -> dict[str, Any] | None:

@@ -11,7 +11,7 @@ from bench.launcher.study.axes import Point, text_of
 from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.outcome import COUNTED
 from bench.launcher.study.plan import Run
-from bench.launcher.terminal import say
+from bench.launcher.terminal import draw, say
 from plots import deployment
 
 BAR_LETTERS = 30
@@ -26,26 +26,23 @@ class Progress:
         self._total = total
         self._done = self._done_before = done
         self._began = time.monotonic()
-        self._is_terminal = sys.stdout.isatty()
 
     def begin(self, run: Run) -> None:
         """Shows that a run begins."""
-        if self._is_terminal:
-            bar = ("#" * (BAR_LETTERS * self._done // self._total)).ljust(BAR_LETTERS, "-")
-            line = f"{bar} {self._done}/{self._total}  {label(run.point, run.repetition)}{self._time_left()}"
-            print(line[: shutil.get_terminal_size().columns - 1], end="", flush=True)
+        bar = ("#" * (BAR_LETTERS * self._done // self._total)).ljust(BAR_LETTERS, "-")
+        line = f"{bar} {self._done}/{self._total}  {label(run.point, run.repetition)}{self._time_left()}"
+        draw(line[: shutil.get_terminal_size().columns - 1])
 
     def done(self, row: dict[str, Any]) -> None:
         """Shows a run's result."""
         self._done += 1
         line = f"[{self._done:>3}/{self._total}] {result(row)}"
         self.clear()
-        say(line if self._is_terminal else line + self._time_left())
+        say(line if sys.stdout.isatty() else line + self._time_left())
 
     def clear(self) -> None:
         """Removes the bar."""
-        if self._is_terminal:
-            print(CLEAR, end="", flush=True)
+        draw(CLEAR)
 
     def _time_left(self) -> str:
         """An estimate from the mean time of this session's runs, with pauses; unknown until the first run has ended."""
@@ -56,8 +53,8 @@ class Progress:
 def duration(secs: float) -> str:
     """A duration for people: `2 minutes`."""
     unit, size = next(((unit, size) for unit, size in (("hour", 3600), ("minute", 60)) if secs >= 1.5 * size), ("second", 1))
-    count = round(secs / size)
-    return f"{count} {unit}{'s' * (count != 1)}"
+    count = round(secs / size, 1 if unit == "hour" else 0)
+    return f"{count:g} {unit}{'s' * (count != 1)}"
 
 
 def describe(point: Point) -> str:
@@ -73,8 +70,8 @@ def label(point: Point, repetition: int) -> str:
 def result(row: dict[str, Any]) -> str:
     ops = METRICS["throughput"].of(row["summary"]) if row["verdict"] in COUNTED else None
     figure = "" if ops is None else f" {ops / 1e6:.3f} M ops/s"
-    if figure and (scaled := METRICS["scaled_throughput"].of(row["summary"])):
-        figure += f", scaled {scaled / 1e6:.1f} M"
+    if figure and (projected := METRICS["scaled_throughput"].of(row["summary"])):
+        figure += f", projected {projected / 1e6:.1f} M"
     failure = f": {row['failure']}" if row["failure"] else ""
     point = row["point"]
     # The launcher chooses the other count.

@@ -16,8 +16,8 @@ from pathlib import Path
 from types import FrameType
 from typing import TypeVar
 
-from bench.launcher import command, results
-from bench.launcher.errors import LaunchError
+from bench.launcher import command, results, terminal
+from bench.launcher.errors import LaunchError, SshFailed
 from bench.launcher.study import labels, programs
 from bench.launcher.study.outcome import COMPLAINTS, OUTPUT, Outcome
 from bench.launcher.study.plan import Run
@@ -54,8 +54,6 @@ class Signals:
         self._may_raise = False
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
             signal.signal(number, self._note)
-        if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # nohup asks for this
-            signal.signal(signal.SIGHUP, self._note)
 
     def _note(self, number: int, _frame: FrameType | None) -> None:
         self.is_late = self.is_late or number == signal.SIGALRM
@@ -85,8 +83,8 @@ class Signals:
 def run_all(folder: StudyDir, runs: list[Run], execute: Execute, manner: Manner, progress: Progress) -> str | None:
     """Executes the runs in order. Returns the reason if the session ends early.
 
-    Raises a LaunchError if the disk is full, a result cannot be kept, the flags of a run are refused, or a run is not what
-    its label says. The results that were kept stay.
+    Raises a LaunchError if ssh fails, the disk is full, a result cannot be kept, the flags of a run are refused, or a run is
+    not what its label says. The results that were kept stay.
     """
     signals = Signals()
     for index, run in enumerate(runs):
@@ -112,13 +110,15 @@ def _run(folder: StudyDir, run: Run, execute: Execute, limit_secs: float, signal
     logs.mkdir(parents=True, exist_ok=True)
     # The files of an earlier attempt must not pass for those of this run.
     (logs / "latest").unlink(missing_ok=True)
-    with _output_to(logs):
+    with _output_to(logs), terminal.copied_to(None):
         code = signals.limited(limit_secs, lambda: execute(run, logs))
     if signals.is_interrupted:
         return None
     outcome = Outcome.of(None if signals.is_late else code, logs)
     if outcome.exit_code == 2:  # no result: the next attempt would end in the same way
         raise LaunchError(f"the flags of a run are refused: {outcome.reason}")
+    if outcome.exit_code != 0 and outcome.ssh_failure:  # no result either: the run stays pending
+        raise SshFailed(outcome.ssh_failure)
     verdict, failure = outcome.judge(limit_secs)
     summary = outcome.summary or {}
     return {

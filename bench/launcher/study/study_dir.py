@@ -35,6 +35,8 @@ KEYS = (
 )  # fmt: skip
 # No run is started with less free space than this: its files and its line need far less.
 FREE_MIB_MIN = 64
+# A copy of the lines that the study prints, for a user whose terminal is gone.
+LOG = "study.log"
 Row = dict[str, Any]
 # The values of a definition in a study.json that lacks them.
 IMPLIED = {"default_placement": "modulo"}
@@ -153,6 +155,7 @@ def _locked(path: Path) -> io.BufferedRandom:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         say("waiting: another process runs this study, or the last run of a killed one has not ended")
+        say(f"its progress is in {path.with_name(LOG)}")
         fcntl.flock(file, fcntl.LOCK_EX)
     return file
 

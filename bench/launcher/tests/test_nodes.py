@@ -81,10 +81,19 @@ def test_geni_get_on_path_is_cloudlab(tmp_path: Path, monkeypatch: pytest.Monkey
 
 def test_tmcc_where_geni_get_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program(tmp_path / "geni-get", "exit 1")
-    tmcc = program(tmp_path / "tmcc", '[ "$1" = hostnames ] && printf "NAME=a\\nNAME=b\\n"')
+    lines = [f"NAME=node{node}-{lan} IP=10.10.1.1 ALIASES='node{node}-0 node{node}'" for node in (1, 0) for lan in ("lan", "link-1")]
+    tmcc = program(tmp_path / "tmcc", "\n".join(f'echo "{line}"' for line in lines))
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     assert discover_cloudlab(tmcc) == [Host("node0"), Host("node1")]
+
+
+@pytest.mark.parametrize(("body", "cause"), [("printf 'Traceback\\ntimed out\\n' >&2; exit 1", "timed out"), ("true", "no output")])
+def test_a_geni_get_that_fails_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, body: str, cause: str) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
     assert discover_cloudlab(tmp_path / "absent") == []
+    program(tmp_path / "geni-get", body)
+    with pytest.raises(LaunchError, match=f"`geni-get -a` failed: {cause}.*\n.*--local"):
+        discover_cloudlab(tmp_path / "absent")
 
 
 @pytest.mark.parametrize(

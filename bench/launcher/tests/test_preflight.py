@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.launcher import preflight, scripts
-from bench.launcher.errors import LaunchError
+from bench.launcher import causes, preflight, scripts
+from bench.launcher.errors import LaunchError, SshFailed
 from bench.launcher.nodes import Host, Node
 from bench.launcher.preflight import NodeCheck
 from bench.launcher.shell import Shell, on_all, shell_for
@@ -124,7 +124,26 @@ def test_every_node_that_failed_is_named() -> None:
     shells = [Shell(Node(index, "server", None), ("bash", "-s")) for index in range(3)]
     with pytest.raises(LaunchError) as error:
         on_all(shells, lambda shell: shell.run(f"printf '\\n{scripts.BEGIN}\\n'; echo no >&2; exit {shell.node.index}\n"))
-    assert str(error.value) == "node1 (server): no\nnode2 (server): no"
+    assert str(error.value) == "node1 (server): no\nThe same happened on node2."
+
+
+def test_a_lost_node_is_the_cause_of_the_other_failures() -> None:
+    waited, lost = LaunchError("node0 (client) ended with exit code 1"), SshFailed("node1 (client): ssh failed: No route to host")
+    assert causes.of_run([waited, lost], []) == [str(lost)]
+    assert causes.of_run([waited], []) == [str(waited)]
+
+
+def test_each_cause_is_printed_once() -> None:
+    def fail(shell: Shell) -> bytes:
+        cause = "Connection refused" if shell.node.index == 2 else "Permission denied"
+        return shell.run(f"echo 'me@{shell.node.name}: {cause}' >&2; exit 255\n")
+
+    nodes = [Node(index, "server" if index < 2 else "client", Host(f"node{index}")) for index in range(4)]
+    with pytest.raises(SshFailed) as error:
+        on_all([Shell(node, HERE.argv) for node in nodes], fail)
+    denied, cure, others, refused, _ = str(error.value).splitlines()
+    assert denied.startswith("node0 ") and "ssh -A" in cure and refused.startswith("node2 ")
+    assert others == "The same happened on node1, node3."
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ class Studies:
 
     def sweep(self, *words: str, code: int = 0, nodes: int = 0, study: str = "sweep") -> subprocess.CompletedProcess[str]:
         fixed = ("--pause", "0", "--no-report", "--launcher", str(LAUNCHER), "--studies", str(self.path))
-        command = [str(CHECKOUT / "run-study.sh"), study, "--name", "sweep", *words, *fixed, "--", "--bin-dir", "unused"]
+        command = [str(CHECKOUT / "run-study.sh"), study, "--name", "sweep", *words, *fixed, "--", "--bin-dir", str(self.path)]
         if nodes:
             # The stand-in contacts none of them.
             (self.path / "nodes").write_text("127.0.0.1\n" * nodes)
@@ -84,6 +84,25 @@ def test_flags_that_the_launcher_refuses_end_the_study_without_a_result(studies:
     done = studies.sweep("workload=refused", code=1)
     assert "the flags of a run are refused: run-cluster.sh: --workload refused" in done.stderr
     assert studies.rows == []
+
+
+def test_a_failure_of_ssh_leaves_the_runs_pending(studies: Studies) -> None:
+    said = studies.sweep("workload=unreachable-once", code=1).stderr
+    assert said.startswith("run-study.sh: node1 (client on far): ssh failed: timed out\nthe cure\n0 of 3 runs are kept")
+    assert said in (studies.path / "sweep" / "study.log").read_text()
+    assert "3 of 3 runs to do" in studies.sweep("workload=unreachable-once").stdout
+
+
+@pytest.mark.parametrize("role", ["server", "client"])
+def test_a_finished_study_does_not_pass_for_one_of_other_programs(studies: Studies, role: str) -> None:
+    program = studies.path / f"batchkv-{role}"
+    program.write_text("old")
+    assert "the runs take about" in studies.sweep("workload=good").stdout
+    assert "Nothing was measured now" in studies.sweep("workload=good").stdout
+    program.write_text("new")
+    done = studies.sweep("workload=good", code=2)
+    assert f"the {role} program differs" in done.stderr and "--name sweep-2" in done.stderr and "VALID" not in done.stdout
+    assert "3 of 3 runs to do" in studies.sweep("workload=good", "--name", "sweep-2").stdout
 
 
 def test_points_that_do_not_fit_wait_for_more_nodes(studies: Studies) -> None:

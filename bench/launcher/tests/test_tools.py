@@ -29,6 +29,21 @@ def test_an_old_cargo_counts_as_missing(version: str, fits: bool) -> None:
     assert missing == [] if fits else f"cargo {version} is older than 1.89" in missing[0]
 
 
+@pytest.mark.parametrize("on_path", [{}, {"bin/cargo": "1.75.0"}])
+def test_rustups_cargo_is_found_before_the_next_login(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, on_path: dict[str, str]) -> None:
+    for name, version in (on_path | {"bin/cc": "12", ".cargo/bin/cargo": "9.9"}).items():
+        program = tmp_path / name
+        program.parent.mkdir(parents=True, exist_ok=True)
+        program.write_text(f"#!/bin/sh\necho {version}\n")
+        program.chmod(0o755)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"))
+    monkeypatch.delenv("CARGO_HOME", raising=False)
+    monkeypatch.delenv("SUDO_UID", raising=False)
+    tools.check_tools()
+    assert shutil.which("cargo") == str(tmp_path / ".cargo/bin/cargo")
+
+
 def test_least_version_comes_from_the_manifest() -> None:
     assert tools.least_cargo_version('a = 1\nrust-version = "1.89"\n') == "1.89"
     with pytest.raises(LaunchError):

@@ -42,6 +42,13 @@ case $ending in
         fi
         leave VALID
         ;;
+    unreachable-once)
+        if mkdir "$logs/../unreachable"; then
+            printf 'run-cluster.sh: %s\n' $'FAILED: node1 (client on far): ssh failed: timed out\nthe cure' 'a consequence' >&2
+            exit 1
+        fi
+        leave VALID
+        ;;
     refused)
         echo 'run-cluster.sh: --workload refused' >&2
         exit 2

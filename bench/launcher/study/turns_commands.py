@@ -1,0 +1,62 @@
+"""Starts the commands that measure in turns. Those that can use nodes first connect to them, and tell their duration."""
+
+from __future__ import annotations
+
+from bench.launcher import ssh_masters
+from bench.launcher.arguments import parse as parse_launcher_args
+from bench.launcher.nodes import Node, parse_hosts_file
+from bench.launcher.study import (
+    compare,
+    description,
+    idle,
+    knee,
+    logout,
+    measurement,
+    replication_cost,
+    stores,
+    time_estimate,
+)
+from bench.launcher.study.comparison import ORDER
+from bench.launcher.study.progress import duration
+from bench.launcher.terminal import say
+
+
+def start_compare(argv: list[str]) -> int:
+    own, flags = measurement.split(argv)
+    typed = compare.parse(own)
+    sides = [description.split(text) for text in (typed.a, typed.b)]
+    launched = []
+    for words in filter(None, sides):
+        if words[0].startswith("-"):
+            launched.append([*words, *flags])
+        elif "://" not in words[0]:  # a commit
+            launched.append([*words[1:], *flags])
+    # Each side has one more run, which does not count.
+    runs_per_side = 1 + typed.rounds * ORDER.count("A")
+    common = flags[len(measurement.SHORT) :]
+    secs = runs_per_side * sum(time_estimate.of_run([*measurement.SHORT, *words, *common]) for words in sides)
+    with logout.connected([parse_launcher_args(words) for words in launched]):
+        say(f"the runs take about {duration(secs)}, and go on if you log out")
+        return compare.main(argv)
+
+
+def start_stores(argv: list[str]) -> int:
+    own, flags = measurement.split(argv)
+    typed = stores.parse(own)
+    hosts = parse_hosts_file(typed.hosts_file) if typed.hosts_file else []
+    nodes = [Node(index, "client" if host is hosts[-1] else "server", host) for index, host in enumerate(hosts)]
+    run_secs = time_estimate.of_run(flags)
+    trials = "" if typed.no_trials or typed.event else f" plus {duration(run_secs)} per trial"
+    with ssh_masters.opened(nodes, tuple(typed.ssh_option)):
+        say(f"the runs take about {duration(typed.rounds * run_secs)} per store{trials}, and go on if you log out")
+        return stores.main(argv)
+
+
+# The commands with flags of their own.
+OWN_FLAGS = {
+    "compare": start_compare,
+    "stores": start_stores,
+    "knee": knee.main,
+    "replication-cost": replication_cost.main,
+    "idle": idle.main,
+}
