@@ -5,19 +5,25 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 
 usage='Usage: ./test.sh [--full] [--all-seeds] [--install-system-packages] [-- COMMAND...] | --audit
 
-Without flags: format, lints, types, every quick test, one real run, each protocol and 4 seeds of the simulation.
-It needs no root and no other server.
+Without flags: format, lints, types, every quick test, one real run, each protocol and 4 seeds
+of the simulation. It needs no root and no other server.
 
-  --full                      also the slow tests: real clusters with faults, the upgrade, 40 seeds, mutants, loom, rustdoc.
-                              A test that lacks root or a program is skipped, and named at the end
+Tiers:
+  --full                      also the slow tests: real clusters with faults, the upgrade, 40 seeds,
+                              mutants, loom, rustdoc. A test that lacks root or a program is
+                              skipped, and named at the end
   --all-seeds                 --full with 200 seeds of the simulation
-  --install-system-packages   --full, after installing what its tests need: sshd, ssh, ss, iptables, chromium, redis,
-                              memcached, etcd, npm, tcsh, systemd, containerd, and Prometheus with its services masked, with
-                              apt-get, as root or by sudo; podman and Kubernetes into .cache/ with micromamba. A skipped
-                              test then counts as a failure
-  --audit                     only check licences, sources and known faults of all crates with cargo-deny, which
-                              fetches its database from the network
-  -- COMMAND...               only run this command, with the compiler flags of the tier, so that both share one build'
+  --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
+                              by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
+                              npm, tcsh, sudo, pgrep, systemd, containerd, and Prometheus with its
+                              services masked. With micromamba, into .cache/: podman, Kubernetes
+                              and geni-lib. A skipped test then counts as a failure
+
+Instead of the tests:
+  --audit                     checks licences, sources and known faults of all crates with
+                              cargo-deny, which fetches its database from the network
+  -- COMMAND...               runs this command with the compiler flags of the tier, so that both
+                              share one build: ./test.sh -- cargo test --workspace'
 
 tier=quick
 install=no
@@ -35,6 +41,8 @@ while [ $# != 0 ]; do
     shift
 done
 
+# rustup changes PATH only for later logins.
+command -v rustup >/dev/null || PATH=${CARGO_HOME:-${HOME:-}/.cargo}/bin:$PATH
 # One set of flags for all builds, so that dependencies are compiled once. The simulation needs tokio_unstable.
 # rustc's own ThinLTO between the units of a crate would take longer than all else. `lto` in the profile would turn it off
 # too, but then each command compiles all dependencies again.
@@ -86,6 +94,8 @@ install_system_packages() {
     install_package promtool promtool # older Debians have it in the package above
     install_package prometheus-node-exporter prometheus-node-exporter prometheus-node-exporter.service
     install_package tcsh tcsh
+    install_package sudo sudo
+    install_package pgrep procps
     install_package containerd containerd
     install_package /usr/lib/cni/bridge containernetworking-plugins
     # sshd run as root wants this directory, which a boot would make.
@@ -99,6 +109,13 @@ install_containers() {
     micromamba create --yes --quiet --prefix "$PWD/.cache/containers" --channel conda-forge \
         kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 coredns etcd \
         podman=5 netavark aardvark-dns conmon runc docker-compose
+}
+
+# The library of CloudLab's profiles, which runs only on Python 2.7. A profile needs few of its dependencies.
+install_geni_lib() {
+    [ -d .cache/geni/lib/python2.7/site-packages/geni ] && return
+    micromamba create --yes --quiet --prefix "$PWD/.cache/geni" --channel conda-forge python=2.7 lxml six pip ipaddress
+    .cache/geni/bin/python -m pip install --quiet --no-deps geni-lib==0.9.9.4
 }
 
 # Clients of --resp-listen for Node.js.
@@ -204,6 +221,7 @@ full_tier() {
     local pytest_flags=()
     if [ "$install" = yes ]; then
         pytest_flags=(-p tests.no_skips)
+        step install_geni_lib
         beside 'podman and Kubernetes' install_containers
     fi
     install_node_clients

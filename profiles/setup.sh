@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# Prepares a CloudLab node for the user who created the experiment: ssh to the other nodes, the checkout and the toolchain.
+# CloudLab runs this as root at each boot, so each step keeps what is already there.
+set -Eeuo pipefail
+
+checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+log=/local/setup.log
+# As in profile.py.
+lan=10.10.1.0/24
+packages=(build-essential curl python3-venv iproute2 iptables)
+
+as_user() {
+    sudo --set-home --user "$user" -- "$@"
+}
+
+# All nodes get the same key from CloudLab. It has a file of its own, so the user's keys and ssh settings stay as they are.
+set_up_ssh() {
+    local key=$home/.ssh/batchkv-experiment
+    local authorized=$home/.ssh/authorized_keys
+    local private entry
+    private=$(geni-get key)
+    as_user mkdir -p -m 700 "$home/.ssh"
+    as_user sh -c 'umask 077 && cat >"$1" && touch "$2"' sh "$key" "$authorized" <<<"$private"
+    entry="from=\"$lan\" $(as_user ssh-keygen -y -f "$key")"
+    if ! as_user grep -qxF "$entry" "$authorized"; then
+        # The file's last line may lack its line feed.
+        printf '\n%s\n' "$entry" | as_user tee -a "$authorized" >/dev/null
+    fi
+    cat >/etc/ssh/ssh_config.d/batchkv.conf <<END
+Match localuser $user originalhost node?,node??,node???,${lan%0/24}*
+    IdentityFile $key
+    StrictHostKeyChecking accept-new
+END
+}
+
+install_packages() {
+    local installed
+    # The query fails for a package that dpkg has never seen.
+    installed=$(dpkg-query --show --showformat '${db:Status-Status}\n' "${packages[@]}" | grep -cx installed || true)
+    if [ "$installed" = "${#packages[@]}" ]; then return; fi
+    # After a boot, Ubuntu's own updates may hold apt's locks. Only `install` can wait for them.
+    local attempt
+    for attempt in {1..10}; do
+        if apt-get update -q; then break; fi
+        echo "apt-get update failed in attempt $attempt of 10"
+        sleep 15
+    done
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -q -o DPkg::Lock::Timeout=600 "${packages[@]}"
+}
+
+# Ubuntu's own Rust is too old.
+install_rust() {
+    if ! as_user "$home/.cargo/bin/cargo" --version; then
+        curl --proto '=https' --tlsv1.2 -sSf --retry 5 https://sh.rustup.rs |
+            as_user sh -s -- -y --no-modify-path --default-toolchain stable --profile minimal --component clippy,rustfmt
+    fi
+    # Every login shell searches this directory, tcsh too.
+    ln -sf "$home"/.cargo/bin/{cargo,rustc,rustup} /usr/local/bin/
+}
+
+set_up() {
+    local urn
+    urn=$(geni-get user_urn)
+    user=${urn##*+}
+    home=$(getent passwd "$user" | cut -d: -f6)
+    cd "$checkout"
+    chown -R "$user:" .
+    set_up_ssh
+    install_packages
+    install_rust
+    echo "setup.sh: $(hostname -s) is ready for $user"
+}
+
+if [ "$(id -u)" != 0 ] || ! command -v geni-get >/dev/null; then
+    echo "setup.sh: this script needs root and geni-get: run it with sudo on a CloudLab node" >&2
+    exit 2
+fi
+umask 022
+{
+    trap 'if [ "$BASH_SUBSHELL" = 1 ]; then echo "setup.sh: line $LINENO failed, see above. To try again: sudo $0"; fi' ERR
+    set_up
+} 2>&1 | tee -a "$log"
