@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from plots import deployment
+from plots.units import hit_rate_text
 
 INVALID, CAVEAT, NOTE = "INVALID", "CAVEAT", "NOTE"
 # The rules that make a run QUALIFIED, as clauses for a caption. A finding's own reason is longer, and gives advice.
@@ -53,11 +54,25 @@ def caption(summaries: Sequence[dict]) -> str:
         for rule, count in counts.most_common()
     ]
     said = list(dict.fromkeys(filter(None, map(deployment.emulation, summaries))))
+    if lacking := sum(deployment.lacks_projection([summary]) for summary in summaries):
+        which = "" if lacking == len(summaries) else f" of {lacking} of {len(summaries)} runs"
+        said.append(f"The figures{which} do not carry over to real nodes.")
     if clauses:
         said.append(f"{'Caveat' if len(clauses) == 1 else 'Caveats'}: {'; '.join(clauses)}.")
+    if "crowded" in counts and any(map(_has_other_store_beside_client, summaries)):
+        said.append("Another store's own CPU time counts as that of other programs.")
+    lowest = min((summary["hit_rate"] for summary in summaries if summary.get("hit_rate") is not None), default=1)
+    if lowest < 1:
+        said.append(f"{'Hit rate' if len(summaries) == 1 else 'Lowest hit rate'}: {hit_rate_text(lowest)}.")
     return " ".join(said)
 
 
+def _has_other_store_beside_client(summary: dict) -> bool:
+    return "target-options" in summary.get("flags", {}) and deployment.on_loopback(summary)
+
+
 def _caveat_rules(summary: dict) -> list[str]:
-    rules = dict.fromkeys(found["rule"] for found in summary.get("findings", ()))
-    return [rule for rule in rules if level(rule, summary["verdict"]) == CAVEAT]
+    rules = [found["rule"] for found in summary.get("findings", ())]
+    if _has_other_store_beside_client(summary):  # it does not report its machine, so the rule cannot tell
+        rules.append("shared-machine")
+    return [rule for rule in dict.fromkeys(rules) if level(rule, summary["verdict"]) == CAVEAT]

@@ -82,7 +82,7 @@ def node_count(summary: dict) -> int:
 
 def on_loopback(summary: dict) -> bool:
     """Whether clients and servers of a run shared a machine, without links between them."""
-    addresses = [server.get("address", "") for server in summary.get("per_server", ())]
+    addresses = [server.get("address", "").rpartition("://")[2] for server in summary.get("per_server", ())]
     return bool(addresses) and all(address.startswith(("127.", "[::1]", "localhost")) for address in addresses)
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from matplotlib.axes import Axes
 
-from plots.style import FAINT, INK
+from plots.style import FAINT, INK, PAPER
 from plots.units import ops_text, percent
 
 # Shorter effects are drawn as a moment.
@@ -78,6 +78,7 @@ def mark(rows: Iterable[Axes], events: Sequence[RunEvent]) -> None:
                     va="bottom",
                     fontsize=7,
                     color=INK,
+                    bbox={"facecolor": PAPER, "edgecolor": "none", "alpha": 0.8, "pad": 0.5},
                 )
 
 

@@ -21,8 +21,6 @@ from plots.units import ms_text, ops_text
 OVER_TIME = ((0.5, "p50"), (0.95, "p95"), (0.99, "p99"), (1.0, "max"))
 LABELLED_PERCENTILES = (50, 90, 99, 99.9, 99.99)
 PART_PERCENTILES = ("p50", "p95", "p99")
-# The space that a label needs to its right, as a factor on the logarithmic axis.
-LABEL_WIDTH = 20
 
 
 @dataclass(frozen=True)
@@ -43,7 +41,7 @@ class Node:
     seconds: list[int]
     cpu: list[float]  # busy cores, in percent of all
     memory: list[float]  # resident bytes of the node's programs
-    network: list[float]  # bytes received and sent
+    network: list[float]  # bytes in the busier direction
 
 
 def draw_throughput(
@@ -97,7 +95,7 @@ def draw_latency(counts: Counter[int], note: str, path: Path) -> None:
     axes.set_xlim(1, max(end, 10))
     axes.set_ylim(0, values[-1] * 1.12)
     total = sum(counts.values())
-    axes.set_title(f"Response time of an operation, {ops_text(total)} operations{note}", loc="left")
+    axes.set_title(f"Response time of {ops_text(total)} operations{note}", loc="left")
     axes.set_xlabel("percentile of the operations (%)")
     axes.set_ylabel("response time (ms)")
     save(figure, path)
@@ -249,39 +247,25 @@ def draw_nodes(
     cpu.set_ylabel("machine CPU\n(% of all cores)")
     cpu.set_ylim(0, 105)
     memory.set_ylabel("program memory\n(MiB)")
-    network.set_ylabel("sent + received\n(Gbit/s)")
+    network.set_ylabel("network, busier\ndirection (Gbit/s)")
     network.set_xlabel("time in the measured window (s)")
     network.xaxis.set_major_locator(MaxNLocator(integer=True, steps=[1, 2, 5, 10]))
     network.set_xlim(0, max(node.seconds[-1] for node in nodes) + 0.5)
     for axes in (memory, network):
         axes.set_ylim(0, 1.1 * axes.get_ylim()[1])
     figure.align_ylabels()
-    figure.legend(*cpu.get_legend_handles_labels(), loc="outside lower center", ncols=min(3, len(nodes)), frameon=False)
+    columns = 2 if any(" and " in node.role for node in nodes) else 3  # colocated nodes have long labels
+    figure.legend(*cpu.get_legend_handles_labels(), loc="outside lower center", ncols=columns, frameon=False)
     save(figure, path)
 
 
 def _mark_percentiles(axes: Axes, counts: Counter[int], end: float, maximum: float) -> None:
-    """Labels the commonly quoted percentiles, as far as the curve goes, and the maximum."""
-    for percentile in LABELLED_PERCENTILES:
-        position = 1 / (1 - percentile / 100)
-        if position * LABEL_WIDTH < end:
-            value = value_at(counts, percentile / 100) / 1e6
-            _label(axes, position, value, f"p{percentile:g}", (6, -10), "left")
-    _label(axes, end, maximum, "max", (0, 6), "right")
-
-
-def _label(
-    axes: Axes, x: float, y: float, name: str, offset_points: tuple[int, int], side: str
-) -> None:
-    axes.plot(x, y, marker="o", color=INK, markersize=4)
-    axes.annotate(
-        f"{name}  {ms_text(y)} ms",
-        (x, y),
-        textcoords="offset points",
-        xytext=offset_points,
-        ha=side,
-        fontsize=8,
-    )
+    """Marks the commonly quoted percentiles, as far as the curve goes, and the maximum. Labels at the marks would collide."""
+    marks = [(f"p{each:g}", 1 / (1 - each / 100), value_at(counts, each / 100) / 1e6) for each in LABELLED_PERCENTILES]
+    for (name, position, value), colour, marker in zip([*marks, ("max", end, maximum)], COLOURS, MARKERS):
+        if position <= end:
+            axes.plot(position, value, marker, color=colour, markersize=5, label=f"{name}  {ms_text(value)} ms")
+    axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False, reverse=True, handletextpad=0.1)
 
 
 def percentile_curve(counts: Counter[int]) -> tuple[list[float], list[float]]:

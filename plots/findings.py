@@ -9,8 +9,6 @@ from plots import deployment
 from plots.study import Point, Study, label, swept, value_text
 from plots.units import ms_text, ops_text, percent
 
-# Other programs may use this share of a machine's cores without being mentioned.
-CROWDED = 0.1
 # Axes that change the work itself, or its guarantees. The other axes change how much of it is in progress.
 WORK_AXES = (
     "theta", "mix", "ttl", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
@@ -279,15 +277,6 @@ def limits(summary: dict) -> list[str]:
     """The sentence about a run's bottleneck; none in results of older programs."""
     text = deployment.bottleneck(summary)
     return [f"Limited by {text}."] if text else []
-
-
-def is_crowded(summary: dict) -> bool:
-    """Whether other programs used more than a tenth of a machine's cores during a run. A testbed needs few cores, so there
-    the verdict's rule decides, which also asks whether any were idle.
-    """
-    if deployment.scale(summary):
-        return any(found["rule"] == "crowded" for found in summary.get("findings", ()))
-    return others_cores(summary) > CROWDED * summary.get("host", {}).get("cores", math.inf)
 
 
 def others_cores(summary: dict) -> float:

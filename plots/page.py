@@ -113,8 +113,12 @@ def _dense(table: Table) -> Table:
     known = [
         any(row[place].sort != "" for row in table.rows) for place in range(len(table.columns))
     ]
-    rows = [list(compress(row, known)) for row in table.rows]
-    return replace(table, columns=list(compress(table.columns, known)), rows=rows)
+    return with_columns(table, known)
+
+
+def with_columns(table: Table, kept: list[bool]) -> Table:
+    rows = [list(compress(row, kept)) for row in table.rows]
+    return replace(table, columns=list(compress(table.columns, kept)), rows=rows)
 
 
 def image(directory: Path, name: str, title: str, caption: str) -> Image:

@@ -80,7 +80,7 @@ def read_nodes(path: Path, summary: dict) -> list[figures.Node]:
         rows = csv.DictReader(file)
         for row in rows:
             try:
-                network = sum(deployment.traffic_bytes(row, summary))
+                network = max(deployment.traffic_bytes(row, summary))
                 cpu = 100 * deployment.busy_cores(row) / float(row["cores"])
                 second, memory = int(row["second"]), float(row["process_memory_bytes"])
             except (KeyError, TypeError, ValueError, ZeroDivisionError) as error:

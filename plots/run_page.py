@@ -183,7 +183,7 @@ def _figures(summary: dict) -> list[Figure]:
         Figure(
             "Throughput",
             f"{ops_text(summary['ops_per_sec'])} ops/s",
-            f"mean: {ops_text(summary['reads_per_sec'])} reads, "
+            f"{ops_text(summary['reads_per_sec'])} reads, "
             f"{ops_text(summary['writes_per_sec'])} writes",
         ),
     ]
@@ -204,7 +204,7 @@ def _figures(summary: dict) -> list[Figure]:
             detail += f", in theory {percent(expected, 1)}"
         made.append(Figure("Hottest server", percent(max(shares), 1), detail))
     medians = sum(server["median_ops_per_sec"] for server in summary["per_server"])
-    return [*made, Figure("Sum of medians", f"{ops_text(medians)} ops/s", "each server's median second; the terminal's total")]
+    return [*made, Figure("Sum of medians", f"{ops_text(medians)} ops/s", "of the servers; the terminal's total")]
 
 
 def projection_figure(ops_per_sec: float, summary: dict) -> Figure:
@@ -224,15 +224,17 @@ def usage_figures(summary: dict) -> list[Figure]:
         usage = program["usage"]
         cores[program["role"]] += usage["process_cpu_secs"] / usage["secs"]
         mebibytes[program["role"]] += usage["process_memory_bytes"] / 2**20
-    made = [_sum_figure("CPU", cores, ".2f", "cores"), _sum_figure("Memory", mebibytes, ",.0f", "MiB")] if cores else []
+    made = [_sum_figure("CPU", cores, 2, "cores"), _sum_figure("Memory", mebibytes, 0, "MiB")] if cores else []
     if moved := network(summary):
         made.append(Figure("Network", moved.rate, moved.detail))
     return made
 
 
-def _sum_figure(name: str, by_role: dict[str, float], form: str, unit: str) -> Figure:
-    detail = ", ".join(f"{role}s {amount:{form}}" for role, amount in by_role.items())
-    return Figure(name, f"{sum(by_role.values()):{form}} {unit}", detail)
+def _sum_figure(name: str, by_role: dict[str, float], decimals: int, unit: str) -> Figure:
+    """Adds the rounded parts, so that a reader gets the same sum."""
+    total = sum(round(amount, decimals) for amount in by_role.values())
+    detail = ", ".join(f"{role}s {amount:,.{decimals}f}" for role, amount in by_role.items())
+    return Figure(name, f"{total:,.{decimals}f} {unit}", detail)
 
 
 def images(base: Path, summary: dict, folder: str = "", last: Iterable[study_figures.Picture] = ()) -> list[page.Image]:

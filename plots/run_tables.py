@@ -73,7 +73,7 @@ def _nodes_table(summary: dict) -> Table:
     return Table(
         key="utilisation",
         title="Utilisation",
-        note="Averages over the measured window. CPU and memory are the sums of a node's programs; the other figures are its "
+        note="Averages over the measured window, and memory at its end. CPU and memory are the sums of a node's programs; the other figures are its "
         f"machine's. {deployment.nodes_note(summary)}",
         columns=[
             Column("node"),

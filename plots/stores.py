@@ -12,7 +12,7 @@ from plots.bars import Bar, Panel
 from plots.page import Cell, Column, Image, Page, Table
 from plots.run_page import host_text
 from plots.style import COLOURS, FAINT, save
-from plots.units import many, ms_text
+from plots.units import many, ms_text, ops_text
 
 TITLES = {"single": "Single servers", "replicated": "Replicated stores", "stores": "Stores"}
 # The unit of the bars, unless the study had events.
@@ -99,6 +99,9 @@ def cell(column: str, content: str) -> Cell:
     text, _, detail = content.partition("\n")
     if column == "verdict":
         return page.verdict(text)
+    if column == RATE_UNIT:  # rounded as in the chart
+        rate, *ends = (float(each.replace(",", "")) for each in re.split(r"\n|, ", content))
+        return page.number(ops_text(rate), rate, " to ".join(map(ops_text, ends)))
     if re.fullmatch(r"\d[\d,]*(\.\d+)?", text):
         return page.number(text, float(text.replace(",", "")), detail)
     return Cell(text, text, "word" if column == "store" else "prose", detail)
@@ -117,7 +120,7 @@ def charts(data: dict, spans: list[Span], group: str, path: Path) -> list[Image]
     labels = [name + " (built for disks)" * (name in for_disks) + " (INVALID)" * (name in invalid) for name in names]
     caption = "Medians, with the lowest and highest run. "
     if for_disks:
-        caption += "Grey stores are built for disks, and wrote their files to memory. "
+        caption += "Stores that are built for disks wrote their files to memory. "
     caption += data.get("caveats", {}).get(group, "")
 
     def column(of: list[Span]) -> list[Bar]:

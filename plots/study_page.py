@@ -135,12 +135,11 @@ def _notices(data: Study) -> list[str]:
     empty = len(data.points) - len(data.measured)
     if empty:
         said.append(f"{empty} points have no run that counts, and are in no curve.")
-    if crowded := [run for run in data.runs if findings.is_crowded(run.summary)]:
+    if crowded := [run for run in data.runs if "crowded" in run.findings]:
         most = max(findings.others_cores(run.summary) for run in crowded)
         said.append(
-            f"Runs during which other programs used up to {most:.1f} cores of a machine, so that "
-            f"their figures may be too low: {len(crowded)} (marked crowded below). A run whose line is "
-            "deleted from results.jsonl is repeated by the same command."
+            f"Other programs used up to {most:.1f} cores during {many(len(crowded), 'run')}, whose rates may be too low. "
+            "To repeat a run, delete its line from results.jsonl and run the same command."
         )
     for what, names in (
         ("commits", {r.commit for r in data.runs}),
@@ -185,7 +184,8 @@ def _figures(data: Study) -> list[Figure]:
     interval = top.metrics["throughput"]
     run = data.typical_run(top)
     summary = run.summary if run else {}
-    made = [Figure("Peak throughput", f"{ops_text(interval.median)} ops/s", study_tables.interval_text(interval, ops_text))]
+    detail = ("" if interval.low is None else "95 % interval: ") + study_tables.interval_text(interval, ops_text)
+    made = [Figure("Peak throughput", f"{ops_text(interval.median)} ops/s", detail)]
     if (projected := top.median(PROJECTED)) and summary:
         made.append(run_page.projection_figure(projected, summary))
     if (p50 := top.median("latency_p50_us")) and (p99 := top.median("latency_p99_us")):

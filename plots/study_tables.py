@@ -60,8 +60,13 @@ def tables(data: Study) -> tuple[list[Table], list[Table]]:
     ]
     details = [_use_table(data), _runs_table(data)]
     if data.tables:
-        return page.filled(list(map(printed_table, data.tables))), page.filled(results + details)
+        return page.filled([_narrowed(printed_table(table)) for table in data.tables]), page.filled(results + details)
     return page.filled(results), page.filled(details)
+
+
+def _narrowed(table: Table) -> Table:
+    """Without each split's column of operations in flight: no page is wide enough, and the tables of points have them."""
+    return page.with_columns(table, [not column.name.endswith(" in flight") for column in table.columns])
 
 
 def printed_table(table: dict[str, Any], key: str = "") -> Table:
@@ -259,8 +264,7 @@ def _use_table(data: Study) -> Table:
 
 def _reasons_cell(run: Run) -> Cell:
     """The rules' names, whose sentences stand above the table; for a failure, its own text."""
-    rules = {*run.findings, *(["crowded"] if findings.is_crowded(run.summary) else [])}
-    text = ", ".join(sorted(rules)) if run.counts else fault_text(run)
+    text = ", ".join(sorted(run.findings)) if run.counts else fault_text(run)
     return Cell(text, text)
 
 

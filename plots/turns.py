@@ -10,7 +10,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
-from statistics import median
+from statistics import geometric_mean
 
 from matplotlib.ticker import FuncFormatter
 
@@ -59,12 +59,12 @@ def make(directory: Path) -> Page:
 
 
 def _draw_sides(sides: list[str], runs: list[dict], directory: Path) -> Image:
-    """Throughput and latency of A and B. `sides` has the side's label for each run."""
+    """Throughput and latency of A and B. `sides` has the side's label for each run. Geometric means have the printed ratio."""
     names = list(dict.fromkeys(sides))
 
     def column(read: Callable[[dict], float]) -> list[Bar]:
         samples = ([read(run) for side, run in zip(sides, runs, strict=True) if side == name] for name in names)
-        return [Bar(median(each), min(each), max(each), colour=colour) for each, colour in zip(samples, COLOURS)]
+        return [Bar(geometric_mean(each), min(each), max(each), colour=colour) for each, colour in zip(samples, COLOURS)]
 
     panels = [
         Panel("throughput (ops/s)", column(lambda run: run["ops_per_sec"])),
@@ -72,7 +72,7 @@ def _draw_sides(sides: list[str], runs: list[dict], directory: Path) -> Image:
     ]
     labels = [textwrap.fill(name, 26, max_lines=4, break_on_hyphens=False) for name in names]
     save(bars.chart(labels, panels), directory / "compare")
-    caption = f"Median of each side's {len(runs) // len(names)} runs, with the lowest and the highest. {caveats.caption(runs)}"
+    caption = f"Geometric mean of each side's {len(runs) // len(names)} runs, with the lowest and the highest. {caveats.caption(runs)}"
     return page.image(directory, "compare", "Throughput and latency of A and B", caption)
 
 

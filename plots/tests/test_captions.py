@@ -33,6 +33,11 @@ def test_a_caption_counts_the_runs_of_a_caveat_that_not_all_have() -> None:
     assert caveats.caption(runs) == "Caveats: clients and servers shared a machine; a server stalled (1 of 2 runs)."
 
 
+def test_a_caption_names_misses_and_another_store_on_the_clients_machine() -> None:
+    run = {"verdict": "QUALIFIED", "hit_rate": 0.5, "flags": {"target-options": ""}, "per_server": [{"address": "redis://127.0.0.1:1"}]}
+    assert caveats.caption([run]) == "Caveat: clients and servers shared a machine. Hit rate: 50 %."
+
+
 def test_the_workload_of_a_study_is_what_its_runs_share() -> None:
     spec = {"name": "YCSB-B", "mix": "read=0.95,update=0.05", "chooser": "zipf", "theta": "0.99", "records": "1000"}
     assert workload.line([{"workload": spec}, {}]) == "YCSB-B · 95 % read, 5 % update · zipf keys, theta 0.99 · 1,000 records"

@@ -84,7 +84,7 @@ def test_the_picture_of_the_nodes_has_one_line_for_a_colocated_machine(tmp_path:
     with (tmp_path / "nodes.csv").open("w", newline="") as file:
         csv.writer(file).writerows([rows[0].keys(), *(row.values() for row in rows)])
     (node,) = plot.read_nodes(tmp_path / "nodes.csv", summary(1, 1, colocated=True))
-    assert (node.role, node.seconds, node.network) == ("server and client", [1, 2], [1.1e7, 1.1e7])
+    assert (node.role, node.seconds, node.network) == ("server and client", [1, 2], [1e7, 1e7])
     assert node.memory == [deployment.nodes(summary(1, 1, colocated=True))[0].process_memory_bytes] * 2
 
 

@@ -127,5 +127,3 @@ def test_what_other_programs_used_is_what_the_runs_own_did_not(address: str, oth
     summary = {"measured_secs": 10.0, "nodes": nodes, "host": {"cores": 2}}
     summary["per_server"] = [{"address": address}]
     assert findings.others_cores(summary) == pytest.approx(others)
-    assert findings.is_crowded(summary)
-    assert not findings.is_crowded({})

@@ -242,7 +242,7 @@ def test_draws_what_the_nodes_used(run_dir: Path) -> None:
         ("node0", "server", [1, 2, 3]),
         ("node1", "client", [1, 2, 3]),
     ]
-    assert (read[0].cpu[0], read[0].network[0]) == (56.25, 5e8)
+    assert (read[0].cpu[0], read[0].network[0]) == (56.25, 3e8)
     done = plot(run_dir)
     assert done.returncode == 0 and "line 8 is left out" in done.stderr
     assert drawn(run_dir / "nodes.png")

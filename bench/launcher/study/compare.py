@@ -40,6 +40,8 @@ LATENCY_ALLOWED = 0.25
 # The settings that ask for a load, and those that multiply it.
 LOAD = {"tasks", "batch-size", "window", "in-flight", "clients"}
 MULTIPLIERS = {"servers", "partitions", "replicas", "target", "hosts"}
+# Files and properties may ask for a load too.
+INDIRECT = {"config", "P", "p"}
 # Operations in flight that differ by more than this factor are unequal.
 LOAD_RATIO_MAX = 1.25
 GATE_TEXTS = {
@@ -56,7 +58,7 @@ class Side:
     words: list[str]
     start: Callable[[list[str], Path], Summary]  # with all flags, and the directory for the run's files
     commit: str = ""
-    bound: tuple[str, ...] = ()  # the flag that makes the load equal
+    bound: tuple[str, ...] = ()  # the flags that make the load equal
 
     @property
     def label(self) -> description.Settings:
@@ -161,7 +163,7 @@ def load_is_labelled(sides: dict[str, Side], summaries: dict[str, Summary]) -> b
 def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary]) -> list[str]:
     """The flags for the larger load, which keeps both sides busy, if their clients chose different ones; else none."""
     is_open = all(default_load.applies([*each.words, *common]) for each in sides.values())
-    is_labelled = LOAD & {*description.differing(sides["A"].label, sides["B"].label)}
+    is_labelled = (LOAD | INDIRECT) & {*description.differing(sides["A"].label, sides["B"].label)}
     if not is_open or is_labelled or default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
         return []
     larger = max(probes.values(), key=lambda run: math.prod(int(run["flags"][name]) for name in default_load.SETTINGS))
@@ -176,7 +178,8 @@ def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str,
         return sides
     operations = min(math.prod(int(each[name]) for name in ("clients", "tasks", "batch-size", "window")) for each in (a, b))
     shares = {name: max(1, operations // summary["clients"]) for name, summary in probes.items()}
-    bounded = {name: replace(each, bound=("--in-flight", str(shares[name]))) for name, each in sides.items()}
+    loads = {name: default_load.pinned([*each.words, *common], probes[name]) for name, each in sides.items()}
+    bounded = {name: replace(each, bound=(*loads[name], "--in-flight", str(shares[name]))) for name, each in sides.items()}
     try:
         probe(bounded, common, files)
     except LaunchError as error:

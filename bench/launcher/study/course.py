@@ -119,7 +119,7 @@ def record(definition: Definition, rows: list[Row]) -> list[Table]:
         for result in _results(definition, rows)
     ]
     note = (
-        f"Medians of the measured runs. The record is {RECORD_OPS_PER_SEC / 1e6:g} M ops/s, published for 4+4 on eight m510. "
+        f"Medians. The record is {RECORD_OPS_PER_SEC / 1e6:g} M ops/s, published for 4+4 on eight m510. "
         "A ratio needs the record's workload on eight nodes, and on the testbed a projection."
     )
     return [Table("Steps to the course record", note, steps)]

@@ -8,15 +8,18 @@ from bench.launcher.study.description import label_of
 from bench.launcher.study.measurement import Summary
 
 SETTINGS = ("tasks", "batch-size")
-# Files and properties can name a load too.
-INDIRECT = ("config", "P", "p")
 
 
 def applies(flags: Sequence[str]) -> bool:
-    """Whether a run with these flags leaves its load to the client."""
-    return not label_of(flags).keys() & {*SETTINGS, *INDIRECT}
+    """Whether these flags name neither tasks nor a batch size."""
+    return not label_of(flags).keys() & set(SETTINGS)
 
 
 def flags_of(summary: Summary) -> list[str]:
     """The flags that give another run the load of this one."""
     return [word for name in SETTINGS for word in (f"--{name}", summary["flags"][name])]
+
+
+def pinned(flags: Sequence[str], summary: Summary) -> list[str]:
+    """The further flags that keep this run's load when --rate or --in-flight is added. Both have other defaults."""
+    return flags_of(summary) if applies(flags) else []

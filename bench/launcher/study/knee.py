@@ -92,8 +92,7 @@ def main(argv: list[str]) -> int:
             summary = measurement.run_client(programs, [*flags, *offered], files / str(len(search.points)))
             runs[f"{len(runs)}: {' '.join(offered) or 'closed loop'}"] = summary
             check(runs, offered)
-            if default_load.applies(flags):  # the runs may differ in their rate alone
-                flags = [*flags, *default_load.flags_of(summary)]
+            flags = [*flags, *default_load.pinned(flags, summary)]
             point = Point(rate, summary["ops_per_sec"], summary["latency_us"][percentile])
             search.points.append(point)
             say(f"{point.throughput:>14,.0f} ops/s  {percentile} {point.latency_us / 1e3:>9.3f} ms  {summary['in_progress_mean']:>9,.0f} in flight  {'good' if search.is_good(point) else ''}")
@@ -109,7 +108,8 @@ def check(runs: dict[str, measurement.Summary], offered: list[str]) -> None:
     described = [description.describe(run) for run in runs.values()]
     last = Labelled("the last run", description.label_of(offered) or {"rate": "none"}, described[-1])
     description.check_label(last)
-    description.check_no_more(Labelled("the first run", {}, described[0]), last)
+    # -numClients and -batchSize bound the operations in flight only in a closed loop.
+    description.check_no_more(Labelled("the first run", {}, described[0]), last, ["in-flight"])
 
 
 def conclusion(search: Search, percentile: str) -> str:

@@ -119,11 +119,13 @@ def loads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     def run(_programs: Path, words: list[str], _files: Path) -> dict:
         given = label_of(words)
-        flags = {"tasks": "16" if given.get("threads") == "4" or "rate" in given else "8", "batch-size": "2048"} | given
+        tasks = "128" if given.keys() & {"rate", "in-flight"} else {"4": "16"}.get(given.get("threads"), "8")
+        flags = {"tasks": tasks, "batch-size": "2048", "window": "1"} | given
         seen.append(flags["tasks"])
         rate = float(flags.get("rate", 1e6))
         latency = {"p50": 100, "p99": rate / 100}
-        return {"flags": flags, "ops_per_sec": rate, "latency_us": latency, "in_progress_mean": 1, "verdict": "VALID"}
+        nodes = {"clients": 1, "per_server": [{}]}
+        return nodes | {"flags": flags, "ops_per_sec": rate, "latency_us": latency, "in_progress_mean": 1, "verdict": "VALID"}
 
     monkeypatch.setattr(measurement, "programs", lambda _: Path())
     monkeypatch.setattr(measurement, "run_client", run)
@@ -132,7 +134,7 @@ def loads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return seen
 
 
-@pytest.mark.parametrize(("b", "tasks"), [("--threads 4", {"16"}), ("--tasks 2", {"8", "2"})])
+@pytest.mark.parametrize(("b", "tasks"), [("--threads 4", {"16"}), ("--tasks 2", {"8", "2"}), ("--partitions 4", {"8"})])
 def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, loads: list[str], tmp_path: Path) -> None:
     assert compare.main(["--threads 2", b, "--rounds", "2", "--studies", str(tmp_path)]) == 0
     assert set(loads[-8:]) == tasks
