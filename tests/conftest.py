@@ -10,8 +10,10 @@ import pytest
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE))
+pytest.register_assert_rewrite("user_shell")
 
 from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402
+from user_shell import UserShell  # noqa: E402
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -43,3 +45,11 @@ def real(tmp_path: Path) -> Launcher:
     for name in NAMES:
         (programs / f"batchkv-{name}").symlink_to(PROGRAMS / f"batchkv-{name}")
     return Launcher(programs, tmp_path / "logs")
+
+
+@pytest.fixture
+def shell(tmp_path: Path) -> UserShell:
+    """The scripts with the built programs and their own defaults."""
+    if programs_absent():
+        pytest.skip(PROGRAMS_ABSENT)
+    return UserShell(tmp_path)

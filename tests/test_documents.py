@@ -2,6 +2,7 @@
 
 The test takes the commands out of the documents and runs them with small values: addresses of this machine,
 few records, short times. Their flags stay. A command that the test does not know fails it.
+test_readme.py has README's runs and studies, which keep their default load.
 """
 
 from __future__ import annotations
@@ -9,47 +10,27 @@ from __future__ import annotations
 import re
 import shlex
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from threading import Timer
 
 import pytest
+from documents import BY_HAND, DOCUMENTS, commands, readme_runs
 from support import CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
 from bench.launcher import events
 from bench.launcher.arguments import parse
 from bench.launcher.flags import window_secs
 from bench.launcher.preflight import local_ports
+from bench.launcher.study.turns_commands import OWN_FLAGS
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
-PAGES = sorted(f"docs/{page.name}" for page in (CHECKOUT / "docs").glob("*.md"))
-DOCUMENTS = ("README.md", "ARCHITECTURE.md", "bench/RESULTS.md", *PAGES)
-STARTS = ("./run-cluster.sh", "sudo ./run-", "./run-study.sh", "./test.sh", "cargo ", "target/release/", "bench/")
-STARTS += (".venv/bin/python ", "batchkv-client ", "batchkv-server ", "batchkv-admin ")
-# Lines that start servers and use them, as a user types them; the lines of a page are executed together.
-BY_HAND = tuple(f"target/release/batchkv-{name}" for name in ("server", "client", "admin"))
 # The servers in the documents: 10.10.1.1:8080 or kv1:8080, and so on.
 SERVER = re.compile(r"(?:10\.10\.1\.|kv)([1-4]):8080")
 # Small values for a run that takes seconds; if a flag is given twice, the last one counts.
 SMALL = "--secs 1 --warmup-secs 0 --records 1000 --tasks 2 --batch-size 64"
-
-
-def commands(names: Iterable[str] = DOCUMENTS) -> list[str]:
-    """The commands of the documents' indented lines and code spans, each once."""
-    found: list[str] = []
-    for name in names:
-        text = (CHECKOUT / name).read_text(encoding="utf-8")
-        text = re.sub(r"^```.*?^```", "", text, flags=re.DOTALL | re.MULTILINE)
-        lines = [line.strip() for line in text.splitlines() if line.startswith("    ")]
-        spans = [" ".join(span.split()) for span in re.findall(r"`([^`]+)`", text)]
-        for candidate in lines + spans:
-            command = re.sub(r"\s{2,}#.*| +# .*", "", candidate).strip()
-            # A single word names a file, unless a user types it to start a program.
-            if command.startswith(STARTS) and (" " in command or command.startswith(("./", *BY_HAND))):
-                found.append(command)
-    return list(dict.fromkeys(found))
 
 
 def run(*words: object, code: int = 0, cwd: Path = CHECKOUT) -> str:
@@ -114,7 +95,7 @@ def study(command: str, tmp_path: Path) -> None:
 
 
 def study_in_turns(command: str, _tmp_path: Path) -> None:
-    """The command exists and has these flags; tests/test_targets.py runs it."""
+    """The command exists and has these flags; tests/test_study_named.py runs it."""
     words = shlex.split(command.partition(" -- ")[0])
     text = run(*words[:2], "--help")
     assert [word for word in words if word.startswith("--") and " " not in word and word not in text] == []
@@ -167,7 +148,7 @@ KNOWN = {
     "sudo ./run-cluster.sh": cluster_as_root,
     "./run-study.sh": study,
     "sudo ./run-study.sh": lambda command, tmp_path: study(command.removeprefix("sudo "), tmp_path),
-    **{f"./run-study.sh {name}": study_in_turns for name in ("compare", "stores", "knee")},
+    **{f"./run-study.sh {name}": study_in_turns for name in OWN_FLAGS},
     "./run-study.sh durability": lambda *_: run("./run-study.sh", "durability", "--help"),
     "./test.sh": lambda *_: run("./test.sh", "--help"),
     "bench/": measurement,
@@ -210,7 +191,9 @@ def is_slow(command: str) -> bool:
     return is_run or command.startswith("cargo add")
 
 
-@pytest.mark.parametrize("command", [pytest.param(each, marks=[pytest.mark.full] if is_slow(each) else []) for each in commands()])
+@pytest.mark.parametrize(
+    "command", [pytest.param(each, marks=[pytest.mark.full] if is_slow(each) else []) for each in commands() if each not in readme_runs()]
+)
 def test_a_command_of_the_documents_works(command: str, tmp_path: Path) -> None:
     known = [start for start in KNOWN if command.startswith(start)]
     assert known, f"no test runs {command!r}: add it to KNOWN"
@@ -353,7 +336,7 @@ def test_flags_of_the_documents_exist(tmp_path: Path) -> None:
             run(PROGRAMS / f"batchkv-{name}", "man", tmp_path)
     texts = [page.read_text().replace("\\-", "-") for page in tmp_path.iterdir()]
     texts += [run(script, "--help") for script in ("./run-cluster.sh", "./run-study.sh", "./test.sh", "bench/link-limit.sh")]
-    texts += [run("./run-study.sh", command, "--help") for command in ("compare", "stores", "knee")]
+    texts += [run("./run-study.sh", command, "--help") for command in OWN_FLAGS]
     known = set(re.findall(r"--[a-z][a-z-]+", " ".join(texts)))
     # Each switch has its opposite.
     known |= {flag.replace("--", "--no-", 1) for flag in known}

@@ -1,4 +1,4 @@
-"""A study of real runs: a 2 x 2 grid that is interrupted, killed, and continued."""
+"""Studies of real runs that end early: a 2 x 2 grid that is interrupted, killed and continued, and an axis without effect."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
+from user_shell import read_rows, shortened
 
 GRID = ("batch-size=64,256", "tasks=2,4", "records=20000")
 SHORT_RUNS = ("--repetitions", "1", "--secs", "1", "--warmup-secs", "0", "--pause", "0")
@@ -31,16 +32,11 @@ def stop_after_a_run(studies: Path, number: int) -> tuple[int, str]:
         return session.wait(RUN_SECS_MAX), session.stderr.read()
 
 
-def rows(study: Path) -> list[dict]:
-    lines = (study / "results.jsonl").read_text().splitlines(keepends=True)
-    return [json.loads(line) for line in lines if line.endswith("\n")]
-
-
 def test_a_grid_survives_an_interrupt_and_a_kill(tmp_path: Path) -> None:
     study = tmp_path / "sweep"
     code, said = stop_after_a_run(tmp_path, signal.SIGINT)
     assert code == 130 and "1 of 4 runs are kept; the same run-study.sh command resumes the study" in said
-    assert len(rows(study)) == 1
+    assert len(read_rows(study)) == 1
     code, _ = stop_after_a_run(tmp_path, signal.SIGKILL)
     assert code == -signal.SIGKILL
     with (study / "results.jsonl").open("a") as results:
@@ -52,7 +48,7 @@ def test_a_grid_survives_an_interrupt_and_a_kill(tmp_path: Path) -> None:
 
 
 def check_files(study: Path) -> None:
-    done = rows(study)
+    done = read_rows(study)
     points = {(row["point"]["batch-size"], row["point"]["tasks"]) for row in done}
     assert points == {(64, 2), (64, 4), (256, 2), (256, 4)} and len(done) == 4
     for row in done:
@@ -71,3 +67,10 @@ def check_files(study: Path) -> None:
         assert {(row["batch-size"], row["tasks"]) for row in csv.DictReader(table)} == {
             (str(batch_size), str(tasks)) for batch_size, tasks in points
         }
+
+
+def test_an_axis_without_effect_is_refused(tmp_path: Path) -> None:
+    words = shortened("sweep", "theta=0.5,0.99", "--", "--chooser", "uniform", "--local", "--bin-dir", str(PROGRAMS))
+    command = [CHECKOUT / "run-study.sh", "sweep", "--studies", tmp_path, *words]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    assert done.returncode == 2 and "should differ in theta" in done.stderr, done.stderr

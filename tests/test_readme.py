@@ -1,0 +1,54 @@
+"""README's runs and studies work as they are typed, with their default load, repetitions, seeds and report.
+
+test_documents.py executes README's other commands.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+
+import pytest
+from documents import commands, readme_commands, readme_runs
+from user_shell import FEW_RECORDS, UserShell, check_course_lines, check_grid, check_report, check_summary, read_json
+
+from bench.launcher.study import arguments
+from bench.launcher.study.outcome import OUTPUT
+from bench.launcher.study.presets import PRESETS
+
+
+def test_each_command_has_a_test() -> None:
+    tested = {*readme_runs(), *commands(["README.md"])}
+    assert [command for command in readme_commands() if command not in tested] == [], "no test runs these commands"
+    assert "./run-cluster.sh" in readme_runs()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("command", readme_runs())
+def test_a_command_works_with_its_defaults(command: str, shell: UserShell) -> None:
+    if command.startswith("sudo ") and (os.geteuid() != 0 or not shutil.which("tc")):
+        pytest.skip("needs root and iproute2")
+    script, *words = shlex.split(command.removeprefix("sudo "))
+    if script == "./run-cluster.sh":
+        run_cluster(shell, words)
+    else:
+        run_study(shell, words)
+
+
+def run_cluster(shell: UserShell, words: list[str]) -> None:
+    output = shell.run("./run-cluster.sh", *words, "--secs", 3, "--warmup-secs", 1, *FEW_RECORDS, "--local", "--logs", shell.logs)
+    files = shell.logs / "latest"
+    check_summary(read_json(files / "summary.json"))
+    check_course_lines(output, files)
+    check_report(files)
+
+
+def run_study(shell: UserShell, words: list[str]) -> None:
+    shell.short_study(*words)
+    typed = arguments.parse(words)
+    (overview,) = shell.studies.glob("*/study.json")
+    check_grid(overview.parent, typed.repetitions or PRESETS[typed.command].repetitions[typed.quick])
+    assert list(overview.parent.glob("*.png"))
+    for logs in (overview.parent / "runs").iterdir():
+        check_course_lines((logs / OUTPUT).read_text(encoding="utf-8"), logs / "latest")

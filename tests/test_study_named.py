@@ -1,0 +1,145 @@
+"""Every study of run-study.sh repeats its points with the real programs. A new study fails here until it has a test."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Callable
+
+import pytest
+from documents import readme_runs
+from support import PROGRAMS
+from user_shell import (
+    FEW_RECORDS,
+    FEW_SECONDS,
+    SHORT_GRIDS,
+    UserShell,
+    check_grid,
+    check_report,
+    check_summary,
+    read_csv,
+    read_json,
+    write_script,
+)
+
+from bench.launcher.study import arguments, servers
+from bench.launcher.study.turns_commands import OWN_FLAGS
+
+STUDIES = (*arguments.COMMANDS, *OWN_FLAGS)
+# replication-cost has no flags for its records, its warm-up, its rows and its idle seconds.
+SHORT_REPLICATION_COST = f"""
+import sys
+from bench.launcher.study import idle, main, replication_cost as study
+short = " {shlex.join([*FEW_RECORDS, *FEW_SECONDS])}"
+study.ROWS = {{name: (store, flags + short) for name, (store, flags) in study.ROWS.items() if name.endswith(", B")}}
+study.LOW_LOAD += short
+idle.IDLE_SECS = 1
+sys.exit(main.main(["replication-cost", *sys.argv[1:]]))
+"""
+
+
+def require(*stores: str) -> None:
+    for store in stores:
+        if not servers.installed(store):
+            pytest.skip(f"{servers.STORES[store].program} is not installed")
+
+
+def compare(shell: UserShell) -> None:
+    """The sides have different servers, so the study must also make their load equal."""
+    shell.study("compare", "--servers 1", "--servers 2", "--rounds", 2, "--", "--local", *FEW_SECONDS, *FEW_RECORDS)
+    page = read_json(shell.studies / "compare/page.json")
+    assert any("servers" in notice for notice in page["notices"])
+    runs = page["runs"]
+    assert [len(run["per_server"]) for run in runs] == [1, 2, 2, 1] * 2
+    assert [int(run["flags"]["seed"]) for run in runs] == [1] * 4 + [2] * 4
+    assert len({int(run["flags"]["in-flight"]) for run in runs}) == 1
+    check_report(shell.studies / "compare")
+
+
+def stores(shell: UserShell) -> None:
+    require("redis")
+    shell.study("stores", "batchkv", "redis", "--rounds", 2, "--", *FEW_SECONDS, *FEW_RECORDS)
+    for run in ("1-batchkv", "1-redis", "2-batchkv", "2-redis"):
+        check_summary(read_json(shell.studies / "stores" / run / "summary.json"))
+    check_report(shell.studies / "stores")
+
+
+def knee(shell: UserShell) -> None:
+    """No machine meets this limit, so the search takes all its steps at any speed, and ends with exit code 1."""
+    shell.study("knee", "--p99", "1us", "--", *FEW_SECONDS, *FEW_RECORDS, codes=(1,))
+    closed_loop, *offered = read_json(shell.studies / "knee/page.json")["runs"]
+    rates = [float(run["flags"]["rate"]) for run in offered]
+    assert "rate" not in closed_loop["flags"]
+    assert len(rates) > 1 and rates == sorted(set(rates), reverse=True)
+    check_report(shell.studies / "knee")
+    # Every machine meets this one.
+    shell.study("knee", "--p99", "1000s", "--", *FEW_SECONDS, *FEW_RECORDS)
+
+
+def replication_cost(shell: UserShell) -> None:
+    require("redis-replicated", "etcd-replicated")
+    shell.run(sys.executable, "-c", SHORT_REPLICATION_COST, "--rounds", 2, "--secs", 1, "--studies", shell.studies)
+    files = shell.studies / "replication-cost"
+    first, second = (list(files.glob(f"{number}-*")) for number in (1, 2))
+    assert len(first) == len(second) > 0
+    # The exit code covers batchkv's verdicts. Other stores may lose operations on a busy machine.
+    assert [run.name for run in first + second if not any(run.rglob("summary.json"))] == []
+
+
+def idle(shell: UserShell) -> None:
+    """The study has one point, no repetitions and no files."""
+    for _ in range(2):
+        assert "MiB" in shell.study("idle")
+
+
+def durability(shell: UserShell) -> None:
+    """Only --quick shortens the grid. It also leaves a single round, and only the program has a flag for more."""
+    write_script(shell.programs / "batchkv-bench", f'exec {shlex.quote(str(PROGRAMS / "batchkv-bench"))} "$@" --rounds 2')
+    shell.study("durability", "--quick")
+    rows = read_csv(shell.studies / "durability-quick/results.csv")
+    assert {row["engine"] for row in rows} == {"partitioned", "lsm"}
+    assert all(float(row[column]) > 0 for row in rows for column in ("put_secs", "get_secs", "delete_secs"))
+
+
+def report(shell: UserShell) -> None:
+    shell.short_study("sweep", "--repetitions", "2", "--no-report")
+    assert not (shell.studies / "sweep/report.html").exists()
+    shell.study("report", "sweep")
+    check_grid(shell.studies / "sweep", repetitions=2)
+
+
+WITHOUT_GRID: dict[str, Callable[[UserShell], None]] = {
+    "compare": compare,
+    "stores": stores,
+    "knee": knee,
+    "replication-cost": replication_cost,
+    "idle": idle,
+    "durability": durability,
+    "report": report,
+}
+
+
+def has_other_test(name: str) -> bool:
+    """Whether test_readme.py, test_study_kubernetes.py or the sweep below repeats this study's points."""
+    in_readme = any(f"./run-study.sh {name} " in f"{command} " and "--quick" not in command for command in readme_runs())
+    return in_readme or name in ("kubernetes", "sweep")
+
+
+def test_each_study_has_a_test() -> None:
+    assert sorted(STUDIES) == sorted([*SHORT_GRIDS, *WITHOUT_GRID])
+
+
+def test_a_sweep_works_with_its_default_repetitions(shell: UserShell) -> None:
+    """It takes more than 3 s, but the quick tier needs one real study."""
+    shell.short_study("sweep")
+    check_grid(shell.studies / "sweep", repetitions=3)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", [name for name in STUDIES if not has_other_test(name)])
+def test_a_study_repeats_its_points(name: str, shell: UserShell) -> None:
+    if name in WITHOUT_GRID:
+        WITHOUT_GRID[name](shell)
+    else:
+        shell.short_study(name, "--repetitions", "2")
+        check_grid(shell.studies / name, repetitions=2)
