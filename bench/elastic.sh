@@ -14,7 +14,7 @@ build; PROGRAMS=target/debug selects other programs.
 
   --rounds N   cycles (20)
   --secs S     seconds from the start of one cycle to the next (20)
-  --tasks T    tasks of the client (8). With the usual 128, operations wait up to a second on two shared cores, even
+  --tasks T    tasks of the client (8). With 128, operations wait up to a second on two shared cores, even
                without a membership change.'
 
 rounds=20

@@ -68,11 +68,12 @@ moved() {
     row mover "$ops_per_sec" "$bytes_per_sec" '' '' '' '' '' "${command[*]}"
 }
 
+job=(--tasks 128 --batch-size 8192 --secs "$secs" --warmup-secs 2)
 begin link-limit
 for ((round = 1; round <= rounds; round++)); do
     moved
-    ours full-path "$SERVER:$PORT" --secs "$secs" --warmup-secs 2
-    ours dedup-answers "$SERVER:$PORT" --secs "$secs" --warmup-secs 2 --dedup-answers
+    ours full-path "$SERVER:$PORT" "${job[@]}"
+    ours dedup-answers "$SERVER:$PORT" "${job[@]}" --dedup-answers
 done
 
 printf '\nmedians of %d rounds; %s; commit %s\n' "$rounds" "$machine" "$commit"

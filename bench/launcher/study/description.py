@@ -35,7 +35,9 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
     "workload": ("mix", "chooser", "theta"),
     "mix": ("workload",),
     "chooser": ("theta",),
-    "tasks": ("threads",),
+    # -numClients and -batchSize bound the operations in flight.
+    "tasks": ("threads", "in-flight"),
+    "batch-size": ("in-flight",),
     "connections": ("threads",),
     "in-flight": ("tasks", "threads"),
     "operations": ("secs", "warmup-secs"),
@@ -175,7 +177,11 @@ def _follows(name: str, labelled: Iterable[str]) -> bool:
 
 def check_no_more(first: Labelled, second: Labelled, allowed: Iterable[str] = ()) -> None:
     """Raises Mislabelled if two runs differ in a setting that follows neither from their labels nor from `allowed`."""
-    labelled = [*differing(first.label, second.label), *FREE, *allowed]
+    labelled = [*differing(first.label, second.label), *allowed]
+    if set(labelled) - set(FREE) and "default-load" in first.description | second.description:
+        # The client fits its default load to its threads and to the servers.
+        labelled += ["tasks", "batch-size"]
+    labelled += FREE
     for name in differing(first.description, second.description):
         # An older program lacks fields.
         if name in first.description and name in second.description and not _follows(name, labelled):

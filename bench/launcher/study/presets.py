@@ -18,8 +18,10 @@ from bench.launcher.testbeds import TESTBEDS
 
 T = TypeVar("T")
 QUICK_RECORDS = 100_000
-# The client's default.
+# The client's default once its tasks are given.
 BATCH_SIZE_DEFAULT = 8192
+# The client then takes the standard job's tasks too. A flag for these would replace those of a testbed.
+STANDARD_JOB = f"--batch-size {BATCH_SIZE_DEFAULT}"
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4
 # Queues take seconds to fill on a testbed. Until then the hottest server does not slow the others, and the rate is too high.
@@ -314,8 +316,10 @@ PRESETS = {
     "kubernetes": Preset(
         "Throughput and availability of pods, which are deleted, restarted and drained", kubernetes, (3, 1), (60, 30), (2, 1)
     ),
-    "knobs": Preset("One setting of the standard job at a time", knobs, (5, 1), (5, 1), table=tables.knobs),
-    "data-sizes": Preset("Throughput and memory by record count and value size", data_sizes, (5, 1), table=tables.data_sizes),
+    "knobs": Preset("One setting of the standard job at a time", knobs, (5, 1), (5, 1), client_args=STANDARD_JOB, table=tables.knobs),
+    "data-sizes": Preset(
+        "Throughput and memory by record count and value size", data_sizes, (5, 1), client_args=STANDARD_JOB, table=tables.data_sizes
+    ),
     "honest-runs": Preset(
         "Findings of correct runs", honest_runs, (1, 1), warmup_secs=(1, 1), table=tables.findings, has_busy_loops=True
     ),

@@ -19,14 +19,15 @@ from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import STORES
 from bench.launcher.terminal import say
 
+STANDARD_JOB = "--tasks 128 --batch-size 8192 --warmup-secs 2"
 EQUAL_JOB = "--batch-size 512 --tasks 32 --in-flight 16384 --records 100000 --warmup-secs 1"
 # Each row's store, and the flags of its client; without a store, the flags of run-cluster.sh.
-ROWS: dict[str, tuple[str | None, str]] = {"one server, 1 replica, B": (None, "--servers 1 --replicas 1 --warmup-secs 2")} | {
+ROWS: dict[str, tuple[str | None, str]] = {"one server, 1 replica, B": (None, f"--servers 1 --replicas 1 {STANDARD_JOB}")} | {
     f"{name}, {workload}": (store, f"{flags} --workload {workload}")
     for workload in "BA"
     for name, store, flags in (
-        ("static", None, "--warmup-secs 2"),
-        ("3 servers, 3 replicas", None, "--servers 3 --replicas 3 --warmup-secs 2"),
+        ("static", None, STANDARD_JOB),
+        ("3 servers, 3 replicas", None, f"--servers 3 --replicas 3 {STANDARD_JOB}"),
         ("3 replicas, equal load", None, f"--servers 3 --replicas 3 {EQUAL_JOB} --tasks 4"),
         ("redis, WAIT 1", "redis-replicated", f"{EQUAL_JOB} --target-options wait=1,multi"),
         ("etcd", "etcd-replicated", EQUAL_JOB),

@@ -114,3 +114,13 @@ def test_each_repetition_is_checked_against_its_own_seed() -> None:
     labels.check(study, row(1, seed=2), [row(0, seed=1)])
     with pytest.raises(Mislabelled, match="labelled seed 2, but ran with seed 1"):
         labels.check(study, row(1, seed=1), [row(0, seed=1)])
+
+
+def test_only_a_default_load_may_change_with_the_point() -> None:
+    default = {"default-load": "true", "batch-size": "2048"}
+    named = {"batch-size": "64", "tasks": "128"}
+    check(run("", **default), run("--batch-size 64", **named))
+    check(run("-numClients 8", **{"in-flight": "80"}), run("-numClients 4", tasks="4", **{"in-flight": "40"}))
+    for first, second in ((run(""), run("--batch-size 64", **named)), (run("", **default), run("", tasks="4", **default))):
+        with pytest.raises(Mislabelled, match="with tasks 8"):
+            check(first, second)

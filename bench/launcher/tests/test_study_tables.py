@@ -36,7 +36,7 @@ def kill(pause_secs: float, lost: int = 0, unknown: int = 0, refused: int = 0) -
 def test_an_axis_of_flags_adds_its_words_to_those_of_the_program() -> None:
     assert (
         "./run-cluster.sh --secs 5 --warmup-secs 2 --server-args '--engine dashmap --threads 8' "
-        "--client-args '--connections 16 --seed 1'"
+        "--client-args '--batch-size 8192 --connections 16 --seed 1'"
     ) in commands("knobs", "--server-args", "--engine dashmap")
     assert commands("knobs")[-1].endswith("--client-args '--chooser uniform --dedup-answers --seed 1'")
 

@@ -20,7 +20,12 @@ use crate::sample::{Median, Sample, children_cpu, process_cpu};
 use crate::session_cost::weights;
 
 const PIECE_TIME: Duration = Duration::from_millis(700);
-const CLIENT_FLAGS: [&str; 4] = ["--warmup-secs", "1", "--secs", "3"];
+const CLIENT_FLAGS: [&str; 4] = [
+    "--tasks=128",
+    "--batch-size=8192",
+    "--warmup-secs=1",
+    "--secs=3",
+];
 
 /// A layer's name, and the function that runs it once.
 type Layer<'a> = (String, Box<dyn FnMut() -> io::Result<Sample> + 'a>);

@@ -46,7 +46,7 @@ const JOBS: [Job; 2] = [
         names: ["client", "server"],
         servers: 1,
         partitions: 1,
-        client_flags: &[],
+        client_flags: &["--tasks", "128", "--batch-size", "8192"],
     },
     Job {
         names: ["client, spread", "servers, spread"],

@@ -36,8 +36,22 @@ use clap::Parser;
 use crate::counts::Layer;
 use crate::mover::Side;
 
+const SUMMARY: &str = "\
+Commands:
+  All layers  ceilings, counts
+  One layer   serving, rounds, durability, single-gets, mover
+  Shell       completions, man
+
+--help explains them and has examples. COMMAND --help has a command's options.";
+
+const EXAMPLES: &str = "\
+Examples:
+  batchkv-bench ceilings --rounds 6
+  batchkv-bench counts --no-misses";
+
+/// Measures the layers of batchkv one by one.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-bench")]
+#[command(name = "batchkv-bench", version, after_help = SUMMARY, after_long_help = EXAMPLES)]
 enum Command {
     /// Every layer of the standard job, compared with only moving its bytes
     Ceilings {

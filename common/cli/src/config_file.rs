@@ -23,6 +23,8 @@ pub(crate) fn extend(command: Command) -> Command {
     let flag = Arg::new(FLAG)
         .long(FLAG)
         .global(true)
+        .help_heading(None)
+        .hide_short_help(true)
         .value_name("FILE")
         .value_hint(ValueHint::FilePath)
         .help("Takes flags from a TOML file whose keys are their names; flags given here win");

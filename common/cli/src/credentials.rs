@@ -8,21 +8,23 @@ use batchkv_security::{AccessControl, CredentialFiles, Credentials, ServerFiles}
 /// A program has one identity, which all of its connections use.
 static LOADED: OnceLock<Credentials> = OnceLock::new();
 
+/// Each flag names it: a heading of the struct would also cover the flags that a program declares after these.
+const HEADING: &str = "To servers with TLS and users";
+
 /// The flags. They hold for all subcommands.
 #[derive(Debug, Clone, Default, clap::Args)]
-#[command(next_help_heading = "To servers with TLS and users")]
 pub struct CredentialArgs {
     /// Connect with TLS, and verify the servers' certificates against the CA in this file
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
     tls_ca: Option<PathBuf>,
     /// This program's own certificate. A certificate from the servers' --tls-peer-ca, or else their --tls-ca, grants all rights
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
     tls_cert: Option<PathBuf>,
     /// The key of --tls-cert
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
     tls_key: Option<PathBuf>,
     /// File with the user's token [default: the file that BATCHKV_TOKEN_FILE names, or the token in BATCHKV_TOKEN]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
     token_file: Option<PathBuf>,
 }
 

@@ -8,6 +8,7 @@
 //! home             `~` in paths                           text_file       text files from any editor
 //! open_file_limit  the limit of open files        credentials     the flags for servers with TLS and users
 //! passwords        no message repeats the login of a URL
+//! help             the layout of -h and --help
 //! ```
 //! Start at [`parse_with_config`]. Apart from those of `credentials`, the crate knows no flag of any program.
 
@@ -15,6 +16,7 @@ mod completions;
 mod config_file;
 pub mod credentials;
 mod flag_spelling;
+mod help;
 pub mod home;
 pub mod listen_address;
 pub mod open_file_limit;
@@ -73,6 +75,7 @@ where
 }
 
 fn read<Args: FromArgMatches>(command: clap::Command, typed: Vec<OsString>) -> Result<Args, Error> {
+    let command = help::lay_out(command, &typed);
     let masked = passwords::masked_words(&typed);
     if masked == typed {
         return matched(command, typed);

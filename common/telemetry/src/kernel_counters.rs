@@ -10,9 +10,12 @@ use nix::unistd::{SysconfVar, sysconf};
 
 use crate::proc_files::{self, CpuTicks, KernelStat, ProcessStat, Traffic};
 use crate::resource_series::{COLUMNS, LINK_COLUMNS, core_columns};
+use crate::shaping::shaped_rates;
 
 /// Converts an interface's `speed`, in megabits a second, to bytes a second.
 const BYTES_PER_MEGABIT: f64 = 125_000.0;
+/// Traffic that exceeds the rate of a qdisc by this factor did not pass through it.
+const SHAPED_USE_MAX: f64 = 1.25;
 const LOOPBACK: &str = "lo";
 
 /// The reason that the counters cannot be read.
@@ -23,6 +26,9 @@ pub type SampleError = io::Error;
 pub struct Sampler {
     /// The bytes of each interface at the last sample.
     links_before: Option<HashMap<String, (u64, u64)>>,
+    sampled_at: Option<Instant>,
+    /// The bytes per second of each interface that a qdisc limits.
+    shaped_rates: HashMap<String, f64>,
     /// The seconds that the traffic of the busiest link would have taken at its full speed.
     link_busy_secs: f64,
     /// TCP segments that the kernel has retransmitted so far.
@@ -40,6 +46,15 @@ pub fn process_memory_bytes() -> Result<u64, SampleError> {
 }
 
 impl Sampler {
+    /// A sampler that measures the use of a link against the rate to which a qdisc limits it now. It runs `tc` to learn that.
+    #[must_use]
+    pub fn with_shaped_links() -> Self {
+        Self {
+            shaped_rates: shaped_rates(),
+            ..Self::default()
+        }
+    }
+
     /// The names of a row's columns.
     ///
     /// # Errors
@@ -106,18 +121,34 @@ impl Sampler {
             .iter()
             .map(|(name, traffic)| (name.clone(), bytes(traffic)));
         let before = self.links_before.replace(links.collect());
-        let Some(before) = before else {
+        let sampled_at = self.sampled_at.replace(Instant::now());
+        let (Some(before), Some(sampled_at)) = (before, sampled_at) else {
             return 0.0;
         };
+        let elapsed_secs = sampled_at.elapsed().as_secs_f64();
         let use_of = |(name, traffic): (&String, &Traffic)| {
-            let speed = speed_bytes(name)?;
+            let speed = speed_bytes(name);
+            let shaped_rate = self.shaped_rates.get(name).copied();
+            let busy = |bytes| busy_secs(bytes, elapsed_secs, speed, shaped_rate);
             let (received, sent) = before.get(name)?;
-            let moved = traffic.received_bytes.saturating_sub(*received);
-            let moved = moved.max(traffic.sent_bytes.saturating_sub(*sent));
-            Some(moved as f64 / speed)
+            let receiving = busy(traffic.received_bytes.saturating_sub(*received));
+            let sending = busy(traffic.sent_bytes.saturating_sub(*sent));
+            Some(receiving.max(sending))
         };
         interfaces.iter().filter_map(use_of).fold(0.0, f64::max)
     }
+}
+
+/// The seconds for which one direction of a link was busy with the bytes of `elapsed_secs`. Rates are bytes per second.
+///
+/// A qdisc limits only the sent bytes, but testbeds shape both ends of a link alike. So its rate holds unless the traffic
+/// disproves it.
+fn busy_secs(bytes: u64, elapsed_secs: f64, speed: Option<f64>, shaped_rate: Option<f64>) -> f64 {
+    let secs_at = |rate: Option<f64>| rate.map_or(0.0, |rate| bytes as f64 / rate);
+    if secs_at(shaped_rate) > SHAPED_USE_MAX * elapsed_secs {
+        return secs_at(speed);
+    }
+    secs_at(speed).max(secs_at(shaped_rate))
 }
 
 /// What `parse` finds in a file of the kernel; the error names the file.
@@ -228,6 +259,14 @@ fn speed_bytes(interface: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shaped_link_is_full_at_the_rate_of_its_qdisc() {
+        assert_eq!(busy_secs(96, 1.0, Some(1e4), Some(100.0)), 0.96);
+        assert_eq!(busy_secs(96, 1.0, None, Some(100.0)), 0.96);
+        assert_eq!(busy_secs(400, 1.0, Some(1e4), Some(100.0)), 0.04);
+        assert_eq!(busy_secs(96, 1.0, None, None), 0.0);
+    }
 
     #[test]
     fn a_row_has_its_columns_and_counters_grow() {

@@ -4,7 +4,7 @@
 //! kernel --kernel_counters::Sampler, once a second--> a row --> Series (CSV) --usage--> Usage of a window
 //! ```
 //!
-//! - [`kernel_counters`] reads the kernel's counters (Linux), which `proc_files` parses.
+//! - [`kernel_counters`] reads the kernel's counters (Linux), which `proc_files` parses. `shaping` finds the limits of qdiscs.
 //! - [`resource_series`] is pure: rows of numbers, their file, and the growth of each counter between two moments.
 //! - [`csv_table`] writes and reads such a file.
 //! - [`container`] reads the limits that a container sets.
@@ -18,6 +18,7 @@ pub mod kernel_counters;
 pub mod metrics;
 mod proc_files;
 pub mod resource_series;
+mod shaping;
 
 pub use container::Container;
 pub use kernel_counters::{Sampler, file_system, machine, memory_bytes, threads_cpu};

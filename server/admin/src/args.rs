@@ -10,9 +10,31 @@ use clap::{Parser, Subcommand};
 
 use crate::autoscale::Autoscale;
 
-/// Shows and controls a cluster of batchkv servers, and checks a server's data on disk.
+const SUMMARY: &str = "\
+Commands:
+  Health      status, verify
+  Servers     drain, undrain, remove, autoscale
+  Partitions  transfer, rebalance, set, pause-moves, resume-moves
+  Repair      reset-partition, recover-directory
+  Data        backup, restore, check-data
+  Security    certificates, user
+  Shell       completions, man
+
+Main options:
+  --hosts HOST:PORT,...  Servers of the cluster [default: 127.0.0.1:8080]
+
+--help has all options and examples. COMMAND --help explains a command.";
+
+const EXAMPLES: &str = "\
+Examples:
+  batchkv-admin --hosts kv1:8080 status --wait 60
+  batchkv-admin --hosts kv1:8080 drain kv3:8080
+  batchkv-admin --hosts kv1:8080 backup backups/monday
+  batchkv-admin user add alice read,write --file users";
+
+/// Shows and controls a batchkv cluster, and checks a server's data on disk.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-admin", version)]
+#[command(name = "batchkv-admin", version, after_help = SUMMARY, after_long_help = EXAMPLES)]
 pub(crate) struct Args {
     /// Servers of the cluster; the program asks the first that answers
     #[arg(

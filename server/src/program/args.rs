@@ -11,7 +11,7 @@ use crate::assignment::MapFlags;
 use crate::cluster_args::ClusterArgs;
 use crate::gateway_args::{GatewayArgs, GatewaySettings};
 use crate::member::ClusterSettings;
-use crate::{features, memory_limit};
+use crate::{features, help, memory_limit};
 use batchkv_cli::listen_address::address_unless_public;
 use batchkv_cli::{parse_with_config, value_parsers};
 use batchkv_protocol::PartitionMap;
@@ -27,89 +27,89 @@ use clap::{CommandFactory, Parser, ValueEnum};
 
 /// A key-value store that is driven by batches.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-server", version = features::VERSION)]
+#[command(name = "batchkv-server", version = features::VERSION, after_help = help::SUMMARY, after_long_help = help::EXAMPLES)]
 pub(crate) struct Args {
     /// Address and port to listen on; port 0 picks a free port
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080", help_heading = help::LISTENERS)]
     pub(crate) listen: String,
     /// Changes only the port of --listen
-    #[arg(long)]
+    #[arg(long, help_heading = help::LISTENERS)]
     port: Option<u16>,
     /// Serve clients that speak the protocol of Redis on this address; port 0 picks a free port
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", help_heading = help::LISTENERS)]
     resp_listen: Option<String>,
     /// Refuse Redis transactions on several keys, which are atomic only for each key
-    #[arg(long, requires = "resp_listen")]
+    #[arg(long, requires = "resp_listen", help_heading = help::LISTENERS)]
     resp_single_key_transactions: bool,
     #[command(flatten)]
     gateway: GatewayArgs,
     #[command(flatten)]
     access: AccessArgs,
     /// Allow listening on public addresses without TLS or users
-    #[arg(long)]
+    #[arg(long, help_heading = help::LISTENERS)]
     pub(crate) allow_public: bool,
     /// Serve metrics for Prometheus on this address, at /metrics; port 0 picks a free port
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", help_heading = help::LISTENERS)]
     metrics_listen: Option<String>,
     /// This server's number among --servers, from 0
-    #[arg(long, value_name = "I", default_value_t = 0, value_parser = value_parsers::count(0, SERVERS_MAX - 1))]
+    #[arg(long, value_name = "I", default_value_t = 0, value_parser = value_parsers::count(0, SERVERS_MAX - 1), help_heading = help::SHARDING)]
     pub(crate) server_index: u32,
     /// Number of servers that share the keys
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parsers::count(1, SERVERS_MAX))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parsers::count(1, SERVERS_MAX), help_heading = help::SHARDING)]
     pub(crate) servers: u32,
     /// Number of partitions, a power of two; the same on every server. In a cluster, or with --engine lsm, it can
     /// never be changed [default: as few as spread the keys evenly over --servers, so 1 on a single one; 16 in a
     /// cluster]
-    #[arg(long, value_name = "P", value_parser = value_parsers::count(1, PARTITIONS_MAX))]
+    #[arg(long, value_name = "P", value_parser = value_parsers::count(1, PARTITIONS_MAX), help_heading = help::SHARDING)]
     pub(crate) partitions: Option<u32>,
     /// The owner of each partition among --servers, for example 0,1,1,0; the same on every server. `batchkv-client --deal`
     /// prints one that evens a workload's load [default: that of --data-dir; otherwise server p mod N owns partition p]
-    #[arg(long, value_name = "OWNER,...", allow_hyphen_values = true)]
+    #[arg(long, value_name = "OWNER,...", allow_hyphen_values = true, help_heading = help::SHARDING)]
     assignment: Option<String>,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// The storage engine
-    #[arg(long, value_enum, default_value_t = EngineName::Partitioned)]
+    #[arg(long, value_enum, default_value_t = EngineName::Partitioned, help_heading = help::STORAGE)]
     engine: EngineName,
     /// Memory for --engine lsm: cached blocks of its files, and records that are not in them yet [default: a quarter
     /// of the machine's memory, or of the container's]
-    #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(CACHE_BYTES_MIN, u64::MAX))]
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(CACHE_BYTES_MIN, u64::MAX), help_heading = help::STORAGE)]
     cache_bytes: Option<u64>,
     /// Keep the records on disk in this directory, and start with the records that it contains
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = help::STORAGE)]
     pub(crate) data_dir: Option<PathBuf>,
     /// When a write is acknowledged. `always`: once it is synced to disk, so that a power loss loses no acknowledged
     /// write. `interval:TIME`: once the operating system has it; it is synced at most TIME later, so a power loss can
     /// lose the writes acknowledged in that time. `none`: once the operating system has it; a power loss can lose any
     /// of them. If only the process ends, no policy loses anything [default: always]
-    #[arg(long, value_name = "WHEN", value_parser = sync_policy)]
+    #[arg(long, value_name = "WHEN", value_parser = sync_policy, help_heading = help::STORAGE)]
     sync: Option<SyncPolicy>,
     /// Threads that serve connections [default: one per core]
-    #[arg(long, value_name = "T", value_parser = value_parsers::count(1_usize, 1024))]
+    #[arg(long, value_name = "T", value_parser = value_parsers::count(1_usize, 1024), help_heading = help::CONNECTIONS)]
     threads: Option<usize>,
     /// Maximum bytes of slabs and tables; puts that need more are refused [default: in a container with a memory limit, the
     /// part that the program itself does not need; otherwise the engine's maximum: 64 GiB with partitioned, no limit with
     /// dashmap]
-    #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(MEMORY_BYTES_MIN, u64::MAX))]
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(MEMORY_BYTES_MIN, u64::MAX), help_heading = help::STORAGE)]
     max_memory: Option<u64>,
     /// What the server does with a put when --max-memory is used up
-    #[arg(long, value_enum, value_name = "ACTION", default_value = "refuse")]
+    #[arg(long, value_enum, value_name = "ACTION", default_value = "refuse", help_heading = help::STORAGE)]
     when_full: WhenFull,
     /// Maximum number of open connections; lower if the limit of open files requires it (ulimit -n)
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parsers::count(1_u64, 1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parsers::count(1_u64, 1_000_000), help_heading = help::CONNECTIONS)]
     max_connections: u64,
     /// Time limit for a hello to arrive, for an unfinished frame to end and for a peer to read some of its answers; a
     /// quiet client that has sent its hello is never closed
-    #[arg(long, value_name = "SECS", allow_negative_numbers = true, default_value = "30", value_parser = value_parsers::seconds(IDLE_TIME_MIN, IDLE_TIME_MAX))]
+    #[arg(long, value_name = "SECS", allow_negative_numbers = true, default_value = "30", value_parser = value_parsers::seconds(IDLE_TIME_MIN, IDLE_TIME_MAX), help_heading = help::CONNECTIONS)]
     idle_timeout: Duration,
     /// Write one CSV row of counters per second to this file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = help::DIAGNOSTICS)]
     stats_file: Option<PathBuf>,
     /// Write one CSV row per second to this file with the resources that the machine and the program use
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = help::DIAGNOSTICS)]
     resources_file: Option<PathBuf>,
     /// Check the flags, read certificates and users, and start nothing; exits 2 for a wrong flag, 1 for an unusable file
-    #[arg(long)]
+    #[arg(long, help_heading = help::DIAGNOSTICS)]
     check: bool,
 }
 

@@ -6,6 +6,7 @@ use crate::features;
 
 /// The gateway's flags.
 #[derive(Debug, clap::Args)]
+#[command(next_help_heading = crate::help::LISTENERS)]
 pub(crate) struct GatewayArgs {
     /// Serve HTTP clients on this address: GET, PUT and DELETE of /v1/keys/KEY; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT")]

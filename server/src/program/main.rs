@@ -7,6 +7,7 @@ mod assignment;
 mod cluster_args;
 mod features;
 mod gateway_args;
+mod help;
 #[cfg_attr(not(feature = "cluster"), path = "no_member.rs")]
 mod member;
 mod memory_limit;

@@ -332,7 +332,7 @@ impl Resources {
         let columns = Sampler::columns().context("the kernel's counters cannot be read")?;
         let mut resources = Self {
             csv: create_csv("--resources-file", path, &columns)?,
-            sampler: Sampler::default(),
+            sampler: Sampler::with_shaped_links(),
         };
         resources.row()?;
         Ok(resources)

@@ -58,6 +58,8 @@ pub(crate) struct BarrierPoint(&'static str, Duration);
 
 /// The time for the slowest client at points that all clients reach by the clock.
 const MEETING_TIME: Duration = Duration::from_secs(30);
+/// The longest time for which a client waits after its window, although answers still arrive.
+pub(crate) const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 /// The time for reading the written records back, and for the small batches that follow.
 pub(crate) const READ_BACK_TIME: Duration = Duration::from_secs(600);
 
@@ -65,7 +67,8 @@ impl BarrierPoint {
     /// The slowest client's load takes longer.
     pub(crate) const LOADED: Self = Self("loaded", Duration::from_secs(3600));
     pub(crate) const WARMED_UP: Self = Self("warmed up", MEETING_TIME);
-    pub(crate) const STOPPED: Self = Self("stopped", MEETING_TIME);
+    /// Clients with deep queues get their last answers at very different times.
+    pub(crate) const STOPPED: Self = Self("stopped", DRAIN_TIME_MAX.saturating_add(MEETING_TIME));
     /// In a run by count a slow client may need the longest window.
     pub(crate) const COUNTED: Self = Self(
         "counted",

@@ -18,6 +18,7 @@ use clap::{Parser, Subcommand};
 
 use crate::command::address::{ClientPosition, Hosts, address, hosts, place};
 use crate::command::consistency_levels;
+use crate::command::help;
 use crate::command::key_args;
 use crate::command::offered_load::Arrivals;
 use crate::placement::{DealRequest, deal_request};
@@ -38,14 +39,14 @@ const LINGER_MAX: Duration = Duration::from_secs(60);
 
 /// Loads a batchkv cluster, runs a YCSB workload on it and measures.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-client", version)]
+#[command(name = "batchkv-client", version, after_help = help::SUMMARY, after_long_help = help::EXAMPLES)]
 pub(crate) struct Args {
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
     #[command(flatten)]
-    pub(crate) credentials: CredentialArgs,
-    #[command(flatten)]
     pub(crate) run: RunArgs,
+    #[command(flatten)]
+    pub(crate) credentials: CredentialArgs,
 }
 
 /// All commands except a measured run.
@@ -67,6 +68,7 @@ pub(crate) enum Command {
     /// Prints the table of the verdict's rules: the name and the condition of each.
     Rules,
     /// Generates the workload that the flags describe, without servers, and tests it.
+    #[command(after_help = help::VERIFY_SUMMARY, after_long_help = help::VERIFY_EXAMPLES)]
     VerifyWorkload {
         #[command(flatten)]
         run: Box<RunArgs>,
@@ -123,11 +125,11 @@ fn property(text: &str) -> Result<(String, String), &'static str> {
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct HostsArgs {
     /// Addresses of the servers, in the order of their indices; for a cluster any of its members, in any order
-    #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:8080", value_parser = hosts)]
+    #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:8080", value_parser = hosts, help_heading = help::SERVERS)]
     pub(crate) hosts: Hosts,
     /// Uses another store instead of batchkv: redis://HOST:PORT, memcached://HOST:PORT or etcd://HOST:PORT; rediss:// and
     /// so on with TLS and --tls-ca. Of several HOST:PORT,... the client uses the first that answers, for example a sentinel
-    #[arg(long, value_name = "URL", conflicts_with = "hosts")]
+    #[arg(long, value_name = "URL", conflicts_with = "hosts", hide_short_help = true, help_heading = help::SERVERS)]
     pub(crate) target: Option<StoreAddress>,
     /// Options of the store at --target: multi for redis and memcached, wait=REPLICAS for redis, txn-ops=COUNT for etcd,
     /// tls-name=NAME for a certificate with another name than the host's, or only a common name
@@ -135,157 +137,168 @@ pub(crate) struct HostsArgs {
         long,
         value_name = "OPTION,...",
         value_delimiter = ',',
-        requires = "target"
+        requires = "target",
+        hide_short_help = true,
+        help_heading = help::SERVERS
     )]
     pub(crate) target_options: Vec<String>,
 }
 
-/// The flags of a measured run. The defaults are the standard benchmark.
+/// The flags of a measured run.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) servers: HostsArgs,
     /// A property file of YCSB, which defines the workload with YCSB's defaults; later files win, and flags win over properties
-    #[arg(short = 'P', long, value_name = "FILE")]
+    #[arg(short = 'P', long, value_name = "FILE", help_heading = help::WORKLOAD)]
     pub(crate) properties: Vec<PathBuf>,
     /// A property of YCSB; wins over the files
-    #[arg(short = 'p', long, value_name = "KEY=VALUE", value_parser = property)]
+    #[arg(short = 'p', long, value_name = "KEY=VALUE", value_parser = property, help_heading = help::WORKLOAD)]
     pub(crate) property: Vec<(String, String)>,
     /// YCSB workload: A to F, or F-atomic with conditional writes; E scans, which needs a single server with --engine lsm
-    #[arg(long, value_name = "NAME", default_value_t)]
+    #[arg(long, value_name = "NAME", default_value_t, help_heading = help::WORKLOAD)]
     pub(crate) workload: Workload,
     /// Replaces the workload's mix of operations, for example read=0.9,update=0.1; other kinds are insert, rmw, delete, scan,
     /// incr (audited increments) and cas (read with version, then conditional write)
-    #[arg(long, value_name = "KIND=SHARE,...")]
+    #[arg(long, value_name = "KIND=SHARE,...", help_heading = help::WORKLOAD)]
     pub(crate) mix: Option<Mix>,
     /// Gives every put this time to live, also those of the load, like 30s or 500ms
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = batchkv_cli::value_parsers::seconds(Duration::from_millis(1), RUN_TTL_MAX))]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = batchkv_cli::value_parsers::seconds(Duration::from_millis(1), RUN_TTL_MAX), help_heading = help::WORKLOAD)]
     pub(crate) ttl: Option<Duration>,
     /// Replaces the workload's key chooser: zipf, ycsb, uniform, latest, hotspot[:RECORDS:OPERATIONS]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = help::WORKLOAD)]
     pub(crate) chooser: Option<ChooserName>,
     /// Skew of zipf, ycsb and latest; 0 is uniform
-    #[arg(long, value_name = "NUMBER", default_value_t = Options::default().theta, allow_negative_numbers = true, value_parser = number(0.0, f64::MAX))]
+    #[arg(long, value_name = "NUMBER", default_value_t = Options::default().theta, allow_negative_numbers = true, value_parser = number(0.0, f64::MAX), help_heading = help::WORKLOAD)]
     pub(crate) theta: f64,
     /// Number of records to load
-    #[arg(long, value_name = "COUNT", default_value_t = Options::default().records, allow_negative_numbers = true, value_parser = count(1, RECORDS_MAX))]
+    #[arg(long, value_name = "COUNT", default_value_t = Options::default().records, allow_negative_numbers = true, value_parser = count(1, RECORDS_MAX), help_heading = help::WORKLOAD)]
     pub(crate) records: u64,
     /// Key style: decimal or user
-    #[arg(long, value_name = "STYLE", default_value_t)]
+    #[arg(long, value_name = "STYLE", default_value_t, help_heading = help::WORKLOAD)]
     pub(crate) keys: KeyStyle,
     /// Begins every key with this text, like bench:, so that the run leaves a store's other keys alone
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", help_heading = help::WORKLOAD)]
     pub(crate) key_prefix: Option<batchkv_workload::KeyPrefix>,
     /// Permutes the ranks, so that hot records are spread over all record numbers
-    #[arg(long)]
+    #[arg(long, help_heading = help::WORKLOAD)]
     pub(crate) scatter: bool,
     /// Value lengths: 128, 100..1000 or 100:0.5,1000:0.5
-    #[arg(long, value_name = "BYTES", default_value_t, allow_negative_numbers = true, value_parser = value_sizes)]
+    #[arg(long, value_name = "BYTES", default_value_t, allow_negative_numbers = true, value_parser = value_sizes, help_heading = help::WORKLOAD)]
     pub(crate) value_bytes: ValueSizes,
-    /// Number of concurrent tasks in this client; each has its own buffers and windows
-    #[arg(long, alias = "numClients", value_name = "COUNT", default_value_t = 128, allow_negative_numbers = true, value_parser = count(1, TASKS_MAX))]
-    pub(crate) tasks: u32,
-    /// Operations per request
-    #[arg(long, alias = "batchSize", value_name = "COUNT", default_value_t = 8192, allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX))]
-    pub(crate) batch_size: usize,
-    /// Requests that a task may have in flight to each server
-    #[arg(long, value_name = "COUNT", default_value_t = 1, allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX))]
-    pub(crate) window: usize,
+    /// Number of concurrent tasks in this client; each has its own buffers and windows [default: as few as keep threads and
+    /// servers busy; 128 if --batch-size, --window, --in-flight or --rate names a load]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
+    pub(crate) tasks: Option<u32>,
+    /// Operations per request [default: 2048; 8192 with --dedup-answers, or if --tasks, --window, --in-flight or --rate names
+    /// a load]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
+    pub(crate) batch_size: Option<usize>,
+    /// As --tasks, for the load of the course CS 6450: each task splits one batch over the servers, so at most N x B operations
+    /// are in flight. --window, --in-flight and --rate replace that bound
+    #[arg(long = "numClients", value_name = "N", overrides_with = "tasks", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
+    pub(crate) num_clients: Option<u32>,
+    /// As --batch-size, for the same load
+    #[arg(long = "batchSize", value_name = "B", overrides_with = "batch_size", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
+    pub(crate) course_batch_size: Option<usize>,
+    /// Requests that a task may have in flight to each server [default: 1]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX), help_heading = help::LOAD)]
+    pub(crate) window: Option<usize>,
     /// Operations that this client may have generated and unanswered, for all tasks, servers and partitions together. Requests
     /// are sent before they are full to keep this bound [default: only --tasks, --batch-size and --window bound them]
-    #[arg(long, value_name = "OPERATIONS", allow_negative_numbers = true, value_parser = count(1, IN_FLIGHT_MAX))]
+    #[arg(long, value_name = "OPERATIONS", allow_negative_numbers = true, value_parser = count(1, IN_FLIGHT_MAX), help_heading = help::LOAD)]
     pub(crate) in_flight: Option<usize>,
     /// Offers this many operations per second, over all tasks, as an open loop [default: a closed loop]
-    #[arg(long, value_name = "OPS_PER_SEC", allow_negative_numbers = true, value_parser = number(RATE_MIN, RATE_MAX))]
+    #[arg(long, value_name = "OPS_PER_SEC", allow_negative_numbers = true, value_parser = number(RATE_MIN, RATE_MAX), help_heading = help::LOAD)]
     pub(crate) rate: Option<f64>,
     /// How the operations of --rate arrive: constant or poisson
-    #[arg(long, value_name = "LAW", requires = "rate", default_value_t)]
+    #[arg(long, value_name = "LAW", requires = "rate", default_value_t, help_heading = help::LOAD)]
     pub(crate) arrivals: Arrivals,
     /// With --rate: milliseconds after which a batch is sent even if it is not full
-    #[arg(long, value_name = "MILLIS", requires = "rate", default_value = "1", allow_negative_numbers = true, value_parser = millis(Duration::ZERO, LINGER_MAX))]
+    #[arg(long, value_name = "MILLIS", requires = "rate", default_value = "1", allow_negative_numbers = true, value_parser = millis(Duration::ZERO, LINGER_MAX), help_heading = help::LOAD)]
     pub(crate) linger: Duration,
     /// Connections to each server; to members of a cluster this many for reads and as many again for writes [default: one per
     /// thread of the server, and at least one per worker]
-    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, CONNECTIONS_MAX))]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, CONNECTIONS_MAX), help_heading = help::LOAD)]
     pub(crate) connections: Option<usize>,
     /// Number of worker threads [default: one per core]
-    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, THREADS_MAX))]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, THREADS_MAX), help_heading = help::LOAD)]
     pub(crate) threads: Option<usize>,
     /// Length of the measured window in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, default_value_if("operations", IsPresent, "86400"), allow_negative_numbers = true, value_parser = whole_seconds(1, MEASURED_SECS_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, default_value_if("operations", IsPresent, "86400"), allow_negative_numbers = true, value_parser = whole_seconds(1, MEASURED_SECS_MAX), help_heading = help::STAGES)]
     pub(crate) secs: u64,
     /// Ends the measured window after this many operations of all clients together. --secs is then a limit, by default a day,
     /// and --warmup-secs is 0 by default
-    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_MAX))]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_MAX), help_heading = help::STAGES)]
     pub(crate) operations: Option<u64>,
     /// Length of the warm-up before the measured window, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, default_value_if("operations", IsPresent, "0"), allow_negative_numbers = true, value_parser = whole_seconds(0, WARMUP_SECS_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, default_value_if("operations", IsPresent, "0"), allow_negative_numbers = true, value_parser = whole_seconds(0, WARMUP_SECS_MAX), help_heading = help::STAGES)]
     pub(crate) warmup_secs: u64,
     /// Loads the records first (the default)
-    #[arg(long, overrides_with = "no_load")]
+    #[arg(long, overrides_with = "no_load", help_heading = help::STAGES)]
     pub(crate) load: bool,
     /// Loads no records and uses those that the servers already have; qualifies the run
-    #[arg(long, overrides_with = "load")]
+    #[arg(long, overrides_with = "load", help_heading = help::STAGES)]
     pub(crate) no_load: bool,
     /// Uses the store as a cache and reports the hit rate: loads nothing, and puts each record that a get misses. Misses and
     /// evictions are no faults. Limit --in-flight, since a record is missed until its put arrives
-    #[arg(long)]
+    #[arg(long, help_heading = help::WORKLOAD)]
     pub(crate) cache: bool,
     /// Seed of the random streams
-    #[arg(long, value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true, value_parser = count(0, u64::MAX))]
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true, value_parser = count(0, u64::MAX), help_heading = help::WORKLOAD)]
     pub(crate) seed: u64,
     /// This client's index, from 0, and the number of clients in the run
-    #[arg(long, value_name = "I/N", default_value = "0/1", value_parser = place)]
+    #[arg(long, value_name = "I/N", default_value = "0/1", value_parser = place, help_heading = help::CLIENTS)]
     pub(crate) client: ClientPosition,
     /// Address at which the run's clients synchronise; client 0 listens on it
-    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address, help_heading = help::CLIENTS)]
     pub(crate) barrier: Option<String>,
     /// Directory for summary.json, throughput.csv, latency.hlog, nodes.csv and resources.csv; created if it does not exist
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = help::OUTPUT)]
     pub(crate) output: Option<PathBuf>,
     /// Does not check the values that are read; qualifies the run
-    #[arg(long)]
+    #[arg(long, help_heading = help::CHECKS)]
     pub(crate) no_verify: bool,
     /// After the window, reads back all records that were written instead of a sample of 65,536, and looks for lost
     /// acknowledged writes of any client
-    #[arg(long)]
+    #[arg(long, help_heading = help::CHECKS)]
     pub(crate) audit: bool,
     /// Lets servers answer a repeated get with a reference to the value, if the same frame already holds it; qualifies the run
-    #[arg(long)]
+    #[arg(long, help_heading = help::SERVERS)]
     pub(crate) dedup_answers: bool,
     /// Serves Prometheus metrics on this address, at /metrics; port 0 picks a free port
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", help_heading = help::OUTPUT)]
     pub(crate) metrics_listen: Option<String>,
     /// Allows a public address for --metrics-listen
-    #[arg(long)]
+    #[arg(long, help_heading = help::OUTPUT)]
     pub(crate) allow_public: bool,
     /// Samples records that get at most this share of all operations (1: every record, up to 1,024), records their history
     /// and checks that each history is linearizable. The run ends with small batches on the hottest sampled records
-    #[arg(long, value_name = "SHARE", allow_negative_numbers = true, value_parser = number(0.0, 1.0))]
+    #[arg(long, value_name = "SHARE", allow_negative_numbers = true, value_parser = number(0.0, 1.0), help_heading = help::CHECKS)]
     pub(crate) check_linearizability: Option<f64>,
     /// Makes the servers report their processing time, so that the service time is split into server and network
-    #[arg(long)]
+    #[arg(long, help_heading = help::OUTPUT)]
     pub(crate) server_time: bool,
     /// When a cluster's leader acknowledges writes: quorum, all, or leader (writes may be lost if the leader fails)
-    #[arg(long, value_name = "LEVEL", default_value = "quorum", value_parser = consistency_levels::ack)]
+    #[arg(long, value_name = "LEVEL", default_value = "quorum", value_parser = consistency_levels::ack, help_heading = help::SERVERS)]
     pub(crate) ack: Ack,
     /// How a cluster answers groups that have no writes: linearizable, or any (from any replica, which may return old data)
-    #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = consistency_levels::reads)]
+    #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = consistency_levels::reads, help_heading = help::SERVERS)]
     pub(crate) reads: Reads,
     /// Exits 3 if the run is only QUALIFIED
-    #[arg(long)]
+    #[arg(long, help_heading = help::CHECKS)]
     pub(crate) strict: bool,
     /// Prints the whole summary: the parts of the latency, servers, nodes and every check
-    #[arg(long)]
+    #[arg(long, help_heading = help::OUTPUT)]
     pub(crate) details: bool,
     /// Servers run on this client's machine on purpose, so that is no finding
-    #[arg(long)]
+    #[arg(long, help_heading = help::CHECKS)]
     pub(crate) shares_machine: bool,
     /// Only prints a value for the servers' --assignment that evens this workload's load; with --dedup-answers it evens the
     /// bytes [default partitions: as few as needed]
-    #[arg(long, value_name = "SERVERS[:PARTITIONS]", value_parser = deal_request)]
+    #[arg(long, value_name = "SERVERS[:PARTITIONS]", value_parser = deal_request, help_heading = help::NO_RUN)]
     pub(crate) deal: Option<DealRequest>,
     /// Only checks the other flags, and reads certificates and the token: exits 2 for a wrong flag, 1 for an unusable file
-    #[arg(long)]
+    #[arg(long, help_heading = help::NO_RUN)]
     pub(crate) check: bool,
 }

@@ -17,8 +17,9 @@ use batchkv_workload::{Kind, Options, Spec, SpecError, WatchList, WorkerPosition
 use crate::command::address::{ClientPosition, Hosts};
 use crate::command::args::{HostsArgs, RunArgs};
 use crate::command::consistency_levels::ConsistencyLevels;
+use crate::command::load_size::{LoadOrigin, LoadSize};
 use crate::command::offered_load::OfferedLoad;
-use crate::terminal::counted;
+use crate::terminal::{counted, grouped};
 
 /// The number of records in the closing part of a run that checks histories.
 const CLOSING_RECORDS: usize = 16;
@@ -58,6 +59,7 @@ pub(crate) struct Config {
     pub(crate) created: Instant,
     /// The seed of the random streams.
     pub(crate) seed: u64,
+    pub(crate) load_origin: LoadOrigin,
     /// At most `in_flight`, so that each task has a share.
     pub(crate) tasks: u32,
     /// Operations per request on the wire, where a read-modify-write counts as two.
@@ -114,10 +116,13 @@ impl Config {
     /// The first flag whose value is not allowed.
     pub(crate) fn new(args: &RunArgs) -> Result<Self, ConfigError> {
         let spec = spec(args)?;
-        check_batch_size(args.batch_size, &spec)?;
+        let threads_max = threads_max(args);
+        let load = LoadSize::new(args, threads_max);
+        check_batch_size(load.batch_size, &spec)?;
         check_cache(args, &spec)?;
         let barrier = barrier(args)?;
-        let threads = threads(args)?;
+        let threads = threads_max.min(load.tasks as usize);
+        check_connections(args, threads)?;
         check_workers(args.client, threads)?;
         let watch_list = watch_list(args, &spec)?.map(Arc::new);
         let target = target(&args.servers)?;
@@ -138,10 +143,11 @@ impl Config {
             spec,
             created: Instant::now(),
             seed: args.seed,
-            tasks: tasks(args),
-            batch_size: args.batch_size,
-            window: args.window,
-            in_flight: args.in_flight,
+            load_origin: load.origin,
+            tasks: load.tasks,
+            batch_size: load.batch_size,
+            window: args.window.unwrap_or(1),
+            in_flight: load.in_flight,
             offer: args.rate.map(|ops_per_sec| OfferedLoad {
                 ops_per_sec,
                 arrivals: args.arrivals,
@@ -219,6 +225,9 @@ impl Config {
         if let Some(target) = &self.target {
             flags.push(("target-options", target.options()));
         }
+        if self.load_origin == LoadOrigin::Default {
+            flags.push(("default-load", "true".into()));
+        }
         if self.cache {
             flags.push(("cache", "true".into()));
         }
@@ -229,6 +238,23 @@ impl Config {
             flags.push(("shares-machine", "true".into()));
         }
         flags
+    }
+
+    /// The size of this client's load, for the terminal.
+    pub(crate) fn load_text(&self) -> String {
+        let name = match self.load_origin {
+            LoadOrigin::Default => "default load",
+            LoadOrigin::Course => "the course's load",
+            LoadOrigin::Flags => "load",
+        };
+        let tasks = counted(self.tasks as usize, "task");
+        let batch_size = grouped(self.batch_size as u64);
+        let text = format!("{name}: {tasks} with batches of {batch_size}");
+        let Some(bound) = self.in_flight else {
+            return text;
+        };
+        let bound = grouped(bound as u64);
+        format!("{text}, at most {bound} in flight for each client")
     }
 
     /// The pacing of operations, as text.
@@ -297,7 +323,11 @@ impl Config {
 
     /// The settings that all clients of a run must share, as text that can be compared.
     pub(crate) fn agreement(&self) -> String {
-        let own = ["connections", "threads", "client", "shares-machine"];
+        let mut own = vec!["connections", "threads", "client", "shares-machine"];
+        if self.load_origin == LoadOrigin::Default {
+            // They follow from the threads.
+            own.push("tasks");
+        }
         let flags = self.flags();
         let shared = flags.iter().filter(|(name, _)| !own.contains(name));
         shared
@@ -459,26 +489,22 @@ fn operations(args: &RunArgs) -> Result<Option<u64>, ConfigError> {
     }
 }
 
-fn tasks(args: &RunArgs) -> u32 {
-    let bound = args
-        .in_flight
-        .map_or(u32::MAX, |operations| operations as u32);
-    args.tasks.min(bound)
-}
-
-/// The number of workers. Each needs a task and a connection.
-fn threads(args: &RunArgs) -> Result<usize, ConfigError> {
+/// The number of workers, if each gets a task.
+fn threads_max(args: &RunArgs) -> usize {
     let connections = args.connections.unwrap_or(usize::MAX);
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let threads = args.threads.unwrap_or(cores.min(connections));
-    let threads = threads.min(tasks(args) as usize);
+    args.threads.unwrap_or(cores.min(connections))
+}
+
+fn check_connections(args: &RunArgs, threads: usize) -> Result<(), ConfigError> {
+    let connections = args.connections.unwrap_or(usize::MAX);
     if connections < threads {
         let reason = format!(
             "each of the {threads} workers needs a connection; allowed are {threads} and more"
         );
         return Err(wrong("connections", connections, reason));
     }
-    Ok(threads)
+    Ok(())
 }
 
 fn check_workers(place: ClientPosition, threads: usize) -> Result<(), ConfigError> {

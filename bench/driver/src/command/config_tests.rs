@@ -27,13 +27,9 @@ fn refused(line: &str, words: &[&str]) {
 }
 
 #[test]
-fn no_flags_mean_the_standard_job() {
+fn no_flags_mean_the_standard_workload() {
     let config = config("").unwrap();
     assert_eq!(config.hosts, ["127.0.0.1:8080"]);
-    assert_eq!(
-        (config.tasks, config.batch_size, config.window),
-        (128, 8192, 1)
-    );
     assert_eq!(
         (config.measured_secs, config.spec.records()),
         (30, 1_000_000)
@@ -41,6 +37,52 @@ fn no_flags_mean_the_standard_job() {
     assert_eq!(config.spec.theta(), 0.99);
     assert!(config.load && config.verify);
     assert_eq!(config.connections, None);
+}
+
+#[test]
+fn the_flags_decide_the_size_of_the_load() {
+    for (line, expected) in [
+        ("--threads 2", (8, 2048, None)),
+        ("--threads 16", (16, 2048, None)),
+        ("--threads 64", (64, 2048, None)),
+        ("--threads 2 --hosts a:1,b:1", (4, 2048, None)),
+        ("--threads 2 --dedup-answers", (8, 8192, None)),
+        ("--threads 2 --connections 50", (50, 2048, None)),
+        ("--tasks 4", (4, 8192, None)),
+        ("--batch-size 64", (128, 64, None)),
+        ("--window 1", (128, 8192, None)),
+        ("--rate 1000", (128, 8192, None)),
+        ("--in-flight 100", (100, 8192, Some(100))),
+        ("-numClients 4 -batchSize 16", (4, 16, Some(64))),
+        ("-batchSize 16", (128, 16, Some(2048))),
+        ("--tasks 9 -numClients 2", (2, 8192, Some(16384))),
+        ("-numClients 2 --tasks 9", (9, 8192, None)),
+        ("-numClients 4 --in-flight 10", (4, 8192, Some(10))),
+        ("-numClients 4 --window 2", (4, 8192, None)),
+    ] {
+        let config = config(line).unwrap();
+        let found = (config.tasks, config.batch_size, config.in_flight);
+        assert_eq!(found, expected, "{line}");
+    }
+}
+
+#[test]
+fn the_default_load_fills_10_gbe_with_a_twentieth_of_the_standard_job() {
+    const OPERATIONS_PER_MILLI: usize = 9_500;
+    for threads in 1..=24 {
+        let config = config(&format!("--threads {threads}")).unwrap();
+        let unanswered = config.tasks as usize * config.batch_size;
+        assert!(unanswered >= OPERATIONS_PER_MILLI * 3 / 2, "{threads}");
+        assert!(unanswered <= 128 * 8192 / 20, "{threads}");
+        assert_eq!(config.threads, threads);
+    }
+}
+
+#[test]
+fn clients_with_different_cores_agree_on_the_default_load() {
+    let agreement = |line| config(line).unwrap().agreement();
+    assert_eq!(agreement("--threads 2"), agreement("--threads 16"));
+    assert_ne!(agreement("--tasks 8"), agreement("--tasks 16"));
 }
 
 #[test]

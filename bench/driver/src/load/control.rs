@@ -13,7 +13,7 @@ use batchkv_workload::{Kind, LoadOrder, Presence};
 use tokio::runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{JoinSet, LocalSet};
-use tokio::time::sleep_until;
+use tokio::time::{interval, sleep_until};
 
 use crate::clock::never;
 use crate::command::config::{Config, SCANS_NEED};
@@ -39,9 +39,14 @@ const READ_BACK_MAX: usize = 1 << 16;
 /// given up sooner, by the silence of its connections.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(25);
 
+/// How often a worker reports its last answer. The main thread waits as long as answers arrive.
+const PROGRESS_TIME: Duration = Duration::from_millis(500);
+
 /// What the main thread asks for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Command {
+    /// Before the load: the client has this many tasks from now on.
+    SetTasks(u32),
     /// Put the worker's share of the records, and set its share of the counters to 0.
     Load,
     /// Begin the workload, as warm-up.
@@ -149,6 +154,9 @@ async fn work(
     worker.send(Message::Connected(links.count));
     let mut tasks = JoinSet::new();
     let mut sources = Vec::new();
+    let mut config = config.clone();
+    let mut progress = interval(PROGRESS_TIME);
+    let report_last_answer = || worker.send(Message::LastAnswer(worker.stats.borrow().last_answer));
     loop {
         let boundary = worker.stats.borrow().boundary();
         let second_over = sleep_until(boundary.unwrap_or_else(never).into());
@@ -160,14 +168,14 @@ async fn work(
                     links.give_up();
                     pumps.abort_all();
                 }
-                Some(command) => obey(command, config, (&worker, &links), &mut tasks, &mut sources),
+                Some(Command::SetTasks(tasks)) => config.tasks = tasks,
+                Some(command) => obey(command, &config, (&worker, &links), &mut tasks, &mut sources),
             },
             Some(_) = tasks.join_next() => if tasks.is_empty() {
-                if config.operations.is_some() {
-                    worker.send(Message::LastAnswer(worker.stats.borrow().last_answer));
-                }
+                report_last_answer();
                 worker.send(Message::Done);
             },
+            _ = progress.tick() => report_last_answer(),
             () = second_over => worker.close_seconds(Instant::now()),
         }
     }
@@ -317,7 +325,9 @@ fn obey(
             worker.stats.borrow_mut().measure(start, secs);
         }
         Command::Stop => worker.stop(),
-        Command::Abort | Command::Finish => unreachable!("the caller obeys these itself"),
+        Command::SetTasks(_) | Command::Abort | Command::Finish => {
+            unreachable!("the caller obeys these itself")
+        }
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) enum Message {
     Connected(usize),
     /// A second is over.
     Second(Box<FinishedSecond>),
-    /// In a run by count, before `Done`: when the worker got its last answer.
+    /// Twice per second, and before `Done`: when the worker got its last answer.
     LastAnswer(Instant),
     /// Every task of the stage has ended.
     Done,

@@ -32,7 +32,7 @@ impl ResourceSampling {
 
 async fn sample_until(mut stopped: oneshot::Receiver<()>) -> Option<Series> {
     let mut series = Series::new(Sampler::columns().ok()?);
-    let mut sampler = Sampler::default();
+    let mut sampler = Sampler::with_shaped_links();
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {

@@ -21,10 +21,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep_until, timeout};
 
 use crate::client_barrier::barrier::{
-    Barrier, BarrierError, BarrierPoint, PeerDeparture, READ_BACK_TIME,
+    Barrier, BarrierError, BarrierPoint, DRAIN_TIME_MAX, PeerDeparture, READ_BACK_TIME,
 };
 use crate::clock::{never, unix_secs};
 use crate::command::config::{Config, ConfigError};
+use crate::command::load_size::{LoadOrigin, tasks_for_logging_servers};
 use crate::load::cluster_stats::DEADLINE;
 use crate::load::control::{self, Command, SETTLE_TIME};
 use crate::load::report::Message;
@@ -40,7 +41,7 @@ use crate::terminal::{counted, grouped, say};
 
 /// The time until all clients have joined; ssh and builds take different times.
 const JOIN_TIME: Duration = Duration::from_secs(60);
-/// The time for unanswered requests when sending ends.
+/// The time without an answer after which the client abandons its requests, once sending has ended.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The same for another store, which may be a thousand times slower. Below the time that other clients wait at a barrier.
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
@@ -90,6 +91,8 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
         tokio::spawn(served);
     }
     run.connect().await?;
+    run.fit_default_load();
+    say(run.config.load_text());
     let window_start = run.stages().await;
     run.finish(window_start).await
 }
@@ -126,7 +129,9 @@ struct Run {
     done: usize,
     /// The servers are not the ones that `--hosts` describes.
     wrong_hosts: bool,
-    /// In a run by count, the latest answer that a worker has reported.
+    /// The client has abandoned its requests. Later failures follow from that.
+    has_aborted: bool,
+    /// The latest answer that a worker has reported.
     last_answer: Instant,
     outcome: RunOutcome,
 }
@@ -157,6 +162,7 @@ impl Run {
             exposition: Arc::default(),
             done: 0,
             wrong_hosts: false,
+            has_aborted: false,
             last_answer: Instant::now(),
             outcome: RunOutcome {
                 run: id,
@@ -199,6 +205,18 @@ impl Run {
             Some(reason) => bail!("{reason}"),
             None => Ok(()),
         }
+    }
+
+    /// Deepens the default load if the servers have turned out to write a log.
+    fn fit_default_load(&mut self) {
+        let is_durable = self.outcome.snapshots.settings(0).contains_key("sync");
+        let has_log = is_durable || self.outcome.roster.is_of_cluster();
+        if !has_log || self.config.load_origin != LoadOrigin::Default {
+            return;
+        }
+        let tasks = tasks_for_logging_servers(self.config.threads).max(self.config.tasks);
+        Arc::make_mut(&mut self.config).tasks = tasks;
+        self.broadcast(Command::SetTasks(tasks));
     }
 
     /// Does the load, the warm-up and the window; returns the window's start.
@@ -361,10 +379,11 @@ impl Run {
         }
     }
 
-    /// Waits until every worker has finished its step. The client stops waiting for unanswered requests at `deadline`, or some
-    /// time after the run began to end early.
-    async fn all_done(&mut self, deadline: Option<Instant>) {
-        let (mut deadline, drain_time) = (deadline, self.drain_time());
+    /// Waits until every worker has finished its step. After `deadline` the client waits only while answers arrive. It also
+    /// stops waiting some time after the run began to end early.
+    async fn all_done(&mut self, mut deadline: Option<Instant>) {
+        let drain_time = self.drain_time();
+        let last_deadline = deadline.map(|due| due + DRAIN_TIME_MAX - drain_time);
         let mut ending = false;
         while self.done < self.workers.len() {
             if self.is_ending() && !ending {
@@ -383,13 +402,29 @@ impl Run {
                 deadline = Some(Instant::now() + drain_time);
                 continue;
             }
-            let limit = drain_time.as_secs();
-            self.outcome.failures.push(format!(
-                "Every request must be answered within {limit} s of the end, but some were not; look \
-                 at the servers' logs."
-            ));
-            self.broadcast(Command::Abort);
+            if self.last_answer.elapsed() >= drain_time {
+                self.abort(format!(
+                    "Requests were unanswered at the end, and no answer came for {} s; look at the servers' logs.",
+                    drain_time.as_secs()
+                ));
+            } else if last_deadline.is_some_and(|due| due <= Instant::now()) {
+                self.abort(format!(
+                    "The load is too deep for these servers and links: answers still came {} s after the end ({}). Use fewer \
+                     --tasks, a smaller --batch-size, or --in-flight.",
+                    DRAIN_TIME_MAX.as_secs(),
+                    self.config.load_text()
+                ));
+            } else {
+                deadline = Some(self.last_answer + drain_time);
+            }
         }
+    }
+
+    /// Abandons the unanswered requests.
+    fn abort(&mut self, reason: String) {
+        self.outcome.failures.push(reason);
+        self.has_aborted = true;
+        self.broadcast(Command::Abort);
     }
 
     /// Waits until `instant`, or until the run ends early.
@@ -451,6 +486,7 @@ impl Run {
                 self.wrong_hosts = true;
                 self.outcome.failures.push(text);
             }
+            Message::Failed(_) if self.has_aborted => {}
             // Several workers can report the same failure of one server.
             Message::Failed(text) if self.outcome.failures.contains(&text) => {}
             Message::Failed(text) => self.outcome.failures.push(text),

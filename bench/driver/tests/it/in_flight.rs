@@ -1,6 +1,11 @@
-//! `--in-flight` bounds a client's operations, whatever the number of servers and partitions.
+//! The depth of a client's load: the default, the bounds on it, and the wait for a deep queue.
+
+use std::io::Write;
+use std::thread::sleep;
+use std::time::Duration;
 
 use crate::fake_cluster::{Act, FakeCluster};
+use crate::harness::proxy::{is_answer, proxy};
 use crate::harness::{Scratch, Server, client};
 
 /// Without a bound this has 1,024 operations in flight for each server, and for each partition of a cluster.
@@ -51,4 +56,46 @@ fn an_open_loop_sends_its_arrivals_within_the_bound() {
     // No batch fills or waits long enough in this run, so only the bound makes the client send.
     let summary = run(&server.address, "--in-flight 4 --rate 200 --linger 60000");
     assert_eq!(summary["offered"]["dropped"], 0, "{summary}");
+}
+
+#[test]
+fn the_courses_flags_bound_a_client_of_several_servers() {
+    let servers = [0, 1, 2].map(|index| Server::start(index, 3));
+    let hosts = servers.each_ref().map(|it| it.address.as_str()).join(",");
+    let summary = run(&hosts, "-numClients 4 -batchSize 64");
+    assert!(in_flight(&summary) <= 256.0, "{summary}");
+}
+
+#[test]
+fn the_default_load_is_deeper_for_a_cluster() {
+    let server = Server::start(0, 1);
+    let world = FakeCluster::start(3, |_, _, _| Act::Serve);
+    for (host, tasks) in [(&server.address, 8), (&world.addresses[0], 32)] {
+        let (code, text, complaints) = client(&format!(
+            "--hosts {host} --threads 2 --records 2000 --operations 5000"
+        ));
+        assert_eq!(code, 0, "{text}{complaints}");
+        assert!(
+            text.contains(&format!("default load: {tasks} tasks")),
+            "{text}"
+        );
+    }
+}
+
+/// The queue has 100 answers, which take 10 s: twice as long as the client waits for a silent server.
+#[test]
+#[ignore = "full tier"]
+fn a_client_waits_while_a_slow_link_delivers_its_answers() {
+    let server = Server::start(0, 1);
+    let slow = proxy(&server.address, |frame, mut to| {
+        if is_answer(&frame) {
+            sleep(Duration::from_millis(100));
+        }
+        to.write_all(&frame)
+    });
+    let summary = run(
+        &slow,
+        "--tasks 100 --threads 1 --connections 1 --workload C --secs 3",
+    );
+    assert_eq!(summary["unknown_ops"], 0);
 }

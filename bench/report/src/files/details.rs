@@ -8,10 +8,11 @@ use crate::verdict::CheckedRule;
 
 /// Writes all that is known of a run.
 pub(super) fn write(summary: &Summary, lines: &mut Lines) {
-    overview::verdict(summary, lines, usize::MAX);
+    overview::verdict(summary, lines, summary.reasons.iter());
     overview::operations(summary, lines);
     let parts = [
         latency,
+        overview::bottleneck,
         overview::checks,
         histories,
         overview::deployment,
@@ -122,9 +123,9 @@ fn servers(summary: &Summary, lines: &mut Lines) {
 /// What was found, and how many bytes it took.
 fn answers(summary: &Summary, lines: &mut Lines) {
     let counts = &summary.counts;
-    if let Some(hits) = summary.hit_rate {
-        let text = format!("{:.4} % of the gets found a value", 100.0 * hits);
-        lines.add("hit rate", text);
+    // The overview has any other hit rate.
+    if summary.hit_rate == Some(1.0) {
+        lines.add("hit rate", "100.0000 % of the gets found a value");
     }
     if counts.scans > 0 {
         let each = counts.scanned_records as f64 / counts.scans as f64;
@@ -205,12 +206,7 @@ fn nodes(summary: &Summary, lines: &mut Lines) {
         );
         lines.add("node", text);
     }
-    let told = summary
-        .per_server
-        .iter()
-        .filter_map(|part| part.told.as_ref());
-    let busiest = told.filter_map(|told| told.busiest_thread).reduce(f64::max);
-    let [clients, servers] = [summary.busiest_worker, busiest]
+    let [clients, servers] = [summary.busiest_worker, summary.busiest_server_thread()]
         .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
     let text = format!("busy for {clients} of the window on the clients, {servers} on the servers");
     lines.add("threads", text);
@@ -219,7 +215,7 @@ fn nodes(summary: &Summary, lines: &mut Lines) {
 /// Each check: its outcome, and how much it looked at.
 fn checked(summary: &Summary, lines: &mut Lines) {
     for CheckedRule { rule, outcome, on } in &summary.checked {
-        let outcome = outcome.state();
+        let outcome = overview::state(rule, *outcome);
         lines.add("checked", format!("{rule:<20} {outcome:<7} {on}"));
     }
 }

@@ -1,5 +1,6 @@
 //! The files of a client, and of a whole run: what they hold, how they are written and read.
 
+mod bottleneck;
 pub mod cluster;
 pub mod counted_window;
 pub mod deployment;

@@ -6,7 +6,7 @@ use std::fmt::{Display, Write};
 use crate::files::deployment::{Placement, Testbed};
 use crate::files::summary::Summary;
 use crate::text::{counted, grouped};
-use crate::verdict::Verdict;
+use crate::verdict::{CheckOutcome, Verdict, causes, verdict_of};
 
 /// Most reasons that are shown; the gravest come first.
 const REASONS_MAX: usize = 6;
@@ -25,8 +25,20 @@ impl Lines {
     }
 }
 
-/// Writes what a run came to in short.
+/// Writes what a run came to in short. An INVALID run begins with its cause.
 pub(super) fn write(summary: &Summary, lines: &mut Lines) {
+    if summary.verdict != Verdict::Invalid {
+        figures(summary, lines);
+        short_verdict(summary, lines);
+        return;
+    }
+    short_verdict(summary, lines);
+    if summary.ops_per_sec > 0.0 {
+        figures(summary, lines);
+    }
+}
+
+fn figures(summary: &Summary, lines: &mut Lines) {
     operations(summary, lines);
     if let Some(latency) = &summary.latency_us {
         let micros = [latency.p50, latency.p99, latency.p999, latency.max];
@@ -35,13 +47,20 @@ pub(super) fn write(summary: &Summary, lines: &mut Lines) {
         lines.add("latency", text);
         own_queue(summary, lines);
     }
+    bottleneck(summary, lines);
     deployment(summary, lines);
     checks(summary, lines);
     let cluster = summary.cluster.iter();
     for cluster in cluster.filter(|cluster| cluster.has_retries()) {
         lines.add("cluster", cluster.retries_in_words());
     }
-    verdict(summary, lines, REASONS_MAX);
+}
+
+/// The figures of an INVALID run do not show its limit.
+pub(super) fn bottleneck(summary: &Summary, lines: &mut Lines) {
+    if summary.verdict != Verdict::Invalid {
+        lines.add("limited by", summary.bottleneck().text);
+    }
 }
 
 /// Says so if a closed loop's latency is mostly the client's own.
@@ -54,10 +73,13 @@ fn own_queue(summary: &Summary, lines: &mut Lines) {
         return;
     };
     let queued = (parts.fill.mean + parts.queue.mean) / total.mean;
-    if queued > QUEUED_MAX && summary.in_progress_mean > QUEUE_LONG * f64::from(summary.clients) {
+    let is_deep = summary.in_progress_mean > QUEUE_LONG * f64::from(summary.clients);
+    // The default load is deep only where that raises the rate. A testbed's load is sized for its links.
+    let is_chosen = summary.flags.contains_key("default-load") || summary.testbed().is_some();
+    if queued > QUEUED_MAX && is_deep && !is_chosen {
         let text = format!(
-            "{:.0} % of it is the client's own queue of {} operations; fewer may reach the same rate with far less \
-             latency: --tasks 8 --batch-size 1024",
+            "{:.0} % of it is the client's own queue of {} operations; the default load, without flags for \
+             tasks and batch size, may reach the same rate with far less latency",
             100.0 * queued,
             grouped(summary.in_progress_mean as u64),
         );
@@ -99,12 +121,11 @@ pub(super) fn deployment(summary: &Summary, lines: &mut Lines) {
 }
 
 fn emulation(summary: &Summary, testbed: &Testbed, lines: &mut Lines) {
-    let (name, scale, rate) = (&testbed.name, testbed.scale, summary.ops_per_sec);
     let text = format!(
-        "{} ops/s x {scale} = {:.1} M ops/s on the links of {name}. Only the links are emulated ({} Mbit/s), not the CPUs",
-        grouped(rate as u64),
-        rate * scale / 1e6,
+        "only the links of {} are emulated, at {} Mbit/s, which is 1/{} of their speed",
+        testbed.name,
         testbed.link_bits_per_sec / 1e6,
+        testbed.scale,
     );
     lines.add("testbed", text);
     let mut nodes: Vec<_> = summary.nodes.iter().collect();
@@ -148,6 +169,12 @@ pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
         let percent = 100.0 * rate;
         let text = format!("hit rate {percent:.2} % of {gets} gets; {fills} puts after misses");
         lines.add("cache", text);
+    } else if let Some(rate) = summary.hit_rate.filter(|rate| *rate < 1.0) {
+        let [misses, gets] = [counts.misses, counts.hits + counts.misses].map(grouped);
+        // Rounded down, so that a miss never shows as 100 %.
+        let percent = (1e4 * rate).floor() / 100.0;
+        let text = format!("{percent:.2} %: {misses} of {gets} gets found no value");
+        lines.add("hit rate", text);
     }
     let attempts = counts.compare_and_sets + counts.conflicts;
     if attempts > 0 {
@@ -162,22 +189,18 @@ pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
 
 /// What became of values, operations and acknowledged writes.
 pub(super) fn checks(summary: &Summary, lines: &mut Lines) {
-    let [passed, failed, not_run] =
-        ["passed", "failed", "not run"].map(|state| rules_in(summary, state));
+    let mut states = format!("{} passed", rules_in(summary, "passed"));
+    if let failed @ 1.. = rules_in(summary, "failed") {
+        states += &format!(", {failed} failed");
+    }
     let text = format!(
-        "{} passed, {} failed, {} not run; {} values checked, {} wrong; {} operations refused, {} of unknown outcome",
-        passed.len(),
-        failed.len(),
-        not_run.len(),
+        "{states}; {} values checked, {} wrong; {} operations refused, {} of unknown outcome",
         grouped(summary.verified),
         grouped(summary.verify_failures),
         grouped(summary.errors),
         grouped(summary.unknown_ops),
     );
     lines.add("checks", text);
-    if !not_run.is_empty() {
-        lines.add("", format!("not run: {}", not_run.join(", ")));
-    }
     if let Some(audit) = &summary.audit {
         lines.add("audit", audit.words());
     }
@@ -186,31 +209,54 @@ pub(super) fn checks(summary: &Summary, lines: &mut Lines) {
     }
 }
 
-/// The rules in this state. Where clients differ, the gravest outcome counts.
-fn rules_in<'a>(summary: &'a Summary, state: &str) -> Vec<&'a str> {
+/// The word for a rule's outcome. Only a finding that makes the run INVALID is a failure.
+pub(super) fn state(rule: &str, outcome: CheckOutcome) -> &'static str {
+    match (outcome, verdict_of(rule)) {
+        (CheckOutcome::Spoke, Some(Verdict::Qualified)) => "caveat",
+        (CheckOutcome::Spoke, Some(Verdict::Valid) | None) => "note",
+        _ => outcome.state(),
+    }
+}
+
+/// The number of rules in the `wanted` state. Where clients differ, the gravest outcome counts.
+fn rules_in(summary: &Summary, wanted: &str) -> usize {
     let mut gravest = BTreeMap::new();
     for line in &summary.checked {
         let outcome = gravest.entry(line.rule.as_str()).or_insert(line.outcome);
         *outcome = line.outcome.max(*outcome);
     }
-    gravest.retain(|_, outcome| outcome.state() == state);
-    gravest.into_keys().collect()
+    gravest.retain(|rule, outcome| state(rule, *outcome) == wanted);
+    gravest.len()
 }
 
-/// The verdict and its first `reasons_max` reasons.
-pub(super) fn verdict(summary: &Summary, lines: &mut Lines, reasons_max: usize) {
+/// The verdict and these reasons.
+pub(super) fn verdict<'a>(
+    summary: &Summary,
+    lines: &mut Lines,
+    reasons: impl Iterator<Item = &'a String>,
+) {
     let meaning = match summary.verdict {
         Verdict::Valid => "the checks that ran found no fault in the figures",
         Verdict::Qualified => "the figures are correct, but keep in mind:",
         Verdict::Invalid => "the figures are wrong, or not proven:",
     };
     lines.add("verdict", format!("{}: {meaning}", summary.verdict));
-    for reason in summary.reasons.iter().take(reasons_max) {
+    for reason in reasons {
         lines.add("", format!("- {reason}"));
     }
-    let more = summary.reasons.len().saturating_sub(reasons_max);
+}
+
+/// The verdict and its causes.
+fn short_verdict(summary: &Summary, lines: &mut Lines) {
+    let mut findings = summary.findings.clone();
+    // The line "limited by" has it.
+    findings.retain(|finding| finding.rule != "link-full");
+    let mut shown = causes(&findings);
+    shown.truncate(REASONS_MAX);
+    verdict(summary, lines, shown.iter().map(|finding| &finding.reason));
+    let more = findings.len() - shown.len();
     if more > 0 {
-        let more = counted(more, "more reason");
+        let more = counted(more, "more finding");
         lines.add("", format!("and {more}: see --details, or summary.json"));
     }
 }

@@ -25,13 +25,48 @@ mod tests {
     use crate::files::overview::shown;
     use crate::files::summary::tests::example;
     use crate::history::audit::Audit;
-    use crate::verdict::Verdict;
+    use crate::verdict::{Judgement, Verdict, good, judge};
+
+    fn with_findings(findings: &[(&str, &str)]) -> Summary {
+        let mut judgement = Judgement::default();
+        for (rule, reason) in findings {
+            judgement.find(rule, (*reason).into());
+        }
+        let mut summary = example(20, 3).summary;
+        summary.judge(judgement);
+        summary
+    }
+
+    #[test]
+    fn a_failed_run_begins_with_its_cause_and_hides_no_wrong_value() {
+        let summary = with_findings(&[
+            ("failed", "node4: All clients must run until the end."),
+            ("failed", "node5: Server 0 was lost."),
+            ("wrong-values", "A value is damaged."),
+            ("unknown", "Consequence."),
+            ("not-checked", "Consequence."),
+        ]);
+        let text = report(&summary, false);
+        let lines: Vec<_> = text.trim().lines().map(str::trim).collect();
+        assert!(lines[0].starts_with("verdict     INVALID"), "{text}");
+        assert!(lines[1].starts_with("- node5: Server 0"), "{text}");
+        assert_eq!(lines[2], "- A value is damaged.");
+        assert!(lines[3].starts_with("and 3 more findings"), "{text}");
+        assert!(report(&summary, true).contains("Consequence."));
+    }
+
+    #[test]
+    fn a_single_miss_shows_the_hit_rate() {
+        let mut summary = example(1, 3).summary;
+        summary.hit_rate = Some(0.999_999);
+        assert!(report(&summary, false).contains("\nhit rate    99.99 %"));
+    }
 
     #[test]
     fn the_short_summary_fits_on_a_screen() {
-        let mut summary = example(20, 3).summary;
-        summary.verdict = Verdict::Invalid;
-        summary.reasons = (0..30).map(|reason| format!("Reason {reason}.")).collect();
+        let rules = "crowded cpu-quota stalled clock-set conflicts few-hits unsteady client-late";
+        let findings: Vec<_> = rules.split(' ').map(|rule| (rule, rule)).collect();
+        let mut summary = with_findings(&findings);
         summary.audit = Some(Audit::default());
         summary.cluster = Some(ClusterFigures {
             connections_lost: 1,
@@ -39,9 +74,8 @@ mod tests {
         });
         let text = report(&summary, false);
         assert!(text.lines().count() <= LINES_MAX, "{text}");
-        assert!(text.contains("\nverdict     INVALID: the figures are wrong, or not proven:\n            - Reason 0.\n"));
         assert!(
-            text.contains("- Reason 5.\n            and 24 more reasons: see --details"),
+            text.contains("- few-hits\n            and 2 more findings: see --details"),
             "{text}"
         );
         assert_eq!(text.lines().last(), Some("throughput 1000.00 ops/s"));
@@ -51,7 +85,8 @@ mod tests {
     fn a_run_without_fault_has_a_few_lines() {
         let mut summary = example(1, 3).summary;
         summary.verdict = Verdict::Valid;
-        summary.reasons.clear();
+        summary.findings.clear();
+        summary.hit_rate = Some(1.0);
         let text = report(&summary, false);
         let labels: Vec<_> = text
             .lines()
@@ -63,6 +98,7 @@ mod tests {
                 "",
                 "operations",
                 "latency",
+                "limited",
                 "checks",
                 "verdict",
                 "throughput"
@@ -88,20 +124,25 @@ mod tests {
             text.contains("97 % of it is the client's own queue of 2,000,000"),
             "{text}"
         );
+        summary.flags.insert("default-load".into(), "true".into());
+        assert!(!report(&summary, false).contains("own queue"));
     }
 
     #[test]
-    fn the_summary_has_the_states_of_the_checks_and_the_operations_in_flight() {
+    fn a_caveat_is_no_failure_and_checks_that_do_not_apply_are_not_listed() {
+        let mut facts = good();
+        facts.servers[0].on_client_machine = Some(true);
         let mut summary = example(1, 3).summary;
-        summary.judge(crate::verdict::judge(&crate::verdict::good()));
+        summary.judge(judge(&facts));
         let text = report(&summary, false);
-        for words in [
-            " passed, 0 failed, 9 not run;",
-            "not run: client-late, ",
-            "0.25 in flight",
-        ] {
+        for words in [" passed; ", "QUALIFIED", "0.25 in flight"] {
             assert!(text.contains(words), "{words}: {text}");
         }
+        assert!(
+            !text.contains("failed") && !text.contains("not run"),
+            "{text}"
+        );
+        assert!(report(&summary, true).contains("shared-machine       caveat"));
         assert!(summary.to_json().contains("\"state\": \"not run\""));
     }
 

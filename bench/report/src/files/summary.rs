@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::bottleneck::{Bottleneck, ResourceUse};
 use super::cluster::ClusterFigures;
 use super::deployment::{Deployment, Testbed};
 use super::nodes::NodeUsage;
@@ -242,8 +243,41 @@ impl Summary {
         });
     }
 
+    /// The part of the window, 0 to 1, in which the busiest thread of any server was busy.
+    pub(super) fn busiest_server_thread(&self) -> Option<f64> {
+        let reports = self.per_server.iter().filter_map(|server| server.told);
+        reports
+            .filter_map(|report| report.busiest_thread)
+            .reduce(f64::max)
+    }
+
+    /// The resource that limited the run.
+    pub(super) fn bottleneck(&self) -> Bottleneck {
+        let mut reports = self.per_server.iter().filter_map(|server| server.told);
+        let has_missed_rate = self.findings.iter().any(|it| it.rule == "rate-missed");
+        let used = ResourceUse {
+            has_offered_rate: self.offered.is_some() && !has_missed_rate,
+            shares_machines: reports.any(|report| report.on_client_machine == Some(true)),
+            nodes: &self.nodes,
+            busiest_server_thread: self.busiest_server_thread(),
+            busiest_worker: self.busiest_worker,
+        };
+        used.bottleneck()
+    }
+
+    /// The file's text: the fields, and the key `bottleneck`, which follows from them.
     pub fn to_json(&self) -> String {
-        let json = serde_json::to_string_pretty(self);
+        #[derive(Serialize)]
+        struct SummaryFile<'a> {
+            #[serde(flatten)]
+            summary: &'a Summary,
+            bottleneck: Bottleneck,
+        }
+        let file = SummaryFile {
+            summary: self,
+            bottleneck: self.bottleneck(),
+        };
+        let json = serde_json::to_string_pretty(&file);
         json.expect("maps with text keys and plain values have no encoding that fails") + "\n"
     }
 

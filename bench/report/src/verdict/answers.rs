@@ -2,6 +2,7 @@
 
 use batchkv_workload::Kind;
 
+use super::causes::misses_a_client;
 use super::facts::{Facts, RunFacts, ServedFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::counts::{Account, Checks, Kinds};
@@ -12,7 +13,12 @@ const EXAMPLES_MAX: usize = 3;
 
 pub(super) fn failed(facts: &Facts) -> Checked {
     let connections = facts.accounts.len();
-    let problem = (!facts.failures.is_empty()).then(|| facts.failures.join(" "));
+    let mut failures = facts.failures.clone();
+    // The other clients end for the same cause as this one.
+    if !failures.iter().all(|failure| misses_a_client(failure)) {
+        failures.retain(|failure| !misses_a_client(failure));
+    }
+    let problem = (!failures.is_empty()).then(|| failures.join(" "));
     checked(
         format!("the workers and {connections} connections"),
         problem,

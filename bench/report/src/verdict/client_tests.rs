@@ -357,7 +357,7 @@ fn missing_evidence_is_no_proof() {
     );
     let mut unseen = steady();
     unseen.machines[0].usage = None;
-    let words = ["crowded, link-full", "node7"];
+    let words = ["crowded", "node7"];
     expect(&judge_run(&unseen), "not-checked", &words);
     let mut unrecorded = steady();
     unrecorded.histories = Some(0);

@@ -14,11 +14,13 @@
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
 //! stutter    checks of programs that stop again and again
 //! resources  checks of threads, machines, links, replicas
+//! causes     the findings that a user should read first
 //! facts      what the checks look at: of one client, or of the whole run
 //! judgement  what a check comes to: its outcome, and the finding
 //! ```
 
 mod answers;
+mod causes;
 mod facts;
 mod judgement;
 mod resources;
@@ -40,14 +42,17 @@ mod timing_tests;
 pub use client_tests::good;
 
 pub use answers::counts_do_not_fit;
+pub(crate) use causes::causes;
 pub use facts::{
     ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,
     Window,
 };
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};
+pub(crate) use resources::LINK_FULL;
 pub use rules::markdown;
-use rules::{Check, RULES};
+pub(crate) use rules::verdict_of;
+use rules::{Check, RULES, place};
 pub use timing::gaps;
 pub use workload::skew_fault;
 
@@ -57,9 +62,7 @@ impl Judgement {
         let mut missing: Vec<(&str, Vec<&str>)> = Vec::new();
         for CheckedRule { rule, outcome, on } in &self.checked {
             // A note without data stays a note.
-            let is_note = RULES
-                .get(place(rule))
-                .is_some_and(|it| it.verdict == Verdict::Valid);
+            let is_note = verdict_of(rule) == Some(Verdict::Valid);
             match missing.iter_mut().find(|(why, _)| why == on) {
                 _ if *outcome != CheckOutcome::NotMade => {}
                 _ if is_note => self.findings.push(Finding {
@@ -78,23 +81,17 @@ impl Judgement {
         for reason in reasons {
             self.find("not-checked", reason);
         }
-        self.findings.sort_by_key(|finding| place(&finding.rule));
+        self.findings
+            .sort_by_key(|it| (place(&it.rule), causes::misses_a_client(&it.reason)));
         self.checked.sort_by_key(|checked| place(&checked.rule));
         self
     }
 
     /// The most severe verdict of all findings.
     pub fn verdict(&self) -> Verdict {
-        let rules = self.findings.iter().map(|finding| place(&finding.rule));
-        let verdicts = rules.filter_map(|place| RULES.get(place).map(|rule| rule.verdict));
+        let verdicts = self.findings.iter().filter_map(|it| verdict_of(&it.rule));
         verdicts.max().unwrap_or_default()
     }
-}
-
-/// A rule's place in the table. A rule that an older program had comes last, and has no verdict.
-fn place(rule: &str) -> usize {
-    let place = RULES.iter().position(|known| known.name == rule);
-    place.unwrap_or(RULES.len())
 }
 
 /// Whether this rule looks at one client only.

@@ -11,7 +11,8 @@ const SERVER_BUSY: f64 = 0.8;
 const OTHERS_MAX: f64 = 0.1;
 /// If at least this part of the cores is idle, others did not slow the run down.
 const IDLE_MIN: f64 = 0.05;
-const LINK_USE_MAX: f64 = 0.9;
+/// A link that carries more than this part of its speed is the bottleneck.
+pub(crate) const LINK_FULL: f64 = 0.9;
 /// Part of the CPU time that a container allows. The kernel slows programs down that use nearly all of it.
 const QUOTA_USED_MAX: f64 = 0.9;
 
@@ -159,19 +160,21 @@ pub(super) fn link_full(facts: &RunFacts) -> Checked {
     if facts.has_emulated_links {
         return not_asked("the testbed measures what its links allow; the summary has their use");
     }
-    let is_unused = |machine: &Machine| machine.usage.is_some_and(|usage| usage.link_use == 0.0);
-    if !facts.machines.is_empty() && facts.machines.iter().all(is_unused) {
-        return not_asked("no interface of known speed carried traffic");
-    }
-    of_machines(facts, |machine| {
-        let link_use = machine.usage?.link_use;
-        (link_use > LINK_USE_MAX).then(|| {
-            format!(
-                "The network is the bottleneck: the busiest link of {} moved {:.0} % of its speed in one direction. Use \
-                 shorter values or a faster link.",
-                machine.name,
-                100.0 * link_use
-            )
-        })
-    })
+    let use_of = |machine: &Machine| machine.usage.map_or(0.0, |usage| usage.link_use);
+    let used: Vec<_> = facts
+        .machines
+        .iter()
+        .filter(|it| use_of(it) > 0.0)
+        .collect();
+    let Some(busiest) = used.iter().max_by(|a, b| use_of(a).total_cmp(&use_of(b))) else {
+        return not_asked("no observed interface of known speed carried traffic");
+    };
+    let note = (use_of(busiest) > LINK_FULL).then(|| {
+        format!(
+            "The run is limited by the link: that of {} carried {:.0} % of its speed in one direction.",
+            busiest.name,
+            100.0 * use_of(busiest)
+        )
+    });
+    checked(format!("the links of {} machines", used.len()), note)
 }

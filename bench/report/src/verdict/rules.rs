@@ -107,14 +107,14 @@ pub(super) const RULES: [Rule; 41] = [
         "a worker thread is busy for more than 90 % of the time, and no server thread for more than 80 %"),
     rule("shared-machine", Qualified, Client(resources::shared_machine),
         "a server runs on the client's machine, without `--colocate` or `--testbed`"),
-    rule("link-full", Qualified, Run(resources::link_full),
-        "an interface carried more than 90 % of its speed"),
     rule("conflicts", Qualified, Client(updates::conflicts),
         "`cas`: over 5 % of the compare-and-sets met a conflict and wrote nothing"),
     rule("repeated-answers", Qualified, Client(workload::repeated_answers),
         "`--dedup-answers`"),
     rule("ended-by-hand", Valid, Client(workload::ended_by_hand),
         "Ctrl-C"),
+    rule("link-full", Valid, Run(resources::link_full),
+        "an interface carried more than 90 % of its speed, or of the rate of its qdisc"),
     rule("few-hits", Valid, Client(workload::few_hits),
         "fewer than half of the gets found a value"),
     rule("unsteady", Valid, Run(timing::unsteady),
@@ -122,6 +122,17 @@ pub(super) const RULES: [Rule; 41] = [
     rule("client-late", Valid, Client(workload::client_late),
         "`--rate`: more than a tenth of the mean latency is the client's own lateness"),
 ];
+
+/// A rule's place in the table. A rule that an older program had comes last.
+pub(super) fn place(rule: &str) -> usize {
+    let place = RULES.iter().position(|known| known.name == rule);
+    place.unwrap_or(RULES.len())
+}
+
+/// The verdict on a run with a finding of this rule; `None` for a rule that an older program had.
+pub(crate) fn verdict_of(rule: &str) -> Option<Verdict> {
+    RULES.get(place(rule)).map(|rule| rule.verdict)
+}
 
 /// The table in Markdown.
 pub fn markdown() -> String {

@@ -228,7 +228,8 @@ fn a_machine_that_others_keep_busy_is_told_first() {
 }
 
 #[test]
-fn a_full_link_is_named() {
+fn a_full_link_is_named_and_valid() {
+    assert_eq!(super::verdict_of("link-full"), Some(Verdict::Valid));
     provoke_run("link-full", &["node7", "95 %"], |facts| {
         facts.machines[0].usage.as_mut().unwrap().link_use = 0.95;
     });

@@ -1,0 +1,96 @@
+//! The size of a client's load: its tasks, their batches, and the bound on the operations in flight.
+//!
+//! The default load is the smallest that keeps threads and links busy. A larger one only waits in the client's queues.
+//! bench/RESULTS.md has the measurements.
+
+use crate::command::args::RunArgs;
+
+/// The standard job. It completes a load of which the user names a part.
+const STANDARD_TASKS: u32 = 128;
+const STANDARD_BATCH_SIZE: usize = 8192;
+
+const DEFAULT_BATCH_SIZE: usize = 2048;
+/// Enough requests for the default batches to fill 10 GbE at a round trip of 1 ms.
+const DEFAULT_TASKS_MIN: usize = 8;
+/// More tasks only add latency, unless a thread would have none.
+const DEFAULT_TASKS_MAX: usize = 16;
+const DEFAULT_TASKS_PER_THREAD: usize = 4;
+/// For servers with a log: the more requests wait, the more share an fsync or a round of consensus.
+const LOGGING_TASKS: usize = 32;
+
+/// The source of a load's size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoadOrigin {
+    /// No flag names a load.
+    Default,
+    /// `-numClients` or `-batchSize`: a task has one batch, which it splits over the servers.
+    Course,
+    Flags,
+}
+
+/// See the fields of the same names in `Config`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LoadSize {
+    pub(super) origin: LoadOrigin,
+    pub(super) tasks: u32,
+    pub(super) batch_size: usize,
+    pub(super) in_flight: Option<usize>,
+}
+
+impl LoadSize {
+    /// The load of a client that may use this many `threads`.
+    pub(super) fn new(args: &RunArgs, threads: usize) -> Self {
+        let tasks = args.tasks.or(args.num_clients);
+        let batch_size = args.batch_size.or(args.course_batch_size);
+        let is_paced = args.window.is_some() || args.in_flight.is_some() || args.rate.is_some();
+        if tasks.is_none() && batch_size.is_none() && !is_paced {
+            return Self::by_default(args, threads);
+        }
+        let mut load = Self {
+            origin: LoadOrigin::Flags,
+            tasks: tasks.unwrap_or(STANDARD_TASKS),
+            batch_size: batch_size.unwrap_or(STANDARD_BATCH_SIZE),
+            in_flight: args.in_flight,
+        };
+        if let Some(operations) = args.in_flight {
+            load.tasks = load.tasks.min(operations as u32);
+        }
+        let has_course_flag = args.num_clients.is_some() || args.course_batch_size.is_some();
+        if has_course_flag && !is_paced {
+            load.origin = LoadOrigin::Course;
+            load.in_flight = Some(load.batch_size.saturating_mul(load.tasks as usize));
+        }
+        load
+    }
+
+    fn by_default(args: &RunArgs, threads: usize) -> Self {
+        let mut tasks = (DEFAULT_TASKS_PER_THREAD * threads).max(DEFAULT_TASKS_MIN);
+        let mut batch_size = DEFAULT_BATCH_SIZE;
+        if args.dedup_answers {
+            // A larger batch repeats more keys.
+            batch_size = STANDARD_BATCH_SIZE;
+        } else if args.servers.hosts.0.len() > 1 {
+            // A task has a request at each server.
+            tasks /= 2;
+        }
+        let tasks = evenly(tasks.min(DEFAULT_TASKS_MAX), threads);
+        // A task uses one connection to each server.
+        let connections = args.connections.unwrap_or(1) as u32;
+        Self {
+            origin: LoadOrigin::Default,
+            tasks: tasks.max(connections),
+            batch_size,
+            in_flight: None,
+        }
+    }
+}
+
+/// The tasks of the default load for servers that write a log: on disk, or as members of a cluster.
+pub(crate) fn tasks_for_logging_servers(threads: usize) -> u32 {
+    evenly(LOGGING_TASKS, threads)
+}
+
+/// Rounds down, so that each thread has the same number of tasks, and at least one.
+fn evenly(tasks: usize, threads: usize) -> u32 {
+    ((tasks / threads).max(1) * threads) as u32
+}

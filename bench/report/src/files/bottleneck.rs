@@ -1,0 +1,191 @@
+//! The resource that limited a run. It follows from the figures of the summary.
+
+use serde::Serialize;
+
+use crate::files::nodes::{NodeUsage, Role};
+use crate::verdict::LINK_FULL;
+
+/// A thread or a machine that is busy for a larger part of the time cannot do much more.
+const CPU_FULL: f64 = 0.85;
+
+/// The key `bottleneck` of `summary.json`.
+#[derive(Debug, Serialize)]
+pub(super) struct Bottleneck {
+    pub(super) kind: Resource,
+    /// Completes the words "limited by".
+    pub(super) text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Resource {
+    OfferedRate,
+    Link,
+    /// The cores of a machine with servers and clients.
+    MachineCpu,
+    ServerCpu,
+    ClientCpu,
+    Unknown,
+}
+
+/// The use of a run's resources. A thread's use is the part of the window in which it was busy.
+#[derive(Debug, Default)]
+pub(super) struct ResourceUse<'a> {
+    /// Whether an open loop reached its rate.
+    pub(super) has_offered_rate: bool,
+    pub(super) shares_machines: bool,
+    pub(super) nodes: &'a [NodeUsage],
+    pub(super) busiest_server_thread: Option<f64>,
+    pub(super) busiest_worker: Option<f64>,
+}
+
+impl Bottleneck {
+    fn new(kind: Resource, text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self { kind, text }
+    }
+}
+
+impl ResourceUse<'_> {
+    pub(super) fn bottleneck(&self) -> Bottleneck {
+        if self.has_offered_rate {
+            return Bottleneck::new(Resource::OfferedRate, "the offered rate (--rate)");
+        }
+        self.full_link()
+            .or_else(|| self.full_machine())
+            .or_else(|| self.full_thread())
+            .unwrap_or_else(|| self.unknown())
+    }
+
+    fn full_link(&self) -> Option<Bottleneck> {
+        let (node, used) = self.busiest_node(|node| node.usage.link_use)?;
+        let text = format!("the link of {}, {} full", node.name, percent(used));
+        (used > LINK_FULL).then(|| Bottleneck::new(Resource::Link, text))
+    }
+
+    fn full_machine(&self) -> Option<Bottleneck> {
+        let (node, used) = self.busiest_node(|NodeUsage { usage, .. }| {
+            (usage.busy_cores() + usage.steal_cores) / usage.cores.max(1) as f64
+        })?;
+        let (kind, whose) = match node.role {
+            _ if self.shares_machines => {
+                (Resource::MachineCpu, "that client and server share".into())
+            }
+            Role::Server => (Resource::ServerCpu, format!("of a server ({})", node.name)),
+            Role::Client => (Resource::ClientCpu, format!("of a client ({})", node.name)),
+        };
+        let text = format!("the CPU {whose}, {} busy", percent(used));
+        (used > CPU_FULL).then(|| Bottleneck::new(kind, text))
+    }
+
+    fn full_thread(&self) -> Option<Bottleneck> {
+        let server = self.busiest_server_thread.unwrap_or(0.0);
+        let worker = self.busiest_worker.unwrap_or(0.0);
+        let (kind, whose, used) = if server >= worker {
+            (Resource::ServerCpu, "server", server)
+        } else {
+            (Resource::ClientCpu, "client", worker)
+        };
+        let text = format!("a thread of a {whose}, {} busy", percent(used));
+        (used > CPU_FULL).then(|| Bottleneck::new(kind, text))
+    }
+
+    fn unknown(&self) -> Bottleneck {
+        let has_servers = self.nodes.iter().any(|node| node.role == Role::Server);
+        let is_observed = !self.nodes.is_empty() && (has_servers || self.shares_machines);
+        let text = if is_observed {
+            "neither a full link nor a full CPU; more operations in flight may raise the rate"
+        } else {
+            "an unknown resource: not all machines were observed"
+        };
+        Bottleneck::new(Resource::Unknown, text)
+    }
+
+    fn busiest_node(&self, use_of: fn(&NodeUsage) -> f64) -> Option<(&NodeUsage, f64)> {
+        let uses = self.nodes.iter().map(|node| (node, use_of(node)));
+        uses.max_by(|a, b| a.1.total_cmp(&b.1))
+    }
+}
+
+/// The kernel's counters can exceed the whole by a little.
+fn percent(part: f64) -> String {
+    format!("{:.0} %", 100.0 * part.min(1.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use batchkv_telemetry::Usage;
+
+    use super::*;
+
+    fn node(role: Role, user_cores: f64, link_use: f64) -> NodeUsage {
+        NodeUsage {
+            name: "node3".into(),
+            role,
+            address: None,
+            cpu_ns_per_op: 0.0,
+            bytes_per_op: 0.0,
+            usage: Usage {
+                cores: 16,
+                user_cores,
+                link_use,
+                ..Usage::default()
+            },
+        }
+    }
+
+    #[test]
+    fn the_full_resource_of_any_node_is_named() {
+        for (busy, kind, words) in [
+            (
+                node(Role::Server, 15.0, 0.96),
+                Resource::Link,
+                "the link of node3, 96 % full",
+            ),
+            (
+                node(Role::Server, 15.0, 0.5),
+                Resource::ServerCpu,
+                "a server (node3), 94 % busy",
+            ),
+            (
+                node(Role::Client, 15.0, 0.5),
+                Resource::ClientCpu,
+                "a client",
+            ),
+            (node(Role::Server, 4.0, 0.5), Resource::Unknown, "neither"),
+            (
+                node(Role::Client, 4.0, 0.5),
+                Resource::Unknown,
+                "not all machines",
+            ),
+        ] {
+            let nodes = &[node(Role::Client, 1.0, 0.1), busy];
+            let found = ResourceUse {
+                nodes,
+                ..ResourceUse::default()
+            }
+            .bottleneck();
+            assert!(
+                found.kind == kind && found.text.contains(words),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_thread_a_shared_machine_and_a_schedule_limit_too() {
+        let nodes = [node(Role::Client, 16.0, 0.0)];
+        let mut used = ResourceUse {
+            busiest_worker: Some(0.9),
+            ..ResourceUse::default()
+        };
+        assert_eq!(used.bottleneck().kind, Resource::ClientCpu);
+        used.busiest_server_thread = Some(0.99);
+        assert_eq!(used.bottleneck().kind, Resource::ServerCpu);
+        used.nodes = &nodes;
+        used.shares_machines = true;
+        assert_eq!(used.bottleneck().kind, Resource::MachineCpu);
+        used.has_offered_rate = true;
+        assert_eq!(used.bottleneck().kind, Resource::OfferedRate);
+    }
+}
