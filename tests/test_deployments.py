@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent, run
 
+from bench.launcher import calibration
+from bench.launcher.arguments import parse
 from bench.launcher.preflight import local_ports
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
@@ -119,10 +121,38 @@ def test_the_testbed_limits_its_links_and_reports_their_use(real: Launcher) -> N
     events = ("--event", "1s slow 0 1000000 and 2s heal")
     summary, said = summary_of(real, "2", "2", "--testbed", "m510", *SMALL, "--secs", "4", *events)
     assert [event["took"] for event in summary["events"]] == [True, True]
-    assert "Only the links are emulated" in said and "node3 " in said.partition("\nlinks ")[2].splitlines()[0]
+    assert "only the links of m510 are emulated" in said and "node3 " in said.partition("\nlinks ")[2].splitlines()[0]
     assert not rules(summary) & {"shared-machine", "link-full"}
     # However fast this machine is, two links carry no more.
     assert 0 < summary["bytes_received"] * 8 / summary["measured_secs"] < 2 * 50e6
+
+
+@pytest.mark.full
+@needs_root
+def test_a_rehearsal_on_idle_links_has_no_projection(real: Launcher) -> None:
+    summary, said = summary_of(real, "1", "1", "--testbed", "m510", "--colocate", *SMALL)
+    assert summary["projection"]["ops_per_sec"] is None
+    assert "\nprojection  none: no link limited the run\n" in said
+
+
+@pytest.mark.full
+@needs_root
+def test_the_use_of_a_shaped_link_is_measured_against_its_qdisc(real: Launcher) -> None:
+    summary, _ = summary_of(real, "1", "1", "--testbed", "m510", *SMALL, "--secs", "4")
+    assert len(summary["nodes"]) == 2
+    for usage in (node["usage"] for node in summary["nodes"]):
+        bits_per_sec = 8 * max(usage["link_sent_bytes"], usage["link_received_bytes"]) / usage["secs"]
+        assert usage["link_use"] >= 0.5 * bits_per_sec / 50e6 > 0
+
+
+@pytest.mark.full
+def test_a_calibration_repeats_the_job_of_a_run(real: Launcher) -> None:
+    job = "--records 2000 --tasks 2 --batch-size 64 --workload A --operations 1000"
+    words = ["2", "2", "--colocate", "--tls", "--server-args", "--engine dashmap", "--client-args", job]
+    run, _ = summary_of(real, *words)
+    again = calibration.calibrate(parse(words), run, real.programs, real.latest.resolve())
+    assert again["workload"] == run["workload"] and again["per_server"][1]["settings"]["engine"] == "dashmap"
+    assert sorted(node["name"] for node in again["nodes"]) == ["node0", "node0", "node1", "node1"]
 
 
 @pytest.mark.full

@@ -1,15 +1,20 @@
 """The launcher behind run-cluster.sh: starts servers and clients, and collects their results.
 
     arguments   the command line -> Config, or a UsageError
+    usage       the texts of -h and --help
     flags       finds the program that takes a flag: pure, except that it asks the programs
     tools       missing tools, the build, the virtual environment
     nodes       the machines: hosts file, CloudLab, this machine
     testbeds    the experiments that --testbed rehearses on this machine
+    projection  pure: the rate of a rehearsal on real nodes, or the reason that it has none
+    calibration measures the CPU time that a projection needs
     properties  YCSB's property files as words for the clients
     placement   the owner of each partition: dealt by load, or as the data directories have it
     plan        pure: nodes, addresses and ports -> the command of each node
     scripts     pure: the bash scripts that run on nodes
     shell       runs those scripts here or over ssh
+    ssh_masters connections that outlive a logout
+    causes      pure: the failures of several nodes -> each cause once
     preflight   asks every node for the facts that the plan needs, and copies the programs there
     supervisor  the started programs: their output as events, their logs, their end
     cluster     a replicated cluster: waits until it is complete, and keeps its status

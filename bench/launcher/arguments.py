@@ -14,67 +14,6 @@ from bench.launcher.errors import UsageError
 from bench.launcher.events import Event
 from bench.launcher.testbeds import TESTBEDS, Testbed
 
-USAGE = """\
-Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
-
-Builds batchkv, starts its servers and clients, and writes results, plots and report.html to logs/latest/.
-Without flags: the nodes of this CloudLab experiment, half of them servers; elsewhere one server
-and one client on this machine.
-
-  --servers N          servers to start; they run on the first nodes
-  --clients N          clients to start; they run on the nodes after the servers
-  --colocate           every node runs a server and a client, each with half of its cores; with --servers and
-                       --clients both run on the first nodes
-  --placement HOW      how servers outside a cluster share the partitions. load (the default): dealt out by the
-                       workload's load, with --dedup-answers by its bytes. modulo: server p mod N owns partition p
-  --assignment OWNERS  the server of each partition instead, like 0,1,1,0
-  --replicas R         the servers are a replicated cluster: each partition is on R of them; on this
-                       machine R servers unless --servers says otherwise
-  --server-args ARGS   flags for every batchkv-server, in one shell-quoted string; of -port and
-                       --listen only the port counts, the address is always the node's own
-  --client-args ARGS   flags for every batchkv-client, in one shell-quoted string
-
-All other flags go to every client (batchkv-client --help explains them), for example
---tasks 256 --secs 60 --theta 0.9. A flag that only servers accept, such as --reads lease, goes to every server.
-YCSB's property files work as in -P workloads/workloadb -p recordcount=1000000; only this machine needs them.
-
-Faults, in the measured window; events.csv, the plots and the report show their effects:
-  --event 'TIME WHAT'  repeatable, or joined by `and`. TIME is 10s, 500ms or plain seconds from the
-                       start of the window. WHAT is kill T, stop T (SIGTERM), restart [T],
-                       pause T SECS, transfer, add (one more server joins), drain T (its partitions move,
-                       then it stops), cut A|B [SECS], cut A>B [SECS], slow T BYTES_PER_SEC or heal. T is a
-                       server's number, leader, follower, directory (its leader) or random. A and B are
-                       comma-separated targets or clients (client0), or `rest` for all other servers
-  --isolate            run each local program in its own network namespace, so that events can cut and
-                       slow links. Needs root, as iptables and tc do on remote nodes
-
-Where:
-  --hosts-file FILE    nodes to use, one per line: [user@]name[:ssh_port] [data_address]
-  --local              run on this machine, even on CloudLab
-  --testbed m510       rehearse eight m510 on this machine: network namespaces whose links are 200 times slower than
-                       10 GbE. Only the links are emulated. Needs root
-  --tls                use TLS for all connections, with a certificate and a user generated for the run
-  --ssh-option OPTION  one more `-o OPTION` for ssh; may be given several times
-  --kubernetes KUBECTL the servers that deploy/kubernetes started; KUBECTL is the command that reaches them, like
-                       kubectl or 'kubectl --context C --namespace N'. --servers is the number of pods during the run,
-                       and events are stop T, restart (all, one after the other) and drain T (the last)
-  --tools-image IMAGE  with --kubernetes: an image with tar and sleep, for a second container in the client's pod
-                       (default: busybox)
-
-  --config FILE        flags from a TOML file whose keys are their names, `events` a list; the command line wins
-  --bin-dir DIR        run the programs in DIR and build nothing
-  --logs DIR           directory for the results (default: logs)
-  --no-plots           skip the plots and the report
-  --details            print the whole summary: latency in parts, servers, nodes, every check
-  --strict             exit with 3 when the run is only QUALIFIED
-  --list-nodes         print the machines that would be used, one per line, and do nothing else;
-                       prints nothing if all programs would run on this machine
-  --help               this text
-
-Exit codes: 0 the run's verdict is VALID or QUALIFIED, 1 INVALID or failed, 2 wrong usage,
-3 QUALIFIED with --strict.
-"""
-
 VALUE_FLAGS = (
     "--servers", "--clients", "--replicas", "--server-args", "--client-args", "--hosts-file", "--ssh-option",
     "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image", "--placement", "--assignment", "--testbed",
@@ -119,6 +58,7 @@ class Config:
     colocate: bool = False
     placement: str = PLACEMENTS[0]
     testbed: Testbed | None = None
+    has_testbed_tasks: bool = False  # the testbed chose the tasks in `client_args`, not the user
     ssh_options: tuple[str, ...] = ()
     kubernetes: tuple[str, ...] = ()  # the command that reaches the servers there
     tools_image: str = "busybox"

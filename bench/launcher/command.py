@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import shlex
 
-from bench.launcher import kubernetes, launch, properties
-from bench.launcher.arguments import USAGE, Config, parse
+from bench.launcher import kubernetes, launch, properties, usage
+from bench.launcher.arguments import Config, parse
 from bench.launcher.errors import LaunchError, reason
 from bench.launcher.passwords import hidden
 from bench.launcher.terminal import say, warn
@@ -22,7 +22,8 @@ def execute(argv: list[str]) -> int:
     try:
         config = parse(argv)
         if config.help:
-            say(USAGE.rstrip())
+            text = usage.SHORT if "-h" in argv else usage.FULL
+            say(text.rstrip())
             return 0
         if config.list_nodes:
             for host in launch.find_hosts(config):

@@ -39,7 +39,9 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
     if config.testbed:
-        of_client += testbed_flags(config.testbed, config.colocate, of_client)
+        added = testbed_flags(config.testbed, config.colocate, of_client)
+        of_client += added
+        config = replace(config, has_testbed_tasks="--tasks" in added)
     if (config.colocate or config.testbed) and client_takes((*of_client, SHARES_MACHINE)):
         of_client.append(SHARES_MACHINE)
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())

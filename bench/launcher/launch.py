@@ -15,6 +15,8 @@ from datetime import datetime
 from pathlib import Path
 
 from bench.launcher import (
+    calibration,
+    causes,
     certificates,
     event_impact,
     events,
@@ -148,11 +150,12 @@ def measure_and_conclude(
             record.failures.append(error)
         except KeyboardInterrupt as signal:
             progress.interrupt = signal
+            record.interrupted = True
         record.failures += gather_all(shells, scratch, run_dir, progress)
+        for message in causes.of_run(without_consequences(record), record.nodes):
+            warn(f"FAILED: {message}")
     finally:
         clean_up(shells, scratch, progress)
-    for failure in record.failures:
-        warn(f"FAILED: {failure}")
     code = max((failure.exit_code for failure in record.failures), default=0)
     if results.any_client(run_dir) or not (code or progress.interrupt):
         concluded = conclude(config, programs.directory / CLIENT_BINARY, record)
@@ -162,6 +165,19 @@ def measure_and_conclude(
     if progress.interrupt:
         raise progress.interrupt
     return code
+
+
+def without_consequences(record: Record) -> list[LaunchError]:
+    """The failures that the user must read. Clients fail when a server does, and the verdict explains a client with results."""
+    of_nodes = [failure for failure in record.failures if isinstance(failure, NodeFailed)]
+    has_failed_server = any(failure.node.role == "server" for failure in of_nodes)
+
+    def is_explained(node: Node) -> bool:
+        is_invalid = record.exit_codes.get(node) == 1 and results.is_invalid(record.run_dir / f"client-{node.name}")
+        return node.role == "client" and (has_failed_server or is_invalid)
+
+    explained = [failure for failure in of_nodes if is_explained(failure.node)]
+    return [failure for failure in record.failures if failure not in explained]
 
 
 def fit_open_files(nodes: int) -> None:
@@ -398,6 +414,8 @@ def conclude(config: Config, client: Path, record: Record) -> int:
     run_dir = record.run_dir
     flags = {"--strict": config.strict, "--details": config.details}
     code = results.merge(client, run_dir, *(flag for flag, is_given in flags.items() if is_given))
+    if config.testbed and not record.interrupted and (run_dir / "summary.json").exists():
+        calibration.add_projection(config, config.testbed, client.parent, run_dir)
     present(config, record)
     return code
 
@@ -413,5 +431,7 @@ def present(config: Config, record: Record) -> None:
             say(f"report      {run_dir / 'report.html'}")
         else:
             warn("the report could not be made: see above; the results are not affected")
-    for line in results.closing_lines(summary):
-        say(line)
+    if lines := results.closing_lines(summary):
+        # Scripts search the output for the words "throughput", "median" and "total".
+        say("note        The rate above is the window's mean. Medians of each server's seconds follow, and their sum.")
+        say("\n".join(lines))

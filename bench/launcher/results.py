@@ -108,6 +108,14 @@ def any_client(run_dir: Path) -> bool:
     return any(run_dir.glob("client-*/summary.json"))
 
 
+def is_invalid(directory: Path) -> bool:
+    """Whether a directory has a summary with the verdict INVALID."""
+    try:
+        return json.loads((directory / "summary.json").read_text(encoding="utf-8")).get("verdict") == "INVALID"
+    except (OSError, ValueError):
+        return False
+
+
 def merge(client: Path, run_dir: Path, *flags: str) -> int:
     """Lets the client merge the results into the run's files and print the summary. Returns the exit code."""
     command = [str(client), "merge", str(run_dir), *flags]

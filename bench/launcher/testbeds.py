@@ -1,7 +1,7 @@
 """--testbed: experiments that network namespaces on this machine can stand for.
 
 A testbed's links are slower than the real ones by its scale, so that this machine's cores are mostly idle and only the links
-limit the rate. The measured rate times the scale is then the rate that the real links allow.
+limit the rate. `projection` decides whether real nodes could reach the measured rate times the scale.
 """
 
 from __future__ import annotations
@@ -22,6 +22,9 @@ class Testbed:
     dedup_tasks: int  # the same with --dedup-answers, whose answers are shorter and vary more in length
     warmup_secs: int  # longer than the latencies, so that the queues have filled
     slowdown: int  # the factor by which time limits grow, mostly for loading the records
+    threads: int  # the hardware threads of a real node
+    thread_slowdown: float  # assumed: one of them needs so many times the CPU time that this machine needs
+    round_trip_us: int  # assumed: of a small request between real nodes under load, through both kernels and programs
 
     @property
     def link_bits_per_sec(self) -> int:
@@ -29,6 +32,7 @@ class Testbed:
 
 
 M510 = Testbed(
-    "m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, colocated_tasks=4, dedup_tasks=6, warmup_secs=10, slowdown=4
-)
+    "m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, colocated_tasks=4, dedup_tasks=6, warmup_secs=10, slowdown=4,
+    threads=16, thread_slowdown=2.5, round_trip_us=200,
+)  # fmt: skip
 TESTBEDS = {M510.name: M510}

@@ -12,7 +12,17 @@ Summary = dict[str, Any]
 # The course record as published: its rate, its nodes (m510), and its workload in the words of a summary.
 RECORD_OPS_PER_SEC = 31.3e6
 RECORD_NODES = 8
-RECORD_WORKLOAD = {"mix": "read=0.95,update=0.05", "chooser": "zipf", "theta": "0.99", "records": "1000000", "value_bytes": "128"}
+RECORD_WORKLOAD = {
+    "mix": "read=0.95,update=0.05", "chooser": "zipf", "theta": "0.99", "records": "1000000", "value_bytes": "128",
+    "key_style": "decimal", "scatter": "false",
+}  # fmt: skip
+RECORD_FLAGS = {"load": "true", "verify": "true"}
+# The only other settings that a run with a ratio to the record may have. None of them changes the operations or their results.
+RECORD_MAY_DIFFER = {
+    "name", "line", "fingerprint", "value_check", "hosts", "seed", "secs", "warmup-secs", "operations", "shares-machine",
+    "default-load", "tasks", "batch-size", "window", "in-flight", "connections", "threads", "dedup-answers",
+    "audit", "check-linearizability", "server-time",
+}  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -59,10 +69,19 @@ def _failure_rate(run: Summary) -> float:
 
 def _record_ratio(run: Summary) -> float | None:
     """None unless the run is the record's workload on as many nodes."""
-    has_same_nodes = deployment.node_count(run) == RECORD_NODES and not deployment.on_loopback(run)
-    if not has_same_nodes or not RECORD_WORKLOAD.items() <= run["workload"].items():
+    settings = {name: value for name, value in (run["workload"] | run["flags"]).items() if name not in RECORD_MAY_DIFFER}
+    has_same_work = RECORD_FLAGS | settings == RECORD_FLAGS | RECORD_WORKLOAD and run.get("hit_rate", 1) == 1
+    if not has_same_work or deployment.node_count(run) != RECORD_NODES:
         return None
-    return run["ops_per_sec"] * (deployment.scale(run) or 1) / RECORD_OPS_PER_SEC
+    if deployment.scale(run):
+        projected = deployment.projected_rate(run)
+        return projected and projected / RECORD_OPS_PER_SEC
+    return None if _is_one_machine(run) else run["ops_per_sec"] / RECORD_OPS_PER_SEC
+
+
+def _is_one_machine(run: Summary) -> bool:
+    shares_machine = any((server.get("told") or {}).get("on_client_machine") for server in run["per_server"])
+    return deployment.on_loopback(run) or (shares_machine and not deployment.of(run).get("colocated"))
 
 
 # Times are microseconds unless the name says otherwise.
@@ -87,8 +106,8 @@ METRICS = {
     "unknown_ops": _with_events(lambda run: run["unknown_ops"]),
     "lost_writes": _with_events(lambda run: run["audit"]["lost"]),
     "wrong_values": _with_events(lambda run: run["verify_failures"]),
-    # Only on a testbed: the rate that real links allow.
-    "scaled_throughput": Metric(lambda run: run["ops_per_sec"] * deployment.scale(run)),
+    # Only on a testbed: the projected rate.
+    "scaled_throughput": Metric(deployment.projected_rate),
     "record_ratio": Metric(_record_ratio),
     # Over the mean of all servers.
     "hottest_server_load": Metric(lambda run: max(server["share"] for server in run["per_server"]) * len(run["per_server"])),

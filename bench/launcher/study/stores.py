@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.launcher import preflight, properties, tools
-from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.nodes import parse_hosts_file
 from bench.launcher.passwords import hidden
 from bench.launcher.plan import CLIENT_BINARY, flag_value
@@ -133,7 +133,7 @@ class Series:
         try:
             run = measure(STORES[row.name], form, self.job, self.files / f"{turn}-{row.name}")
             self.check(row.name, run)
-        except Mislabelled:
+        except (Mislabelled, SshFailed):
             raise
         except LaunchError as error:
             row.failures.append(hidden(str(error)))

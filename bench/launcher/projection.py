@@ -1,0 +1,81 @@
+"""Pure: projects the rate of a rehearsal onto the real nodes, or says why it cannot.
+
+Multiplying a rate by the testbed's scale speeds up everything, also CPUs, disks, timers and round trips. Real nodes have only
+faster links. So a run has a projection only if a link limited it, and if nothing else would limit the projected rate.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import Any
+
+from bench.launcher.testbeds import Testbed
+
+Summary = dict[str, Any]
+# A server with less of its expected share has a growing queue, and does not slow the other servers yet.
+SHARE_RATIO_MIN = 0.95
+
+
+@dataclass(frozen=True)
+class Projection:
+    """The key `projection` of summary.json. It has a rate or a reason."""
+
+    ops_per_sec: float | None = None
+    reason: str | None = None
+    cpu_use: float | None = None  # expected at the busiest real node, 0 to 1
+
+    def text(self, testbed: Testbed) -> str:
+        if self.ops_per_sec is None or self.cpu_use is None:
+            return f"none: {self.reason}"
+        return (
+            f"{self.ops_per_sec / 1e6:.1f} M ops/s on {testbed.name}: the measured rate x {testbed.scale}, "
+            f"at an estimated {100 * self.cpu_use:.0f} % of the busiest node's CPU"
+        )
+
+
+def obstacle(run: Summary, testbed: Testbed) -> str | None:
+    """The reason that a run has no projection, whatever CPU time it needs."""
+    if run["verdict"] == "INVALID":
+        return "the run is INVALID"
+    if "bottleneck" not in run:
+        return "these programs do not report what limited the run"
+    if run["bottleneck"]["kind"] != "link":
+        return "no link limited the run"
+    if run["cluster"] or run["offered"]:
+        return "the timers of a cluster and of --rate do not scale with the links"
+    if any("sync" in server["settings"] for server in run["per_server"]):
+        return "disks do not scale with the links"
+    if run["counts"]["misses"] and ("ttl" in run["workload"] or "cache" in run["flags"]):
+        return "a higher rate would change the hit rate"
+    if any(server["share"] < SHARE_RATIO_MIN * (server["expected_share"] or 0) for server in run["per_server"]):
+        return "the queue of a server was still growing: warm up and measure longer"
+    if run["latency_parts_us"]["service"]["mean"] / testbed.scale < testbed.round_trip_us:
+        return f"too few operations are in flight to fill real links at a round trip of {testbed.round_trip_us / 1e3:g} ms"
+    return None
+
+
+def project(run: Summary, calibration: Summary, testbed: Testbed, threads_max: dict[str, int]) -> Projection:
+    """The projection of a run without an `obstacle`.
+
+    `calibration` is the same job without slow links. `threads_max` has the threads that the flags leave each role.
+    """
+    rate = run["ops_per_sec"] * testbed.scale
+    if len(calibration["nodes"]) != len(run["per_server"]) + run["clients"] or not calibration["ops_per_sec"]:
+        return Projection(reason="the calibration did not measure the CPU time of all programs")
+    slowdown = testbed.thread_slowdown * rate / calibration["ops_per_sec"]
+    threads_by_node: dict[str, float] = defaultdict(float)
+    for program in calibration["nodes"]:
+        role = program["role"]
+        threads = slowdown * program["usage"]["process_cpu_secs"] / program["usage"]["secs"]
+        if threads > threads_max[role]:
+            return _too_slow(testbed, role, threads_max[role])
+        threads_by_node[program["name"]] += threads
+    cpu_use = max(threads_by_node.values()) / testbed.threads
+    if cpu_use > 1:
+        return _too_slow(testbed, "node", testbed.threads)
+    return Projection(ops_per_sec=rate, cpu_use=cpu_use)
+
+
+def _too_slow(testbed: Testbed, whose: str, threads: int) -> Projection:
+    return Projection(reason=f"the CPUs of {testbed.name} could not follow: a {whose} would need more than its {threads} thread(s)")

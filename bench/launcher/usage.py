@@ -1,0 +1,94 @@
+"""The texts of run-cluster.sh's -h and --help."""
+
+SHORT = """\
+Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
+
+Builds batchkv, runs its benchmark, and writes logs/latest/report.html.
+On CloudLab it uses the experiment's nodes, elsewhere this machine.
+
+Main flags:
+  --servers N, --clients N  programs to start (half of the nodes each, or 1)
+  --colocate                every node runs a server and a client
+  --replicas R              a replicated cluster
+  --hosts-file FILE         machines to use over ssh, one per line
+  --testbed m510            rehearse eight m510 on this machine; needs root
+  --event '10s kill 0'      a fault during the run
+  --workload NAME           YCSB workload, A to F (B)
+  --secs SECONDS            length of the measured window (30)
+  --details                 print the whole summary
+
+Other flags go to batchkv-client, or to batchkv-server if only it has them.
+--help has all flags and examples.
+"""
+
+FULL = """\
+Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
+
+Builds batchkv, starts its servers and clients, and writes results, plots and report.html to
+logs/latest/. Without flags: the nodes of this CloudLab experiment, half of them servers; elsewhere
+one server and one client on this machine.
+
+Servers and clients:
+  --servers N          servers to start; they run on the first nodes
+  --clients N          clients to start; they run on the nodes after the servers
+  --colocate           every node runs a server and a client, each with half of its cores; with
+                       --servers and --clients both run on the first nodes
+  --placement HOW      how servers outside a cluster share the partitions. load (the default):
+                       balanced by the workload's load, with --dedup-answers by its bytes.
+                       modulo: server p mod N owns partition p
+  --assignment OWNERS  the server of each partition instead, like 0,1,1,0
+  --replicas R         the servers are a replicated cluster: each partition is on R of them; on this
+                       machine R servers unless --servers says otherwise
+  --server-args ARGS   flags for every batchkv-server, in one shell-quoted string; of -port and
+                       --listen only the port counts, the address is always the node's own
+  --client-args ARGS   flags for every batchkv-client, in one shell-quoted string
+
+All other flags go to every client; batchkv-client --help explains them. A flag that only servers
+accept, such as --reads lease, goes to every server. YCSB's property files work as in
+-P workloads/workloadb -p recordcount=1000000; only this machine needs them.
+
+Faults, in the measured window; events.csv, the plots and the report show their effects:
+  --event 'TIME WHAT'  repeatable, or joined by `and`. TIME is 10s, 500ms or plain seconds from the
+                       start of the window. WHAT is kill T, stop T (SIGTERM), restart [T],
+                       pause T SECS, transfer, add (one more server joins), drain T (its partitions
+                       move, then it stops), cut A|B [SECS], cut A>B [SECS], slow T BYTES_PER_SEC or
+                       heal. T is a server's number, leader, follower, directory (its leader) or
+                       random. A and B are comma-separated targets or clients (client0), or `rest`
+                       for all other servers
+  --isolate            run each local program in its own network namespace, so that events can cut
+                       and slow links. Needs root, as iptables and tc do on remote nodes
+
+Where:
+  --hosts-file FILE    nodes to use, one per line: [user@]name[:ssh_port] [data_address]
+  --local              run on this machine, even on CloudLab
+  --testbed m510       rehearse eight m510 on this machine: network namespaces whose links are 200
+                       times slower than 10 GbE. Only the links are emulated. Needs root
+  --tls                use TLS for all connections, with a certificate and a user made for the run
+  --ssh-option OPTION  one more `-o OPTION` for ssh; may be given several times
+  --kubernetes KUBECTL the servers that deploy/kubernetes started; KUBECTL is the command that
+                       reaches them, like kubectl or 'kubectl --context C --namespace N'. --servers
+                       is the number of pods during the run, and events are stop T, restart (all,
+                       one after the other) and drain T (the last)
+  --tools-image IMAGE  with --kubernetes: an image with tar and sleep, for a second container in the
+                       client's pod (default: busybox)
+
+Input and output:
+  --config FILE        flags from a TOML file whose keys are their names, `events` a list; the
+                       command line wins
+  --bin-dir DIR        run the programs in DIR and build nothing
+  --logs DIR           directory for the results (default: logs)
+  --no-plots           skip the plots and the report
+  --details            print the whole summary: latency in parts, servers, nodes, every check
+  --strict             exit with 3 when the run is only QUALIFIED
+  --list-nodes         print the machines that would be used, one per line, and do nothing else;
+                       prints nothing if all programs would run on this machine
+  -h, --help           a summary, or this text
+
+Examples:
+  ./run-cluster.sh --workload A --secs 60 --theta 0.9
+  ./run-cluster.sh 4 4 "" "-numClients 128 -batchSize 8192"
+  ./run-cluster.sh --replicas 3 --event '10s kill leader' --event '15s restart'
+
+Exit codes: 0 the run's verdict is VALID or QUALIFIED, 1 INVALID or failed, 2 wrong usage,
+3 QUALIFIED with --strict.
+"""
