@@ -217,6 +217,19 @@ fn reads_at_a_replica_that_is_as_late_as_it_may_be_are_none_that_are_stale() {
 }
 
 #[test]
+fn a_resent_write_brings_no_old_value_back_to_a_late_replica() {
+    let mut writes = 0;
+    let world = FakeCluster::start(3, move |_, _, options| {
+        writes += u32::from(options.sequence.is_some());
+        if options.sequence.is_some() && writes == 100 {
+            return Act::ApplyLate;
+        }
+        Act::Lag
+    });
+    good_run_of(CROWDED, &world, "--workload A --reads any");
+}
+
+#[test]
 fn levels_are_a_clusters_alone() {
     let server = Server::start(0, 1);
     for words in ["--reads any", "--ack all"] {

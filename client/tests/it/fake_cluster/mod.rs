@@ -28,6 +28,8 @@ pub(crate) enum Act {
     Serve,
     /// Closes the connection before it applies the group.
     CutBefore,
+    /// Closes all connections of the server, and applies the group only after the client has had time to resend it.
+    ApplyLate,
     /// Applies the group, and closes the connection before it sends any answer.
     CutBehind,
     /// Applies the group, and closes the connection after the first half of the answers.
@@ -172,6 +174,16 @@ impl FakeCluster {
         }
     }
 
+    /// Closes all connections of a server.
+    fn cut(&self, server: u32) {
+        for (owner, stream) in self.peers.lock().unwrap().iter() {
+            if *owner == server {
+                // The client may have closed the connection.
+                let _ = stream.shutdown(Shutdown::Both);
+            }
+        }
+    }
+
     /// Answers a request with one group. Returns `false` if the server must close the connection instead.
     fn request(
         &self,
@@ -195,6 +207,10 @@ impl FakeCluster {
             operations.push(operation);
         }
         let act = (self.script.lock().unwrap())(server, header.partition, &options);
+        if act == Act::ApplyLate {
+            self.cut(server);
+            std::thread::sleep(Duration::from_millis(700));
+        }
         let mut partition = self.partitions[header.partition as usize].lock().unwrap();
         let is_put = |operation: &Operation<'_>| matches!(operation, Operation::Put { .. });
         let answers = match act {
@@ -292,15 +308,18 @@ impl Partition {
         };
         let bytes = proposal.encode().unwrap();
         let index = self.replica.applied() + 1;
+        let version_before = self.replica.version();
+        let mut applied = None;
+        let taken = |answer, _| applied = Some(answer);
+        self.replica.apply(index, 0, [&bytes[..]], taken).unwrap();
+        // The replica answers a resent group without executing it again.
+        let is_executed = self.replica.version() > version_before;
         for operation in operations {
-            if let Operation::Put { key, value } = operation {
+            if is_executed && let Operation::Put { key, value } = operation {
                 let puts = self.puts.entry(key.bytes().to_vec()).or_default();
                 puts.push((index, value.to_vec()));
             }
         }
-        let mut applied = None;
-        let taken = |answer, _| applied = Some(answer);
-        self.replica.apply(index, 0, [&bytes[..]], taken).unwrap();
         match applied.unwrap() {
             Applied::Opened { stream } => Err(Answer::Opened { stream }),
             Applied::Applied(outcomes) => Ok(outcomes
