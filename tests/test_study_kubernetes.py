@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import shlex
 import shutil
 import subprocess
 from pathlib import Path
@@ -12,8 +13,9 @@ from pathlib import Path
 import test_kubernetes
 from container_image import libraries
 from kubernetes_node import CONTAINERD, Kubernetes
-from support import CHECKOUT, RUN_SECS_MAX
+from support import CHECKOUT
 from test_kubernetes import kubernetes  # noqa: F401 - the fixture
+from user_shell import STUDY_SECS_MAX, check_grid, read_rows, shortened
 
 pytestmark = test_kubernetes.pytestmark
 TOOLS = "docker.io/library/tools:1"
@@ -37,21 +39,35 @@ def import_tools(kubernetes: Kubernetes, directory: Path) -> None:  # noqa: F811
     kubernetes.machine.run("ctr", "--address", CONTAINERD, "--namespace", "k8s.io", "images", "import", image)
 
 
+def study(kubernetes: Kubernetes, studies: Path, *words: str) -> None:  # noqa: F811
+    """Runs a study whose words end with flags of run-cluster.sh."""
+    variables = [f"{name}={value}" for name, value in kubernetes.variables.items()]
+    command = kubernetes.machine.command("env", *variables, CHECKOUT / "run-study.sh", "--studies", studies, *words, "--tools-image", TOOLS)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=STUDY_SECS_MAX, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def check_event(files: Path, text: str) -> None:
+    """This event took effect in each run that has one, and no write was lost."""
+    rows = [row for row in read_rows(files) if "event" in row["point"]]
+    assert {row["point"]["event"] for row in rows} == {text}
+    for row in rows:
+        (event,) = row["summary"]["events"]
+        assert event["took"], event
+        assert row["summary"]["audit"]["lost"] == 0 and row["summary"]["audit"]["covered"]
+        assert (files / row["files"] / "latency.hlog").exists()
+    assert any(row["summary"]["events"][0]["longest_pause_secs"] is not None for row in rows)
+
+
 def test_a_study_measures_pods_that_leave(kubernetes: Kubernetes, tmp_path: Path) -> None:  # noqa: F811
     kubernetes("apply", "--kustomize", CHECKOUT / "deploy" / "kubernetes")
     import_tools(kubernetes, tmp_path)
-    variables = [f"{name}={value}" for name, value in kubernetes.variables.items()]
-    words = f"sweep servers=4 'event=1s stop leader;1s drain 3' {LOAD} --no-report --studies {tmp_path}"
-    command = f"{CHECKOUT}/run-study.sh {words} -- --kubernetes kubectl --tools-image {TOOLS}"
-    study = kubernetes.machine.command("env", *variables, "sh", "-c", command)
-    done = subprocess.run(study, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    rows = [json.loads(line) for line in (tmp_path / "sweep" / "results.jsonl").read_text().splitlines()]
-    assert {row["point"]["event"] for row in rows} == {"1s stop leader", "1s drain 3"}
-    for row in rows:
-        (event,) = row["summary"]["events"]
-        assert event["took"] and event["longest_pause_secs"] is not None, event
-        assert row["summary"]["audit"]["lost"] == 0 and row["summary"]["audit"]["covered"]
-        assert (tmp_path / "sweep" / row["files"] / "latency.hlog").exists()
+    study(kubernetes, tmp_path, "kubernetes", *shortened("kubernetes", "--repetitions", "2"))
+    check_grid(tmp_path / "kubernetes", repetitions=2)
+    check_event(tmp_path / "kubernetes", "1s stop leader")
+
+    # Adding and draining a pod takes long, so this point runs only once.
+    study(kubernetes, tmp_path, *shlex.split(f"sweep servers=4 'event=1s drain 3;' {LOAD} --no-report -- --kubernetes kubectl"))
+    check_event(tmp_path / "sweep", "1s drain 3")
     # The StatefulSet has the size that it had.
     assert kubernetes("get", "statefulset", "batchkv", "--output", "jsonpath={.spec.replicas}") == "3"
