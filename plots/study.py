@@ -241,15 +241,19 @@ def read(directory: Path) -> Study:
             runs=runs,
             broken_lines=broken,
             left_out=[each["point"] for each in study.get("left_out", ())],
-            tables=[table for table in study.get("tables", ()) if not _has_unchecked_projections(table)],
+            tables=[_without_scaled_rates(table) for table in study.get("tables", ())],
         )
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise StudyError(f"{path} is no study: {error!r}") from None
 
 
-def _has_unchecked_projections(table: dict[str, Any]) -> bool:
+def _without_scaled_rates(table: dict[str, Any]) -> dict[str, Any]:
     """Files of older programs have every testbed rate multiplied by the scale, even if its links were idle."""
-    return any("scaled" in text for text in (table["note"], *table["columns"]))
+    if not any("scaled" in text for text in (table["note"], *table["columns"])):
+        return table
+    kept = [index for index, name in enumerate(table["columns"]) if "scaled" not in name and name != "of the record"]
+    columns, *rows = ([row[index].partition(" (")[0] for index in kept] for row in (table["columns"], *table["rows"]))
+    return table | {"columns": columns, "rows": rows, "note": table["note"].partition(" The scaled rate")[0]}
 
 
 def _in_order(values: dict[str, object], axes: list[str]) -> dict[str, object]:

@@ -101,11 +101,11 @@ def test_the_page_leads_from_the_profile_to_a_report_on_the_laptop(cloud: Experi
     login = cloud.log_in(forwards_agent=False)
     login.run(cd)
     assert "over ssh" in login.run(f"{run} {SHORT} --records 1000 --no-plots")
-    login.type(f"{study} batch-size=64 tasks=2 --repetitions 1 {SHORT} -- --records 1000")
+    login.type(f"{study} batch-size=64 tasks=2 {SHORT} -- --records 1000")
     login.read_until(ANNOUNCED)
     login.disconnect()
     await_no_process(cloud)
-    assert verdicts(cloud, "course") == ["VALID"] * 3
+    assert verdicts(cloud, "course") == ["VALID"] * 9
     assert "report: " in cloud.laptop.run(f"{ssh} {tail}")
     assert "<html" in cloud.laptop.run(f"cd; {copy}; cat course/report.html")
 

@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent, run
 
-from bench.launcher import calibration
+from bench.launcher import calibration, projection
 from bench.launcher.arguments import parse
 from bench.launcher.preflight import local_ports
+from bench.launcher.testbeds import M510
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 needs_root = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("tc"), reason="needs root and iproute2")
@@ -153,6 +154,9 @@ def test_a_calibration_repeats_the_job_of_a_run(real: Launcher) -> None:
     again = calibration.calibrate(parse(words), run, real.programs, real.latest.resolve())
     assert again["workload"] == run["workload"] and again["per_server"][1]["settings"]["engine"] == "dashmap"
     assert sorted(node["name"] for node in again["nodes"]) == ["node0", "node0", "node1", "node1"]
+    threads = {"client": 8, "server": 8}
+    assert projection.project(run | {"ops_per_sec": 1}, again, M510, threads).ops_per_sec == 200
+    assert projection.project(run | {"ops_per_sec": 1e9}, again, M510, threads).ops_per_sec is None
 
 
 @pytest.mark.full

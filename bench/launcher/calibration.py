@@ -44,14 +44,15 @@ def add_projection(config: Config, testbed: Testbed, programs: Path, run_dir: Pa
 def threads_max(config: Config, run: Summary, testbed: Testbed) -> dict[str, int]:
     """The threads that the user's flags would leave a client and a server on real nodes. Each needs a task and a connection."""
 
-    def bound(text: str | None) -> int:
-        return min(int(text), testbed.threads) if text and text.isdigit() else testbed.threads
+    def bound(text: str | None, default: int = testbed.threads) -> int:
+        return min(int(text), testbed.threads) if text and text.isdigit() else default
 
     names = ["connections", "in-flight"] if config.has_testbed_tasks else ["connections", "tasks"]
     connections = min(bound(run["flags"].get(name)) for name in names)
+    own_threads = testbed.threads // 2 if config.colocate else testbed.threads
     return {
-        "client": min(connections, bound(flag_value(config.client_args, "--threads"))),
-        "server": min(connections * run["clients"], bound(flag_value(config.server_args, "--threads"))),
+        "client": min(connections, bound(flag_value(config.client_args, "--threads"), own_threads)),
+        "server": min(connections * run["clients"], bound(flag_value(config.server_args, "--threads"), own_threads)),
     }
 
 

@@ -23,15 +23,11 @@ class Projection:
 
     ops_per_sec: float | None = None
     reason: str | None = None
-    cpu_use: float | None = None  # expected at the busiest real node, 0 to 1
 
     def text(self, testbed: Testbed) -> str:
-        if self.ops_per_sec is None or self.cpu_use is None:
+        if self.ops_per_sec is None:
             return f"none: {self.reason}"
-        return (
-            f"{self.ops_per_sec / 1e6:.1f} M ops/s on {testbed.name}: the measured rate x {testbed.scale}, "
-            f"at an estimated {100 * self.cpu_use:.0f} % of the busiest node's CPU"
-        )
+        return f"{self.ops_per_sec / 1e6:.3g} M ops/s on {testbed.name}, if its CPUs keep up: the measured rate x {testbed.scale}"
 
 
 def obstacle(run: Summary, testbed: Testbed) -> str | None:
@@ -71,10 +67,9 @@ def project(run: Summary, calibration: Summary, testbed: Testbed, threads_max: d
         if threads > threads_max[role]:
             return _too_slow(testbed, role, threads_max[role])
         threads_by_node[program["name"]] += threads
-    cpu_use = max(threads_by_node.values()) / testbed.threads
-    if cpu_use > 1:
+    if max(threads_by_node.values()) > testbed.threads:
         return _too_slow(testbed, "node", testbed.threads)
-    return Projection(ops_per_sec=rate, cpu_use=cpu_use)
+    return Projection(ops_per_sec=rate)
 
 
 def _too_slow(testbed: Testbed, whose: str, threads: int) -> Projection:

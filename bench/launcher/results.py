@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from datetime import datetime
 from pathlib import Path
@@ -17,6 +18,7 @@ from bench.launcher import scripts
 from bench.launcher.errors import LaunchError, UsageError, reason
 from bench.launcher.run_record import write_whole
 from bench.launcher.shell import COPY_SECS, Shell
+from bench.launcher.terminal import run_shown
 
 # No run is started with less free space than this: its files need far less.
 FREE_MIB_MIN = 64
@@ -139,7 +141,7 @@ def draw(python: Path, checkout: Path, run_dir: Path) -> bool:
     """Draws the figures and creates report.html. Returns whether that worked; errors have been printed."""
     command = [str(python), "-m", "plots.report", str(run_dir)]
     try:
-        return subprocess.run(command, cwd=checkout, check=False).returncode == 0
+        return run_shown(command, sys.stderr, cwd=checkout) == 0
     except OSError:
         return False
 

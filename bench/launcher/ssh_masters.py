@@ -14,10 +14,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 from bench.launcher import scripts
-from bench.launcher.errors import LaunchError
+from bench.launcher.errors import LaunchError, SshFailed
 from bench.launcher.nodes import Node
 from bench.launcher.shell import BEGIN, CONTROL_PATH, SCRIPT_SECS, Shell, on_all, shell_for
 from bench.launcher.signals import postponed
+from bench.launcher.terminal import note
 
 # A lost master may be irreplaceable, so it waits for a silent node four times as long as other connections do.
 MASTER_OPTIONS = ("ControlMaster=yes", "ControlPersist=no", "ServerAliveCountMax=12")
@@ -30,16 +31,29 @@ def opened(nodes: Iterable[Node], ssh_options: tuple[str, ...]) -> Iterator[None
     for node in nodes:
         if node.host:
             by_host.setdefault(node.host.login_and_port, node)
+    hosts = list(by_host.values())
     with ExitStack() as stack:
-        if by_host:
-            # Not in TMPDIR, which may be too long: the path of a socket has at most 107 bytes.
-            sockets = stack.enter_context(tempfile.TemporaryDirectory(prefix="batchkv-ssh-", dir="/tmp"))
-            os.environ[CONTROL_PATH] = f"{sockets}/%C"
-            stack.callback(os.environ.pop, CONTROL_PATH)
-            shells = [shell_for(node, (*ssh_options, *MASTER_OPTIONS)) for node in by_host.values()]
-            with postponed():
-                masters = {shell: stack.enter_context(closing(_Master(shell))) for shell in shells}
-            on_all(shells, lambda shell: masters[shell].await_login())
+        try:
+            if hosts:
+                stack.enter_context(_masters(hosts, ssh_options))
+        except SshFailed:
+            # Nodes with a password or a second factor are reachable only by masters that the user has opened.
+            on_all([shell_for(node, ssh_options) for node in hosts], lambda shell: shell.run(scripts.ask_programs([("true",)])))
+            note("a node refuses new ssh logins, so this study uses your own connections: keep them open until it ends")
+        yield
+
+
+@contextmanager
+def _masters(nodes: list[Node], ssh_options: tuple[str, ...]) -> Iterator[None]:
+    with ExitStack() as stack:
+        # Not in TMPDIR, which may be too long: the path of a socket has at most 107 bytes.
+        sockets = stack.enter_context(tempfile.TemporaryDirectory(prefix="batchkv-ssh-", dir="/tmp"))
+        os.environ[CONTROL_PATH] = f"{sockets}/%C"
+        stack.callback(os.environ.pop, CONTROL_PATH)
+        shells = [shell_for(node, (*ssh_options, *MASTER_OPTIONS)) for node in nodes]
+        with postponed():
+            masters = {shell: stack.enter_context(closing(_Master(shell))) for shell in shells}
+        on_all(shells, lambda shell: masters[shell].await_login())
         yield
 
 

@@ -125,7 +125,7 @@ def test_the_steps_to_the_record_are_a_table_and_a_picture(nodes: int, tmp_path:
     assert [image.title for image in page.images] == [title] and "only the links are emulated" in page.notices[0]
     assert column(page, title, "projected ops/s") == ["31.3 M", "31.3 M", "62.6 M", "62.6 M"]
     assert column(page, title, "step")[0] == f"{nodes // 2} servers + {nodes // 2} clients, hash placement"
-    for rate in column(page, title, "ops/s") + column(page, title, "projected ops/s"):
+    for rate in ["313 k", *column(page, title, "projected ops/s")]:
         assert f"<!-- {rate} -->" in (tmp_path / "study" / "record.svg").read_text()
     assert ("published" in (tmp_path / "study" / "record.svg").read_text()) == (nodes == 8)
     if nodes == 8:
@@ -142,8 +142,8 @@ def test_a_course_report_has_the_peak_its_nodes_and_a_curve_for_each_split(tmp_p
     assert column(page, "Peak throughput", "point") == ["split 2+2, tasks 4"]
     assert column(page, "Nodes at the peak", "machine CPU %") == ["25"] * 4
     assert column(page, "Nodes at the peak", "Gbit/s out") == ["0.04"] * 4
-    assert column(page, "Throughput by servers and clients", "ops/s") == ["1 k", "2 k"]
-    assert column(page, "Throughput by tasks", "1+1") == ["1.01 k", "1.04 k"]
+    assert column(page, "Throughput by servers and clients", "ops/s") == ["1,000", "2,000"]
+    assert column(page, "Throughput by tasks", "1+1") == ["1,010", "1,040"]
     charts = ["throughput-split-servers-and-clients", "utilisation", "throughput-batch-size", "throughput-tasks"]
     assert [image.name for image in page.images] == charts and page.folded_images
     assert len(page.tables) == 5 and "100 % of linear scaling" in page.sentences[1]

@@ -141,7 +141,8 @@ def check(sides: dict[str, Side], common: list[str], summaries: dict[str, Summar
     description.check_label(a)
     description.check_label(b)
     description.check_differ(a, b)
-    allowed = ["in-flight"] if sides["A"].bound else []
+    is_bounded = sides["A"].bound or default_load.is_of_course([*sides["A"].words, *sides["B"].words, *common])
+    allowed = ["in-flight"] if is_bounded else []
     if any(default_load.applies([*each.words, *common]) for each in sides.values()):
         allowed += default_load.SETTINGS
     description.check_no_more(a, b, allowed)
@@ -160,6 +161,16 @@ def load_is_labelled(sides: dict[str, Side], summaries: dict[str, Summary]) -> b
     return has_rate or bool(LOAD & {*description.differing(sides["A"].label, sides["B"].label)})
 
 
+def with_same_base(sides: dict[str, Side], common: list[str]) -> dict[str, Side]:
+    """If one side changes a part of the standard job, the other side gets that job instead of the default load."""
+    for name, other in ("AB", "BA"):
+        words = sides[name].words
+        if not default_load.is_named([*words, *common]) and default_load.is_named_in_part(sides[other].words):
+            say(f"{other} takes the rest of its load from the standard job, so {name} runs the standard job")
+            return sides | {name: replace(sides[name], words=[*words, *default_load.STANDARD_BATCHES])}
+    return sides
+
+
 def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary]) -> list[str]:
     """The flags for the larger load, which keeps both sides busy, if their clients chose different ones; else none."""
     is_open = all(default_load.applies([*each.words, *common]) for each in sides.values())
@@ -171,10 +182,11 @@ def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Sum
 
 
 def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary], files: Path) -> dict[str, Side]:
-    """Gives both sides the same --in-flight if their servers would multiply the load differently."""
+    """Gives both sides the same --in-flight if their servers or clients would multiply the load differently."""
     a, b = map(description.describe, probes.values())
     differences = {*description.differing(a, b), *description.differing(sides["A"].label, sides["B"].label)}
-    if load_is_labelled(sides, probes) or a["in-flight"] != "none" or not MULTIPLIERS & differences:
+    are_both_bounded = "none" not in (a["in-flight"], b["in-flight"])
+    if load_is_labelled(sides, probes) or are_both_bounded or not {*MULTIPLIERS, "in-flight"} & differences:
         return sides
     operations = min(math.prod(int(each[name]) for name in ("clients", "tasks", "batch-size", "window")) for each in (a, b))
     shares = {name: max(1, operations // summary["clients"]) for name, summary in probes.items()}
@@ -185,7 +197,7 @@ def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str,
     except LaunchError as error:
         say(f"the load cannot be made equal: {error}")
         return sides
-    say(f"the sides' servers differ, so --in-flight bounds each side to {operations} operations")
+    say(f"the sides would have unequal loads, so --in-flight bounds each side to {operations} operations")
     return bounded
 
 
@@ -262,6 +274,7 @@ def main(argv: list[str]) -> int:
     sides = {name: side(text, programs, studies) for name, text in (("A", typed.a), ("B", typed.b))}
     named = [f"A: {hidden(typed.a)}", f"B: {hidden(typed.b)}"]
     say("\n".join((*named, f"flags of each run: {shlex.join(map(hidden, flags))}")))
+    sides = with_same_base(sides, common)
     check_flags(sides, common)
     files = turns_page.new_directory(studies, "compare")
     probes = probe(sides, common, files / "probe")

@@ -82,7 +82,7 @@ class Result:
     @property
     def rates(self) -> dict[str, str]:
         hits = self.text("hit_rate", lambda share: hit_rate_text(share) if share < 1 else "")
-        return {"ops/s": self.text("throughput", ops_text), "projected ops/s": self.projected, "hit rate": hits}
+        return {"ops/s": self.text("throughput", "{:,.0f}".format), "projected ops/s": self.projected, "hit rate": hits}
 
     @property
     def latencies(self) -> dict[str, str]:
@@ -112,6 +112,7 @@ def record(definition: Definition, rows: list[Row]) -> list[Table]:
         {
             "step": record_steps.label(result.part, result.median_run),
             "with": _without(result.point, "placement", "colocate", "dedup-answers"),
+            "servers+clients": deployment.split(result.median_run),
             **result.rates,
             "of the record": result.record_ratio,
             **result.checks,
@@ -175,7 +176,7 @@ def _sweep(part: str, results: list[Result]) -> Table:
     note = "Median ops/s of each split into servers+clients."
     for result in results:
         name = _without(result.point, "split")
-        measured = result.text("throughput", ops_text)
+        measured = result.rates["ops/s"]
         rows.setdefault(name, {"point": name})[str(result.point["split"])] = f"{measured} ({result.projected})" if result.projected else measured
         rows[name][f"{result.point['split']} in flight"] = result.text("in_progress_mean", "{:,.0f}".format)
     if any(result.projected for result in results):

@@ -8,6 +8,23 @@ from bench.launcher.study.description import label_of
 from bench.launcher.study.measurement import Summary
 
 SETTINGS = ("tasks", "batch-size")
+# With any of these, the client takes the rest of its load from the standard job.
+NAMING = {*SETTINGS, "window", "in-flight", "rate"}
+# This flag thus asks for the standard job. A flag for its tasks would replace those of a testbed.
+STANDARD_BATCHES = ("--batch-size", "8192")
+
+
+def is_named(flags: Sequence[str]) -> bool:
+    return bool(NAMING & label_of(flags).keys())
+
+
+def is_named_in_part(flags: Sequence[str]) -> bool:
+    return is_named(flags) and not set(SETTINGS) <= label_of(flags).keys()
+
+
+def is_of_course(flags: Sequence[str]) -> bool:
+    """Whether the flags have the course's spelling, for which newer clients bound the operations in flight."""
+    return any("-numClients" in word or "-batchSize" in word for word in flags)
 
 
 def applies(flags: Sequence[str]) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 from bench.launcher.errors import LaunchError
 from bench.launcher.plan import SERVER_BINARY
 from bench.launcher.signals import postponed
-from bench.launcher.study import measurement
+from bench.launcher.study import logout, measurement, progress
 from bench.launcher.study.members import BatchkvMembers
 from bench.launcher.terminal import say
 
@@ -28,6 +28,7 @@ def main(argv: list[str]) -> int:
     typed = parser.parse_args(argv)
     if typed.servers < 1:
         parser.error(f"--servers is {typed.servers}, but must be 1 or more")
+    logout.announce(progress.duration(IDLE_SECS + typed.servers))
     say(measure(measurement.programs(typed), typed.servers, typed.replicas, "--partitions", str(typed.partitions)))
     return 0
 

@@ -12,7 +12,16 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from bench.launcher.errors import UsageError
-from bench.launcher.study import default_load, description, measurement, servers, turns_page
+from bench.launcher.study import (
+    default_load,
+    description,
+    logout,
+    measurement,
+    progress,
+    servers,
+    time_estimate,
+    turns_page,
+)
 from bench.launcher.study.description import Labelled
 from bench.launcher.terminal import say
 from plots.units import ms_text, ops_text
@@ -80,6 +89,7 @@ def main(argv: list[str]) -> int:
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
     if "rate" in description.label_of(flags):
         raise UsageError("knee chooses the rate of each run: leave --rate out")
+    logout.announce(progress.duration(RUNS_MAX * time_estimate.of_run(flags)))
     programs, files = measurement.programs(typed), turns_page.new_directory(typed.studies.absolute(), "knee")
     runs: dict[str, measurement.Summary] = {}
     search = Search(getattr(typed, percentile))

@@ -5,6 +5,7 @@ A logout sends SIGHUP, removes the agent of `ssh -A`, and closes the terminal. `
 
 from __future__ import annotations
 
+import os
 import signal
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
@@ -12,6 +13,12 @@ from contextlib import AbstractContextManager
 from bench.launcher import events, launch, ssh_masters
 from bench.launcher.arguments import Config
 from bench.launcher.nodes import Node, assign_roles, colocate_roles
+from bench.launcher.terminal import say
+
+
+def announce(duration: str) -> None:
+    """Tells a study's duration, and how to stop it once its terminal is gone."""
+    say(f"the runs take about {duration}, and go on if you log out; Ctrl-C or `kill {os.getpid()}` stops them")
 
 
 def ignore_hangups() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import signal
 import sys
 from collections import Counter
 from dataclasses import replace
@@ -46,6 +47,7 @@ POINTS_NAMED_MAX = 8
 
 def main(argv: list[str]) -> int:
     logout.ignore_hangups()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         if argv and argv[0] in OWN_FLAGS:
             return OWN_FLAGS[argv[0]](argv[1:])
@@ -140,7 +142,7 @@ def measure(typed: Arguments, folder: StudyDir, room: presets.Room) -> str | Non
 def announce(folder: StudyDir, runs: list[Run], pause_secs: float) -> None:
     if runs:
         secs = time_estimate.of_study(folder.definition, runs, folder.rows, pause_secs)
-        say(f"the runs take about {duration(secs)}, and go on if you log out; Ctrl-C or `kill {os.getpid()}` stops them")
+        logout.announce(duration(secs))
         say(f"this output is also in {folder.path / LOG}")
 
 
@@ -265,6 +267,7 @@ def durability(typed: Arguments) -> int:
     quick = ["--quick"] if typed.quick else []
     directory = typed.studies / ("durability-quick" if quick else "durability")
     directory.mkdir(parents=True, exist_ok=True)
+    logout.announce("a minute on a fast disk" if quick else "10 minutes on a fast disk")
     tools.check_tools()
     table = directory / "results.csv"
     program = tools.build(["batchkv-bench"]) / "batchkv-bench"

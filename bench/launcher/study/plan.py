@@ -70,6 +70,8 @@ class Definition:
     default_placement: str = "load"
     # The keys of the points that do not fit the nodes, with repetition 0. A later session may have more nodes.
     left_out: frozenset[str] = frozenset()
+    # Precede `client_args`. They follow from the kind, so study.json does not have them.
+    load_args: str = ""
 
     def check(self) -> None:
         """Raises a UsageError if the study has no axis, too many runs, or a flag that would replace an axis."""
@@ -136,7 +138,7 @@ class Definition:
     def words(self, run: Run) -> list[str]:
         """The arguments of run-cluster.sh for a run."""
         words: list[str] = []
-        args = {"--server-args": self.server_args, "--client-args": self.client_args}
+        args = {"--server-args": self.server_args, "--client-args": f"{self.load_args} {self.client_args}".strip()}
         for name, value in self.flags_of(run).items():
             flag = [f"--{name}", _spelled(name, value)]
             taker = AXES.get(name, "--client-args" if name == "seed" else None)
@@ -150,7 +152,8 @@ class Definition:
 
     def point_words(self, run: Run) -> list[str]:
         """The arguments that a run's point alone asks for."""
-        return replace(self, flags={}, server_args="", client_args="", launcher_args=[], default_placement="load").words(run)
+        bare = replace(self, flags={}, server_args="", client_args="", load_args="", launcher_args=[], default_placement="load")
+        return bare.words(run)
 
     def command(self, run: Run) -> str:
         """The command that repeats a run, typed in the checkout."""
@@ -158,7 +161,7 @@ class Definition:
 
     def to_json(self) -> dict[str, Any]:
         parts = [{"name": name, "axes": axes_to_json(axes)} for name, axes in self.parts.items()]
-        return {name: value for name, value in vars(self).items() if name != "left_out"} | {"parts": parts}
+        return {name: value for name, value in vars(self).items() if name not in ("left_out", "load_args")} | {"parts": parts}
 
 
 def axes_to_json(axes: Axes) -> list[dict[str, Any]]:

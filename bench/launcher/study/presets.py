@@ -10,7 +10,7 @@ from bench.launcher import events
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import UsageError
 from bench.launcher.nodes import assign_roles, colocate_roles
-from bench.launcher.study import course, tables
+from bench.launcher.study import course, default_load, tables
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.axes import Axes, Value, parse_axes
 from bench.launcher.study.plan import PLACING, Definition, Run, flag_names, key
@@ -20,8 +20,6 @@ T = TypeVar("T")
 QUICK_RECORDS = 100_000
 # The client's default once its tasks are given.
 BATCH_SIZE_DEFAULT = 8192
-# The client then takes the standard job's tasks too. A flag for these would replace those of a testbed.
-STANDARD_JOB = f"--batch-size {BATCH_SIZE_DEFAULT}"
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4
 # Queues take seconds to fill on a testbed. Until then the hottest server does not slow the others, and the rate is too high.
@@ -65,6 +63,7 @@ class Preset:
     quick_records: int | None = QUICK_RECORDS  # None: those of the standard job
     forbids_losses: bool = False  # whether a failed operation or a lost write fails the study, whatever the verdict is
     has_busy_loops: bool = False
+    is_standard_job: bool = False  # instead of the default load
 
 
 def definition(arguments: Arguments, room: Room, default_placement: str = Definition.default_placement) -> Definition:
@@ -89,6 +88,7 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
         client_args=" ".join(filter(None, (preset.client_args, arguments.client_args))),
         launcher_args=launcher_args(arguments, room),
         default_placement=default_placement,
+        load_args=" ".join(default_load.STANDARD_BATCHES) if preset.is_standard_job else "",
     )
     found.check()
     return fitted(found, room.nodes) if room.nodes else found
@@ -316,9 +316,9 @@ PRESETS = {
     "kubernetes": Preset(
         "Throughput and availability of pods, which are deleted, restarted and drained", kubernetes, (3, 1), (60, 30), (2, 1)
     ),
-    "knobs": Preset("One setting of the standard job at a time", knobs, (5, 1), (5, 1), client_args=STANDARD_JOB, table=tables.knobs),
+    "knobs": Preset("One setting of the standard job at a time", knobs, (5, 1), (5, 1), is_standard_job=True, table=tables.knobs),
     "data-sizes": Preset(
-        "Throughput and memory by record count and value size", data_sizes, (5, 1), client_args=STANDARD_JOB, table=tables.data_sizes
+        "Throughput and memory by record count and value size", data_sizes, (5, 1), is_standard_job=True, table=tables.data_sizes
     ),
     "honest-runs": Preset(
         "Findings of correct runs", honest_runs, (1, 1), warmup_secs=(1, 1), table=tables.findings, has_busy_loops=True

@@ -14,7 +14,7 @@ from statistics import median
 
 from bench.launcher import tools
 from bench.launcher.errors import LaunchError
-from bench.launcher.study import idle, measurement, servers
+from bench.launcher.study import idle, logout, measurement, progress, servers, time_estimate
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import STORES
 from bench.launcher.terminal import say
@@ -50,6 +50,8 @@ def main(argv: list[str]) -> int:
     for store, package in (("redis-replicated", "redis-server"), ("etcd-replicated", "etcd-server")):
         if not servers.installed(store):
             raise LaunchError(f"{STORES[store].program} is missing: sudo apt-get install {package}")
+    round_secs = sum(time_estimate.of_run([*flags.split(), "--secs", str(typed.secs)]) for _, flags in ROWS.values())
+    logout.announce(progress.duration(typed.rounds * round_secs + typed.secs + idle.IDLE_SECS))
     programs, files = measurement.programs(typed), typed.studies.absolute() / "replication-cost"
     turns = {name: partial(run, programs, store, f"{flags} --secs {typed.secs}") for name, (store, flags) in ROWS.items()}
     runs = measurement.in_turns(typed.rounds, turns, files, lambda run: f"{run['in_progress_mean']:,.0f} in flight  {run['verdict']}")

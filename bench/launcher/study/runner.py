@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from pathlib import Path
@@ -52,8 +52,12 @@ class Signals:
         self.is_interrupted = False  # by the user
         self.is_late = False
         self._may_raise = False
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
-            signal.signal(number, self._note)
+        self._handlers = {number: signal.signal(number, self._note) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM)}
+
+    def close(self) -> None:
+        """Restores the earlier handlers."""
+        for number, handler in self._handlers.items():
+            signal.signal(number, handler)
 
     def _note(self, number: int, _frame: FrameType | None) -> None:
         self.is_late = self.is_late or number == signal.SIGALRM
@@ -86,20 +90,20 @@ def run_all(folder: StudyDir, runs: list[Run], execute: Execute, manner: Manner,
     Raises a LaunchError if ssh fails, the disk is full, a result cannot be kept, the flags of a run are refused, or a run is
     not what its label says. The results that were kept stay.
     """
-    signals = Signals()
-    for index, run in enumerate(runs):
-        if index:
-            signals.limited(0, lambda: time.sleep(manner.pause_secs))
-        folder.check_space()
-        progress.begin(run)
-        row = _run(folder, run, execute, manner.limit_secs, signals)
-        if row is None:
-            return INTERRUPTED
-        labels.check(folder.definition, row, folder.rows)
-        folder.add(row)
-        progress.done(row)
-        if row["verdict"] == "FAILED" and manner.stop_on_failure:
-            return STOPPED
+    with closing(Signals()) as signals:
+        for index, run in enumerate(runs):
+            if index:
+                signals.limited(0, lambda: time.sleep(manner.pause_secs))
+            folder.check_space()
+            progress.begin(run)
+            row = _run(folder, run, execute, manner.limit_secs, signals)
+            if row is None:
+                return INTERRUPTED
+            labels.check(folder.definition, row, folder.rows)
+            folder.add(row)
+            progress.done(row)
+            if row["verdict"] == "FAILED" and manner.stop_on_failure:
+                return STOPPED
     return None
 
 

@@ -26,6 +26,7 @@ from bench.launcher.study.outcome import COUNTED, VERDICTS
 from bench.launcher.study.plan import Definition, Run, all_axes, axes_to_json, key
 from bench.launcher.study.progress import describe
 from bench.launcher.terminal import say
+from plots import deployment
 
 # The version of results.jsonl and study.json. It changes when a key changes its meaning or is removed.
 FORMAT_VERSION = 1
@@ -220,6 +221,8 @@ def _statistics(rows: list[Row]) -> dict[str, Any]:
         for name, metric in METRICS.items()
     }
     known = {name: [value for value in values if value is not None] for name, values in figures.items()}
+    if deployment.lacks_projection([row["summary"] for row in rows if row["verdict"] in COUNTED]):
+        del known["scaled_throughput"], known["record_ratio"]
     return {
         **{verdict.lower(): verdicts.count(verdict) for verdict in VERDICTS},
         "metrics": {name: estimate(values) for name, values in known.items() if values},

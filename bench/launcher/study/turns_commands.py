@@ -18,7 +18,6 @@ from bench.launcher.study import (
 )
 from bench.launcher.study.comparison import ORDER
 from bench.launcher.study.progress import duration
-from bench.launcher.terminal import say
 
 
 def start_compare(argv: list[str]) -> int:
@@ -36,7 +35,7 @@ def start_compare(argv: list[str]) -> int:
     common = flags[len(measurement.SHORT) :]
     secs = runs_per_side * sum(time_estimate.of_run([*measurement.SHORT, *words, *common]) for words in sides)
     with logout.connected([parse_launcher_args(words) for words in launched]):
-        say(f"the runs take about {duration(secs)}, and go on if you log out")
+        logout.announce(duration(secs))
         return compare.main(argv)
 
 
@@ -48,7 +47,7 @@ def start_stores(argv: list[str]) -> int:
     run_secs = time_estimate.of_run(flags)
     trials = "" if typed.no_trials or typed.event else f" plus {duration(run_secs)} per trial"
     with ssh_masters.opened(nodes, tuple(typed.ssh_option)):
-        say(f"the runs take about {duration(typed.rounds * run_secs)} per store{trials}, and go on if you log out")
+        logout.announce(f"{duration(typed.rounds * run_secs)} per store{trials}")
         return stores.main(argv)
 
 

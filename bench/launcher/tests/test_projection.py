@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+from pathlib import Path
+
 import pytest
 
 from bench.launcher import calibration, flags, projection
-from bench.launcher.arguments import parse
+from bench.launcher.arguments import Config, parse
 from bench.launcher.study.metrics import METRICS, RECORD_WORKLOAD
 from bench.launcher.testbeds import M510
 
@@ -18,6 +21,10 @@ RUN = {
 ALL_THREADS = {"client": 16, "server": 16}
 
 
+def rehearsal(*words: str) -> Config:
+    return flags.assign(parse(["--testbed", "m510", *words]), lambda _: True, lambda _: True)
+
+
 def calibrated(ns_per_op: float, is_colocated: bool = False) -> dict:
     """Four servers and four clients that share two cores evenly."""
     usage = {"process_cpu_secs": 0.75, "secs": 3}
@@ -26,10 +33,14 @@ def calibrated(ns_per_op: float, is_colocated: bool = False) -> dict:
     return {"ops_per_sec": 2e9 / ns_per_op, "nodes": nodes}
 
 
-def test_full_links_and_spare_cpus_give_a_projection() -> None:
-    assert projection.obstacle(RUN, M510) is None
-    text = projection.project(RUN, calibrated(250), M510, ALL_THREADS).text(M510)
-    assert text == "38.0 M ops/s on m510: the measured rate x 200, at an estimated 19 % of the busiest node's CPU"
+def test_full_links_and_spare_cpus_give_a_projection(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "summary.json").write_text(json.dumps(RUN))
+    monkeypatch.setattr(calibration, "calibrate", lambda *_: calibrated(250))
+    calibration.add_projection(rehearsal(), M510, tmp_path, tmp_path)
+    assert capsys.readouterr().out == "projection  38 M ops/s on m510, if its CPUs keep up: the measured rate x 200\n"
+    assert METRICS["scaled_throughput"].of(json.loads((tmp_path / "summary.json").read_text())) == 38e6
 
 
 @pytest.mark.parametrize(
@@ -65,11 +76,10 @@ def test_the_real_cpus_must_follow(measured: dict, threads: dict, reason: str) -
 
 @pytest.mark.parametrize(
     ("words", "client", "server"),
-    [([], 16, 16), (["--tasks", "2"], 2, 8), (["--threads", "1"], 1, 16), (["--server-args", "--threads 3"], 16, 3)],
+    [([], 16, 16), (["--colocate"], 8, 8), (["--tasks", "2"], 2, 8), (["--threads", "1"], 1, 16), (["--server-args", "--threads 3"], 16, 3)],
 )
 def test_only_the_users_flags_limit_the_real_threads(words: list[str], client: int, server: int) -> None:
-    config = flags.assign(parse(["--testbed", "m510", *words]), lambda _: True, lambda _: True)
-    assert calibration.threads_max(config, RUN, M510) == {"client": client, "server": server}
+    assert calibration.threads_max(rehearsal(*words), RUN, M510) == {"client": client, "server": server}
 
 
 @pytest.mark.parametrize(

@@ -124,3 +124,31 @@ def test_only_a_default_load_may_change_with_the_point() -> None:
     for first, second in ((run(""), run("--batch-size 64", **named)), (run("", **default), run("", tasks="4", **default))):
         with pytest.raises(Mislabelled, match="with tasks 8"):
             check(first, second)
+
+
+@pytest.mark.parametrize(
+    ("other", "added"),
+    [("--window 2", True), ("--tasks 8", True), ("--tasks 128 --batch-size 8192", False), ("--engine dashmap", False)],
+)
+def test_a_side_with_one_flag_for_the_load_differs_in_that_flag_alone(other: str, added: bool) -> None:
+    sides = {"A": compare.Side(["--local"], None), "B": compare.Side(other.split(), None)}
+    assert ("batch-size" in compare.with_same_base(sides, [])["A"].label) == added
+
+
+def test_an_older_client_gets_the_bound_of_the_courses_flags(tmp_path: Path) -> None:
+    def client(own_bound: str) -> compare.Side:
+        def start(words: list[str], _files: Path) -> dict:
+            bound = description.label_of(words).get("in-flight", own_bound)
+            return {"flags": {"tasks": "4", "batch-size": "16", "window": "1", "in-flight": bound}, "clients": 1, "per_server": []}
+
+        return compare.Side([], start)
+
+    sides = {"A": client("none"), "B": client("64")}
+    common = ["-numClients", "4", "-batchSize", "16"]
+    equal = compare.with_equal_load(sides, common, compare.probe(sides, common, tmp_path), tmp_path)
+    assert equal["A"].bound == equal["B"].bound == ("--in-flight", "64")
+
+
+def test_the_standard_job_is_no_part_of_a_stored_definition() -> None:
+    study = presets.definition(arguments.parse(["data-sizes"]), presets.Room(cores=2, nodes=0, cuts=False))
+    assert "8192" in study.command(study.runs()[0]) and "8192" not in str(study.to_json())

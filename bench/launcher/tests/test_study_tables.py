@@ -38,7 +38,7 @@ def test_an_axis_of_flags_adds_its_words_to_those_of_the_program() -> None:
         "./run-cluster.sh --secs 5 --warmup-secs 2 --server-args '--engine dashmap --threads 8' "
         "--client-args '--batch-size 8192 --connections 16 --seed 1'"
     ) in commands("knobs", "--server-args", "--engine dashmap")
-    assert commands("knobs")[-1].endswith("--client-args '--chooser uniform --dedup-answers --seed 1'")
+    assert commands("knobs")[-1].endswith("--client-args '--batch-size 8192 --chooser uniform --dedup-answers --seed 1'")
 
 
 def test_events_follow_the_length_of_the_window() -> None:

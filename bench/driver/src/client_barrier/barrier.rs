@@ -67,6 +67,8 @@ impl BarrierPoint {
     /// The slowest client's load takes longer.
     pub(crate) const LOADED: Self = Self("loaded", Duration::from_secs(3600));
     pub(crate) const WARMED_UP: Self = Self("warmed up", MEETING_TIME);
+    /// In a run by count the clients first wait for the answers of the warm-up.
+    pub(crate) const DRAINED: Self = Self(Self::WARMED_UP.0, Self::STOPPED.1);
     /// Clients with deep queues get their last answers at very different times.
     pub(crate) const STOPPED: Self = Self("stopped", DRAIN_TIME_MAX.saturating_add(MEETING_TIME));
     /// In a run by count a slow client may need the longest window.

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use batchkv_report::files::Results;
 use batchkv_report::files::counted_window::end_client_after;
+use batchkv_report::verdict::MISSES_A_CLIENT;
 use batchkv_telemetry::metrics;
 use batchkv_workload::{Kind, Presence};
 use tokio::net::TcpListener;
@@ -237,10 +238,12 @@ impl Run {
         self.command(Command::Run);
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);
         self.wait_until(warm).await;
-        if self.config.operations.is_some() {
+        let start = if self.config.operations.is_some() {
             self.all_done(Some(warm + self.drain_time())).await;
-        }
-        let start = self.meet(BarrierPoint::WARMED_UP).await;
+            self.meet(BarrierPoint::DRAINED).await
+        } else {
+            self.meet(BarrierPoint::WARMED_UP).await
+        };
         let Some(start) = start else {
             self.command(Command::Stop);
             self.all_done(Some(Instant::now() + self.drain_time()))
@@ -441,7 +444,7 @@ impl Run {
                 PeerDeparture::Gone(who) => {
                     self.barrier = Barrier::default();
                     self.outcome.failures.push(format!(
-                        "All clients must run until the end, but {who} ended early; look at its log."
+                        "{MISSES_A_CLIENT} run until the end, but {who} ended early; look at its log."
                     ));
                 }
             },
@@ -536,7 +539,7 @@ impl Run {
             }
             Err(Some(error)) => {
                 self.outcome.failures.push(format!(
-                    "All clients must run in step, but {error}; look at its log."
+                    "{MISSES_A_CLIENT} run in step, but {error}; look at its log."
                 ));
                 None
             }

@@ -1,6 +1,8 @@
 //! The depth of a client's load: the default, the bounds on it, and the wait for a deep queue.
 
 use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -68,18 +70,25 @@ fn the_courses_flags_bound_a_client_of_several_servers() {
 
 #[test]
 fn the_default_load_is_deeper_for_a_cluster() {
+    let read_groups = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&read_groups);
+    let world = FakeCluster::start(3, move |_, _, options| {
+        let is_read = options.sequence.is_none() && !options.opens;
+        counted.fetch_add(is_read.into(), Ordering::Relaxed);
+        Act::Serve
+    });
     let server = Server::start(0, 1);
-    let world = FakeCluster::start(3, |_, _, _| Act::Serve);
     for (host, tasks) in [(&server.address, 8), (&world.addresses[0], 32)] {
-        let (code, text, complaints) = client(&format!(
-            "--hosts {host} --threads 2 --records 2000 --operations 5000"
-        ));
+        let job = "--threads 2 --records 1 --workload C --operations 64";
+        let (code, text, complaints) = client(&format!("--hosts {host} {job}"));
         assert_eq!(code, 0, "{text}{complaints}");
         assert!(
             text.contains(&format!("default load: {tasks} tasks")),
             "{text}"
         );
     }
+    // Each task sends its share of the gets as one group.
+    assert!(read_groups.load(Ordering::Relaxed) >= 32);
 }
 
 /// The queue has 100 answers, which take 10 s: twice as long as the client waits for a silent server.

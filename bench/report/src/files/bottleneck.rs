@@ -7,6 +7,8 @@ use crate::verdict::LINK_FULL;
 
 /// A thread or a machine that is busy for a larger part of the time cannot do much more.
 const CPU_FULL: f64 = 0.85;
+/// A machine is not its program's own if others use a larger part of its cores, like a store that does not report its machine.
+const OTHERS_MAX: f64 = 0.2;
 
 /// The key `bottleneck` of `summary.json`.
 #[derive(Debug, Serialize)]
@@ -21,7 +23,7 @@ pub(super) struct Bottleneck {
 pub(super) enum Resource {
     OfferedRate,
     Link,
-    /// The cores of a machine with servers and clients.
+    /// The cores of a machine with several programs.
     MachineCpu,
     ServerCpu,
     ClientCpu,
@@ -67,10 +69,17 @@ impl ResourceUse<'_> {
         let (node, used) = self.busiest_node(|NodeUsage { usage, .. }| {
             (usage.busy_cores() + usage.steal_cores) / usage.cores.max(1) as f64
         })?;
+        let usage = &node.usage;
+        let others = usage.user_cores + usage.system_cores - usage.process_cpu_secs / usage.secs;
+        let has_others = others > OTHERS_MAX * usage.cores as f64;
         let (kind, whose) = match node.role {
             _ if self.shares_machines => {
                 (Resource::MachineCpu, "that client and server share".into())
             }
+            _ if has_others => (
+                Resource::MachineCpu,
+                format!("that {} shares with other programs", node.name),
+            ),
             Role::Server => (Resource::ServerCpu, format!("of a server ({})", node.name)),
             Role::Client => (Resource::ClientCpu, format!("of a client ({})", node.name)),
         };
@@ -127,6 +136,8 @@ mod tests {
             bytes_per_op: 0.0,
             usage: Usage {
                 cores: 16,
+                secs: 1.0,
+                process_cpu_secs: user_cores,
                 user_cores,
                 link_use,
                 ..Usage::default()
@@ -136,7 +147,10 @@ mod tests {
 
     #[test]
     fn the_full_resource_of_any_node_is_named() {
+        let mut beside_a_store = node(Role::Client, 16.0, 0.0);
+        beside_a_store.usage.process_cpu_secs = 7.0;
         for (busy, kind, words) in [
+            (beside_a_store, Resource::MachineCpu, "other programs"),
             (
                 node(Role::Server, 15.0, 0.96),
                 Resource::Link,

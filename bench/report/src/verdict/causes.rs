@@ -15,7 +15,7 @@ const FOLLOW_A_FAILURE: [&str; 8] = [
     "wrong-mix",
 ];
 /// These words begin the failure of a client that only missed another client.
-const MISSES_A_CLIENT: &str = "All clients must ";
+pub const MISSES_A_CLIENT: &str = "All clients must";
 
 /// The findings that a user should read: the first of each rule, and of an INVALID run only those that made it so.
 pub(crate) fn causes(findings: &[Finding]) -> Vec<&Finding> {

@@ -42,6 +42,7 @@ mod timing_tests;
 pub use client_tests::good;
 
 pub use answers::counts_do_not_fit;
+pub use causes::MISSES_A_CLIENT;
 pub(crate) use causes::causes;
 pub use facts::{
     ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,
