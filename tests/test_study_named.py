@@ -27,11 +27,13 @@ from bench.launcher.study.turns_commands import OWN_FLAGS
 
 STUDIES = (*arguments.COMMANDS, *OWN_FLAGS)
 # replication-cost has no flags for its records, its warm-up, its rows and its idle seconds.
+# The rows of the standard job are left out: unoptimised clusters may need seconds for their first answer to it.
 SHORT_REPLICATION_COST = f"""
 import sys
 from bench.launcher.study import idle, main, replication_cost as study
 short = " {shlex.join([*FEW_RECORDS, *FEW_SECONDS])}"
-study.ROWS = {{name: (store, flags + short) for name, (store, flags) in study.ROWS.items() if name.endswith(", B")}}
+kept = {{name: study.ROWS[name] for name in ("3 replicas, equal load, B", "redis, WAIT 1, B", "etcd, B")}}
+study.ROWS = {{name: (store, flags + short) for name, (store, flags) in kept.items()}}
 study.LOW_LOAD += short
 idle.IDLE_SECS = 1
 sys.exit(main.main(["replication-cost", *sys.argv[1:]]))

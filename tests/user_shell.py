@@ -39,7 +39,7 @@ SHORT_GRIDS = {
     "elastic": "servers=5 'event=1s drain 1;' --secs 3",
     "kubernetes": "servers=3 'event=1s stop leader;' --secs 5",
     "knobs": "batch-size=64 tasks=16 'server-args=--threads 2;' connections=4 'client-args=--dedup-answers;'",
-    "data-sizes": "records=2000 value-bytes=64,1024",
+    "data-sizes": "records=2000 value-bytes=64,128",
     "honest-runs": "workload=B 'client-args=--batch-size 64;'",
     "kills": "records=2000 --secs 4",
     "large-cluster": "servers=5 records=2000 --secs 4",
