@@ -41,9 +41,12 @@ use crate::command::address::{ClientPosition, place};
 
 /// The longest line, in bytes.
 const LINE_BYTES_MAX: u64 = 4096;
-/// The time from the last arrival at a barrier to the common start. It exceeds a network's delay, and the time that a client on
-/// a busy machine waits for a core.
+/// The least time from the last arrival at a barrier to the common start. It exceeds TCP's shortest retransmission timeout, and
+/// the time that a client on a busy machine waits for a core.
 const START_DELAY: Duration = Duration::from_millis(250);
+/// The delay grows by so many of the barrier's slowest round trip: the warm-up has filled the links' queues, which also drop lines.
+const START_ROUND_TRIPS: u32 = 6;
+const START_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The line that a client sends when a user ends it.
 const BY_HAND: &str = "ended by hand";
 /// The line for a client without TLS.
@@ -238,16 +241,18 @@ impl Barrier {
             self.peers[0].hear::<f64>("go ", point).await? - self.offset.secs
         } else {
             let gathered = self.gather(point).await;
-            self.send_failure(gathered).await?;
-            let start_secs = self.now_secs() + START_DELAY.as_secs_f64();
+            let round_trip = self.send_failure(gathered).await?;
+            let delay = (START_DELAY + START_ROUND_TRIPS * round_trip).min(START_DELAY_MAX);
+            let start_secs = self.now_secs() + delay.as_secs_f64();
             self.send(&format!("go {start_secs}")).await;
             start_secs
         };
         Ok(instant_at(start_secs - self.ahead_secs).into())
     }
 
-    /// Client 0's side of a barrier: when all clients have arrived, it tells its time to one after the other.
-    async fn gather(&mut self, point: BarrierPoint) -> Result<(), BarrierError> {
+    /// Client 0's side of a barrier: when all clients have arrived, it tells its time to one after the other. Returns the
+    /// slowest round trip.
+    async fn gather(&mut self, point: BarrierPoint) -> Result<Duration, BarrierError> {
         match timeout(point.1, self.listen(true)).await {
             Ok(None) => {}
             Ok(Some(gone)) => drop(self.peers[gone].line(point).await?),
@@ -258,15 +263,18 @@ impl Barrier {
             }
         }
         let (arrived, ahead_secs) = (format!("at {}", point.0), self.ahead_secs);
+        let mut slowest = Duration::ZERO;
         for peer in &mut self.peers {
             peer.expect(&arrived, point).await?;
             for _ in 0..READINGS {
+                let answered = Instant::now();
                 peer.expect("clock", point).await?;
+                slowest = slowest.max(answered.elapsed());
                 let now_secs = unix_secs(std::time::Instant::now()) + ahead_secs;
                 peer.say(&format!("clock {now_secs}")).await;
             }
         }
-        Ok(())
+        Ok(slowest)
     }
 
     /// The other clients' side of the clock comparison.
@@ -322,12 +330,12 @@ impl Barrier {
     }
 
     /// Sends a failure to the remaining peers.
-    async fn send_failure(
+    async fn send_failure<T>(
         &mut self,
-        outcome: Result<(), BarrierError>,
-    ) -> Result<(), BarrierError> {
+        outcome: Result<T, BarrierError>,
+    ) -> Result<T, BarrierError> {
         match &outcome {
-            Ok(()) => {}
+            Ok(_) => {}
             Err(BarrierError::ByHand(_)) => self.end_by_hand().await,
             Err(error) => self.send(&format!("failed {error}")).await,
         }

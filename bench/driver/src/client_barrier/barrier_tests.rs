@@ -214,3 +214,28 @@ async fn an_interrupt_is_noticed_at_a_barrier() {
     assert_eq!(leader.to_string(), "client 2 was interrupted");
     assert_eq!(waiter.to_string(), "client 0 was interrupted");
 }
+
+#[tokio::test]
+async fn a_slow_round_trip_delays_the_common_start() {
+    let point = BarrierPoint::WARMED_UP;
+    let round_trip = Duration::from_millis(300);
+    let (listener, address) = listen().await;
+    let lead = async { led(listener).await.meet(point).await.unwrap() };
+    let near = async { joined(1, &address).await.meet(point).await.unwrap() };
+    let far = async {
+        let mut barrier = joined(2, &address).await;
+        barrier.send("at warmed up").await;
+        let mut last_asked = Instant::now();
+        for reading in 1..=READINGS {
+            if reading == READINGS {
+                tokio::time::sleep(round_trip).await;
+                last_asked = Instant::now();
+            }
+            barrier.send("clock").await;
+            barrier.peers[0].line(point).await.unwrap();
+        }
+        last_asked
+    };
+    let (start, _, last_asked) = tokio::join!(lead, near, far);
+    assert!(start > last_asked + 2 * round_trip);
+}
