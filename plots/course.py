@@ -34,5 +34,5 @@ def draw_utilisation(data: Study, directory: Path) -> list[Picture]:
         Panel("network (Gbit/s)", [Bar(bits_per_sec / 1e9) for bits_per_sec in traffic], "{:.3g}".format),
     ]
     save(bars.chart([f"{node.name} ({node.roles})" for node in nodes], panels), directory / "utilisation")
-    caption = f"Median run with {top.name}. CPU and memory of each node's programs; network in the busier direction."
+    caption = f"Median run with {top.name}. {deployment.load([run.summary])} CPU and memory of each node's programs; network in the busier direction."
     return [Picture("utilisation", "Utilisation at the peak", f"{caption} {caveats.caption([run.summary])}".strip())]

@@ -63,6 +63,17 @@ def bottleneck(summary: dict) -> str:
     return (summary.get("bottleneck") or {}).get("text", "")
 
 
+def load(runs: Sequence[dict]) -> str:
+    """A sentence with the tasks and batch sizes of these runs; empty if their summaries lack them."""
+    flags = [run["flags"] for run in runs if {"tasks", "batch-size"} <= run.get("flags", {}).keys()]
+
+    def span(name: str) -> str:
+        values = sorted({int(each[name]) for each in flags})
+        return f"{values[0]:,}" if len(values) == 1 else f"{values[0]:,} to {values[-1]:,}"
+
+    return f"Tasks per client: {span('tasks')}; batch size: {span('batch-size')}." if flags else ""
+
+
 def counts(summary: dict) -> dict[str, int]:
     """The servers and the clients that ran; empty if the summary does not name them."""
     if "per_server" not in summary or "clients" not in summary:

@@ -226,7 +226,7 @@ def usage_figures(summary: dict) -> list[Figure]:
         mebibytes[program["role"]] += usage["process_memory_bytes"] / 2**20
     made = [_sum_figure("CPU", cores, 2, "cores"), _sum_figure("Memory", mebibytes, 0, "MiB")] if cores else []
     if moved := network(summary):
-        made.append(Figure("Network", moved.rate, moved.detail))
+        made.append(Figure("Network", moved.rate, f"all clients, both directions; {moved.detail}"))
     return made
 
 

@@ -17,7 +17,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import FuncFormatter
 
-from plots import caveats, curves, findings, study
+from plots import caveats, curves, deployment, findings, study
 from plots.curves import HOLLOW, US_TO_MS
 from plots.study import Point, Run, Study
 from plots.style import COLOURS, FAINT, INK, PAPER, SIZE_INCHES, new_axes, plain, save
@@ -66,14 +66,15 @@ def draw_all(data: Study, directory: Path) -> list[Picture]:
 
 
 def finish(data: Study, drawn: Picture, figure: Figure, directory: Path) -> Picture:
-    """Saves the figure, with a remark if its grids have INVALID runs. Returns the picture with the caveats in its caption."""
+    """Saves the figure, with a remark if its grids have INVALID runs. Returns the picture with load and caveats in its caption."""
     parts = {point.part for point in drawn.points}
     if invalid := sum(point.runs.get("INVALID", 0) for point in data.points if point.part in parts):
         remark = f"{many(invalid, 'INVALID run')} {'included' if drawn.counts_invalid else 'left out'}"
         figure.suptitle(remark, x=0.99, ha="right", fontsize=9, color=COLOURS[1])
     save(figure, directory / drawn.name)
-    runs = [run for point in drawn.points for run in data.runs_of(point) if run.counts or drawn.counts_invalid]
-    return replace(drawn, caption=f"{drawn.caption} {caveats.caption([run.summary for run in runs])}".strip())
+    runs = [run.summary for point in drawn.points for run in data.runs_of(point) if run.counts or drawn.counts_invalid]
+    sentences = (drawn.caption, deployment.load(runs), caveats.caption(runs))
+    return replace(drawn, caption=" ".join(filter(None, sentences)))
 
 
 @picture

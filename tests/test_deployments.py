@@ -147,6 +147,13 @@ def test_the_use_of_a_shaped_link_is_measured_against_its_qdisc(real: Launcher) 
 
 
 @pytest.mark.full
+@needs_root
+def test_a_virtual_link_without_a_qdisc_has_no_speed(real: Launcher) -> None:
+    summary, _ = summary_of(real, "--isolate", *SMALL, "--secs", "3")
+    assert [node["usage"]["link_use"] for node in summary["nodes"]] == [0, 0]
+
+
+@pytest.mark.full
 def test_a_calibration_repeats_the_job_of_a_run(real: Launcher) -> None:
     job = "--records 2000 --tasks 2 --batch-size 64 --workload A --operations 1000"
     words = ["2", "2", "--colocate", "--tls", "--server-args", "--engine dashmap", "--client-args", job]

@@ -95,6 +95,8 @@ def parse(argv: list[str]) -> Config:
     _refuse("--client-args", client_args, RESERVED_CLIENT_FLAGS)
     for flag, *_ in passed_on:
         _refuse("", (flag,), RESERVED_FLAGS)
+        if flag in ("--version", "-V"):
+            raise UsageError(f"{flag} is no flag of a run: use target/release/batchkv-server --version")
     return Config(
         servers=_count("--servers", values),
         clients=_count("--clients", values),

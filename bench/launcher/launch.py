@@ -431,7 +431,9 @@ def present(config: Config, record: Record) -> None:
             say(f"report      {run_dir / 'report.html'}")
         else:
             warn("the report could not be made: see above; the results are not affected")
-    if lines := results.closing_lines(summary):
+    lines = results.closing_lines(summary)
+    if lines and not results.is_invalid(run_dir):
         # Scripts search the output for the words "throughput", "median" and "total".
         say("note        The rate above is the window's mean. Medians of each server's seconds follow, and their sum.")
-        say("\n".join(lines))
+    for line in lines:
+        say(line)

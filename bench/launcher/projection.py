@@ -42,8 +42,8 @@ def obstacle(run: Summary, testbed: Testbed) -> str | None:
         return "the timers of a cluster and of --rate do not scale with the links"
     if any("sync" in server["settings"] for server in run["per_server"]):
         return "disks do not scale with the links"
-    if run["counts"]["misses"] and ("ttl" in run["workload"] or "cache" in run["flags"]):
-        return "a higher rate would change the hit rate"
+    if run["counts"]["misses"]:
+        return "gets missed, and a higher rate would change the hit rate"
     if any(server["share"] < SHARE_RATIO_MIN * (server["expected_share"] or 0) for server in run["per_server"]):
         return "the queue of a server was still growing: warm up and measure longer"
     if run["latency_parts_us"]["service"]["mean"] / testbed.scale < testbed.round_trip_us:
@@ -60,10 +60,12 @@ def project(run: Summary, calibration: Summary, testbed: Testbed, threads_max: d
     if len(calibration["nodes"]) != len(run["per_server"]) + run["clients"] or not calibration["ops_per_sec"]:
         return Projection(reason="the calibration did not measure the CPU time of all programs")
     slowdown = testbed.thread_slowdown * rate / calibration["ops_per_sec"]
+    busiest_shares = {"client": 1 / run["clients"], "server": max(server["share"] for server in run["per_server"])}
     threads_by_node: dict[str, float] = defaultdict(float)
     for program in calibration["nodes"]:
         role = program["role"]
         threads = slowdown * program["usage"]["process_cpu_secs"] / program["usage"]["secs"]
+        threads = max(threads, rate * busiest_shares[role] / testbed.thread_ops_per_sec_max)
         if threads > threads_max[role]:
             return _too_slow(testbed, role, threads_max[role])
         threads_by_node[program["name"]] += threads

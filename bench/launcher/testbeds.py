@@ -24,6 +24,7 @@ class Testbed:
     slowdown: int  # the factor by which time limits grow, mostly for loading the records
     threads: int  # the hardware threads of a real node
     thread_slowdown: float  # assumed: one of them needs so many times the CPU time that this machine needs
+    thread_ops_per_sec_max: float  # assumed: of a client or a server, however fast this machine is
     round_trip_us: int  # assumed: of a small request between real nodes under load, through both kernels and programs
 
     @property
@@ -33,6 +34,6 @@ class Testbed:
 
 M510 = Testbed(
     "m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, colocated_tasks=4, dedup_tasks=6, warmup_secs=10, slowdown=4,
-    threads=16, thread_slowdown=2.5, round_trip_us=200,
+    threads=16, thread_slowdown=2.5, thread_ops_per_sec_max=3.2e6, round_trip_us=200,
 )  # fmt: skip
 TESTBEDS = {M510.name: M510}

@@ -195,3 +195,11 @@ def test_caveats_are_in_captions_and_invalid_is_in_the_chart(verdict: str, tmp_p
     else:
         assert verdict not in chart and page.first_fault is None
         assert page.images[0].caption.endswith("Caveat: clients and servers shared a machine.")
+
+
+def test_a_caption_names_the_load_that_no_axis_shows(tmp_path: Path) -> None:
+    def run(flags: dict) -> dict:
+        return summary(1, 1) | {"flags": {"tasks": str(flags["tasks"]), "batch-size": "8192"}}
+
+    page = studied("sweep tasks=1,4", 2, tmp_path, run)
+    assert "Tasks per client: 1 to 4; batch size: 8,192." in page.images[0].caption

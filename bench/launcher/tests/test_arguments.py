@@ -93,3 +93,8 @@ def test_errors_name_the_value(argv: list[str], complaint: str) -> None:
     with pytest.raises(UsageError) as error:
         parse(argv)
     assert complaint in str(error.value)
+
+
+def test_a_question_for_the_version_starts_no_run() -> None:
+    with pytest.raises(UsageError, match="batchkv-server --version"):
+        parse(["--version"])

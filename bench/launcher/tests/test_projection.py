@@ -50,8 +50,7 @@ def test_full_links_and_spare_cpus_give_a_projection(
         ({"bottleneck": {"kind": "machine-cpu"}}, "no link"),
         ({"cluster": {"partitions": 16}}, "timers"),
         ({"per_server": [SERVER | {"settings": {"sync": "always"}}]}, "disks"),
-        ({"counts": {"misses": 1}, "workload": {"ttl": "5s"}}, "hit rate"),
-        ({"counts": {"misses": 1}, "flags": {"cache": "true"}}, "hit rate"),
+        ({"counts": {"misses": 1}, "flags": {"load": "false"}}, "hit rate"),
         ({"per_server": [SERVER | {"expected_share": 0.33}]}, "still growing"),
         ({"latency_parts_us": {"service": {"mean": 5e3}}}, "round trip"),
     ],
@@ -66,6 +65,7 @@ def test_only_links_scale(change: dict, reason: str) -> None:
         (calibrated(10_000), ALL_THREADS, "a server would need more than its 16"),
         (calibrated(1_000, is_colocated=True), ALL_THREADS, "a node would need more than its 16"),
         (calibrated(250), ALL_THREADS | {"client": 2}, "a client would need more than its 2"),
+        (calibrated(1), ALL_THREADS | {"server": 2}, "a server would need more than its 2"),
         (calibrated(250) | {"nodes": []}, ALL_THREADS, "did not measure"),
     ],
 )

@@ -16,6 +16,8 @@ use crate::shaping::shaped_rates;
 const BYTES_PER_MEGABIT: f64 = 125_000.0;
 /// Traffic that exceeds the rate of a qdisc by this factor did not pass through it.
 const SHAPED_USE_MAX: f64 = 1.25;
+/// The speed that veth devices and bridges report, although nothing limits them to it.
+const VIRTUAL_MEGABITS: f64 = 10_000.0;
 const LOOPBACK: &str = "lo";
 
 /// The reason that the counters cannot be read.
@@ -253,7 +255,9 @@ fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
 fn speed_bytes(interface: &str) -> Option<f64> {
     let text = fs::read_to_string(format!("/sys/class/net/{interface}/speed")).ok()?;
     let megabits: f64 = text.trim().parse().ok()?;
-    (megabits > 0.0).then_some(megabits * BYTES_PER_MEGABIT)
+    let is_virtual = !Path::new(&format!("/sys/class/net/{interface}/device")).exists();
+    let is_nominal = is_virtual && megabits == VIRTUAL_MEGABITS;
+    (megabits > 0.0 && !is_nominal).then_some(megabits * BYTES_PER_MEGABIT)
 }
 
 #[cfg(test)]

@@ -160,6 +160,35 @@ impl Series {
         of_cores.count() / CORE_COLUMNS.len()
     }
 
+    /// The series of a load that ends at `end`. The next row has the idle time after the load, so a row at `end` replaces it. In that
+    /// row the counters have grown at their last rate.
+    #[must_use]
+    pub fn ending_at(&self, end: f64) -> Self {
+        let (kept, later) = self
+            .rows
+            .split_at(self.rows.partition_point(|row| row[0] <= end));
+        let ([.., before, last], [_, ..]) = (kept, later) else {
+            return self.clone();
+        };
+        let part = (end - last[0]) / (last[0] - before[0]);
+        if part > 1.0 {
+            // The last interval is too short to stand for the rest.
+            return self.clone();
+        }
+        let mut row = last.clone();
+        for (place, column) in self.columns.iter().enumerate() {
+            let is_counter = !column.contains("memory");
+            if is_counter {
+                row[place] += part * (last[place] - before[place]);
+            }
+        }
+        row[0] = end;
+        Self {
+            columns: self.columns.clone(),
+            rows: [kept, &[row]].concat(),
+        }
+    }
+
     /// As [`usage`](Self::usage), for the part of the time that the rows cover. `None` if that is less than a second.
     #[must_use]
     pub fn usage_within(&self, from: f64, to: f64) -> Option<Usage> {
@@ -255,6 +284,17 @@ mod tests {
             series.push(row);
         }
         series
+    }
+
+    #[test]
+    fn the_idle_time_after_a_load_does_not_lower_its_usage() {
+        let mut series = series();
+        // The load ends at 11.5 s.
+        series.rows[2][1] = 1.5;
+        assert_eq!(series.usage(10.5, 11.5).unwrap().user_cores, 0.75);
+        let usage = series.ending_at(11.5).usage(10.5, 11.5).unwrap();
+        assert_eq!((usage.user_cores, usage.memory_used_bytes), (1.0, 1e9));
+        assert_eq!(series.ending_at(13.0), series);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use batchkv_protocol::FullStatus;
 use crate::command::config::Config;
 use crate::terminal::grouped;
 
+const MIB: f64 = (1_u64 << 20) as f64;
 const GIB: f64 = (1_u64 << 30) as f64;
 
 /// The reason why a load cannot succeed; `None` when it may. The estimate covers only keys and values. An engine's overhead and
@@ -39,14 +40,21 @@ fn too_much(records: u64, needed_bytes: f64, room_bytes: u64) -> Option<String> 
     let room = room_bytes as f64;
     (needed_bytes > room).then(|| {
         format!(
-            "the keys and values of {} records are {:.2} GiB, but all servers together can hold {:.2} GiB at most, by the \
+            "the keys and values of {} records are {}, but all servers together can hold {} at most, by the \
              memory of their machines and their --max-memory; load fewer records (--records) or shorter values \
              (--value-bytes)",
             grouped(records),
-            needed_bytes / GIB,
-            room / GIB
+            size_text(needed_bytes),
+            size_text(room)
         )
     })
+}
+
+fn size_text(bytes: f64) -> String {
+    if bytes < GIB {
+        return format!("{:.2} MiB", bytes / MIB);
+    }
+    format!("{:.2} GiB", bytes / GIB)
 }
 
 #[cfg(test)]
@@ -82,6 +90,11 @@ mod tests {
     #[test]
     fn a_data_set_larger_than_memory_is_refused() {
         assert_eq!(too_much(1_000_000, 135e6, 1 << 30), None);
+        assert!(
+            too_much(200_000, 27e6, 16 << 20)
+                .unwrap()
+                .contains("hold 16.00 MiB")
+        );
         let text = too_much(1_000_000_000, 137e9, 16 << 30).unwrap();
         for words in [
             "1,000,000,000 records are 127.59 GiB",

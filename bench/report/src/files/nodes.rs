@@ -84,9 +84,11 @@ impl NodeSeries {
         secs: f64,
         ops: u64,
     ) -> Option<NodeUsage> {
+        let end = start_unix_time + secs;
         let usage = self
             .samples
-            .usage_within(start_unix_time, start_unix_time + secs)?;
+            .ending_at(end)
+            .usage_within(start_unix_time, end)?;
         let each = |sum: f64| if ops == 0 { 0.0 } else { sum / ops as f64 };
         (secs > 0.0).then(|| NodeUsage {
             name: self.name.clone(),
@@ -108,9 +110,10 @@ pub fn to_csv(nodes: &[NodeSeries], start_unix_time: f64, secs: u64, stamp: &str
             Role::Client => "client",
             Role::Server => "server",
         };
+        let samples = node.samples.ending_at(start_unix_time + secs as f64);
         for second in 1..=secs {
             let end = start_unix_time + second as f64;
-            let Some(usage) = node.samples.usage(end - 1.0, end) else {
+            let Some(usage) = samples.usage(end - 1.0, end) else {
                 continue;
             };
             let front = [&second.to_string(), &format!("{end:.3}"), &node.name, role];

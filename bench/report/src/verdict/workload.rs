@@ -132,7 +132,8 @@ fn mostly_misses(facts: &Facts) -> Option<String> {
 }
 
 pub(super) fn few_hits(facts: &Facts) -> Checked {
-    let problem = mostly_misses(facts).map(|said| format!("{said}; delete less (--mix)."));
+    let problem = mostly_misses(facts)
+        .map(|said| format!("{said}; delete less (--mix), or let records live longer (--ttl)."));
     match facts.loaded {
         true if facts.counts.hit_rate().is_none() => not_asked("the window had no gets"),
         true => checked(operations(facts), problem),
