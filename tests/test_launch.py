@@ -116,8 +116,9 @@ def test_a_server_that_dies_while_clients_run(fake: Launcher) -> None:
     assert done.returncode == 1
     assert "node1 (server) ended with exit code 1; last lines of" in done.stderr
     assert "    panicked: the fake server was told to" in done.stderr
-    assert done.stderr.index("node1") < done.stderr.index("node2")
-    assert "was lost" in done.stderr and "node0" not in done.stderr
+    assert "node2" not in done.stderr and "node0" not in done.stderr
+    failures = json.loads((fake.latest / "run.json").read_text())["failures"]
+    assert [failure["node"] for failure in failures] == ["node1", "node2"]
     assert fake.processes() == []
 
 
@@ -125,7 +126,8 @@ def test_a_server_that_dies_while_clients_run(fake: Launcher) -> None:
 def test_clients_that_notice_nothing_are_ended(fake: Launcher) -> None:
     done = fake.run(*LOCAL, "--server-args", "--break late", "--client-args", "--hang")
     assert done.returncode == 1
-    assert "node1 (client) did not end within" in done.stderr
+    _, of_client = json.loads((fake.latest / "run.json").read_text())["failures"]
+    assert of_client["node"] == "node1" and "did not end within" in of_client["reason"]
     assert fake.processes() == []
 
 

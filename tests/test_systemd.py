@@ -107,7 +107,7 @@ def test_the_service_joins_its_cluster_and_returns_after_a_kill(operator: Operat
     status = operator.type("cat /proc/$(pgrep -f ^/usr/local/bin/batchkv-server)/status")
     assert "Seccomp:\t2" in status and "Uid:\t0" not in status
     operator.type("batchkv-admin --hosts kv1:8080 status --wait 300; batchkv-client --hosts kv1:8080 put fruit apple")
-    operator.type("systemctl kill --signal KILL batchkv-server")
+    operator.type("systemctl kill --kill-who main --signal KILL batchkv-server")
     until(lambda: operator.type("systemctl show --value -p NRestarts -p ActiveState batchkv-server").split() == ["1", "active"], "a restart")
     operator.wait_until_ready(2)
     assert operator.type("batchkv-client --hosts kv1:8080 get fruit") == "apple"

@@ -32,7 +32,6 @@ from bench.launcher.signals import postponed
 from bench.launcher.stateful_set import SET, WAIT_SECS, StatefulSet, addresses
 from bench.launcher.terminal import say, warn
 
-PORT = 8080
 EVENTS = ("stop", "restart", "drain")
 ASK_AGAIN_SECS = 0.5
 # The reasons of containers that will not start.
@@ -52,7 +51,7 @@ def run(config: Config, command: str) -> int:
     pods = StatefulSet(config.kubernetes)
     check_events(config, config.servers or pods.size())
     pods.wait_for_pods()
-    args = (*config.client_args, "--hosts", f"{SET}.{pods.described['metadata']['namespace']}.svc:{PORT}")
+    args = config.client_args
     try:
         pods.run(CLIENT_BINARY, *args, "--check")
     except LaunchError as error:
@@ -94,7 +93,9 @@ def measure(config: Config, pods: StatefulSet, args: tuple[str, ...], record: Re
     details = ("--details",) if config.details else ()
     with resized(pods, config.servers):
         say(f"{pods.size()} pods; files: {record.run_dir}")
-        with load(pods, (*args, *strict, *details), config.tools_image) as pod:
+        # The service's address leads each connection to another pod, and the results would count those pods as one server.
+        hosts = ",".join(addresses(pods.status()))
+        with load(pods, (*args, "--hosts", hosts, *strict, *details), config.tools_image) as pod:
             events = Events(pods, config, record)
             try:
                 watch(pods, pod, record, events)

@@ -431,9 +431,5 @@ def present(config: Config, record: Record) -> None:
             say(f"report      {run_dir / 'report.html'}")
         else:
             warn("the report could not be made: see above; the results are not affected")
-    lines = results.closing_lines(summary)
-    if lines and not results.is_invalid(run_dir):
-        # Scripts search the output for the words "throughput", "median" and "total".
-        say("note        The rate above is the window's mean. Medians of each server's seconds follow, and their sum.")
-    for line in lines:
+    for line in results.closing_lines(summary):
         say(line)

@@ -22,6 +22,8 @@ from bench.launcher.terminal import run_shown
 
 # No run is started with less free space than this: its files need far less.
 FREE_MIB_MIN = 64
+# Scripts search the output for the words "throughput", "median" and "total", so this line has none of them.
+RATES_NOTE = "note        The rate above is the window's mean. Medians of each server's seconds follow, and their sum."
 
 
 def check_logs(logs: Path) -> None:
@@ -154,4 +156,6 @@ def closing_lines(summary_file: Path) -> list[str]:
     except (OSError, ValueError, KeyError, TypeError):
         return []
     lines = [f"node{index} median {median:.0f} op/s" for index, median in enumerate(medians)]
+    if abs(summary.get("ops_per_sec", sum(medians)) - sum(medians)) >= 1:
+        lines.insert(0, RATES_NOTE)
     return [*lines, "", f"total {sum(medians):.0f} op/s"]

@@ -40,7 +40,7 @@ def test_a_pod_is_deleted_and_the_results_come_home(kubectl: Path) -> None:
     assert pod["securityContext"] == {"runAsUser": 65532}
     client, files = pod["containers"]
     assert (client["image"], files["image"]) == ("batchkv:1", "busybox")
-    assert client["args"] == ["--tasks", "8", "--audit", "--hosts", "batchkv.kv.svc:8080", "--output", "/results"]
+    assert client["args"] == ["--tasks", "8", "--audit", "--hosts", "batchkv-0.kv:8080,batchkv-1.kv:8080,batchkv-2.kv:8080,batchkv-3.kv:8080", "--output", "/results"]
     done = (kubectl.parent / "commands").read_text()
     assert "batchkv-admin drain batchkv-3.kv:8080\nscale statefulset batchkv --replicas=3\n" in done
     assert "delete pod batchkv-load-" in done and (kubectl.parent / "replicas").read_text() == "3"

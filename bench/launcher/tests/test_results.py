@@ -58,3 +58,9 @@ def test_no_closing_lines_without_a_summary(tmp_path: Path, text: str) -> None:
     assert results.closing_lines(file) == []
     file.write_text(text)
     assert results.closing_lines(file) == []
+
+
+def test_a_total_that_differs_from_the_mean_is_explained(tmp_path: Path) -> None:
+    path = tmp_path / "summary.json"
+    path.write_text('{"ops_per_sec": 94, "per_server": [{"median_ops_per_sec": 100}]}')
+    assert results.closing_lines(path) == [results.RATES_NOTE, "node0 median 100 op/s", "", "total 100 op/s"]
