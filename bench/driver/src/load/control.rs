@@ -59,8 +59,8 @@ pub(crate) enum Command {
     EndCount,
     /// Read back what was written.
     ReadBack,
-    /// Send the closing batches, of which histories are recorded.
-    Close,
+    /// Send one round of the closing batches, of which histories are recorded.
+    Close { round: u64 },
     /// Send nothing more, and let what is under way finish.
     Stop,
     /// Give up what is under way.
@@ -310,12 +310,12 @@ fn obey(
                 }
             }
         }
-        Command::Close => {
+        Command::Close { round } => {
             worker.begin_closing();
             for number in (index as u32..).step_by(config.threads).take(CLOSING_TASKS) {
                 spawn(
                     number,
-                    Source::closing(worker, number),
+                    Source::closing(worker, number, round),
                     Pacing::Closed,
                     Extent::Unlimited,
                 );

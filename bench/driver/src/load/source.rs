@@ -22,8 +22,8 @@ const DRAWN_AHEAD: usize = 32;
 pub(crate) const CLOSING_TASKS: usize = 2;
 const CLOSING_OPERATIONS: usize = 4096;
 pub(crate) const CLOSING_BATCH_SIZE: usize = 8;
-/// Without histories the closing part only looks for stale reads, with fewer operations on the first records.
-const SHORT_CLOSING_OPERATIONS: usize = 512;
+/// Without histories the closing part only looks for stale reads, with fewer operations per round on the first records.
+const SHORT_CLOSING_OPERATIONS: usize = 128;
 const SHORT_CLOSING_RECORDS: u64 = 16;
 /// Tells its random streams from those of `Phase`.
 const CLOSING_STREAM: u64 = 3;
@@ -65,7 +65,7 @@ impl Source {
     }
 
     /// Few and small batches, one after the other, so that most operations have an order.
-    pub(crate) fn closing(worker: &Worker, task: u32) -> Self {
+    pub(crate) fn closing(worker: &Worker, task: u32, round: u64) -> Self {
         let hottest = worker.recorder().and_then(|it| it.borrow().hottest());
         let first = 0..worker.spec.records().min(SHORT_CLOSING_RECORDS);
         let (records, operations) = match hottest {
@@ -76,7 +76,7 @@ impl Source {
         Self::Closing {
             operations: if records.is_empty() { 0 } else { operations },
             records,
-            random: Random::new(&[worker.seed, client, task, CLOSING_STREAM]),
+            random: Random::new(&[worker.seed, client, task, CLOSING_STREAM + round]),
         }
     }
 }

@@ -47,8 +47,11 @@ const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The same for another store, which may be a thousand times slower. Below the time that other clients wait at a barrier.
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
 
-/// The closing part of a run without histories sends for at most this long.
-const SHORT_CLOSING_TIME: Duration = Duration::from_millis(300);
+/// The closing part of a run without histories has rounds, after which the workers wait for each other. So each worker reads
+/// before and after the others' writes, even if the system runs them one after the other.
+const SHORT_CLOSING_ROUNDS: u64 = 6;
+/// A round sends for at most this long.
+const SHORT_ROUND_TIME: Duration = Duration::from_millis(50);
 
 /// If a deadline is noticed this late, the client itself did not run in the meantime.
 const STOPPED_TIME: Duration = Duration::from_secs(1);
@@ -332,7 +335,7 @@ impl Run {
         if self.is_ending() {
             return;
         }
-        self.command(Command::Close);
+        self.command(Command::Close { round: 0 });
         // Hundreds of batches follow each other, so a slow link or disk takes far longer than one request does.
         self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
         self.meet(BarrierPoint::CLOSED).await;
@@ -347,14 +350,19 @@ impl Run {
             has(Kind::Update) || has(Kind::ReadModifyWrite) || has(Kind::CompareAndSet);
         // From here on the other clients may end at any time.
         self.barrier = Barrier::default();
-        if self.is_ending() || !(overwrites && config.verify && config.levels.is_linearizable()) {
+        if !(overwrites && config.verify && config.levels.is_linearizable()) {
             return;
         }
-        self.command(Command::Close);
-        let end = Instant::now() + SHORT_CLOSING_TIME;
-        while self.done < self.workers.len() && self.event(Some(end)).await {}
-        self.broadcast(Command::Stop);
-        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        for round in 0..SHORT_CLOSING_ROUNDS {
+            if self.is_ending() {
+                return;
+            }
+            self.command(Command::Close { round });
+            let end = Instant::now() + SHORT_ROUND_TIME;
+            while self.done < self.workers.len() && self.event(Some(end)).await {}
+            self.broadcast(Command::Stop);
+            self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        }
     }
 
     /// The time for unanswered requests when sending ends. For a cluster it includes the groups' deadline.
