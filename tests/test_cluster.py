@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+from load_balancer import load_balancer
 from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, children, programs_absent, run
 
 from bench.launcher.preflight import local_ports
@@ -138,6 +139,16 @@ def test_an_operator_sees_the_cluster_and_transfers_leadership(hosts: list[str])
     said = run("batchkv-admin", "--hosts", hosts[2], "verify")
     replicas = SERVERS * len(seen["partitions"])
     assert said.startswith(f"all replicas are the same: {replicas} replicas of"), said
+
+
+def test_a_run_through_a_load_balancer_counts_each_member(hosts: list[str], tmp_path: Path) -> None:
+    until(hosts[0], "a whole cluster", is_whole)
+    with load_balancer(hosts) as address:
+        words = f"--hosts {address} --threads 3 --tasks 3 --batch-size 8 --records 500 --operations 2000".split()
+        command = [PROGRAMS / "batchkv-client", *words, "--output", tmp_path]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert len(json.loads((tmp_path / "summary.json").read_text())["per_server"]) == SERVERS
 
 
 def up(seen: dict) -> list[dict]:

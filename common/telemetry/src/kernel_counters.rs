@@ -1,6 +1,5 @@
 //! Reads the kernel's counters as one row of numbers.
 
-use std::collections::HashMap;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,17 +7,10 @@ use std::{fs, io};
 
 use nix::unistd::{SysconfVar, sysconf};
 
-use crate::proc_files::{self, CpuTicks, KernelStat, ProcessStat, Traffic};
+use crate::link_counters::LinkCounters;
+use crate::proc_files::{self, CpuTicks, KernelStat, ProcessStat};
 use crate::resource_series::{COLUMNS, LINK_COLUMNS, core_columns};
 use crate::shaping::shaped_rates;
-
-/// Converts an interface's `speed`, in megabits a second, to bytes a second.
-const BYTES_PER_MEGABIT: f64 = 125_000.0;
-/// Traffic that exceeds the rate of a qdisc by this factor did not pass through it.
-const SHAPED_USE_MAX: f64 = 1.25;
-/// The speed that veth devices and bridges report, although nothing limits them to it.
-const VIRTUAL_MEGABITS: f64 = 10_000.0;
-const LOOPBACK: &str = "lo";
 
 /// The reason that the counters cannot be read.
 pub type SampleError = io::Error;
@@ -26,13 +18,7 @@ pub type SampleError = io::Error;
 /// Samples the counters of this machine and this process.
 #[derive(Debug, Default)]
 pub struct Sampler {
-    /// The bytes of each interface at the last sample.
-    links_before: Option<HashMap<String, (u64, u64)>>,
-    sampled_at: Option<Instant>,
-    /// The bytes per second of each interface that a qdisc limits.
-    shaped_rates: HashMap<String, f64>,
-    /// The seconds that the traffic of the busiest link would have taken at its full speed.
-    link_busy_secs: f64,
+    links: LinkCounters,
     /// TCP segments that the kernel has retransmitted so far.
     retransmissions: u64,
 }
@@ -51,10 +37,14 @@ impl Sampler {
     /// A sampler that measures the use of a link against the rate to which a qdisc limits it now. It runs `tc` to learn that.
     #[must_use]
     pub fn with_shaped_links() -> Self {
-        Self {
-            shaped_rates: shaped_rates(),
-            ..Self::default()
-        }
+        let mut sampler = Self::default();
+        sampler.links.shaped_rates = shaped_rates();
+        sampler
+    }
+
+    /// For a program whose peers are all on loopback: the use of other links does not count.
+    pub fn restrict_to_loopback(&mut self) {
+        self.links.is_loopback_only = true;
     }
 
     /// The names of a row's columns.
@@ -91,66 +81,27 @@ impl Sampler {
         // The receiver's report of a needless retransmission arrives after the retransmission itself.
         let needed = tcp("RetransSegs").saturating_sub(needless);
         self.retransmissions = self.retransmissions.max(needed);
-        let sum = |count: fn(&Traffic) -> u64| interfaces.values().map(count).sum::<u64>() as f64;
-        self.link_busy_secs += self.link_secs(&interfaces);
+        self.links.add(interfaces, Instant::now());
         let mut row = vec![unix_time().as_secs_f64()];
         row.extend(core_secs(&kernel.all_cores));
         row.extend([
             memory_used as f64,
             process_memory as f64,
             process_secs,
-            sum(|traffic| traffic.received_bytes),
-            sum(|traffic| traffic.sent_bytes),
-            sum(|traffic| traffic.received_packets),
-            sum(|traffic| traffic.sent_packets),
+            self.links.all.received_bytes as f64,
+            self.links.all.sent_bytes as f64,
+            self.links.all.received_packets as f64,
+            self.links.all.sent_packets as f64,
             tcp("OutSegs") as f64,
             self.retransmissions as f64,
             kernel.context_switches as f64,
-            self.link_busy_secs,
+            self.links.busy_secs,
         ]);
         row.extend(kernel.cores.iter().flat_map(core_secs));
-        let links = || interfaces.iter().filter(|(name, _)| *name != LOOPBACK);
-        row.push(links().map(|(_, it)| it.received_bytes as f64).sum());
-        row.push(links().map(|(_, it)| it.sent_bytes as f64).sum());
+        row.push(self.links.without_loopback.received_bytes as f64);
+        row.push(self.links.without_loopback.sent_bytes as f64);
         Ok(row)
     }
-
-    /// The seconds that the traffic since the last sample would have taken at full speed, for the busiest direction of the
-    /// busiest interface. 0 if no speed is known, as for loopback and virtual interfaces.
-    fn link_secs(&mut self, interfaces: &HashMap<String, Traffic>) -> f64 {
-        let bytes = |traffic: &Traffic| (traffic.received_bytes, traffic.sent_bytes);
-        let links = interfaces
-            .iter()
-            .map(|(name, traffic)| (name.clone(), bytes(traffic)));
-        let before = self.links_before.replace(links.collect());
-        let sampled_at = self.sampled_at.replace(Instant::now());
-        let (Some(before), Some(sampled_at)) = (before, sampled_at) else {
-            return 0.0;
-        };
-        let elapsed_secs = sampled_at.elapsed().as_secs_f64();
-        let use_of = |(name, traffic): (&String, &Traffic)| {
-            let speed = speed_bytes(name);
-            let shaped_rate = self.shaped_rates.get(name).copied();
-            let busy = |bytes| busy_secs(bytes, elapsed_secs, speed, shaped_rate);
-            let (received, sent) = before.get(name)?;
-            let receiving = busy(traffic.received_bytes.saturating_sub(*received));
-            let sending = busy(traffic.sent_bytes.saturating_sub(*sent));
-            Some(receiving.max(sending))
-        };
-        interfaces.iter().filter_map(use_of).fold(0.0, f64::max)
-    }
-}
-
-/// The seconds for which one direction of a link was busy with the bytes of `elapsed_secs`. Rates are bytes per second.
-///
-/// A qdisc limits only the sent bytes, but testbeds shape both ends of a link alike. So its rate holds unless the traffic
-/// disproves it.
-fn busy_secs(bytes: u64, elapsed_secs: f64, speed: Option<f64>, shaped_rate: Option<f64>) -> f64 {
-    let secs_at = |rate: Option<f64>| rate.map_or(0.0, |rate| bytes as f64 / rate);
-    if secs_at(shaped_rate) > SHAPED_USE_MAX * elapsed_secs {
-        return secs_at(speed);
-    }
-    secs_at(speed).max(secs_at(shaped_rate))
 }
 
 /// What `parse` finds in a file of the kernel; the error names the file.
@@ -251,26 +202,9 @@ fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
     process.resident_pages * page_bytes.unsigned_abs()
 }
 
-/// The speed of an interface in each direction in bytes a second, if the driver provides it.
-fn speed_bytes(interface: &str) -> Option<f64> {
-    let text = fs::read_to_string(format!("/sys/class/net/{interface}/speed")).ok()?;
-    let megabits: f64 = text.trim().parse().ok()?;
-    let is_virtual = !Path::new(&format!("/sys/class/net/{interface}/device")).exists();
-    let is_nominal = is_virtual && megabits == VIRTUAL_MEGABITS;
-    (megabits > 0.0 && !is_nominal).then_some(megabits * BYTES_PER_MEGABIT)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_shaped_link_is_full_at_the_rate_of_its_qdisc() {
-        assert_eq!(busy_secs(96, 1.0, Some(1e4), Some(100.0)), 0.96);
-        assert_eq!(busy_secs(96, 1.0, None, Some(100.0)), 0.96);
-        assert_eq!(busy_secs(400, 1.0, Some(1e4), Some(100.0)), 0.04);
-        assert_eq!(busy_secs(96, 1.0, None, None), 0.0);
-    }
 
     #[test]
     fn a_row_has_its_columns_and_counters_grow() {

@@ -4,7 +4,8 @@
 //! kernel --kernel_counters::Sampler, once a second--> a row --> Series (CSV) --usage--> Usage of a window
 //! ```
 //!
-//! - [`kernel_counters`] reads the kernel's counters (Linux), which `proc_files` parses. `shaping` finds the limits of qdiscs.
+//! - [`kernel_counters`] reads the kernel's counters (Linux), which `proc_files` parses.
+//! - `link_counters` sums the traffic of the interfaces, and `shaping` finds the limits of qdiscs.
 //! - [`resource_series`] is pure: rows of numbers, their file, and the growth of each counter between two moments.
 //! - [`csv_table`] writes and reads such a file.
 //! - [`container`] reads the limits that a container sets.
@@ -14,6 +15,7 @@
 pub mod container;
 pub mod csv_table;
 pub mod kernel_counters;
+mod link_counters;
 #[cfg(feature = "metrics")]
 pub mod metrics;
 mod proc_files;

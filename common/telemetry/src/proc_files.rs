@@ -40,6 +40,27 @@ pub(crate) struct Traffic {
     pub sent_packets: u64,
 }
 
+impl Traffic {
+    /// A new interface of the same name starts again at 0, which counts as no traffic.
+    pub(crate) fn since(self, before: Self) -> Self {
+        Self {
+            received_bytes: self.received_bytes.saturating_sub(before.received_bytes),
+            received_packets: self
+                .received_packets
+                .saturating_sub(before.received_packets),
+            sent_bytes: self.sent_bytes.saturating_sub(before.sent_bytes),
+            sent_packets: self.sent_packets.saturating_sub(before.sent_packets),
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.received_bytes += other.received_bytes;
+        self.received_packets += other.received_packets;
+        self.sent_bytes += other.sent_bytes;
+        self.sent_packets += other.sent_packets;
+    }
+}
+
 /// `None` if the text has no line for all cores.
 pub(crate) fn kernel_stat(text: &str) -> Option<KernelStat> {
     let mut stat = KernelStat::default();

@@ -76,6 +76,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     let report = Report::new(
         settings.stats_file.as_deref(),
         settings.resources_file.as_deref(),
+        bound,
         rates(&settings),
     )?;
     let described = settings_list(&settings);

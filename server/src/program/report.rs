@@ -137,11 +137,14 @@ impl Report {
     pub(crate) fn new(
         stats_file: Option<&Path>,
         resources_file: Option<&Path>,
+        listen: SocketAddr,
         rates: Rates,
     ) -> anyhow::Result<Self> {
         let stats = |path| create_csv("--stats-file", path, &CSV_COLUMNS);
         let csv = stats_file.map(stats).transpose()?;
-        let resources = resources_file.map(Resources::create).transpose()?;
+        let resources = resources_file
+            .map(|path| Resources::create(path, listen))
+            .transpose()?;
         let now = Instant::now();
         Ok(Self {
             terminal: OptionalOutput::new("standard output", Some(Terminal)),
@@ -328,12 +331,15 @@ struct Resources {
 }
 
 impl Resources {
-    fn create(path: &Path) -> anyhow::Result<Self> {
+    fn create(path: &Path, listen: SocketAddr) -> anyhow::Result<Self> {
         let columns = Sampler::columns().context("the kernel's counters cannot be read")?;
         let mut resources = Self {
             csv: create_csv("--resources-file", path, &columns)?,
             sampler: Sampler::with_shaped_links(),
         };
+        if listen.ip().is_loopback() {
+            resources.sampler.restrict_to_loopback();
+        }
         resources.row()?;
         Ok(resources)
     }

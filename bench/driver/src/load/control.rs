@@ -116,7 +116,7 @@ async fn work(
     index: usize,
     (presence, registry): (Option<Arc<Presence>>, &Arc<ServerRegistry>),
     report: UnboundedSender<Message>,
-    mut commands: UnboundedReceiver<Command>,
+    commands: UnboundedReceiver<Command>,
 ) {
     let mut pumps = JoinSet::new();
     let links = match WorkerConnections::connect(config, run, index, registry, &mut pumps).await {
@@ -132,7 +132,7 @@ async fn work(
         }
     };
     let meter = Rc::clone(&links);
-    let traffic = (links.count, Box::new(move || meter.traffic()) as Box<_>);
+    let traffic = Box::new(move || meter.traffic());
     let routes = Arc::clone(&links.routes);
     let mut worker = Worker::new(config, run, index, routes, traffic, presence, report);
     worker.cluster = links.cluster.clone();
@@ -152,9 +152,19 @@ async fn work(
     }
     let worker = Rc::new(worker);
     worker.send(Message::Connected(links.count));
+    follow_commands(config.clone(), &worker, &links, &mut pumps, commands).await;
+}
+
+/// Obeys the main thread until it commands the end, or is gone.
+async fn follow_commands(
+    mut config: Config,
+    worker: &Rc<Worker>,
+    links: &Rc<WorkerConnections>,
+    pumps: &mut JoinSet<()>,
+    mut commands: UnboundedReceiver<Command>,
+) {
     let mut tasks = JoinSet::new();
     let mut sources = Vec::new();
-    let mut config = config.clone();
     let mut progress = interval(PROGRESS_TIME);
     let report_last_answer = || worker.send(Message::LastAnswer(worker.stats.borrow().last_answer));
     loop {
@@ -169,7 +179,7 @@ async fn work(
                     pumps.abort_all();
                 }
                 Some(Command::SetTasks(tasks)) => config.tasks = tasks,
-                Some(command) => obey(command, &config, (&worker, &links), &mut tasks, &mut sources),
+                Some(command) => obey(command, &config, (worker, links), &mut tasks, &mut sources),
             },
             Some(_) = tasks.join_next() => if tasks.is_empty() {
                 report_last_answer();
@@ -179,9 +189,9 @@ async fn work(
             () = second_over => worker.close_seconds(Instant::now()),
         }
     }
-    let accounts = links.settle(&worker, SETTLE_TIME).await;
+    let accounts = links.settle(worker, SETTLE_TIME).await;
     links.give_up();
-    let totals = totals(&worker, accounts);
+    let totals = totals(worker, accounts);
     worker.send(Message::Finished(Box::new(totals)));
 }
 

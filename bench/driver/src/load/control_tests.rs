@@ -84,7 +84,7 @@ async fn hear(
     let mut ops = 0;
     loop {
         let message = reports.recv().await.expect("the worker goes on");
-        if let Message::Failed(text) = &message {
+        if let Message::Failed(text) | Message::ServerLost(_, text) = &message {
             panic!("{text}");
         }
         if let Message::Second(second) = &message {

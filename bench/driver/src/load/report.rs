@@ -20,6 +20,8 @@ pub(crate) enum Message {
     Second(Box<FinishedSecond>),
     /// Twice per second, and before `Done`: when the worker got its last answer.
     LastAnswer(Instant),
+    /// The connection to the server at this place has failed, as the text says.
+    ServerLost(usize, String),
     /// Every task of the stage has ended.
     Done,
     /// The servers do not fit the list of hosts; what differs.

@@ -59,6 +59,16 @@ impl ServerRegistry {
         servers.iter().map(|entry| entry.address.clone()).collect()
     }
 
+    /// The address in maps of the member at `place`, if its host has led to another member, the one with this `number`.
+    pub(crate) fn corrected_address(&self, place: usize, number: u32) -> Option<String> {
+        let servers = self.servers();
+        let entry = &servers[place];
+        if entry.numbers.contains(&number) {
+            return None;
+        }
+        entry.aliases.last().cloned()
+    }
+
     /// Whether the servers are members of a cluster.
     pub(crate) fn is_of_cluster(&self) -> bool {
         self.is_of_cluster.load(Ordering::Relaxed)
@@ -69,7 +79,9 @@ impl ServerRegistry {
         self.is_of_cluster.store(true, Ordering::Relaxed);
         let mut servers = self.servers();
         // Of two hosts that are the same server, the first counts.
-        if !servers.iter().any(|entry| entry.numbers.contains(&number)) {
+        let is_known = servers.iter().any(|entry| entry.numbers.contains(&number));
+        // A load balancer leads each worker to another member. The first keeps the place, and maps name the others.
+        if !is_known && servers[place].numbers.is_empty() {
             servers[place].numbers.push(number);
         }
     }
@@ -119,6 +131,18 @@ mod tests {
     fn told(servers: &[(u32, &str)]) -> Vec<(u32, String)> {
         let owned = |&(number, address): &(u32, &str)| (number, address.to_owned());
         servers.iter().map(owned).collect()
+    }
+
+    #[test]
+    fn members_behind_one_address_have_their_own_places() {
+        let registry = ServerRegistry::new(&["balancer:8080".into()]);
+        registry.met(0, 1);
+        registry.met(0, 2);
+        registry.named(&told(&[(1, "kv1:8080"), (2, "kv2:8080")]));
+        assert_eq!(registry.addresses(), ["balancer:8080", "kv2:8080"]);
+        assert_eq!(registry.place(2), Some(1));
+        assert_eq!(registry.corrected_address(0, 1), None);
+        assert_eq!(registry.corrected_address(0, 2).unwrap(), "kv1:8080");
     }
 
     #[test]

@@ -55,6 +55,15 @@ pub(crate) struct Task {
     room_since: Instant,
 }
 
+/// Whether a request's operations can be drawn just before it is written. That needs a closed loop to one server, in which
+/// other requests keep the connection busy meanwhile.
+fn can_draw_late(config: &Config, links: &WorkerConnections) -> bool {
+    const TASKS_PER_CONNECTION_MIN: usize = 4;
+    let has_one_server = config.hosts.len() == 1 && links.cluster.is_none();
+    let tasks = config.tasks as usize / config.threads;
+    has_one_server && config.offer.is_none() && tasks >= TASKS_PER_CONNECTION_MIN * links.count
+}
+
 impl Task {
     /// Task number `task` of the client.
     pub(crate) fn new(
@@ -78,7 +87,7 @@ impl Task {
         let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
         let budget = config.in_flight.filter(|_| is_run).map(share);
         let is_unlimited = budget.is_none() && matches!(extent, Extent::Unlimited);
-        let draws_late = is_run && is_unlimited && worker.draws_late();
+        let draws_late = is_run && is_unlimited && can_draw_late(config, &links);
         // A cluster's partitions are many, and groups short.
         let needs_room = links.cluster.is_none() && !draws_late;
         let room_steps = if needs_room { full_steps + 1 } else { 0 };

@@ -35,8 +35,6 @@ use crate::load::update_state::UpdateState;
 use crate::load::worker_stats::{Stage, WorkerStats};
 use crate::terminal::grouped;
 
-/// As many tasks of a connection have enough under way while one request is drawn.
-const TASKS_DRAWING_LATE_MIN: usize = 4;
 /// Of large requests one in so many is watched, drawn by the seed of the run: what is known of a record lies outside the
 /// cache.
 const WATCHED_ONE_IN: u64 = 2;
@@ -87,8 +85,6 @@ pub(crate) struct Worker {
     payload: Cell<Traffic>,
     /// Memory of ended requests.
     pub(crate) spare: RefCell<Vec<RequestMemory>>,
-    /// Whether each connection has the requests of many tasks, and all go to one server.
-    is_queueing: bool,
     /// Room for what is drawn for a request that is about to be written.
     pub(crate) drawn: RefCell<Vec<Step>>,
     /// What became unknown on each connection.
@@ -107,13 +103,13 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Worker `index` in the run of this id, which has so many `links`, of which `routes` learn.
+    /// Worker `index` in the run of this id. Its connections update `routes`.
     pub(crate) fn new(
         config: &Config,
         run: u64,
         index: usize,
         routes: Arc<RoutingTable>,
-        (links, traffic): (usize, Box<dyn Fn() -> Traffic>),
+        traffic: Box<dyn Fn() -> Traffic>,
         presence: Option<Arc<Presence>>,
         report: UnboundedSender<Message>,
     ) -> Self {
@@ -121,7 +117,6 @@ impl Worker {
         let (servers, seed) = (config.hosts.len(), config.seed ^ run);
         // Values name a run by fewer bits.
         let run = run as u16;
-        let tasks = config.tasks as usize / config.threads;
         Self {
             spec: config.spec.clone(),
             target: config.target.clone(),
@@ -148,7 +143,6 @@ impl Worker {
             stats: RefCell::new(WorkerStats::new(Instant::now())),
             payload: Cell::default(),
             spare: RefCell::default(),
-            is_queueing: servers == 1 && tasks >= TASKS_DRAWING_LATE_MIN * links,
             drawn: RefCell::default(),
             last_server: servers - 1,
             order: RefCell::default(),
@@ -218,12 +212,6 @@ impl Worker {
     /// Whether operations arrive by a schedule.
     pub(crate) fn is_open_loop(&self) -> bool {
         self.timer.is_some()
-    }
-
-    /// Whether a request's operations are drawn when its turn to be written has come, and not before: of a closed loop,
-    /// where it is known which server they go to, and others are under way meanwhile.
-    pub(crate) fn draws_late(&self) -> bool {
-        self.is_queueing && self.cluster.is_none() && !self.is_open_loop()
     }
 
     /// Waits until `instant`, which an open loop's tasks do.
@@ -379,9 +367,9 @@ impl Worker {
                 Loss::Dropped => "the client abandoned its unanswered requests".into(),
                 _ => format!("it was lost: {cause}"),
             };
-            self.send(Message::Failed(format!(
-                "Server {server} must answer until the end, but {what}; look at its log."
-            )));
+            let text =
+                format!("Server {server} must answer until the end, but {what}; look at its log.");
+            self.send(Message::ServerLost(server, text));
         }
     }
 

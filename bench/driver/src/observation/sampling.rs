@@ -1,5 +1,6 @@
 //! Samples the resources of this client and its machine once a second.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use batchkv_telemetry::{Sampler, Series};
@@ -17,9 +18,14 @@ pub(crate) struct ResourceSampling {
 }
 
 impl ResourceSampling {
-    pub(crate) fn start() -> Self {
+    /// `hosts` are the servers' addresses, or the URL of another store.
+    pub(crate) fn start(hosts: &[String]) -> Self {
+        let mut sampler = Sampler::with_shaped_links();
+        if hosts.iter().all(|host| is_loopback(host)) {
+            sampler.restrict_to_loopback();
+        }
         let (stop, stopped) = oneshot::channel();
-        let rows = tokio::spawn(sample_until(stopped));
+        let rows = tokio::spawn(sample_until(sampler, stopped));
         Self { stop, rows }
     }
 
@@ -30,9 +36,8 @@ impl ResourceSampling {
     }
 }
 
-async fn sample_until(mut stopped: oneshot::Receiver<()>) -> Option<Series> {
+async fn sample_until(mut sampler: Sampler, mut stopped: oneshot::Receiver<()>) -> Option<Series> {
     let mut series = Series::new(Sampler::columns().ok()?);
-    let mut sampler = Sampler::with_shaped_links();
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -43,6 +48,36 @@ async fn sample_until(mut stopped: oneshot::Receiver<()>) -> Option<Series> {
         series.push(sampler.sample().ok()?);
         if last {
             return Some(series);
+        }
+    }
+}
+
+/// Whether an address, or each address in a URL, is one of loopback.
+fn is_loopback(host: &str) -> bool {
+    let addresses = host.split_once("://").map_or(host, |(_, rest)| rest);
+    addresses.split(',').all(|address| {
+        let name = address.rsplit_once(':').map_or(address, |(name, _)| name);
+        let ip = name.trim_matches(['[', ']']).parse::<IpAddr>();
+        name == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loopback_is_recognised_in_addresses_and_urls() {
+        for host in [
+            "127.0.0.2:80",
+            "[::1]:80",
+            "localhost:80",
+            "redis://127.0.0.1:1,localhost:2/3",
+        ] {
+            assert!(is_loopback(host), "{host}");
+        }
+        for host in ["10.10.1.1:80", "node0:80", "etcd://127.0.0.1:1,node1:2"] {
+            assert!(!is_loopback(host), "{host}");
         }
     }
 }

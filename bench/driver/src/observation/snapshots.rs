@@ -17,6 +17,7 @@ use super::status::{self, ServerStatus, StatusLine, busiest, is_own};
 use crate::clock::unix_secs;
 use crate::command::config::Config;
 use crate::load::control::WORKER_NAME;
+use crate::load::server_registry::ServerRegistry;
 
 /// The looks of a run.
 #[derive(Debug, Default)]
@@ -60,16 +61,23 @@ impl Snapshots {
     pub(crate) async fn connect(
         &mut self,
         hosts: Vec<String>,
+        registry: &ServerRegistry,
         client_id: [u8; 16],
         credentials: Credentials,
     ) {
         (self.client_id, self.credentials) = (client_id, credentials);
-        for host in hosts {
+        for (place, mut host) in hosts.into_iter().enumerate() {
+            let mut line = status::open(&host, client_id, &self.credentials).await;
+            if let Some(opened) = &line
+                && let Some(address) =
+                    registry.corrected_address(place, opened.hello().server_index)
+            {
+                host = address;
+                line = status::open(&host, client_id, &self.credentials).await;
+            }
             self.servers.push(ObservedServer {
                 is_own: is_own(&host).await,
-                line: status::open(&host, client_id, &self.credentials)
-                    .await
-                    .map(Arc::new),
+                line: line.map(Arc::new),
                 host,
             });
         }

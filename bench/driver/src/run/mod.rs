@@ -7,6 +7,7 @@ mod memory_estimate;
 mod run_outcome;
 mod server_shares;
 
+use std::collections::HashSet;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -135,6 +136,8 @@ struct Run {
     wrong_hosts: bool,
     /// The client has abandoned its requests. Later failures follow from that.
     has_aborted: bool,
+    /// Each worker reports a lost server, with the error of its own connection. The first report is enough.
+    lost_servers: HashSet<usize>,
     /// The latest answer that a worker has reported.
     last_answer: Instant,
     outcome: RunOutcome,
@@ -161,12 +164,13 @@ impl Run {
             reports,
             signals,
             barrier,
-            sampling: ResourceSampling::start(),
+            sampling: ResourceSampling::start(&config.hosts),
             intervals: IntervalAggregator::new(config.threads),
             exposition: Arc::default(),
             done: 0,
             wrong_hosts: false,
             has_aborted: false,
+            lost_servers: HashSet::new(),
             last_answer: Instant::now(),
             outcome: RunOutcome {
                 run: id,
@@ -203,7 +207,9 @@ impl Run {
             None => addresses,
         };
         let credentials = self.config.credentials();
-        snapshots.connect(observed, id, credentials).await;
+        snapshots
+            .connect(observed, &self.outcome.roster, id, credentials)
+            .await;
         snapshots.look(false).await;
         match memory_estimate::hopeless(&self.config, snapshots.first_told().as_deref()) {
             Some(reason) => bail!("{reason}"),
@@ -497,7 +503,12 @@ impl Run {
                 self.wrong_hosts = true;
                 self.outcome.failures.push(text);
             }
-            Message::Failed(_) if self.has_aborted => {}
+            Message::Failed(_) | Message::ServerLost(..) if self.has_aborted => {}
+            Message::ServerLost(server, text) => {
+                if self.lost_servers.insert(server) {
+                    self.outcome.failures.push(text);
+                }
+            }
             // Several workers can report the same failure of one server.
             Message::Failed(text) if self.outcome.failures.contains(&text) => {}
             Message::Failed(text) => self.outcome.failures.push(text),

@@ -153,6 +153,9 @@ impl Audit {
                 "{covered} of {acknowledged} acknowledged writes are of audited records"
             );
         };
+        if records == 0 {
+            return format!("{acknowledged} writes were acknowledged, and no record was read back");
+        }
         format!(
             "{covered} of {acknowledged} acknowledged writes are of audited records; of {} that were read back {} do not \
              hold their last acknowledged write or a later one",

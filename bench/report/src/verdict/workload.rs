@@ -185,7 +185,9 @@ pub(super) fn repeated_answers(facts: &Facts) -> Checked {
 }
 
 pub(super) fn ended_by_hand(facts: &Facts) -> Checked {
-    let reason = "The run was interrupted, so the figures cover fewer seconds.".into();
+    let reason =
+        "The run was interrupted, so it may lack seconds of its window, or the checks after it."
+            .into();
     checked("the whole run", facts.interrupted.then_some(reason))
 }
 

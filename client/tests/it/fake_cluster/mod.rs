@@ -184,6 +184,16 @@ impl FakeCluster {
         }
     }
 
+    /// Asks the script for a group's fate, and returns when the group is due.
+    fn next_act(&self, server: u32, partition: u32, options: &GroupOptions) -> Act {
+        let act = (self.script.lock().unwrap())(server, partition, options);
+        if act == Act::ApplyLate {
+            self.cut(server);
+            std::thread::sleep(Duration::from_millis(700));
+        }
+        act
+    }
+
     /// Answers a request with one group. Returns `false` if the server must close the connection instead.
     fn request(
         &self,
@@ -206,11 +216,7 @@ impl FakeCluster {
         {
             operations.push(operation);
         }
-        let act = (self.script.lock().unwrap())(server, header.partition, &options);
-        if act == Act::ApplyLate {
-            self.cut(server);
-            std::thread::sleep(Duration::from_millis(700));
-        }
+        let act = self.next_act(server, header.partition, &options);
         let mut partition = self.partitions[header.partition as usize].lock().unwrap();
         let is_put = |operation: &Operation<'_>| matches!(operation, Operation::Put { .. });
         let answers = match act {
