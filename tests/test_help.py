@@ -15,8 +15,8 @@ SCRIPTS = [CHECKOUT / "run-cluster.sh", CHECKOUT / "run-study.sh"]
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
 
-def output(program: Path, flag: str) -> str:
-    return subprocess.run([program, flag], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True).stdout
+def output(program: Path, *words: str) -> str:
+    return subprocess.run([program, *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True).stdout
 
 
 @pytest.mark.parametrize("program", BINARIES + SCRIPTS, ids=lambda path: path.name)
@@ -38,3 +38,8 @@ def test_the_summary_has_every_command_and_only_real_flags(program: Path) -> Non
     flags = set(re.findall(r"--[a-z-]+", listed))
     assert set(re.findall(r"--[a-z-]+", short)) <= flags
     assert program.name in examples and output(program, "--version").startswith(program.name)
+    for command in commands:
+        short = output(program, command, "-h")
+        listed = output(program, command, "--help").partition("\nExamples:\n")[0]
+        assert len(short.splitlines()) <= 24, short
+        assert set(re.findall(r"--[a-z-]+", short)) <= set(re.findall(r"--[a-z-]+", listed))

@@ -32,6 +32,20 @@ Examples:
   batchkv-admin --hosts kv1:8080 backup backups/monday
   batchkv-admin user add alice read,write --file users";
 
+const AUTOSCALE_SUMMARY: &str = "\
+Main options:
+  --hosts HOST:PORT,...  Servers of the cluster [default: 127.0.0.1:8080]
+  --min, --max SERVERS   Bounds on the number of servers
+  --ops-per-server N     Operations per second that one server should handle
+  --executor WHERE       local, ssh:FILE or kubernetes:NAME
+  --dry-run              Prints each decision, but changes nothing
+
+--help has all options and examples.";
+
+const AUTOSCALE_EXAMPLES: &str = "\
+Examples:
+  batchkv-admin autoscale --min 3 --max 10 --ops-per-server 2M --executor ssh:hosts --dry-run";
+
 /// Shows and controls a batchkv cluster, and checks a server's data on disk.
 #[derive(Debug, Parser)]
 #[command(name = "batchkv-admin", version, after_help = SUMMARY, after_long_help = EXAMPLES)]
@@ -120,6 +134,7 @@ pub(crate) enum Command {
     /// Balances leaderships again, including those that `transfer` has moved: these stay in place until then.
     Rebalance,
     /// Starts and drains servers as the load changes, until this program is stopped.
+    #[command(after_help = AUTOSCALE_SUMMARY, after_long_help = AUTOSCALE_EXAMPLES)]
     Autoscale(Autoscale),
     /// Compares all replicas of each partition at one entry of its log, record by record, while clients continue. Writes to a
     /// partition wait during its comparison, a fraction of a second for a million records.

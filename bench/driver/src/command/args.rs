@@ -84,14 +84,19 @@ pub(crate) enum KeyCommand {
     /// Prints the value of KEY. A file or a pipe receives exactly the value's bytes.
     Get(WithHosts<key_args::GetArgs>),
     /// Stores VALUE under KEY. By default this removes the deadline.
+    #[command(after_help = help::WRITE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Put(WithHosts<key_args::PutArgs>),
     /// Removes KEY.
+    #[command(after_help = help::DELETE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Delete(WithHosts<key_args::WriteArgs>),
     /// Adds AMOUNT to the decimal number under KEY, or to 0, and prints the sum.
+    #[command(after_help = help::WRITE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Incr(WithHosts<key_args::IncrArgs>),
     /// Appends VALUE to the value of KEY. An absent record counts as empty.
+    #[command(after_help = help::WRITE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Append(WithHosts<key_args::PutArgs>),
     /// Sets or removes the deadline of KEY.
+    #[command(after_help = help::WRITE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Expire(WithHosts<key_args::ExpireArgs>),
     /// Prints keys in no particular order, one per line, escaped like those of scan.
     Keys(WithHosts<key_args::KeysArgs>),

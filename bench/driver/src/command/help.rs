@@ -41,3 +41,30 @@ It takes the options of a run, and --servers N for each server's share.
 pub(super) const VERIFY_EXAMPLES: &str = "\
 Examples:
   batchkv-client verify-workload --theta 0.9 --servers 4";
+
+pub(super) const WRITE_SUMMARY: &str = "\
+Main options:
+  --hosts HOST:PORT,...  The servers [default: 127.0.0.1:8080]
+  --ttl TIME             The record expires after this time, such as 30s or 2h
+  --no-ttl               The record does not expire
+  --if-absent            Only if there is no record
+  --if-version VERSION   Only if the record has this version
+  --return old|new       Prints the value before or after the command
+
+--help has all options and examples.";
+
+pub(super) const DELETE_SUMMARY: &str = "\
+Main options:
+  --hosts HOST:PORT,...  The servers [default: 127.0.0.1:8080]
+  --if-version VERSION   Only if the record has this version
+  --return old           Prints the removed value
+
+--help has all options and examples.";
+
+pub(super) const WRITE_EXAMPLES: &str = "\
+Examples:
+  batchkv-client put lock alice --if-absent --ttl 30s
+  batchkv-client expire lock --ttl 60s
+  batchkv-client delete lock --return old
+  batchkv-client incr visits 5
+  batchkv-client append log - < lines.txt";
