@@ -186,3 +186,17 @@ def test_values_are_taken_in_every_clear_form(flags: str, code: int, said: str) 
     command = [PROGRAMS / "batchkv-server", *flags.split(), "--check"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == code and said in done.stderr, done.stderr
+
+
+def test_the_error_of_several_clients_is_printed_once(real: Launcher) -> None:
+    done = real.run("1", "2", "--local", "--no-plots", "--max-memory", "16MiB")
+    assert done.returncode == 1
+    assert (done.stdout + done.stderr).count("load fewer records") == 1, done.stdout + done.stderr
+    assert "connected to" not in done.stderr
+
+
+@pytest.mark.full
+def test_a_killed_server_is_named_once_beside_its_event(real: Launcher) -> None:
+    done = real.run("2", "1", "--local", "--no-plots", "--records", "1000", "--warmup-secs", "0", "--event", "1s kill 1")
+    assert done.returncode == 1 and "event       1s kill 1\n" in done.stdout, done.stdout + done.stderr
+    assert done.stdout.count("Server 1 must answer") == 1, done.stdout

@@ -14,7 +14,7 @@ from bench.launcher.nodes import Node
 from bench.launcher.plan import Plan, Program, Site, restarted
 from bench.launcher.run_record import Record
 from bench.launcher.shell import Shell
-from bench.launcher.supervisor import READY, Exit, Line, NodeFailed, Supervisor
+from bench.launcher.supervisor import CLIENT_ERROR, READY, Exit, Line, NodeFailed, Supervisor
 from bench.launcher.terminal import say, warn
 
 READY_SECS = 30
@@ -127,14 +127,16 @@ class Session:
     def _keep_events(self) -> None:
         self._record.outcomes = self._runner.outcomes
         for outcome in self._runner.outcomes:
-            if not outcome.took:
+            if outcome.took:
+                say(f"event       {outcome.event.text}")
+            else:
                 warn(f"the event {outcome.event.text!r} did not take effect: {outcome.detail}")
 
     def _watch(self) -> list[NodeFailed]:
         """Shows the first client's progress until all clients have ended. Returns the nodes that failed.
 
         A blank line ends the progress. The first client's own summary follows it; it is not shown, because the merged
-        summary contains more.
+        summary contains more. An error ends the progress, too: the report of the failure has it.
         """
         first: Node = self._plan.clients[0].node
         shown: Node | None = first
@@ -145,7 +147,7 @@ class Session:
             if isinstance(event, Line):
                 if event.node == first and event.text.startswith(MEASURING):
                     self._runner.begin()
-                if event.node == shown and event.text:
+                if event.node == shown and event.text and not event.text.startswith(CLIENT_ERROR):
                     say(event.text)
                 elif event.node == shown:
                     shown = None

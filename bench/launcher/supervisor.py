@@ -29,6 +29,8 @@ from bench.launcher.signals import postponed
 
 # Longer than the time after which the node itself sends SIGKILL, so that the node acts first.
 STOP_SECS = scripts.KILL_AFTER_SECS + 5
+# Begins the error with which a client ends. The lines before it are only its progress.
+CLIENT_ERROR = "batchkv-client: "
 TAIL_LINES = 15
 # The start of the line by which a server announces that it serves.
 READY = "ready "
@@ -210,7 +212,9 @@ class Supervisor:
         running = self._running[node]
         if node.host and running.exit_code == SSH_FAILED:
             what = f"lost its connection ({SSH_FAILURE}): check that the node is up"
-        return NodeFailed(node, what, running.log.path, list(running.tail), code)
+        tail = list(running.tail)
+        error_at = next((at for at, line in enumerate(tail) if line.startswith(CLIENT_ERROR)), 0)
+        return NodeFailed(node, what, running.log.path, tail[error_at:], code)
 
     def exit_codes(self) -> dict[Node, int | None]:
         """The exit code of each started program; None if its end was not seen."""
