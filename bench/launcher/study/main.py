@@ -267,7 +267,7 @@ def durability(typed: Arguments) -> int:
     quick = ["--quick"] if typed.quick else []
     directory = typed.studies / ("durability-quick" if quick else "durability")
     directory.mkdir(parents=True, exist_ok=True)
-    logout.announce("a minute on a fast disk" if quick else "10 minutes on a fast disk")
+    logout.announce("a second on a fast disk" if quick else "3 minutes on a fast disk")
     tools.check_tools()
     table = directory / "results.csv"
     program = tools.build(["batchkv-bench"]) / "batchkv-bench"
