@@ -241,10 +241,15 @@ def read(directory: Path) -> Study:
             runs=runs,
             broken_lines=broken,
             left_out=[each["point"] for each in study.get("left_out", ())],
-            tables=[_without_scaled_rates(table) for table in study.get("tables", ())],
+            tables=[_for_readers(table) for table in study.get("tables", ())],
         )
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise StudyError(f"{path} is no study: {error!r}") from None
+
+
+def _for_readers(table: dict[str, Any]) -> dict[str, Any]:
+    """A table's own columns are for scripts, if it has others under `shown`."""
+    return table | table["shown"] if "shown" in table else _without_scaled_rates(table)
 
 
 def _without_scaled_rates(table: dict[str, Any]) -> dict[str, Any]:

@@ -203,3 +203,19 @@ def test_a_caption_names_the_load_that_no_axis_shows(tmp_path: Path) -> None:
 
     page = studied("sweep tasks=1,4", 2, tmp_path, run)
     assert "Tasks per client: 1 to 4; batch size: 8,192." in page.images[0].caption
+
+
+@pytest.mark.parametrize(("has_projection", "rate", "traffic"), [(True, "31.3", ["0.80", "8.00"]), (False, "–", ["–", "–"])])
+def test_scripts_find_the_scaled_columns_that_readers_never_see(has_projection: bool, rate: str, traffic: list[str]) -> None:
+    run = summary(4, 4, testbed=True) | ({} if has_projection else {"projection": None})
+    tables = []
+    for kind in ("record", "course"):
+        definition = presets.definition(arguments.parse([kind]), presets.Room(2, 8, cuts=False))
+        rows = [{"part": part, "point": point, "verdict": "VALID", "summary": run} for part, point in definition.points]
+        tables += presets.PRESETS[kind].report_tables(definition, rows)
+    step, peak, node, split, *_ = (dict(zip(each["columns"], each["rows"][0])) for each in (table.to_json() for table in tables))
+    assert step["step"] == "half servers, p mod N"
+    assert [row["scaled M ops/s"] for row in (step, peak, split)] == [rate] * 3
+    assert [node["scaled in"], node["scaled out"]] == traffic
+    printed = "\n".join(line for table in tables for line in table.lines())
+    assert "scaled" not in printed and ("projected" in printed) == has_projection

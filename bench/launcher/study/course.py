@@ -27,17 +27,15 @@ class Table:
 
     title: str
     note: str
-    rows: list[dict[str, str]]
+    rows: list[dict[str, str]]  # scripts read these from study.json, so their columns and formats are fixed
+    shown_rows: list[dict[str, str]] | None = None  # replace `rows` in the terminal and the report
 
     @property
     def cells(self) -> list[list[str]]:
-        """The columns' names, then the rows."""
-        names = dict.fromkeys(name for row in self.rows for name in row)
-        columns = [name for name in names if any(row.get(name) for row in self.rows)]
-        return [columns, *([row.get(name) or UNKNOWN for name in columns] for row in self.rows)]
+        return _cells(self.rows)
 
     def lines(self) -> Iterator[str]:
-        cells = self.cells
+        cells = _cells(self.shown_rows or self.rows)
         widths = [max(map(len, column)) for column in zip(*cells)]
         yield from ("", self.title)
         for first, *rest in cells:
@@ -46,7 +44,18 @@ class Table:
 
     def to_json(self) -> dict[str, object]:
         columns, *rows = self.cells
-        return {"title": self.title, "note": self.note, "columns": columns, "rows": rows}
+        content: dict[str, object] = {"title": self.title, "note": self.note, "columns": columns, "rows": rows}
+        if self.shown_rows:
+            columns, *rows = _cells(self.shown_rows)
+            content["shown"] = {"columns": columns, "rows": rows}
+        return content
+
+
+def _cells(rows: list[dict[str, str]]) -> list[list[str]]:
+    """The columns' names, then the rows."""
+    names = dict.fromkeys(name for row in rows for name in row)
+    columns = [name for name in names if any(row.get(name) for row in rows)]
+    return [columns, *([row.get(name) or UNKNOWN for name in columns] for row in rows)]
 
 
 Tables = Callable[[Definition, list[Row]], list[Table]]
@@ -61,8 +70,11 @@ class Result:
     verdicts: Counter[str]
     runs: list[Summary]  # those that count
 
-    def text(self, metric: str, write: Callable[[float], str]) -> str:
-        """The median; empty if no run has the figure."""
+    def text(self, metric: str, form: str, unit: float = 1) -> str:
+        """The median in this unit; empty if no run has the figure."""
+        return self._median_text(metric, lambda value: format(value / unit, form))
+
+    def _median_text(self, metric: str, write: Callable[[float], str]) -> str:
         is_known = any(METRICS[metric].of(run) is not None for run in self.runs)
         return write(median_of(METRICS[metric], self.runs)) if is_known else ""
 
@@ -73,25 +85,30 @@ class Result:
 
     @property
     def projected(self) -> str:
-        return "" if deployment.lacks_projection(self.runs) else self.text("scaled_throughput", ops_text)
+        return "" if deployment.lacks_projection(self.runs) else self._median_text("scaled_throughput", ops_text)
 
     @property
     def record_ratio(self) -> str:
-        return "" if deployment.lacks_projection(self.runs) else self.text("record_ratio", "{:.2f}".format)
+        return "" if deployment.lacks_projection(self.runs) else self.text("record_ratio", ".2f")
 
     @property
     def rates(self) -> dict[str, str]:
-        hits = self.text("hit_rate", lambda share: hit_rate_text(share) if share < 1 else "")
-        return {"ops/s": self.text("throughput", "{:,.0f}".format), "projected ops/s": self.projected, "hit rate": hits}
+        scaled = UNKNOWN if deployment.lacks_projection(self.runs) else self.text("scaled_throughput", ".1f", 1e6)
+        return {"ops/s": self.text("throughput", ",.0f"), "scaled M ops/s": scaled}
+
+    @property
+    def shown_rates(self) -> dict[str, str]:
+        hits = self._median_text("hit_rate", lambda share: hit_rate_text(share) if share < 1 else "")
+        return {"ops/s": self.rates["ops/s"], "projected ops/s": self.projected, "hit rate": hits}
 
     @property
     def latencies(self) -> dict[str, str]:
-        return {f"{name} ms": self.text(f"latency_{name}_us", lambda micros: ms_text(micros / 1e3)) for name in ("p50", "p99")}
+        return {f"{name} ms": self._median_text(f"latency_{name}_us", lambda micros: ms_text(micros / 1e3)) for name in ("p50", "p99")}
 
     @property
     def checks(self) -> dict[str, str]:
         verdicts = ", ".join(f"{self.verdicts[verdict]} {verdict}" for verdict in VERDICTS if self.verdicts[verdict])
-        load = {"in flight": self.text("in_progress_mean", "{:,.0f}".format), "hottest / mean": self.text("hottest_server_load", "{:.2f}".format)}
+        load = {"in flight": self.text("in_progress_mean", ",.0f"), "hottest / mean": self.text("hottest_server_load", ".2f")}
         return load | {"runs": verdicts or "none yet"}
 
 
@@ -108,38 +125,42 @@ def _without(point: Point, *axes: str) -> str:
 
 def record(definition: Definition, rows: list[Row]) -> list[Table]:
     """Each step's rate and its ratio to the record."""
-    steps = [
-        {
-            "step": record_steps.label(result.part, result.median_run),
+    steps = []
+    shown = []
+    for result in _results(definition, rows):
+        setting = {
             "with": _without(result.point, "placement", "colocate", "dedup-answers"),
             "servers+clients": deployment.split(result.median_run),
-            **result.rates,
-            "of the record": result.record_ratio,
-            **result.checks,
         }
-        for result in _results(definition, rows)
-    ]
+        label = record_steps.label(result.part, result.median_run)
+        steps.append({"step": result.part, **setting, **result.rates, "of the record": result.record_ratio, **result.checks})
+        shown.append({"step": label, **setting, **result.shown_rates, "of the record": result.record_ratio, **result.checks})
     note = (
         f"Medians. The record is {RECORD_OPS_PER_SEC / 1e6:g} M ops/s, published for 4+4 on eight m510. "
         "A ratio needs the record's workload on eight nodes, and on the testbed a projection."
     )
-    return [Table("Steps to the course record", note, steps)]
+    return [Table("Steps to the course record", note, steps, shown)]
 
 
 def course(definition: Definition, rows: list[Row]) -> list[Table]:
     """The peak with its nodes, the splits, and the two sweeps."""
     results = list(_results(definition, rows))
-    splits = [
-        {"servers+clients": str(each.point["split"]), "with": _without(each.point, "split")} | each.rates | each.latencies | each.checks
-        for each in results
-        if each.part == SPLITS
-    ]
     tables = [
         *_peak([result for result in results if result.runs]),
-        Table("Throughput by servers and clients", "Medians. Hottest / mean compares the servers' operations.", splits),
+        _splits([result for result in results if result.part == SPLITS]),
         *(_sweep(part, [result for result in results if result.part == part]) for part in (BATCH_SIZE, TASKS)),
     ]
     return [table for table in tables if table.rows]
+
+
+def _splits(results: list[Result]) -> Table:
+    rows = []
+    shown = []
+    for result in results:
+        setting = {"servers+clients": str(result.point["split"]), "with": _without(result.point, "split")}
+        rows.append(setting | result.rates | result.latencies | result.checks)
+        shown.append(setting | result.shown_rates | result.latencies | result.checks)
+    return Table("Throughput by servers and clients", "Medians. Hottest / mean compares the servers' operations.", rows, shown)
 
 
 def _peak(results: list[Result]) -> list[Table]:
@@ -147,15 +168,17 @@ def _peak(results: list[Result]) -> list[Table]:
         return []
     top = max(results, key=lambda result: median_of(THROUGHPUT, result.runs))
     run = top.median_run
-    peak = {"point": describe(top.point)} | top.rates | top.latencies | top.checks | {"limited by": deployment.bottleneck(run)}
-    nodes = [_node(node) for node in deployment.nodes(run)]
+    point = {"point": describe(top.point)}
+    details = top.latencies | top.checks | {"limited by": deployment.bottleneck(run)}
+    nodes = [_node(node, run) for node in deployment.nodes(run)]
+    shown_nodes = [node | {"scaled in": "", "scaled out": ""} for node in nodes]
     return [
-        Table("Peak throughput", "The point with the highest median.", [peak]),
-        Table("Nodes at the peak", f"Of the peak's median run. {deployment.nodes_note(run)}", nodes),
+        Table("Peak throughput", "The point with the highest median.", [point | top.rates | details], [point | top.shown_rates | details]),
+        Table("Nodes at the peak", f"Of the peak's median run. {deployment.nodes_note(run)}", nodes, shown_nodes),
     ]
 
 
-def _node(node: deployment.NodeUse) -> dict[str, str]:
+def _node(node: deployment.NodeUse, run: Summary) -> dict[str, str]:
     received, sent = node.received_bits_per_sec / 1e9, node.sent_bits_per_sec / 1e9
     return {
         "node": node.name,
@@ -166,8 +189,18 @@ def _node(node: deployment.NodeUse) -> dict[str, str]:
         "program MiB": f"{node.process_memory_bytes / 2**20:,.0f}",
         "Gbit/s in": f"{received:.3g}",
         "Gbit/s out": f"{sent:.3g}",
+        "scaled in": _projected_traffic(received, run),
+        "scaled out": _projected_traffic(sent, run),
         "link %": f"{100 * node.link_use:.0f}" if node.link_use else "",
     }
+
+
+def _projected_traffic(gigabits_per_sec: float, run: Summary) -> str:
+    """Empty without a testbed. On a testbed the column stays, even without a projection."""
+    scale = deployment.scale(run)
+    if not scale:
+        return ""
+    return f"{gigabits_per_sec * scale:.2f}" if deployment.projected_rate(run) else UNKNOWN
 
 
 def _sweep(part: str, results: list[Result]) -> Table:
@@ -176,9 +209,9 @@ def _sweep(part: str, results: list[Result]) -> Table:
     note = "Median ops/s of each split into servers+clients."
     for result in results:
         name = _without(result.point, "split")
-        measured = result.rates["ops/s"]
-        rows.setdefault(name, {"point": name})[str(result.point["split"])] = f"{measured} ({result.projected})" if result.projected else measured
-        rows[name][f"{result.point['split']} in flight"] = result.text("in_progress_mean", "{:,.0f}".format)
+        measured, millions = result.rates.values()
+        rows.setdefault(name, {"point": name})[str(result.point["split"])] = f"{measured} ({millions} M)" if result.projected else measured
+        rows[name][f"{result.point['split']} in flight"] = result.text("in_progress_mean", ",.0f")
     if any(result.projected for result in results):
         note += " A projected rate follows in brackets."
     return Table(f"Throughput by {part}", note, list(rows.values()))
