@@ -153,9 +153,9 @@ def emulation(summary: dict) -> str:
     return f"Testbed {testbed['name']}: only the links are emulated, at {testbed['link_bits_per_sec'] / 1e6:g} Mbit/s."
 
 
-def testbed_notice(*summaries: dict) -> str:
+def testbed_notice(summary: dict | None = None, *others: dict) -> str:
     """Says what the projections of these runs mean, and why some have none; empty without a testbed."""
-    runs = list(filter(scale, summaries))
+    runs = list(filter(scale, (summary or {}, *others)))
     if not runs:
         return ""
     said = [emulation(runs[0])]

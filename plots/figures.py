@@ -21,6 +21,8 @@ from plots.units import ms_text, ops_text
 OVER_TIME = ((0.5, "p50"), (0.95, "p95"), (0.99, "p99"), (1.0, "max"))
 LABELLED_PERCENTILES = (50, 90, 99, 99.9, 99.99)
 PART_PERCENTILES = ("p50", "p95", "p99")
+# Only for scripts that import it: the width of a label, as a factor on the axis of percentiles.
+LABEL_WIDTH = 20
 
 
 @dataclass(frozen=True)

@@ -60,14 +60,13 @@ class Image:
     title: str
     caption: str
     source: str  # a data: address
-    formats: list[str]  # the suffixes of the files that exist
+    formats: list[str] = field(default_factory=lambda: ["svg", "png"])  # the suffixes of the files that exist
 
 
 @dataclass(frozen=True)
 class Page:
     kind: str  # the subject of the page: `study` or `run`
     title: str
-    workload: str
     byline: str
     badges: list[tuple[str, int]]  # verdict, runs
     notices: list[str]  # warnings that are never folded away
@@ -79,6 +78,7 @@ class Page:
     facts: list[tuple[str, str]]
     notes: list[str] = field(default_factory=list)
     command: str = ""  # the command that repeats everything
+    workload: str = ""
     folded_images: list[Image] = field(default_factory=list)
     folded_tables: list[Table] = field(default_factory=list)
 
@@ -105,10 +105,10 @@ def command(text: str) -> Cell:
 
 def filled(tables: list[Table]) -> list[Table]:
     """The tables without those that have no rows, and without empty columns."""
-    return [_dense(table) for table in tables if table.rows]
+    return [dense(table) for table in tables if table.rows]
 
 
-def _dense(table: Table) -> Table:
+def dense(table: Table) -> Table:
     """The table without the columns that contain no known value."""
     known = [
         any(row[place].sort != "" for row in table.rows) for place in range(len(table.columns))

@@ -32,6 +32,10 @@ PICTURES = {
     ),
 }
 
+# Only for scripts that import them: the labels of summary.json's latencies, and of its checks' outcomes.
+LATENCIES = run_tables.LATENCIES
+OUTCOMES = {"spoke": "failed", "not-made": "not run", "fine": "passed", "not-asked": "not run"}
+
 
 class RunError(Exception):
     """The reason that a directory gives no page; the text names the file."""
@@ -61,7 +65,7 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
             ],
             reasons=caveats.reasons(summary),
             figures=_figures(summary),
-            images=images(directory, summary, last=layers),
+            images=images(directory, last=layers),
             tables=run_tables.results(summary),
             folded_tables=run_tables.details(summary),
             facts=_facts(directory, summary),
@@ -237,10 +241,11 @@ def _sum_figure(name: str, by_role: dict[str, float], decimals: int, unit: str) 
     return Figure(name, f"{total:,.{decimals}f} {unit}", detail)
 
 
-def images(base: Path, summary: dict, folder: str = "", last: Iterable[study_figures.Picture] = ()) -> list[page.Image]:
+def images(base: Path, folder: str = "", last: Iterable[study_figures.Picture] = (), summary: dict | None = None) -> list[page.Image]:
     """All charts of a run in a subdirectory of the page's directory, the known ones first."""
     directory = base / folder
-    remarks = "The run is INVALID." if summary["verdict"] == "INVALID" else caveats.caption([summary])
+    summary = summary or plot.read_summary(directory)
+    remarks = "The run is INVALID." if summary.get("verdict") == "INVALID" else caveats.caption([summary])
     words = {name: (title, f"{caption} {remarks}") for name, (title, caption) in PICTURES.items()}
     title, caption = words["nodes"]
     words["nodes"] = (title, f"{caption} {deployment.nodes_note(summary)}")

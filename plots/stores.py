@@ -7,8 +7,8 @@ import re
 from collections import Counter
 from pathlib import Path
 
-from plots import bars, page, workload
-from plots.bars import Bar, Panel
+from plots import page, workload
+from plots.bars import Bar, Panel, chart
 from plots.page import Cell, Column, Image, Page, Table
 from plots.run_page import host_text
 from plots.style import COLOURS, FAINT, save
@@ -128,7 +128,7 @@ def charts(data: dict, spans: list[Span], group: str, path: Path) -> list[Image]
         return [found[name] for name in names]
 
     def image(name: str, subject: str, panels: list[Panel]) -> Image:
-        save(bars.chart(labels, panels), path.with_name(name))
+        save(chart(labels, panels), path.with_name(name))
         return page.image(path.parent, name, f"{TITLES[group]}: {subject}", caption)
 
     subject, unit = ("throughput", RATE_UNIT) if data["unit"] == RATE_UNIT else ("longest wait", "s")
@@ -137,3 +137,9 @@ def charts(data: dict, spans: list[Span], group: str, path: Path) -> list[Image]
         panels = [Panel(f"{percentile} latency (ms)", column(of), ms_text) for percentile, of in latencies.items()]
         made.append(image(f"{path.name}-latency", "latency", panels))
     return made
+
+
+def draw(bars: list[Span], unit: str, path: Path) -> None:
+    """Draws `bars` of stores.json without a page, for scripts."""
+    panel = Panel(unit, [Bar(middle, low, high) for _, middle, low, high in bars])
+    save(chart([name for name, *_ in bars], [panel]), path)

@@ -32,6 +32,8 @@ LATENCIES = (
 )
 CEILING = "skew's ceiling"
 THEORY = "in theory"
+# An alias for scripts that import it from this module.
+LOG_RATIO = curves.LOG_RATIO
 
 
 @dataclass(frozen=True)

@@ -31,6 +31,11 @@ from plots.units import many, ms_text, ops_text
 FAULTS_SHOWN = 6
 FACTS_SHOWN = 8
 
+# Aliases for scripts that import them from this module.
+METRICS = study_tables.METRICS
+OF_FAULTS = study_tables.OF_FAULTS
+printed_table = study_tables.printed_table
+
 
 def make(directory: Path, ceilings: Path | None) -> Page:
     """Draws the study's figures and writes its page."""
@@ -91,7 +96,7 @@ def _best_run_images(data: Study, directory: Path) -> list[page.Image]:
     if run is None or not run.files or not (directory / run.files / "throughput.csv").is_file():
         return []
     plot.draw_run(directory / run.files)
-    images = run_page.images(directory, run.summary, run.files)
+    images = run_page.images(directory, run.files, summary=run.summary)
     return [replace(image, title=f"{image.title} · {study.label(run.values)}") for image in images]
 
 

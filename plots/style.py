@@ -13,6 +13,13 @@ from matplotlib import pyplot
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
+from plots import units
+
+# Aliases for scripts that import them from this module.
+percent = units.percent
+ms_text = units.ms_text
+ops_text = units.ops_text
+
 DPI = 200
 SIZE_INCHES = (6.4, 3.8)
 # Safe for colour-blind readers (Okabe and Ito), and dark enough for a white page in print.

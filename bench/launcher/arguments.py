@@ -9,11 +9,12 @@ from collections import deque
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import config_file, events, properties
+from bench.launcher import config_file, events, properties, usage
 from bench.launcher.errors import UsageError
 from bench.launcher.events import Event
 from bench.launcher.testbeds import TESTBEDS, Testbed
 
+USAGE = usage.FULL
 VALUE_FLAGS = (
     "--servers", "--clients", "--replicas", "--server-args", "--client-args", "--hosts-file", "--ssh-option",
     "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image", "--placement", "--assignment", "--testbed",
@@ -58,7 +59,6 @@ class Config:
     colocate: bool = False
     placement: str = PLACEMENTS[0]
     testbed: Testbed | None = None
-    has_testbed_tasks: bool = False  # the testbed chose the tasks in `client_args`, not the user
     ssh_options: tuple[str, ...] = ()
     kubernetes: tuple[str, ...] = ()  # the command that reaches the servers there
     tools_image: str = "busybox"
@@ -69,6 +69,7 @@ class Config:
     strict: bool = False
     list_nodes: bool = False
     help: bool = False
+    has_testbed_tasks: bool = False  # the testbed chose the tasks in `client_args`, not the user
 
     @property
     def has_namespaces(self) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from bench.launcher import kubernetes, launch, properties, usage
-from bench.launcher.arguments import Config, parse
+from bench.launcher.arguments import USAGE, Config, parse
 from bench.launcher.errors import LaunchError, reason
 from bench.launcher.passwords import hidden
 from bench.launcher.terminal import say, warn
@@ -22,7 +22,7 @@ def execute(argv: list[str]) -> int:
     try:
         config = parse(argv)
         if config.help:
-            text = usage.SHORT if "-h" in argv else usage.FULL
+            text = usage.SHORT if "-h" in argv else USAGE
             say(text.rstrip())
             return 0
         if config.list_nodes:

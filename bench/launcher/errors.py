@@ -18,8 +18,21 @@ class UsageError(LaunchError):
     exit_code = 2
 
 
-class SshFailed(LaunchError):
+class ScriptFailed(LaunchError):
+    """A script on a node ended with an exit code other than 0."""
+
+    def __init__(self, message: str, code: int) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class SshFailed(ScriptFailed):
     """A node was not reached, which says nothing about the measured programs."""
+
+    CODE = 255  # ssh's exit code for its own failures
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, self.CODE)
 
 
 def reason(error: OSError) -> str:

@@ -32,6 +32,8 @@ from bench.launcher.signals import postponed
 from bench.launcher.stateful_set import SET, WAIT_SECS, StatefulSet, addresses
 from bench.launcher.terminal import say, warn
 
+# The port of the service, for scripts that import it. A run asks the cluster for its addresses.
+PORT = 8080
 EVENTS = ("stop", "restart", "drain")
 ASK_AGAIN_SECS = 0.5
 # The reasons of containers that will not start.

@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from bench.launcher import causes, scripts
-from bench.launcher.errors import SSH_FAILURE, LaunchError, SshFailed, UsageError, reason
+from bench.launcher.errors import SSH_FAILURE, LaunchError, ScriptFailed, SshFailed, UsageError, reason
 from bench.launcher.nodes import Host, Node
 from bench.launcher.signals import postponed
 
 CONNECT_SECS = 10
 SCRIPT_SECS = 30
 COPY_SECS = 300
-SSH_FAILED = 255
+SSH_FAILED = SshFailed.CODE
 # The environment variable with the sockets of `ssh_masters`, while these are open.
 CONTROL_PATH = "BATCHKV_SSH_CONTROL_PATH"
 
@@ -75,7 +75,7 @@ class Shell:
             return self._ssh_error(self.node.host, complaint or "the connection was lost")
         if not has_begun:
             return LaunchError(f"{self.node.label}: {NOT_BEGUN}; its output: {complaint or 'nothing'}")
-        return LaunchError(f"{self.node.label}: {complaint or f'a command ended with exit code {code}'}")
+        return ScriptFailed(f"{self.node.label}: {complaint or f'a command ended with exit code {code}'}", code)
 
     def _ssh_error(self, host: Host, complaint: str) -> SshFailed:
         # The cure says in one line what ssh's warning about a changed key says in a dozen.

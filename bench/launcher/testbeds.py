@@ -22,10 +22,11 @@ class Testbed:
     dedup_tasks: int  # the same with --dedup-answers, whose answers are shorter and vary more in length
     warmup_secs: int  # longer than the latencies, so that the queues have filled
     slowdown: int  # the factor by which time limits grow, mostly for loading the records
-    threads: int  # the hardware threads of a real node
-    thread_slowdown: float  # assumed: one of them needs so many times the CPU time that this machine needs
-    thread_ops_per_sec_max: float  # assumed: of a client or a server, however fast this machine is
-    round_trip_us: int  # assumed: of a small request between real nodes under load, through both kernels and programs
+    # The defaults are those of m510.
+    threads: int = 16  # the hardware threads of a real node
+    thread_slowdown: float = 2.5  # assumed: one of them needs so many times the CPU time that this machine needs
+    thread_ops_per_sec_max: float = 3.2e6  # assumed: of a client or a server, however fast this machine is
+    round_trip_us: int = 200  # assumed: of a small request between real nodes under load, through both kernels and programs
 
     @property
     def link_bits_per_sec(self) -> int:
@@ -33,7 +34,6 @@ class Testbed:
 
 
 M510 = Testbed(
-    "m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, colocated_tasks=4, dedup_tasks=6, warmup_secs=10, slowdown=4,
-    threads=16, thread_slowdown=2.5, thread_ops_per_sec_max=3.2e6, round_trip_us=200,
-)  # fmt: skip
+    "m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, colocated_tasks=4, dedup_tasks=6, warmup_secs=10, slowdown=4
+)
 TESTBEDS = {M510.name: M510}

@@ -19,11 +19,13 @@ from typing import Any
 
 from bench.launcher import config_file, tools
 from bench.launcher.errors import UsageError
+from bench.launcher.study import usage
 from bench.launcher.study.axes import Axes, Value, checked, parse_axes, parse_value, parse_values
 
 # The value of a flag.
 Setting = str | int | float | Path
 
+USAGE = usage.FULL
 DAY = 86_400
 COUNTS = {"": 1, "k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
 SECONDS = {

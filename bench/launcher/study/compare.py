@@ -17,7 +17,7 @@ import argparse
 import math
 import shlex
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -135,7 +135,7 @@ def check_flags(sides: dict[str, Side], common: list[str]) -> None:
         say("A and B have the same label: this comparison shows the machine's noise")
 
 
-def check(sides: dict[str, Side], common: list[str], summaries: dict[str, Summary]) -> None:
+def check(sides: dict[str, Side], summaries: dict[str, Summary], common: Sequence[str] = ()) -> None:
     """Raises Mislabelled unless the runs of both sides differ as their labels say, and in nothing else."""
     a, b = (Labelled(name, each.label, description.describe(summaries[name])) for name, each in sides.items())
     description.check_label(a)
@@ -151,7 +151,7 @@ def check(sides: dict[str, Side], common: list[str], summaries: dict[str, Summar
 def probe(sides: dict[str, Side], common: list[str], files: Path) -> dict[str, Summary]:
     """A run of each side that does not count. It builds a commit, and finds wrong labels early."""
     summaries = {name: each.run(common, 0, files / name) for name, each in sides.items()}
-    check(sides, common, summaries)
+    check(sides, summaries, common)
     return summaries
 
 
@@ -289,7 +289,6 @@ def main(argv: list[str]) -> int:
     settings = turns_page.settings_table(dict(zip("AB", runs.values())))
     labels = [named["AB".index(name)] for name in ORDER * typed.rounds]
     sentences = [*named, *(f"{sentence}." for sentence in reversed(said))]
-    result = turns_page.Result("Comparison of A and B", sentences, noticed, {"sides": labels})
-    turns_page.write(files, ["compare", *argv], result, runs, settings)
+    turns_page.write(files, ["compare", *argv], sentences, noticed, runs, settings, title="Comparison of A and B", chart={"sides": labels})
     say("\n".join((*noticed, *said)))
     return code

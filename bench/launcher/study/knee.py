@@ -10,6 +10,7 @@ import argparse
 import re
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from bench.launcher.errors import UsageError
 from bench.launcher.study import (
@@ -106,8 +107,7 @@ def main(argv: list[str]) -> int:
             point = Point(rate, summary["ops_per_sec"], summary["latency_us"][percentile])
             search.points.append(point)
             say(f"{point.throughput:>14,.0f} ops/s  {percentile} {point.latency_us / 1e3:>9.3f} ms  {summary['in_progress_mean']:>9,.0f} in flight  {'good' if search.is_good(point) else ''}")
-    settings = turns_page.settings_table({"first run": next(iter(runs.values()))})
-    turns_page.write(files, ["knee", *argv], page_result(search, percentile), runs, settings)
+    write_page(files, argv, search, percentile, runs)
     drawn(search, percentile)
     say(conclusion(search, percentile))
     return int(search.best is None)
@@ -128,7 +128,7 @@ def conclusion(search: Search, percentile: str) -> str:
     return f"knee {search.best.throughput:.2f} ops/s with {percentile} of {search.best.latency_us / 1e3:.3f} ms"
 
 
-def page_result(search: Search, percentile: str) -> turns_page.Result:
+def write_page(files: Path, argv: list[str], search: Search, percentile: str, runs: dict[str, measurement.Summary]) -> None:
     name = percentile.replace("p999", "p99.9")
     limit = f"{name} latency below {ms_text(search.limit_us / 1e3)} ms"
 
@@ -141,7 +141,9 @@ def page_result(search: Search, percentile: str) -> turns_page.Result:
         f"The closed loop reached {figures(search.points[0])}.",
     ]
     chart = {"percentile": percentile, "limit_us": search.limit_us, "best_run": search.points.index(best) if best else None}
-    return turns_page.Result(f"Highest throughput with a {limit}", sentences, [], {"search": chart})
+    settings = turns_page.settings_table({"first run": next(iter(runs.values()))})
+    title = f"Highest throughput with a {limit}"
+    turns_page.write(files, ["knee", *argv], sentences, [], runs, settings, title=title, chart={"search": chart})
 
 
 def drawn(search: Search, percentile: str) -> None:

@@ -71,7 +71,7 @@ def main(argv: list[str]) -> int:
 
 
 def show_help(typed: Arguments) -> int:
-    text = usage.FULL if typed.command == "help" else usage.SHORT
+    text = arguments.USAGE if typed.command == "help" else usage.SHORT
     say(text.rstrip())
     return 0
 

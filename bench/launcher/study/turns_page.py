@@ -6,7 +6,6 @@ import json
 import shlex
 import tempfile
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 from bench.launcher.passwords import hidden
@@ -15,16 +14,6 @@ from bench.launcher.study.course import Table
 from bench.launcher.study.description import describe, differing
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.report import report
-
-
-@dataclass(frozen=True)
-class Result:
-    """The top of a page."""
-
-    title: str
-    sentences: list[str]
-    notices: list[str]
-    chart: dict[str, object]  # the keys of page.json that `plots.turns` draws
 
 
 def new_directory(studies: Path, name: str) -> Path:
@@ -50,8 +39,18 @@ def settings_table(sides: dict[str, Summary]) -> Table:
     return Table("Settings", "As the runs report them. A dash marks a setting that a run does not report.", rows)
 
 
-def write(directory: Path, argv: list[str], result: Result, runs: dict[str, Summary], settings: Table) -> None:
-    """Writes page.json and report.html. `argv` are the words after run-study.sh."""
+def write(
+    directory: Path,
+    argv: list[str],
+    sentences: list[str],
+    notices: list[str],
+    runs: dict[str, Summary],
+    settings: Table,
+    *,
+    title: str = "",
+    chart: dict[str, object] | None = None,
+) -> None:
+    """Writes page.json and report.html. `argv` are the words after run-study.sh; `chart` has the keys that `plots.turns` draws."""
     rows = [
         {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
         | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in run["latency_us"]}
@@ -59,11 +58,11 @@ def write(directory: Path, argv: list[str], result: Result, runs: dict[str, Summ
         for name, run in runs.items()
     ]
     content = {
-        "title": result.title,
+        "title": title or f"Result of {argv[0]}",
         "command": shlex.join(["./run-study.sh", *map(hidden, argv)]),
-        "sentences": result.sentences,
-        "notices": result.notices,
-        **result.chart,
+        "sentences": sentences,
+        "notices": notices,
+        **(chart or {}),
         "tables": [Table("Runs", "In the order in which they ran.", rows).to_json(), settings.to_json()],
         "runs": list(runs.values()),
     }
