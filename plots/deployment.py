@@ -118,7 +118,9 @@ def nodes(summary: dict) -> list[NodeUse]:
 
 def _node_use(programs: list[dict], summary: dict) -> NodeUse:
     usages = [program["usage"] for program in programs]
-    machine, testbed = usages[0], of(summary).get("testbed")
+    testbed = of(summary).get("testbed")
+    # Each program samples its machine at other moments, so the nodes of one machine share a single reading.
+    machine = summary["nodes"][0]["usage"] if on_loopback(summary) else usages[0]
     received, sent = (8 * count / machine["secs"] for count in traffic_bytes(machine, summary))
     return NodeUse(
         name=programs[0]["name"],

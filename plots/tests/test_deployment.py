@@ -65,6 +65,14 @@ def test_a_colocated_machine_counts_once_and_its_programs_add_up() -> None:
     assert findings.others_cores(run) == 0.5
 
 
+def test_the_nodes_of_one_machine_agree_on_its_memory() -> None:
+    run = summary(1, 1)
+    run["nodes"][1]["usage"] = USAGE | {"memory_used_bytes": 2**31}
+    assert [node.memory_used_bytes for node in deployment.nodes(run)] == [2**30, 2**31]
+    run["per_server"] = [{"address": "127.0.0.1:1"}]
+    assert [node.memory_used_bytes for node in deployment.nodes(run)] == [2**30, 2**30]
+
+
 def test_the_network_of_a_node_is_its_link_unless_it_has_none() -> None:
     run = summary(1, 1)
     assert deployment.traffic_bytes(USAGE, run) == (1e6, 1e7)
