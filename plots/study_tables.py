@@ -13,11 +13,14 @@ from plots.run_page import network
 from plots.study import PROJECTED, VERDICTS, Interval, Point, Run, Study
 from plots.units import PREFIXES, ms_text, ops_text
 
+THROUGHPUT_COLUMN = Column("throughput", "ops/s", "number")
+IN_FLIGHT_COLUMN = Column("in flight", "ops", "number")
+HOTTEST_COLUMN = Column("hottest", "% of ops", "number")
 # Metric, column, and the format of a value.
 METRICS: tuple[tuple[str, Column, Callable[[float], str]], ...] = (
-    ("throughput", Column("throughput", "ops/s", "number"), ops_text),
+    ("throughput", THROUGHPUT_COLUMN, ops_text),
     (PROJECTED, Column("projected", "ops/s", "number"), ops_text),
-    ("in_progress_mean", Column("in flight", "ops", "number"), lambda ops: f"{ops:,.0f}"),
+    ("in_progress_mean", IN_FLIGHT_COLUMN, lambda ops: f"{ops:,.0f}"),
     ("latency_mean_us", Column("mean", "ms", "number"), lambda us: ms_text(us / 1e3)),
     ("latency_p50_us", Column("p50", "ms", "number"), lambda us: ms_text(us / 1e3)),
     ("latency_p95_us", Column("p95", "ms", "number"), lambda us: ms_text(us / 1e3)),
@@ -25,7 +28,7 @@ METRICS: tuple[tuple[str, Column, Callable[[float], str]], ...] = (
     ("latency_p999_us", Column("p99.9", "ms", "number"), lambda us: ms_text(us / 1e3)),
     ("hit_rate", Column("hits", "% of gets", "number"), lambda rate: f"{rate * 100:.4g}"),
     ("failure_rate", Column("failed", "%", "number"), lambda rate: f"{rate * 100:.3g}"),
-    ("hottest_server_share", Column("hottest", "% of ops", "number"), lambda s: f"{s * 100:.1f}"),
+    ("hottest_server_share", HOTTEST_COLUMN, lambda s: f"{s * 100:.1f}"),
     ("cpu_ns_per_op", Column("CPU", "ns/op", "number"), lambda ns: f"{ns:,.0f}"),
     ("longest_pause_secs", Column("longest pause", "s", "number"), lambda secs: f"{secs:.3g}"),
     ("recovery_secs", Column("recovery to 95 %", "s", "number"), lambda secs: f"{secs:.3g}"),
@@ -187,12 +190,12 @@ def _scaling_table(part: str, rows: list[findings.Scaled]) -> Table:
         "the throughput limit if the hottest server runs at that rate.",
         columns=[
             *_axis_columns(axes, points),
-            Column("throughput", "ops/s", "number"),
-            Column("in flight", "ops", "number"),
+            THROUGHPUT_COLUMN,
+            IN_FLIGHT_COLUMN,
             Column("speedup", "", "number"),
             Column("ideal", "ops/s", "number"),
             Column("of ideal", "%", "number"),
-            Column("hottest", "% of ops", "number"),
+            HOTTEST_COLUMN,
             Column("ceiling", "ops/s", "number"),
         ],
         rows=[_scaled_cells(axes, row) for row in rows],
@@ -251,8 +254,8 @@ def _use_table(data: Study) -> Table:
         "it, framing included; busy cores are CPU time per operation times throughput.",
         columns=[
             Column("point"),
-            Column("throughput", "ops/s", "number"),
-            Column("in flight", "ops", "number"),
+            THROUGHPUT_COLUMN,
+            IN_FLIGHT_COLUMN,
             Column("to servers", "Gbit/s", "number"),
             Column("from servers", "Gbit/s", "number"),
             Column("network", "bytes/op", "number"),
@@ -294,8 +297,8 @@ def _runs_table(data: Study) -> Table:
             Column("point"),
             Column("run", "of its point", "number"),
             Column("verdict"),
-            Column("throughput", "ops/s", "number"),
-            Column("in flight", "ops", "number"),
+            THROUGHPUT_COLUMN,
+            IN_FLIGHT_COLUMN,
             Column("reasons"),
             Column("took", "s", "number"),
             Column("started", "UTC"),
