@@ -43,11 +43,11 @@ def series(points: list[Point], axis: str) -> dict[str, list[Point]]:
 
 
 def draw(
-    axes: Axes, points: list[Point], axis: str, metric: str, factor: float, first: int = 0
+    axes: Axes, points: list[Point], axis: str, metric: str, factor: float, first: int = 0, line_count: int = 0
 ) -> None:
     """A metric over an axis: a line for each setting of the other axes, with its intervals.
 
-    `first` is the position of its first line among all lines of the figure.
+    `first` is the position of its first line among all lines of the figure. `line_count` is their number, if other calls add some.
     """
     places = _place_axis(axes, axis, study.swept(points)[axis])
     _name_chosen(axes, points, axis, places)
@@ -61,7 +61,7 @@ def draw(
         if _is_numeric(points, axis):
             axes.plot(x, y, color=colour, linestyle=_line(index), linewidth=1.3)
         else:  # nothing lies between two categories
-            x = [place + _offset(index - first, len(lines)) for place in x]
+            x = [place + _offset(index, line_count or len(lines)) for place in x]
         for place, point in zip(x, drawn, strict=True):
             here = study.Interval(place, None, None, 1)
             mark(axes, here, point.metrics[metric], (1, factor), colour, marker, is_hollow(point, points))

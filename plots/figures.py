@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import fmean, median
 from typing import Any
 
 from matplotlib import pyplot
@@ -49,7 +48,7 @@ class Node:
 def draw_throughput(
     data: Throughput, note: str, path: Path, events: Sequence[RunEvent] = ()
 ) -> None:
-    """The operations a second in total and of each server. `note` follows the title."""
+    """The operations a second in total and of each server. `note` is a warning above the chart."""
     figure, axes = new_axes()
     alone = "o" if len(data.seconds) == 1 else None  # a line of one point would be invisible
     axes.plot(data.seconds, data.total, color=INK, marker=alone, linewidth=1.8, label="total")
@@ -66,8 +65,6 @@ def draw_throughput(
             linewidth=1.2,
             label=f"server {index}",
         )
-    rates = f"mean {ops_text(fmean(data.total))} ops/s, median {ops_text(median(data.total))}"
-    axes.set_title(f"Throughput: {rates}{note}", loc="left")
     axes.set_xlabel("time in the measured window (s)")
     axes.set_ylabel("throughput (ops/s)")
     axes.set_xlim(0, data.seconds[-1] + 0.5)
@@ -77,7 +74,7 @@ def draw_throughput(
     mark([axes], events)
     if len(data.servers) > 1:
         axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False)
-    save(figure, path)
+    save(figure, path, note)
 
 
 def draw_latency(counts: Counter[int], note: str, path: Path) -> None:
@@ -97,10 +94,9 @@ def draw_latency(counts: Counter[int], note: str, path: Path) -> None:
     axes.set_xlim(1, max(end, 10))
     axes.set_ylim(0, values[-1] * 1.12)
     total = sum(counts.values())
-    axes.set_title(f"Response time of {ops_text(total)} operations{note}", loc="left")
-    axes.set_xlabel("percentile of the operations (%)")
+    axes.set_xlabel(f"percentile of {ops_text(total)} operations (%)")
     axes.set_ylabel("response time (ms)")
-    save(figure, path)
+    save(figure, path, note)
 
 
 def draw_latency_over_time(
@@ -120,7 +116,6 @@ def draw_latency_over_time(
             linewidth=1.4,
             label=name,
         )
-    axes.set_title(f"Response time in each second{note}", loc="left")
     axes.set_xlabel("time in the measured window (s)")
     axes.set_ylabel("response time (ms)")
     axes.set_xlim(0, max(seconds) + 0.5)
@@ -129,7 +124,7 @@ def draw_latency_over_time(
     mark([axes], events)
     # The legend lists the highest line first, in the order of the lines.
     axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False, reverse=True)
-    save(figure, path)
+    save(figure, path, note)
 
 
 def draw_latency_parts(latencies: dict[str, dict[str, float]], note: str, path: Path) -> None:
@@ -158,11 +153,10 @@ def draw_latency_parts(latencies: dict[str, dict[str, float]], note: str, path: 
     percentiles.margins(x=0.12)
     percentiles.set_title("percentiles of each: they do not add up", loc="left", fontsize=9)
     percentiles.set_xlabel("milliseconds")
-    figure.suptitle(f"Response time in parts{note}", x=0.01, ha="left", fontsize=11)
     figure.legend(
         *percentiles.get_legend_handles_labels(), loc="outside lower center", ncols=4, frameon=False
     )
-    save(figure, path)
+    save(figure, path, note)
 
 
 def _stack_means(
@@ -209,14 +203,13 @@ def draw_shares(shares: list[float], expected: list[float], note: str, path: Pat
             linewidth=2.2,
             label="in theory",
         )
-    axes.set_title(f"Share of the operations{note}", loc="left")
     axes.set_xlabel("server")
     axes.set_ylabel("share of the operations (%)")
     axes.set_xticks(list(places))
     axes.set_xlim(-0.6, len(shares) - 0.4)
     axes.set_ylim(0, max([*shares, *expected]) * 115)
     axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False)
-    save(figure, path)
+    save(figure, path, note)
 
 
 def draw_nodes(
@@ -245,7 +238,6 @@ def draw_nodes(
             axes.plot(node.seconds, values, **look)
     mark(rows, events)
     cpu, memory, network = rows
-    cpu.set_title(f"Resource usage of the nodes{note}", loc="left")
     cpu.set_ylabel("machine CPU\n(% of all cores)")
     cpu.set_ylim(0, 105)
     memory.set_ylabel("program memory\n(MiB)")
@@ -258,7 +250,7 @@ def draw_nodes(
     figure.align_ylabels()
     columns = 2 if any(" and " in node.role for node in nodes) else 3  # colocated nodes have long labels
     figure.legend(*cpu.get_legend_handles_labels(), loc="outside lower center", ncols=columns, frameon=False)
-    save(figure, path)
+    save(figure, path, note)
 
 
 def _mark_percentiles(axes: Axes, counts: Counter[int], end: float, maximum: float) -> None:

@@ -17,6 +17,7 @@ from markupsafe import Markup, escape
 from plots.style import themed
 
 TEMPLATES = Path(__file__).resolve().parent / "templates"
+NUMBER_WITH_UNIT = re.compile(r"\d(?: (?:%|[kMG]|[mnµ]?s|[KMG]iB|[kMG]B|[MG]bit/s|ops/s|bytes|cores)(?!\w))+")
 
 
 @dataclass(frozen=True)
@@ -133,6 +134,11 @@ def image(directory: Path, name: str, title: str, caption: str) -> Image:
     return Image(name, title, caption.strip(), source, formats)
 
 
+def _unbroken(text: str) -> str:
+    """The text with a no-break space between each number and its unit."""
+    return NUMBER_WITH_UNIT.sub(lambda match: match[0].replace(" ", "\N{NO-BREAK SPACE}"), text)
+
+
 def _with_code(text: str) -> Markup:
     """The escaped text, with the words between backticks as code."""
     return Markup(re.sub(r"`([^`]+)`", r"<code>\1</code>", str(escape(text))))
@@ -146,6 +152,7 @@ def write(page: Page, path: Path) -> None:
         trim_blocks=True,
         lstrip_blocks=True,
     )
+    environment.filters["unbroken"] = _unbroken
     environment.filters["code"] = _with_code
     text = environment.get_template("report.html").render(page=page)
     # Ctrl-C must not leave half a page.

@@ -129,7 +129,7 @@ def _read_json(path: Path) -> dict:
 
 
 def verdict_note(summary: dict) -> str:
-    """The remark in the title of an INVALID run, which must survive copying the chart. Caveats are in the captions."""
+    """The warning in the charts of an INVALID run, which must survive copying them. Caveats are in the captions."""
     return " (INVALID run)" if summary.get("verdict") == "INVALID" else ""
 
 

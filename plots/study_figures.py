@@ -1,12 +1,13 @@
 """A study's figures: each is a function that takes the study and returns its drawings, or none without data.
 
-Error bars are confidence intervals; a mark without one had too few runs. If only some points have QUALIFIED runs, their marks
+Error bars are confidence intervals; a mark of a curve without one had too few runs. If only some points have QUALIFIED runs, their marks
 are hollow.
 """
 
 from __future__ import annotations
 
 import json
+import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -32,6 +33,9 @@ LATENCIES = (
 )
 CEILING = "skew's ceiling"
 THEORY = "in theory"
+# The labels that fit beside the chart of the frontier, and the length of their lines.
+FRONTIER_LABELS_MAX = 6
+LABEL_CHARACTERS_MAX = 24
 # An alias for scripts that import it from this module.
 LOG_RATIO = curves.LOG_RATIO
 
@@ -70,10 +74,10 @@ def draw_all(data: Study, directory: Path) -> list[Picture]:
 def finish(data: Study, drawn: Picture, figure: Figure, directory: Path) -> Picture:
     """Saves the figure, with a remark if its grids have INVALID runs. Returns the picture with load and caveats in its caption."""
     parts = {point.part for point in drawn.points}
+    remark = ""
     if invalid := sum(point.runs.get("INVALID", 0) for point in data.points if point.part in parts):
         remark = f"{many(invalid, 'INVALID run')} {'included' if drawn.counts_invalid else 'left out'}"
-        figure.suptitle(remark, x=0.99, ha="right", fontsize=9, color=COLOURS[1])
-    save(figure, directory / drawn.name)
+    save(figure, directory / drawn.name, remark)
     runs = [run.summary for point in drawn.points for run in data.runs_of(point) if run.counts or drawn.counts_invalid]
     sentences = (drawn.caption, deployment.load(runs), caveats.caption(runs))
     return replace(drawn, caption=" ".join(filter(None, sentences)))
@@ -117,7 +121,7 @@ def _percentiles(points: list[Point], axis: str) -> Figure:
     """One setting's mean and percentiles, one line for each."""
     figure, axes = new_axes()
     for index, (metric, name) in enumerate(LATENCIES):
-        curves.draw(axes, points, axis, metric, US_TO_MS, index)
+        curves.draw(axes, points, axis, metric, US_TO_MS, index, len(LATENCIES))
         colour, marker = curves.look(index)
         axes.plot([], [], color=colour, marker=marker, markersize=5, linestyle="", label=name)
     axes.set_ylabel("response time (ms)")
@@ -152,37 +156,57 @@ def throughput_latency(data: Study) -> Drawn:
         colour, marker = curves.look(index)
         for point in group:
             if point.median("latency_p99_us"):
-                x, y = point.metrics["throughput"], point.metrics["latency_p99_us"]
-                curves.mark(axes, x, y, (1, US_TO_MS), colour, marker, curves.is_hollow(point, points))
+                # Intervals in both directions would hide the marks.
+                x, y = (study.Interval(value, None, None, 1) for value in _place(point))
+                curves.mark(axes, x, y, (1, 1), colour, marker, curves.is_hollow(point, points))
         axes.plot([], [], marker, color=colour, label=name or "points")
     _frontiers(axes, kinds)
+    _label_points(axes, _notable_points(kinds))
     axes.set_xlabel("throughput (ops/s)")
     axes.set_ylabel("p99 response time (ms)")
     axes.set_xlim(0, None)
+    axes.locator_params(axis="x", nbins=5)
     axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
     curves.scale_milliseconds(axes.yaxis, [point.median("latency_p99_us") for point in points])
     figure.legend(loc="outside lower center", ncols=2, frameon=False)
     caption = (
-        "Lower right is better. The frontier joins the points that no other beats in both; the "
+        "Medians, without their intervals. Lower right is better. The frontier joins the points that no other beats in both; the "
         "saturation point is where more throughput begins to cost much more latency."
     )
     yield Picture("frontier", "Throughput against response time", caption, points), figure
 
 
+def _place(point: Point) -> tuple[float, float]:
+    return point.known("throughput"), point.known("latency_p99_us") * US_TO_MS
+
+
+def _notable_points(kinds: dict[str, list[Point]]) -> list[Point]:
+    """The points of the frontiers that get a label. If not all fit, saturation points and peaks come first."""
+    edges = [findings.frontier(same) for same in kinds.values()]
+    bends = [bend for edge in edges if (bend := findings.knee(edge))]
+    peaks = [edge[-1] for edge in edges]
+    others = [point for edge in edges for point in edge[:-1] if point not in bends]
+    return [*bends, *peaks, *others][:FRONTIER_LABELS_MAX]
+
+
+def _label_points(axes: Axes, points: list[Point]) -> None:
+    """Names the points in a column beside the chart, with a line to each. Labels at the marks would collide."""
+    line = {"arrowstyle": "-", "color": FAINT, "linewidth": 0.5, "relpos": (0, 0.5), "shrinkB": 4}
+    for row, point in enumerate(sorted(points, key=lambda point: point.known("latency_p99_us"))):
+        text = textwrap.fill(point.name, LABEL_CHARACTERS_MAX, break_on_hyphens=False)
+        position = (1.04, (row + 0.5) / FRONTIER_LABELS_MAX)
+        axes.annotate(text, _place(point), position, textcoords="axes fraction", va="center", fontsize=8, arrowprops=line)
+
+
 def _frontiers(axes: Axes, kinds: dict[str, list[Point]]) -> None:
     """One line for each kind of work, with a ring around its knee."""
-
-    def place(point: Point) -> tuple[float, float]:
-        return point.known("throughput"), point.known("latency_p99_us") * US_TO_MS
-
     ring: dict[str, Any] = {"marker": "o", "linestyle": "", "markersize": 15, "markerfacecolor": "none"}
     names = ["frontier", "saturation point"]
     for same in kinds.values():
         edge = findings.frontier(same)
-        axes.plot(*zip(*map(place, edge), strict=True), "-", color=INK, zorder=1, label=names[0])
+        axes.plot(*zip(*map(_place, edge), strict=True), "-", color=INK, zorder=1, label=names[0])
         if bend := findings.knee(edge):
-            only = f"saturation: {bend.name}" if len(kinds) == 1 else names[1]
-            axes.plot(*place(bend), color=INK, label=only, **ring)
+            axes.plot(*_place(bend), color=INK, label=names[1], **ring)
             names[1] = "_"
         names[0] = "_"  # one entry in the legend is enough
 

@@ -72,8 +72,13 @@ def plain(axes: Axes) -> None:
     axes.set_axisbelow(True)
 
 
-def save(figure: Figure, path: Path) -> None:
-    """Writes the figure as PNG, SVG and PDF; `path` names any of them."""
+def save(figure: Figure, path: Path, warning: str = "") -> None:
+    """Writes the figure as PNG, SVG and PDF; `path` names any of them.
+
+    A chart has no title, because a paper gives it a caption. Only a warning stands above it, so that every copy has it.
+    """
+    if warning:
+        figure.suptitle(warning, x=0.99, ha="right", fontsize=10, fontweight="bold", color=COLOURS[1])
     if engine := figure.get_layout_engine():
         engine.execute(figure)
     figure.set_layout_engine("none")  # the same layout in all files, computed once

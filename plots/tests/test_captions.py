@@ -9,7 +9,7 @@ import pytest
 from matplotlib import pyplot
 from support import CHECKOUT
 
-from plots import caveats, curves, study_figures, units, workload
+from plots import caveats, curves, page, study_figures, units, workload
 from plots.study import PROJECTED, Interval, Point, Study
 from plots.style import new_axes
 
@@ -72,3 +72,32 @@ def test_a_chart_of_a_study_names_invalid_runs_but_no_other_verdict(tmp_path: Pa
     (picture,) = study_figures.draw_all(data, tmp_path)
     chart = (tmp_path / f"{picture.name}.svg").read_text()
     assert "1 INVALID run left out" in chart and "QUALIFIED" not in chart and "Hollow marks" in picture.caption
+
+
+def timed_study() -> Study:
+    """Three splits on the frontier, each with equal percentiles."""
+    points = [point(split=f"{count}+{count}") for count in (1, 2, 3)]
+    for count, each in enumerate(points, start=1):
+        metrics = ["throughput", *dict(study_figures.LATENCIES)]
+        each.metrics.update(dict.fromkeys(metrics, Interval(1e3 * count, None, None, 1)))
+    return Study("s", "S", "sweep", True, 3, 3, "", points, [], 0)
+
+
+def test_the_percentiles_of_a_category_stand_side_by_side() -> None:
+    ((_, figure),) = study_figures.latency(timed_study())
+    pyplot.close(figure)
+    assert len({x for line in figure.axes[0].get_lines() for x in line.get_xdata()}) == 3 * 4
+
+
+def test_the_points_of_the_frontier_have_labels() -> None:
+    data = timed_study()
+    ((_, figure),) = study_figures.throughput_latency(data)
+    pyplot.close(figure)
+    assert [text.get_text() for text in figure.axes[0].texts] == [each.name for each in data.points]
+
+
+def test_no_line_breaks_between_a_number_and_its_unit(tmp_path: Path) -> None:
+    made = page.Page("run", "", "", [], [], ["2 servers: 9 M ops/s, 99 % in 3 ms."], [], [], [], [], [], command="echo 3 s")
+    page.write(made, tmp_path / "report.html")
+    text = (tmp_path / "report.html").read_text().replace("\N{NO-BREAK SPACE}", "~")
+    assert "2 servers: 9~M~ops/s, 99~% in 3~ms." in text and "echo 3 s" in text
