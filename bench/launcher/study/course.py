@@ -103,6 +103,10 @@ class Result:
 
     @property
     def latencies(self) -> dict[str, str]:
+        return {f"{name} ms": self.text(f"latency_{name}_us", ",.2f", 1e3) for name in ("p50", "p99")}
+
+    @property
+    def shown_latencies(self) -> dict[str, str]:
         return {f"{name} ms": self._median_text(f"latency_{name}_us", lambda micros: ms_text(micros / 1e3)) for name in ("p50", "p99")}
 
     @property
@@ -159,7 +163,7 @@ def _splits(results: list[Result]) -> Table:
     for result in results:
         setting = {"servers+clients": str(result.point["split"]), "with": _without(result.point, "split")}
         rows.append(setting | result.rates | result.latencies | result.checks)
-        shown.append(setting | result.shown_rates | result.latencies | result.checks)
+        shown.append(setting | result.shown_rates | result.shown_latencies | result.checks)
     return Table("Throughput by servers and clients", "Medians. Hottest / mean compares the servers' operations.", rows, shown)
 
 
@@ -169,11 +173,12 @@ def _peak(results: list[Result]) -> list[Table]:
     top = max(results, key=lambda result: median_of(THROUGHPUT, result.runs))
     run = top.median_run
     point = {"point": describe(top.point)}
-    details = top.latencies | top.checks | {"limited by": deployment.bottleneck(run)}
+    peak = point | top.rates | top.latencies | top.checks
+    shown_peak = point | top.shown_rates | top.shown_latencies | top.checks | {"limited by": deployment.bottleneck(run)}
     nodes = [_node(node, run) for node in deployment.nodes(run)]
     shown_nodes = [node | {"scaled in": "", "scaled out": ""} for node in nodes]
     return [
-        Table("Peak throughput", "The point with the highest median.", [point | top.rates | details], [point | top.shown_rates | details]),
+        Table("Peak throughput", "The point with the highest median.", [peak], [shown_peak]),
         Table("Nodes at the peak", f"Of the peak's median run. {deployment.nodes_note(run)}", nodes, shown_nodes),
     ]
 
