@@ -192,10 +192,14 @@ def _notable_points(kinds: dict[str, list[Point]]) -> list[Point]:
 def _label_points(axes: Axes, points: list[Point]) -> None:
     """Names the points in a column beside the chart, with a line to each. Labels at the marks would collide."""
     line = {"arrowstyle": "-", "color": FAINT, "linewidth": 0.5, "relpos": (0, 0.5), "shrinkB": 4}
-    for row, point in enumerate(sorted(points, key=lambda point: point.known("latency_p99_us"))):
+    # The labels are packed at the bottom, so that their lines run below the frontier, where no mark is.
+    bottom = 0
+    for point in sorted(points, key=lambda point: point.known("latency_p99_us")):
         text = textwrap.fill(point.name, LABEL_CHARACTERS_MAX, break_on_hyphens=False)
-        position = (1.04, (row + 0.5) / FRONTIER_LABELS_MAX)
-        axes.annotate(text, _place(point), position, textcoords="axes fraction", va="center", fontsize=8, arrowprops=line)
+        height = 3 + 10 * len(text.splitlines())
+        position = (1.04, bottom + height / 2)
+        axes.annotate(text, _place(point), position, textcoords=("axes fraction", "axes points"), va="center", fontsize=8, arrowprops=line)
+        bottom += height
 
 
 def _frontiers(axes: Axes, kinds: dict[str, list[Point]]) -> None:
