@@ -4,6 +4,7 @@
 //! client I                                   client 0
 //! batchkv 1 client I/N AGREEMENT\n   --->    all N are there and agree
 //!                                    <---    run ID\n
+//! draining\n                         <-->    draining\n               while late answers arrive; client 0 forwards it
 //! at POINT\n                         --->    all N are there
 //! clock\n                            --->
 //!                                    <---    clock SECONDS\n          these two several times
@@ -49,6 +50,8 @@ const START_ROUND_TRIPS: u32 = 6;
 const START_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The line that a client sends when a user ends it.
 const BY_HAND: &str = "ended by hand";
+/// The heartbeat of a client that still receives answers. It restarts the time limit of the clients that wait.
+const DRAINING: &str = "draining";
 /// The line for a client without TLS.
 const NO_TLS: &[u8] =
     b"failed client 0 has a certificate: give each client one with --tls-cert and --tls-key\n";
@@ -61,8 +64,6 @@ pub(crate) struct BarrierPoint(&'static str, Duration);
 
 /// The time for the slowest client at points that all clients reach by the clock.
 const MEETING_TIME: Duration = Duration::from_secs(30);
-/// The longest time for which a client waits after its window, although answers still arrive.
-pub(crate) const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 /// The time for reading the written records back, and for the small batches that follow.
 pub(crate) const READ_BACK_TIME: Duration = Duration::from_secs(600);
 
@@ -70,10 +71,7 @@ impl BarrierPoint {
     /// The slowest client's load takes longer.
     pub(crate) const LOADED: Self = Self("loaded", Duration::from_secs(3600));
     pub(crate) const WARMED_UP: Self = Self("warmed up", MEETING_TIME);
-    /// In a run by count the clients first wait for the answers of the warm-up.
-    pub(crate) const DRAINED: Self = Self(Self::WARMED_UP.0, Self::STOPPED.1);
-    /// Clients with deep queues get their last answers at very different times.
-    pub(crate) const STOPPED: Self = Self("stopped", DRAIN_TIME_MAX.saturating_add(MEETING_TIME));
+    pub(crate) const STOPPED: Self = Self("stopped", MEETING_TIME);
     /// In a run by count a slow client may need the longest window.
     pub(crate) const COUNTED: Self = Self(
         "counted",
@@ -164,6 +162,11 @@ impl Barrier {
     /// Tells the other clients that a user ends this client.
     pub(crate) async fn end_by_hand(&mut self) {
         self.send(BY_HAND).await;
+    }
+
+    /// Asks the other clients to keep waiting at the next barrier. Repeat it within [`MEETING_TIME`].
+    pub(crate) async fn send_heartbeat(&mut self) {
+        self.send(DRAINING).await;
     }
 
     /// Client 0's side of [`join`](Self::join).
@@ -262,10 +265,12 @@ impl Barrier {
                 return Err(late(&who, point));
             }
         }
-        let (arrived, ahead_secs) = (format!("at {}", point.0), self.ahead_secs);
+        for place in 0..self.peers.len() {
+            self.await_arrival(place, point).await?;
+        }
+        let ahead_secs = self.ahead_secs;
         let mut slowest = Duration::ZERO;
         for peer in &mut self.peers {
-            peer.expect(&arrived, point).await?;
             for _ in 0..READINGS {
                 let answered = Instant::now();
                 peer.expect("clock", point).await?;
@@ -275,6 +280,24 @@ impl Barrier {
             }
         }
         Ok(slowest)
+    }
+
+    /// Waits for the peer at `place`, and forwards its heartbeats meanwhile.
+    async fn await_arrival(
+        &mut self,
+        place: usize,
+        point: BarrierPoint,
+    ) -> Result<(), BarrierError> {
+        loop {
+            let said = self.peers[place].line(point).await?;
+            if said.strip_prefix("at ") == Some(point.0) {
+                return Ok(());
+            }
+            if said != DRAINING {
+                return Err(self.peers[place].unexpected(point, &said));
+            }
+            self.send_heartbeat().await;
+        }
     }
 
     /// The other clients' side of the clock comparison.
@@ -378,13 +401,16 @@ impl Peer {
         }
     }
 
-    /// The number after `word` in the peer's next line.
+    /// The number after `word` in the peer's next line that is no heartbeat.
     async fn hear<T: FromStr>(
         &mut self,
         word: &str,
         point: BarrierPoint,
     ) -> Result<T, BarrierError> {
-        let said = self.line(point).await?;
+        let mut said = self.line(point).await?;
+        while said == DRAINING {
+            said = self.line(point).await?;
+        }
         let number = said.strip_prefix(word).and_then(|text| text.parse().ok());
         number.ok_or_else(|| self.unexpected(point, &said))
     }

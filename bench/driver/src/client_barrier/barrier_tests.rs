@@ -239,3 +239,19 @@ async fn a_slow_round_trip_delays_the_common_start() {
     let (start, _, last_asked) = tokio::join!(lead, near, far);
     assert!(start > last_asked + 2 * round_trip);
 }
+
+#[tokio::test]
+async fn heartbeats_reach_the_waiting_clients_and_do_not_count_as_arrivals() {
+    let point = BarrierPoint::STOPPED;
+    let (listener, address) = listen().await;
+    let (mut leader, mut waiting, mut draining) =
+        tokio::join!(led(listener), joined(1, &address), joined(2, &address));
+    let followers = async {
+        waiting.send("at stopped").await;
+        draining.send_heartbeat().await;
+        assert_eq!(waiting.peers[0].line(point).await.unwrap(), DRAINING);
+        draining.send_heartbeat().await;
+        tokio::try_join!(waiting.compare_clocks(point), draining.meet(point))
+    };
+    tokio::try_join!(leader.meet(point), followers).unwrap();
+}

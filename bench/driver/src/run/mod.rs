@@ -1,6 +1,7 @@
 //! A measured run, controlled by the main thread: connect, load, warm up, measure, read back.
 
 pub(crate) mod build_results;
+mod closing;
 mod end_signals;
 pub(crate) mod interval_aggregator;
 mod memory_estimate;
@@ -22,9 +23,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep_until, timeout};
 
-use crate::client_barrier::barrier::{
-    Barrier, BarrierError, BarrierPoint, DRAIN_TIME_MAX, PeerDeparture, READ_BACK_TIME,
-};
+use crate::client_barrier::barrier::{Barrier, BarrierError, BarrierPoint, PeerDeparture};
 use crate::clock::{never, unix_secs};
 use crate::command::config::{Config, ConfigError};
 use crate::command::load_size::{LoadOrigin, tasks_for_logging_servers};
@@ -47,12 +46,8 @@ const JOIN_TIME: Duration = Duration::from_secs(60);
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The same for another store, which may be a thousand times slower. Below the time that other clients wait at a barrier.
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
-
-/// The closing part of a run without histories has rounds, after which the workers wait for each other. So each worker reads
-/// before and after the others' writes, even if the system runs them one after the other.
-const SHORT_CLOSING_ROUNDS: u64 = 6;
-/// A round sends for at most this long.
-const SHORT_ROUND_TIME: Duration = Duration::from_millis(50);
+/// The longest time for which a client waits after its window, although answers still arrive.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// If a deadline is noticed this late, the client itself did not run in the meantime.
 const STOPPED_TIME: Duration = Duration::from_secs(1);
@@ -96,10 +91,11 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
         tokio::spawn(served);
     }
     run.connect().await?;
+    let sampling = ResourceSampling::start(&run.outcome.roster.addresses());
     run.fit_default_load();
     say(run.config.load_text());
     let window_start = run.stages().await;
-    run.finish(window_start).await
+    run.finish(window_start, sampling).await
 }
 
 /// Tracks which records exist in a workload with deletes; `None` where other clients may delete, too.
@@ -127,7 +123,6 @@ struct Run {
     signals: EndSignals,
     /// One without other clients once this client takes no further part in the barriers.
     barrier: Barrier,
-    sampling: ResourceSampling,
     intervals: IntervalAggregator,
     exposition: Arc<Mutex<Exposition>>,
     /// The number of workers that have finished the current step.
@@ -164,7 +159,6 @@ impl Run {
             reports,
             signals,
             barrier,
-            sampling: ResourceSampling::start(&config.hosts),
             intervals: IntervalAggregator::new(config.threads),
             exposition: Arc::default(),
             done: 0,
@@ -247,13 +241,10 @@ impl Run {
         self.command(Command::Run);
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);
         self.wait_until(warm).await;
-        let start = if self.config.operations.is_some() {
+        if self.config.operations.is_some() {
             self.all_done(Some(warm + self.drain_time())).await;
-            self.meet(BarrierPoint::DRAINED).await
-        } else {
-            self.meet(BarrierPoint::WARMED_UP).await
-        };
-        let Some(start) = start else {
+        }
+        let Some(start) = self.meet(BarrierPoint::WARMED_UP).await else {
             self.command(Command::Stop);
             self.all_done(Some(Instant::now() + self.drain_time()))
                 .await;
@@ -327,50 +318,6 @@ impl Run {
         self.all_done(Some(sent + self.drain_time())).await;
     }
 
-    /// Reads the written records, or a sample of them, after all writes: every acknowledged write must be there.
-    async fn read_back(&mut self) {
-        if self.is_ending() || !self.config.verify {
-            return;
-        }
-        self.command(Command::ReadBack);
-        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
-    }
-
-    /// All clients send a few small batches at the same time, and record their histories. A run that is ending skips this.
-    async fn closing(&mut self) {
-        if self.is_ending() {
-            return;
-        }
-        self.command(Command::Close { round: 0 });
-        // Hundreds of batches follow each other, so a slow link or disk takes far longer than one request does.
-        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
-        self.meet(BarrierPoint::CLOSED).await;
-    }
-
-    /// Sends a few small batches, which show staleness that is shorter than the service time of large ones. It writes, so only
-    /// a workload that overwrites records has it.
-    async fn short_closing(&mut self) {
-        let config = &self.config;
-        let has = |kind| config.spec.mix().share(kind) > 0.0;
-        let overwrites =
-            has(Kind::Update) || has(Kind::ReadModifyWrite) || has(Kind::CompareAndSet);
-        // From here on the other clients may end at any time.
-        self.barrier = Barrier::default();
-        if !(overwrites && config.verify && config.levels.is_linearizable()) {
-            return;
-        }
-        for round in 0..SHORT_CLOSING_ROUNDS {
-            if self.is_ending() {
-                return;
-            }
-            self.command(Command::Close { round });
-            let end = Instant::now() + SHORT_ROUND_TIME;
-            while self.done < self.workers.len() && self.event(Some(end)).await {}
-            self.broadcast(Command::Stop);
-            self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
-        }
-    }
-
     /// The time for unanswered requests when sending ends. For a cluster it includes the groups' deadline.
     fn drain_time(&self) -> Duration {
         match self.outcome.roster.is_of_cluster() {
@@ -433,6 +380,7 @@ impl Run {
                 ));
             } else {
                 deadline = Some(self.last_answer + drain_time);
+                self.barrier.send_heartbeat().await;
             }
         }
     }
@@ -566,7 +514,11 @@ impl Run {
     }
 
     /// Closes all connections and builds the results.
-    async fn finish(mut self, window_start: Option<Instant>) -> anyhow::Result<(Results, bool)> {
+    async fn finish(
+        mut self,
+        window_start: Option<Instant>,
+        sampling: ResourceSampling,
+    ) -> anyhow::Result<(Results, bool)> {
         // From here on the other clients may end at any time.
         self.barrier = Barrier::default();
         self.command(Command::Finish);
@@ -584,7 +536,7 @@ impl Run {
         }
         let mut outcome = self.outcome;
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;
-        outcome.samples = self.sampling.finish().await;
+        outcome.samples = sampling.finish().await;
         let target = self.config.target.iter().filter(|_| !self.config.cache);
         outcome
             .failures

@@ -1,0 +1,61 @@
+//! The unmeasured stages after the window, whose operations serve only the checks.
+
+use std::time::{Duration, Instant};
+
+use batchkv_workload::Kind;
+
+use super::Run;
+use crate::client_barrier::barrier::{Barrier, BarrierPoint, READ_BACK_TIME};
+use crate::load::control::Command;
+
+/// The closing part of a run without histories has rounds, after which the workers wait for each other. So each worker reads
+/// before and after the others' writes, even if the system runs them one after the other.
+const SHORT_CLOSING_ROUNDS: u64 = 6;
+/// A round sends for at most this long.
+const SHORT_ROUND_TIME: Duration = Duration::from_millis(50);
+
+impl Run {
+    /// Reads the written records, or a sample of them, after all writes: every acknowledged write must be there.
+    pub(super) async fn read_back(&mut self) {
+        if self.is_ending() || !self.config.verify {
+            return;
+        }
+        self.command(Command::ReadBack);
+        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+    }
+
+    /// All clients send a few small batches at the same time, and record their histories. A run that is ending skips this.
+    pub(super) async fn closing(&mut self) {
+        if self.is_ending() {
+            return;
+        }
+        self.command(Command::Close { round: 0 });
+        // Hundreds of batches follow each other, so a slow link or disk takes far longer than one request does.
+        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        self.meet(BarrierPoint::CLOSED).await;
+    }
+
+    /// Sends a few small batches, which show staleness that is shorter than the service time of large ones. It writes, so only
+    /// a workload that overwrites records has it.
+    pub(super) async fn short_closing(&mut self) {
+        let config = &self.config;
+        let has = |kind| config.spec.mix().share(kind) > 0.0;
+        let overwrites =
+            has(Kind::Update) || has(Kind::ReadModifyWrite) || has(Kind::CompareAndSet);
+        // From here on the other clients may end at any time.
+        self.barrier = Barrier::default();
+        if !(overwrites && config.verify && config.levels.is_linearizable()) {
+            return;
+        }
+        for round in 0..SHORT_CLOSING_ROUNDS {
+            if self.is_ending() {
+                return;
+            }
+            self.command(Command::Close { round });
+            let end = Instant::now() + SHORT_ROUND_TIME;
+            while self.done < self.workers.len() && self.event(Some(end)).await {}
+            self.broadcast(Command::Stop);
+            self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        }
+    }
+}
