@@ -35,6 +35,7 @@ while [ $# != 0 ]; do
         --all-seeds) tier=full seeds=0..200 ;;
         --audit) tier=audit ;;
         --) shift && break ;;
+        '#') set -- && break ;; # an interactive tcsh passes the comment of a pasted line on
         -h | --help) echo "$usage" && exit 0 ;;
         *) printf 'test.sh: unknown argument %s\n%s\n' "$1" "$usage" >&2 && exit 2 ;;
     esac

@@ -72,7 +72,7 @@ def _has_other_store_beside_client(summary: dict) -> bool:
 
 
 def _caveat_rules(summary: dict) -> list[str]:
-    rules = [found["rule"] for found in summary.get("findings", ())]
+    rules = [found["rule"] for found in summary.get("findings", ()) if level(found["rule"], summary["verdict"]) == CAVEAT]
     if _has_other_store_beside_client(summary):  # it does not report its machine, so the rule cannot tell
         rules.append("shared-machine")
-    return [rule for rule in dict.fromkeys(rules) if level(rule, summary["verdict"]) == CAVEAT]
+    return list(dict.fromkeys(rules))

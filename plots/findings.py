@@ -13,6 +13,8 @@ from plots.units import ms_text, ops_text, percent
 WORK_AXES = (
     "theta", "mix", "ttl", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
 )  # fmt: skip
+# Axes along which the offered load can grow.
+LOAD_AXES = {"tasks", "batch-size", "window", "rate", "clients", "client-args"}
 
 # Only for scripts that import them. Reports take the bottleneck and the crowding from a run's verdict.
 HOT = 1.1  # a hot server's share over the mean
@@ -70,6 +72,11 @@ def knee(points: list[Point]) -> Point | None:
     distances = [across - up for across, up in zip(x, y, strict=True)]
     farthest = max(distances)
     return points[distances.index(farthest)] if farthest > 0.05 else None
+
+
+def saturation(edge: list[Point]) -> Point | None:
+    """The knee of a frontier whose points differ in their load."""
+    return knee(edge) if LOAD_AXES & swept(edge).keys() else None
 
 
 def _scaled(values: list[float]) -> list[float]:
@@ -187,7 +194,7 @@ def range_text(low: float, high: float) -> str:
 
 def knees(points: list[Point]) -> list[Point]:
     """The knee for each kind of work that has one."""
-    found = (knee(frontier(same)) for same in by_work(points).values())
+    found = (saturation(frontier(same)) for same in by_work(points).values())
     return [bend for bend in found if bend]
 
 

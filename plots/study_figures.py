@@ -183,7 +183,7 @@ def _place(point: Point) -> tuple[float, float]:
 def _notable_points(kinds: dict[str, list[Point]]) -> list[Point]:
     """The points of the frontiers that get a label. If not all fit, saturation points and peaks come first."""
     edges = [findings.frontier(same) for same in kinds.values()]
-    bends = [bend for edge in edges if (bend := findings.knee(edge))]
+    bends = [bend for edge in edges if (bend := findings.saturation(edge))]
     peaks = [edge[-1] for edge in edges]
     others = [point for edge in edges for point in edge[:-1] if point not in bends]
     return [*bends, *peaks, *others][:FRONTIER_LABELS_MAX]
@@ -209,7 +209,7 @@ def _frontiers(axes: Axes, kinds: dict[str, list[Point]]) -> None:
     for same in kinds.values():
         edge = findings.frontier(same)
         axes.plot(*zip(*map(_place, edge), strict=True), "-", color=INK, zorder=1, label=names[0])
-        if bend := findings.knee(edge):
+        if bend := findings.saturation(edge):
             axes.plot(*_place(bend), color=INK, label=names[1], **ring)
             names[1] = "_"
         names[0] = "_"  # one entry in the legend is enough

@@ -13,7 +13,7 @@ as_user() {
     sudo --set-home --user "$user" -- "$@"
 }
 
-# All nodes get the same key from CloudLab. It has a file of its own, so the user's keys and ssh settings stay as they are.
+# All nodes get the same key from CloudLab. It has a file of its own, and ssh uses it only for the experiment's nodes.
 set_up_ssh() {
     local key=$home/.ssh/batchkv-experiment
     local authorized=$home/.ssh/authorized_keys

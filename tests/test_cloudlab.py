@@ -137,6 +137,9 @@ def test_a_study_outlives_the_terminal_and_the_forwarded_agent(cloud: Experiment
     node.run("rm /run/hold-build")
     await_no_process(cloud)
     node.run(f"ls {REPOSITORY}/studies/{result}")
+    assert not node.succeeds(f"grep -r --include=summary.json '\"verdict\": \"INVALID\"' {REPOSITORY}/studies")
+    if line == SWEEP:
+        assert verdicts(cloud, "sweep") == ["VALID", "VALID"]
     assert "batchkv" not in node.run("ls /tmp")
 
 
@@ -154,6 +157,14 @@ def test_a_hangup_ends_none_of_a_studys_ssh_commands(cloud: Experiment) -> None:
     cloud.nodes[1].run("rm /usr/local/bin/uname /tmp/waiting")
     await_no_process(cloud)
     assert verdicts(cloud, "sweep") == ["VALID"]
+
+
+def test_sudo_is_named_if_it_hides_the_users_keys(cloud: Experiment) -> None:
+    cloud.run_profile()
+    login = cloud.log_in(forwards_agent=False)
+    said = login.run("sudo ./run-cluster.sh", code=1)
+    assert "without sudo" in said and "ssh -A" not in said, said
+    login.log_out()
 
 
 def test_a_login_without_an_agent_gets_one_cure(cloud: Experiment) -> None:

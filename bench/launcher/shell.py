@@ -91,6 +91,8 @@ def _ssh_cure(host: Host, complaint: str) -> str:
         return f"The node's host key has changed. If the node was installed anew, remove the old key: `ssh-keygen -R {known}`."
     if "Host key verification failed" in complaint:
         return f"The node's host key is not known: check and accept it with {command}."
+    if "Permission denied" in complaint and os.geteuid() == 0 and "SUDO_UID" in os.environ:
+        return f"{command} must work without a password, but sudo hides your keys. Run the command without sudo."
     if "Permission denied" in complaint:
         return (
             f"{command} must work without a password. On CloudLab the usual cause is a login without agent forwarding: "

@@ -36,6 +36,7 @@ def test_a_caption_counts_the_runs_of_a_caveat_that_not_all_have() -> None:
 def test_a_caption_names_misses_and_another_store_on_the_clients_machine() -> None:
     run = {"verdict": "QUALIFIED", "hit_rate": 0.5, "flags": {"target-options": ""}, "per_server": [{"address": "redis://127.0.0.1:1"}]}
     assert caveats.caption([run]) == "Caveat: clients and servers shared a machine. Hit rate: 50 %."
+    assert caveats.caption([run | {"verdict": "VALID"}]) == caveats.caption([run])
 
 
 def test_the_workload_of_a_study_is_what_its_runs_share() -> None:

@@ -34,6 +34,12 @@ def test_the_knee_is_where_the_frontier_bends() -> None:
     assert findings.knee(points) is points[1]
 
 
+@pytest.mark.parametrize(("axis", "count"), [("tasks", 1), ("partitions", 0)])
+def test_only_a_growing_load_saturates(axis: str, count: int) -> None:
+    places = [(1e6, 100), (8e6, 200), (9e6, 5000)]
+    assert len(findings.knees([point(*place, **{axis: value}) for value, place in enumerate(places)])) == count
+
+
 def test_a_straight_frontier_has_no_knee() -> None:
     straight = [point(1e6, 100), point(2e6, 1000), point(3e6, 10_000)]
     assert findings.knee(straight) is None

@@ -35,13 +35,15 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
     "workload": ("mix", "chooser", "theta"),
     "mix": ("workload",),
     "chooser": ("theta",),
-    # -numClients and -batchSize bound the operations in flight.
+    # -numClients and -batchSize bound the operations in flight, unless --window or --rate is given.
     "tasks": ("threads", "in-flight"),
     "batch-size": ("in-flight",),
+    "window": ("in-flight",),
     "connections": ("threads",),
     "in-flight": ("tasks", "threads"),
     "operations": ("secs", "warmup-secs"),
-    "rate": ("arrivals", "linger"),
+    "rate": ("arrivals", "linger", "in-flight"),
+    "cache": ("load",),
     "dedup-answers": ("tasks", "threads"),
     "assignment": ("placement",),
     "data-dir": ("server sync", "server file-system", "placement"),

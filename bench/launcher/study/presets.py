@@ -88,10 +88,18 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
         client_args=" ".join(filter(None, (preset.client_args, arguments.client_args))),
         launcher_args=launcher_args(arguments, room),
         default_placement=default_placement,
-        load_args=" ".join(default_load.STANDARD_BATCHES) if preset.is_standard_job else "",
     )
     found.check()
+    if preset.is_standard_job or _mixes_loads(found):
+        found = replace(found, load_args=" ".join(default_load.STANDARD_BATCHES))
     return fitted(found, room.nodes) if room.nodes else found
+
+
+def _mixes_loads(study: Definition) -> bool:
+    """Whether some points of a grid would take the default load, and others the rest of the standard job."""
+    words = [(part, study.words(Run(0, part, point, 0))) for part, point in study.points]
+    with_default = {part for part, flags in words if not default_load.is_named(flags)}
+    return any(part in with_default and default_load.is_named_in_part(flags) for part, flags in words)
 
 
 def fitted(study: Definition, nodes: int) -> Definition:

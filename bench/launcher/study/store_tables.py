@@ -211,7 +211,7 @@ def _ratio_sentence(row: Row, rival: Row) -> str:
     if min(len(row.runs), len(rival.runs)) < 2:
         return f"{said}, by a single run."
     overlaps = min(row.rates) <= max(rival.rates) and min(rival.rates) <= max(row.rates)
-    return f"{said}, but their runs overlap, so the difference is not significant." if overlaps else f"{said}."
+    return f"{said}, but their runs overlap, so the difference may be noise." if overlaps else f"{said}."
 
 
 def fault_sentence(row: Row) -> str:

@@ -18,6 +18,11 @@ from bench.launcher.shell import Shell, on_all, shell_for
 HERE = Shell(Node(0, "server", None), ("bash", "-s"))
 
 
+@pytest.fixture(autouse=True)
+def without_sudo(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("SUDO_UID", raising=False)
+
+
 def test_preflight_answers(tmp_path: Path) -> None:
     binary = tmp_path / "it's a program"
     binary.write_bytes(b"content")

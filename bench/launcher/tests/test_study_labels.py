@@ -152,3 +152,19 @@ def test_an_older_client_gets_the_bound_of_the_courses_flags(tmp_path: Path) -> 
 def test_the_standard_job_is_no_part_of_a_stored_definition() -> None:
     study = presets.definition(arguments.parse(["data-sizes"]), presets.Room(cores=2, nodes=0, cuts=False))
     assert "8192" in study.command(study.runs()[0]) and "8192" not in str(study.to_json())
+
+
+@pytest.mark.parametrize(("other", "is_standard"), [("--window 2", True), ("--cache", False), ("--tasks 2 --batch-size 8", False)])
+def test_a_point_with_one_flag_for_the_load_differs_in_that_flag_alone(other: str, is_standard: bool) -> None:
+    study = presets.definition(arguments.parse(["sweep", f"client-args=--verify;{other}"]), presets.Room(cores=2, nodes=0, cuts=False))
+    assert {"--batch-size 8192" in study.command(each) for each in study.runs()} == {is_standard}
+
+
+@pytest.mark.parametrize("flag", ["--window 2", "--rate 100"])
+def test_a_flag_may_lift_the_bound_of_the_courses_load(flag: str) -> None:
+    bounded = run("-numClients 8", **{"in-flight": "80"})
+    description.check_no_more(bounded, run(f"-numClients 8 {flag}", **{"in-flight": "none"}))
+
+
+def test_a_cache_is_not_loaded() -> None:
+    description.check_no_more(run("", load="true"), run("--cache", load="false"))

@@ -111,7 +111,7 @@ def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
     [
         ((50, 60, 70), "batchkv is 3.00 times as fast."),
         ((5, 10, 15), "batchkv is slower, at 0.50 of that rate."),
-        ((20, 30, 40), "so the difference is not significant."),
+        ((20, 30, 40), "so the difference may be noise."),
         ((60,), "by a single run."),
     ],
 )
