@@ -51,3 +51,15 @@ def test_a_stopped_program_is_reported(
     if pacing:
         # Operations still arrived during the stop, and each waited for its end.
         assert summary["latency_us"]["max"] >= 0.99e6 * STOPPED_SECS
+
+
+@pytest.mark.full
+def test_a_client_that_hangs_is_named_instead_of_the_server(real: Launcher) -> None:
+    with real.running("1", "2", *FLAGS, until="measuring") as launcher:
+        for pid in real.processes():
+            words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+            if words[0].endswith("batchkv-client") and "1/2" in words:
+                os.kill(pid, signal.SIGSTOP)
+        said = launcher.stdout.read()
+        assert launcher.wait(timeout=RUN_SECS_MAX) == 1
+    assert "client 1 did not reach 'stopped' within 30s" in said and "Server 0" not in said, said

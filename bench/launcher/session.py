@@ -160,7 +160,10 @@ class Session:
                 failures.append(self._ended_badly(event.node, event.code))
                 deadline = deadline or time.monotonic() + GRACE_SECS
         silent = f"did not end within {GRACE_SECS} s after another program failed"
-        return failures + [self._supervisor.failure(node, silent) for node in waiting]
+        failures += [self._supervisor.failure(node, silent) for node in waiting]
+        # A client that outlived the servers would blame them.
+        self._supervisor.stop(list(waiting))
+        return failures
 
     def _stop_servers(self, failures: list[NodeFailed]) -> list[NodeFailed]:
         """Ends the servers. Returns the earlier failures, and those of servers that did not end properly."""
