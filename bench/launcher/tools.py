@@ -176,9 +176,12 @@ def ensure_venv(requirements: Path, venv: Path = VENV) -> Path:
     """The environment's Python, after installing the requirements if they are missing. A broken environment is made anew."""
     python = venv / "bin" / "python"
     stamp = venv / f"installed-{hashlib.sha256(requirements.read_bytes()).hexdigest()[:16]}"
-    is_usable = not _run_quietly([str(python), "-I", "-c", VENV_CHECK])
+    fault = _run_quietly([str(python), "-I", "-c", VENV_CHECK])
+    is_usable = not fault
     if is_usable and stamp.exists():
         return python
+    if not is_usable and venv.is_symlink() and any(venv.glob("*")):
+        raise LaunchError(f"{venv} is a link to {venv.resolve()}, whose Python is not usable ({fault}): remove the link")
     if not is_usable and venv.exists():
         note(f"{venv} belongs to a Python that is gone or too old: making it anew")
     # A usable one may lack pip. Its own Python adds that, because another one would leave a mixture of both.

@@ -149,6 +149,16 @@ def test_an_environment_is_made_anew_only_if_its_python_has_changed(tmp_path: Pa
     assert (len(installs), (venv / "own").exists()) == (2, change == "none")
 
 
+def test_the_target_of_a_linked_environment_is_never_emptied(tmp_path: Path) -> None:
+    shared = tmp_path / "shared"
+    shared.mkdir()
+    (shared / "own").touch()
+    (tmp_path / "venv").symlink_to(shared)
+    with pytest.raises(LaunchError, match="remove the link"):
+        tools.ensure_venv(shared / "own", tmp_path / "venv")
+    assert (shared / "own").exists()
+
+
 def test_a_failed_install_names_package_and_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
