@@ -74,3 +74,15 @@ def test_an_axis_without_effect_is_refused(tmp_path: Path) -> None:
     command = [CHECKOUT / "run-study.sh", "sweep", "--studies", tmp_path, *words]
     done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == 2 and "should differ in theta" in done.stderr, done.stderr
+
+
+def test_failed_runs_show_the_programs_error_and_how_to_repeat_them(tmp_path: Path) -> None:
+    def sweep(axis: str) -> subprocess.CompletedProcess[str]:
+        command = [CHECKOUT / "run-study.sh", "sweep", axis, "--studies", tmp_path, "--no-report", *SHORT_RUNS]
+        command += ["--", "--max-memory", "8MiB", "--local", "--bin-dir", PROGRAMS]
+        return subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+
+    assert "load fewer records" in sweep("tasks=2").stdout
+    again = sweep("tasks=2")
+    assert again.returncode == 1 and "--retry-failed" in again.stderr and f"{tmp_path}/sweep/runs/0/" in again.stderr
+    assert "tasks=2 and not tasks=4,8" in sweep("tasks=4,8").stderr

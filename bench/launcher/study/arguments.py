@@ -135,7 +135,7 @@ def _split(argv: list[str]) -> tuple[dict[str, Setting], list[str]]:
         elif config_file.opposite(flag) in SWITCHES and not equals:
             flags.pop(config_file.opposite(flag), None)
         else:
-            raise UsageError(f"{word!r} is no flag of a study: see --help")
+            raise UsageError(f"{word!r} is no flag of a study: see --help, or put a flag of run-cluster.sh after `--`")
     return flags, positionals
 
 

@@ -128,7 +128,7 @@ def measure(typed: Arguments, folder: StudyDir, room: presets.Room) -> str | Non
         # A finished study needs this too: it compares the programs with those that it measured.
         execute = executor(typed, definition, folder.rows)
         if not runs:
-            say(f"Nothing was measured now: the figures are from {folder.rows[-1]['started_at'][:10]}. {how_to_begin_anew(folder)}")
+            say(f"Nothing was measured now: the results are from {folder.rows[-1]['started_at'][:10]}. {how_to_begin_anew(folder)}")
             return None
         if presets.PRESETS[typed.command].has_busy_loops:
             execute = runner.with_busy_loops(execute)
@@ -162,6 +162,8 @@ def conclude(typed: Arguments, folder: StudyDir, ended: str | None) -> int:
         say("\n".join(("", tables.heading(folder.rows), *lines)))
     counts = Counter(row["verdict"] for row in folder.rows)
     say(", ".join(f"{counts[verdict]} {verdict}" for verdict in VERDICTS))
+    if failed := [row for row in folder.rows if row["verdict"] == "FAILED"]:
+        complain(f"the logs of the first failed run are in {folder.path / failed[0]['files']}; --retry-failed repeats the failed runs")
     if ended:
         complain(f"{ended}; {kept(folder)}")
     elif not typed.no_report:
@@ -255,7 +257,7 @@ def manner(typed: Arguments, definition: Definition, room: presets.Room) -> runn
 
 def report_again(typed: Arguments) -> int:
     directory = typed.studies / typed.study
-    if not (directory / "study.json").is_file():
+    if not any((directory / name).is_file() for name in ("study.json", "stores.json", "page.json")):
         raise LaunchError(f"{directory} holds no study")
     return 0 if report(directory) else 1
 

@@ -32,6 +32,7 @@ class Outcome:
     record: dict[str, Any] | None  # run.json
     summary: dict[str, Any] | None
     ssh_failure: str | None = None
+    program_error: str | None = None
 
     @staticmethod
     def of(exit_code: int | None, logs: Path) -> Outcome:
@@ -40,14 +41,17 @@ class Outcome:
         files = logs / os.readlink(latest) if latest.is_symlink() else logs
         text = (logs / COMPLAINTS).read_text(encoding="utf-8", errors="replace")
         record, summary = (_read(files / name) for name in (run_record.NAME, "summary.json"))
-        return Outcome(exit_code, files, complaint(text), record, summary, ssh_failure(text))
+        return Outcome(exit_code, files, complaint(text), record, summary, ssh_failure(text), program_error(text))
 
     @property
     def reason(self) -> str | None:
         """The reason of a failure: from the run's record, or the error message if there is no record."""
         failures = (self.record or {}).get("failures", ())
         reasons = [" ".join(filter(None, (failure["node"], failure["reason"]))) for failure in failures]
-        return "; ".join(reasons).replace("\n", " ") or self.complaint
+        joined = "; ".join(reasons).replace("\n", " ")
+        if joined and self.program_error and self.program_error not in joined:
+            return f"{joined}: {self.program_error}"
+        return joined or self.complaint
 
     def judge(self, limit_secs: float) -> tuple[str, str | None]:
         """The run's verdict, and the reason if it FAILED.
@@ -77,6 +81,12 @@ def ssh_failure(text: str) -> str | None:
     """The first of a launcher's error messages that reports a failure of ssh."""
     messages = re.split(rf"^{re.escape(NAME)}: (?:FAILED: )?", text, flags=re.MULTILINE)
     return next((message.strip() for message in messages if SSH_FAILURE in message), None)
+
+
+def program_error(text: str) -> str | None:
+    """The error that ends the first log which a launcher's messages quote. Earlier lines of a log may be mere warnings."""
+    found = re.search(r"^    batchkv-(?:client|server): (.*)$(?!\n    )", text, re.MULTILINE)
+    return found[1] if found else None
 
 
 def _read(path: Path) -> dict[str, Any] | None:

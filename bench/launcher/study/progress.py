@@ -73,6 +73,8 @@ def result(row: dict[str, Any]) -> str:
     if figure and (projected := METRICS["scaled_throughput"].of(row["summary"])):
         figure += f", projected {projected / 1e6:.1f} M"
     failure = f": {row['failure']}" if row["failure"] else ""
+    if row["verdict"] == "INVALID" and row["reasons"]:
+        failure = f": {row['reasons'][0]}"
     point = row["point"]
     # The launcher chooses the other count.
     if point.keys() & {"servers", "clients"}:

@@ -112,7 +112,7 @@ class StudyDir:
         begun = _stored_definition(self.path)
         for name, given in self.definition.to_json().items():
             if begun.get(name) != given:
-                old, new = (json.dumps(value, ensure_ascii=False) for value in (begun.get(name), given))
+                old, new = (_setting_text(name, value) for value in (begun.get(name), given))
                 raise LaunchError(
                     f"{self.path} holds a study with {name} {old} and not {new}: resume it with its original flags, or "
                     "choose another --name"
@@ -146,6 +146,14 @@ def _stored_definition(directory: Path) -> dict[str, Any]:
         raise LaunchError(f"{path} is damaged") from None
 
 
+def _setting_text(name: str, value: object) -> str:
+    """A value of a stored definition, with its axes as a user types them."""
+    if name != "parts" or not isinstance(value, list):
+        return json.dumps(value, ensure_ascii=False)
+    axes = [axis for part in value for axis in part["axes"]]
+    return " ".join(f"{axis['name']}={','.join(map(text_of, axis['values']))}" for axis in axes)
+
+
 def _locked(path: Path) -> io.BufferedRandom:
     """Opens a file and locks it. Waits while another session works on the study, and while the last run of a killed session
     ends.
@@ -157,6 +165,7 @@ def _locked(path: Path) -> io.BufferedRandom:
     except BlockingIOError:
         say("waiting: another process runs this study, or the last run of a killed one has not ended")
         say(f"its progress is in {path.with_name(LOG)}")
+        say(f"this process then does the remaining runs, even after a logout; Ctrl-C or `kill {os.getpid()}` stops it")
         fcntl.flock(file, fcntl.LOCK_EX)
     return file
 
