@@ -41,6 +41,7 @@ def chart(names: Sequence[str], panels: Sequence[Panel], width_inches: float = S
     figure, grid = pyplot.subplots(1, len(panels), figsize=size, sharey=True, squeeze=False, layout="constrained")
     for axes, panel in zip(grid[0], panels, strict=True):
         _draw_panel(axes, panel, len(panels))
+    figure.set_layout_engine("constrained", wspace=0.08)
     grid[0, 0].set_yticks(range(len(names)), names)
     grid[0, 0].set_ylim(len(names) - 0.4, -0.6)
     return figure

@@ -163,7 +163,7 @@ def testbed_notice(summary: dict | None = None, *others: dict) -> str:
     said = [emulation(runs[0])]
     lacking = [run for run in runs if projected_rate(run) is None]
     if len(lacking) < len(runs):
-        said.append(f"A projected rate is the measured one times {scale(runs[0]):g}; it was not measured on real nodes.")
+        said.append(f"A projected rate is the measured one times {scale(runs[0]):g}; it was not measured on real nodes, whose CPUs may limit it.")
     if lacking:
         which = "" if len(lacking) == len(runs) else f" for {len(lacking)} of {len(runs)} runs"
         said.append(f"No projection{which}: {'; '.join(_projection_reasons(lacking))}.")

@@ -71,6 +71,8 @@ def draw(data: Study, directory: Path) -> Picture:
     names = [_name(data, point).replace(", ", ",\n", 2) for point in points]
     columns = {metric: [_bar(point, metric, metric == compared) for point in points] for metric in titles}
     caption = "Median of each step's runs, with its 95 % confidence interval if it has several."
+    if PROJECTED in titles:
+        caption += " The projections assume that the CPUs of real nodes keep up."
     if record := _record(data):
         names.append("course record, published:\n4 servers + 4 clients on m510")
         for metric, column in columns.items():

@@ -146,9 +146,10 @@ def _loop(summary: dict) -> str:
 def _checks(summary: dict) -> str:
     hits = summary.get("hit_rate")
     found = f", {hit_rate_text(hits)} of the gets found a value" if hits is not None else ""
+    unknown = f", {summary['unknown_ops']:,} have an unknown outcome" if summary.get("unknown_ops") else ""
     return (
         f"{summary['verified']:,} values were checked, {summary['verify_failures']:,} were wrong; "
-        f"{summary['errors']:,} operations failed{found}."
+        f"{summary['errors']:,} operations failed{unknown}{found}."
     )
 
 
@@ -212,7 +213,7 @@ def _figures(summary: dict) -> list[Figure]:
 
 
 def projection_figure(ops_per_sec: float, summary: dict) -> Figure:
-    return Figure("Projected", f"{ops_text(ops_per_sec)} ops/s", f"measured x {deployment.scale(summary):g}, for real links")
+    return Figure("Projected", f"{ops_text(ops_per_sec)} ops/s", f"measured x {deployment.scale(summary):g}, if real CPUs keep up")
 
 
 def hit_rate_figures(share: float | None) -> list[Figure]:

@@ -22,7 +22,7 @@ COMMANDS = {"flags": "first member", "client": "client", "reason": "reason for t
 DETAILS = {"store": "version", "ops/s": "lowest, highest", "in flight": "runs", "form": "unequal"}
 SHARED_MACHINE = (
     "The stores and the client shared one machine, so the client's CPU time also limits each store. "
-    "The rule crowded counts another store's own CPU time as that of other programs."
+    "The check for a busy machine counts another store's own CPU time as that of other programs."
 )
 FIGURES_NOTE = "Medians, with the lowest and highest rate. Each configuration is followed by the differences that no flag removes."
 METHOD = [

@@ -198,5 +198,5 @@ def test_the_error_of_several_clients_is_printed_once(real: Launcher) -> None:
 @pytest.mark.full
 def test_a_killed_server_is_named_once_beside_its_event(real: Launcher) -> None:
     done = real.run("2", "1", "--local", "--no-plots", "--records", "1000", "--warmup-secs", "0", "--event", "1s kill 1")
-    assert done.returncode == 1 and "event       1s kill 1\n" in done.stdout, done.stdout + done.stderr
+    assert done.returncode == 1 and "event       1s kill 1: no other server" in done.stdout, done.stdout + done.stderr
     assert done.stdout.count("Server 1 must answer") == 1, done.stdout

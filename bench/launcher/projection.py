@@ -13,7 +13,7 @@ from typing import Any
 from bench.launcher.testbeds import Testbed
 
 Summary = dict[str, Any]
-# A server with less of its expected share has a growing queue, and does not slow the other servers yet.
+# A server with less of its expected share may have a growing queue, which does not slow the other servers yet.
 SHARE_RATIO_MIN = 0.95
 
 
@@ -45,7 +45,7 @@ def obstacle(run: Summary, testbed: Testbed) -> str | None:
     if run["counts"]["misses"]:
         return "gets missed, and a higher rate would change the hit rate"
     if any(server["share"] < SHARE_RATIO_MIN * (server["expected_share"] or 0) for server in run["per_server"]):
-        return "the queue of a server was still growing: warm up and measure longer"
+        return "a server got less than its share, so its queue may be growing: warm up and measure longer"
     if run["latency_parts_us"]["service"]["mean"] / testbed.scale < testbed.round_trip_us:
         return f"too few operations are in flight to fill real links at a round trip of {testbed.round_trip_us / 1e3:g} ms"
     return None

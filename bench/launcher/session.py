@@ -8,7 +8,7 @@ from collections import Counter
 from bench.launcher.arguments import Config
 from bench.launcher.cluster import Cluster
 from bench.launcher.errors import LaunchError
-from bench.launcher.event_runner import EventRunner, Links
+from bench.launcher.event_runner import ENDS, EventRunner, Links
 from bench.launcher.flags import client_seed
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Plan, Program, Site, restarted
@@ -128,7 +128,9 @@ class Session:
         self._record.outcomes = self._runner.outcomes
         for outcome in self._runner.outcomes:
             if outcome.took:
-                say(f"event       {outcome.event.text}")
+                is_fatal = outcome.event.action in ENDS and self._cluster is None
+                remark = ": no other server has these records; use --replicas 3" if is_fatal else ""
+                say(f"event       {outcome.event.text}{remark}")
             else:
                 warn(f"the event {outcome.event.text!r} did not take effect: {outcome.detail}")
 

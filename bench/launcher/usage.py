@@ -12,7 +12,7 @@ Main flags:
   --replicas R              a replicated cluster
   --hosts-file FILE         machines to use over ssh, one per line
   --testbed m510            rehearse eight m510 on this machine; needs root
-  --event '10s kill 0'      a fault during the run
+  --event '10s kill 0'      a fault during the run; --replicas 3 survives it
   --workload NAME           YCSB workload, A to F (B)
   --secs SECONDS            length of the measured window (30)
   --details                 print the whole summary

@@ -51,7 +51,7 @@ def test_full_links_and_spare_cpus_give_a_projection(
         ({"cluster": {"partitions": 16}}, "timers"),
         ({"per_server": [SERVER | {"settings": {"sync": "always"}}]}, "disks"),
         ({"counts": {"misses": 1}, "flags": {"load": "false"}}, "hit rate"),
-        ({"per_server": [SERVER | {"expected_share": 0.33}]}, "still growing"),
+        ({"per_server": [SERVER | {"expected_share": 0.33}]}, "may be growing"),
         ({"latency_parts_us": {"service": {"mean": 5e3}}}, "round trip"),
     ],
 )

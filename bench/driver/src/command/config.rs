@@ -106,7 +106,7 @@ pub(crate) struct Config {
 }
 
 /// The requirement of a workload with scans.
-pub(crate) const SCANS_NEED: &str = "its scans need ordered records: use a single server with --engine lsm --data-dir DIR, \
+pub(crate) const SCANS_NEED: &str = "the workload's scans need ordered records: use a single server with --engine lsm --data-dir DIR, \
                                      not a cluster";
 
 impl Config {

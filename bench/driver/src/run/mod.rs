@@ -380,6 +380,7 @@ impl Run {
                 ));
             } else {
                 deadline = Some(self.last_answer + drain_time);
+                say("draining: answers to queued requests still arrive");
                 self.barrier.send_heartbeat().await;
             }
         }

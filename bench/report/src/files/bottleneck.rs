@@ -1,5 +1,7 @@
 //! The resource that limited a run. It follows from the figures of the summary.
 
+use std::collections::HashSet;
+
 use serde::Serialize;
 
 use crate::files::nodes::{NodeUsage, Role};
@@ -61,7 +63,13 @@ impl ResourceUse<'_> {
 
     fn full_link(&self) -> Option<Bottleneck> {
         let (node, used) = self.busiest_node(|node| node.usage.link_use)?;
-        let text = format!("the link of {}, {} full", node.name, percent(used));
+        let mut text = format!("the link of {}, {} full", node.name, percent(used));
+        // A colocated node is listed for each of its roles.
+        let full = self.nodes.iter().filter(|it| it.usage.link_use > LINK_FULL);
+        let names: HashSet<&str> = full.map(|it| it.name.as_str()).collect();
+        if names.len() > 1 {
+            text += &format!(" (one of {} full links)", names.len());
+        }
         (used > LINK_FULL).then(|| Bottleneck::new(Resource::Link, text))
     }
 
@@ -184,6 +192,20 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn full_links_are_counted_by_node() {
+        let mut nodes = [0.95, 0.95, 0.96].map(|used| node(Role::Client, 1.0, used));
+        nodes[2].name = "node4".into();
+        let used = ResourceUse {
+            nodes: &nodes,
+            ..ResourceUse::default()
+        };
+        assert_eq!(
+            used.bottleneck().text,
+            "the link of node4, 96 % full (one of 2 full links)"
+        );
     }
 
     #[test]

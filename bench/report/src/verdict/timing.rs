@@ -199,7 +199,8 @@ pub(super) fn latency_does_not_fit(facts: &RunFacts) -> Checked {
         format!(
             "The operations in progress were {ratio:.3} times throughput (in an open loop the arrival rate) x mean latency; \
              Little's law requires 1, within {percent:.0} %. Too many operations were unanswered at the start or the end of the window, \
-             so the latencies are incomplete. Measure longer (--secs), lower the load (--tasks, --batch-size), or look for a stall."
+             so the latencies are incomplete, and the rate may not last. Measure longer (--secs), lower the load (--rate, --tasks, \
+             --batch-size), or look for a stall."
         )
     });
     checked(format!("the latencies of {} s", facts.ops.len()), problem)
