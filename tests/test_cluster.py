@@ -214,7 +214,8 @@ def test_two_clusters_that_meet_are_told_of() -> None:
     with ExitStack() as servers:
         # Nobody is taken for dead meanwhile, and looked for no more.
         first = servers.enter_context(server("--bootstrap", "--replicas", "1", "--dead-secs", "600"))
-        with server("--join", first) as second:
+        (port,) = local_ports(1)
+        with server("--join", first, "--listen", f"127.0.0.1:{port}") as second:
             until(first, "two servers", lambda seen: len(up(seen)) == 2)
             assert status(first)["other_clusters"] == []
         command = [str(PROGRAMS / "batchkv-server"), "--cluster", "--bootstrap", "--replicas", "1", "--listen", second]

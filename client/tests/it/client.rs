@@ -322,8 +322,8 @@ async fn a_silent_server_times_out() {
 #[tokio::test]
 async fn an_unreachable_server_is_an_error_with_its_address() {
     const { assert!(CONNECT_TIME.as_secs() < 5) };
-    let closed = listener().local_addr().unwrap().to_string();
-    let error = Client::connect(&[&closed], Options::default()).await;
+    let (_held, closed) = common::held_port();
+    let error = Client::connect(&[closed.to_string()], Options::default()).await;
     let error = error.unwrap_err().to_string();
     let start = format!("no batchkv server at {closed}: ");
     assert!(error.starts_with(&start), "{error}");

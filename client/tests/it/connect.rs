@@ -52,7 +52,7 @@ async fn a_black_hole_address_does_not_block_the_next() {
 async fn a_wrong_service_is_skipped_and_named_if_no_address_is_left() {
     let other = common::start_with(common::listener(), |_| Ok(()));
     let mute = common::listener();
-    let closed = common::listener().local_addr().unwrap();
+    let (_held, closed) = common::held_port();
     let other: SocketAddr = other.parse().unwrap();
     let mute_address = mute.local_addr().unwrap();
     let served: SocketAddr = common::start(0, 1).parse().unwrap();

@@ -8,7 +8,7 @@ use batchkv_client::{Client, OperationError, Options};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 
 /// Timeout for a test that hangs.
@@ -108,10 +108,10 @@ async fn invalid_operations_are_not_sent() {
     assert!(error.contains("closed by this client"), "{error}");
 }
 
-/// A server outside a cluster that takes one connection, reads one request, and is gone.
-async fn short_lived_server(index: u32) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+/// A server outside a cluster that takes one connection, reads one request, and is gone. The socket holds its port.
+async fn short_lived_server(index: u32) -> (TcpSocket, String) {
+    let (held, address) = common::held_port();
+    let listener = TcpListener::bind(address).await.unwrap();
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
         drop(listener);
@@ -123,12 +123,13 @@ async fn short_lived_server(index: u32) -> String {
             peer.frame().unwrap();
         });
     });
-    address
+    (held, address.to_string())
 }
 
 #[tokio::test]
 async fn errors_say_whether_a_write_may_have_taken_effect_and_name_each_servers_failure() {
-    let hosts = [short_lived_server(0).await, short_lived_server(1).await];
+    let servers = [short_lived_server(0).await, short_lived_server(1).await];
+    let hosts = servers.each_ref().map(|(_held, host)| host);
     let options = Options {
         deadline: Duration::from_millis(300),
         ..Options::default()

@@ -8,7 +8,7 @@ use crate::common::cluster::{
     bootstrap, check_all, connect, delete, is_whole, join, key, kill, lead, operate, put_all, until,
 };
 use crate::common::running::runtime;
-use crate::common::{Server, wait_until};
+use crate::common::{Server, exclusive_address, wait_until};
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
 
 #[test]
@@ -118,12 +118,19 @@ fn invalid_cluster_flags_are_refused_with_the_reason() {
 #[test]
 #[ignore = "full tier"]
 fn a_stopping_server_transfers_leadership_and_rejoins_as_a_new_one() {
-    let first = Server::start(&["--cluster", "--bootstrap", "--dead-secs", "60"]);
+    let listen = exclusive_address();
+    let first = Server::start(&[
+        "--cluster",
+        "--bootstrap",
+        "--dead-secs",
+        "60",
+        "--listen",
+        &listen,
+    ]);
     let more = ["--dead-secs", "60"];
     let (second, third) = (join(first.address, &more), join(first.address, &more));
     until(first.address, "a whole cluster", is_whole);
     runtime().block_on(async { put_all(&connect(second.address).await, "one").await });
-    let address = first.address;
     let (ended, _, complaints) = first.stop();
     assert!(ended.success(), "{ended}: {complaints}");
     until(second.address, "other leaders", |status| {
@@ -134,7 +141,6 @@ fn a_stopping_server_transfers_leadership_and_rejoins_as_a_new_one() {
         { leaders }.all(|leader| leader.is_some_and(|leader| leader != 1))
     });
 
-    let listen = address.to_string();
     let again = join(second.address, &["--dead-secs", "60", "--listen", &listen]);
     let whole = until(third.address, "a replacement", |status| {
         is_whole(status) && status.servers.iter().all(|server| server.id != 1)

@@ -8,13 +8,14 @@ use std::process::Command;
 
 use crate::common::cluster::{check_all, connect, is_whole, kill, put_all, until};
 use crate::common::running::runtime;
-use crate::common::{Server, directory};
+use crate::common::{Server, directory, exclusive_address};
 
 fn start(directory: &Path, more: &[&str]) -> Server {
     let directory = directory.to_str().unwrap();
     // A server that is silent for long must not be replaced in these tests.
     let always = ["--cluster", "--data-dir", directory, "--dead-secs", "600"];
-    Server::start(&[&always, more].concat())
+    let listen = ["--listen", &exclusive_address()];
+    Server::start(&[&always[..], &listen, more].concat())
 }
 
 /// Starts a server again at its former address.

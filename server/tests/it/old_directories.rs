@@ -14,7 +14,7 @@ use batchkv_client::{Batch, Client, Expiry, Outcome, Update, UpdateOutcome, When
 
 use crate::common::cluster::{patient, update_when_upgraded};
 use crate::common::running::runtime;
-use crate::common::{Server, admin, directory};
+use crate::common::{Server, admin, directory, exclusive_address};
 
 /// Length of the value of `large`, which consists of the letter `a`.
 const LARGE_BYTES: usize = 120_000;
@@ -147,8 +147,11 @@ fn an_engines_files_of_an_earlier_program_are_whole() {
 #[ignore = "full tier"]
 fn a_clusters_backup_of_an_earlier_program_is_whole() {
     let (backup, data) = (unpack("b2cc451-cluster-backup"), directory("old-restored"));
+    let address = exclusive_address();
     let flags = [
         "--cluster",
+        "--listen",
+        &address,
         "--bootstrap",
         "--replicas",
         "1",
@@ -156,7 +159,6 @@ fn a_clusters_backup_of_an_earlier_program_is_whole() {
         data.to_str().unwrap(),
     ];
     let server = Server::start(&flags);
-    let address = server.address.to_string();
     admin(&["--hosts", &address, "restore", backup.to_str().unwrap()]);
     server.stop();
     open_twice(&data, true, &["--cluster", "--listen", &address]);

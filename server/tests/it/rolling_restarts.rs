@@ -5,10 +5,10 @@ use crate::common::cluster::{
     KEYS, check_all, is_whole, key, patient, until, update_when_upgraded, write_until,
 };
 use crate::common::running::runtime;
-use crate::common::{Server, TIMEOUT, directory};
+use crate::common::{Server, TIMEOUT, directory, exclusive_address};
 use batchkv_client::{Batch, Client, Outcome, Update};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -37,12 +37,6 @@ fn asked(address: &str, path: &str) -> Option<String> {
     Some(answer.trim_end().to_owned())
 }
 
-/// An address on which no program listens.
-fn free() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
-}
-
 /// A member whose state the test reads only through its probes.
 struct Member {
     listen: String,
@@ -54,8 +48,8 @@ struct Member {
 impl Member {
     fn new(directory: Option<PathBuf>) -> Self {
         Self {
-            listen: free(),
-            metrics: free(),
+            listen: exclusive_address(),
+            metrics: exclusive_address(),
             directory,
             child: None,
         }
@@ -196,7 +190,7 @@ fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails()
         // A member can be rolled back as long as another one is old.
         for program in [CURRENT.into(), released()] {
             members[1].stop("-TERM");
-            let resp = (program == Path::new(CURRENT)).then(free);
+            let resp = (program == Path::new(CURRENT)).then(exclusive_address);
             let mut flags = vec!["--join", &seed];
             flags.extend(resp.iter().flat_map(|it| ["--resp-listen", it]));
             members[1].start(&program, &flags);

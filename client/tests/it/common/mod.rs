@@ -11,14 +11,25 @@ use batchkv_client::protocol::{
 };
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
+use tokio::net::TcpSocket;
 
 /// The records, shared by all connections of a test server.
 pub(crate) type Store = Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>;
 
 pub(crate) fn listener() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").unwrap()
+}
+
+/// A port that refuses connections, unless the test listens on it. While the socket lives, the system gives the port to no
+/// other test.
+pub(crate) fn held_port() -> (TcpSocket, SocketAddr) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
 }
 
 /// Starts server `index` of `servers` on a free port and returns its address.

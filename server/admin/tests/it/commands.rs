@@ -489,12 +489,9 @@ fn a_server_outside_a_cluster_differs_from_an_unreachable_one() {
     assert!(said.contains("serves clients"), "{said}");
     complaint(&["--hosts", &outside, "status", "--json"], 1);
 
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = listener.local_addr().unwrap().to_string();
-    drop(listener);
-    let said = complaint(&["--hosts", &nobody, "status"], 1);
+    let said = complaint(&["--hosts", NOBODY, "status"], 1);
     assert!(
-        said.contains(&format!("no batchkv server at {nobody}")),
+        said.contains(&format!("no batchkv server at {NOBODY}")),
         "{said}"
     );
 

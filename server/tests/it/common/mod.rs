@@ -10,9 +10,10 @@ pub mod cluster;
 pub mod running;
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use batchkv_protocol::control::{FEATURE_REFERENCES, FEATURE_SERVER_TIME, MAGIC, VERSION};
@@ -41,6 +42,17 @@ pub fn directory(name: &str) -> PathBuf {
         std::fs::remove_dir_all(&path).unwrap();
     }
     path
+}
+
+/// An address that stays free while its server is down. The system would give a free port of 127.0.0.1 to the next test that
+/// asks for one, so each address has a loopback IP of its own.
+pub fn exclusive_address() -> String {
+    static NEXT_HOST: AtomicU32 = AtomicU32::new(1);
+    let host = u8::try_from(NEXT_HOST.fetch_add(1, Ordering::Relaxed)).unwrap();
+    let [.., pid_high, pid_low] = std::process::id().to_be_bytes();
+    let ip = Ipv4Addr::new(127, 128 | pid_high, pid_low, host);
+    let listener = TcpListener::bind((ip, 0)).unwrap();
+    listener.local_addr().unwrap().to_string()
 }
 
 /// Runs `batchkv-admin`, which a build of the workspace puts beside the server.

@@ -334,7 +334,7 @@ pub fn client(words: &str) -> (i32, String, String) {
 
 /// A port that a program can listen on, as a successor of an earlier program does. While the socket lives, the system does not
 /// assign the port to another program.
-fn held_port() -> (TcpSocket, SocketAddr) {
+pub fn held_port() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
