@@ -9,7 +9,7 @@ use batchkv_client::protocol::{Control, ErrorFrame, RequestFrame};
 use batchkv_client::{Answers, Batch, BatchError, Client, ConnectError, Options, Outcome};
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 async fn connect(hosts: &[String]) -> Client {
     Client::connect(hosts, Options::default()).await.unwrap()
@@ -183,11 +183,18 @@ async fn a_server_that_dies_leaves_unknown_then_not_sent() {
     assert_eq!(outcomes(&answers), [Outcome::Unknown; 2]);
     let lost = answers.lost().unwrap().to_string();
     assert_eq!(lost, format!("connection to {host}: closed by the server"));
-    let answers = client.execute(batch()).await;
-    assert_eq!(outcomes(&answers), [Outcome::NotSent; 2]);
-    let lost = answers.lost().unwrap().to_string();
+    // The cause changes when the client has met the new process.
     let expected = format!("connection to {host}: lost, not reconnected yet: {host} was server 0");
-    assert!(lost.starts_with(&expected), "{lost}");
+    let began = Instant::now();
+    loop {
+        let answers = client.execute(batch()).await;
+        assert_eq!(outcomes(&answers), [Outcome::NotSent; 2]);
+        let lost = answers.lost().unwrap().to_string();
+        if lost.starts_with(&expected) {
+            break;
+        }
+        assert!(began.elapsed() < Duration::from_secs(60), "{lost}");
+    }
     assert!(client.close().await.is_err());
     let answers = client.execute(batch()).await;
     assert_eq!(outcomes(&answers), [Outcome::NotSent; 2]);
