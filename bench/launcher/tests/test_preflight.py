@@ -85,9 +85,8 @@ def test_program_output_is_kept_apart() -> None:
 
 def test_a_port_in_use_is_found() -> None:
     (port,) = preflight.local_ports(1)
-    with socket.create_server(("127.0.0.1", port)):
-        with pytest.raises(LaunchError, match=f"something listens on 127.0.0.1, port {port}"):
-            preflight.check_server_port(HERE, "127.0.0.1", port)
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(LaunchError, match=f"something listens on 127.0.0.1, port {port}"):
+        preflight.check_server_port(HERE, "127.0.0.1", port)
     preflight.check_server_port(HERE, "127.0.0.1", port)
 
 
