@@ -181,9 +181,9 @@ build_simulation() {
     executable cargo test --workspace --features batchkv-server/simulation --test simulation --no-run
 }
 
-# run_seeds RANGE: fails also if the filter matches no test.
+# run_seeds RANGE: for the library's clients and for those of the Redis port. It fails also if the filter misses one of them.
 run_seeds() {
-    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$1} "$simulation" --exact seeds_keep_every_promise | awk '{ print } / 1 passed/ { ran = 1 } END { exit !ran }'
+    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$1} "$simulation" seeds_keep_every_promise | awk '{ print } / 2 passed/ { ran = 1 } END { exit !ran }'
 }
 
 # After the simulation, so that the programs are those that users have.

@@ -23,6 +23,7 @@
 //! [`config`] has a server's settings, and `startup` chooses its engine. [`handle`] and [`stats`] give access to a running one.
 
 pub mod config;
+mod cpu_time;
 #[cfg(feature = "dispatch")]
 pub mod dispatch;
 pub mod executor;

@@ -107,7 +107,7 @@ pub async fn serve_with<X: Executor>(
 ) -> io::Result<Snapshot> {
     let map = Arc::new(SharedMap::new(&config.map, config.addresses.clone()));
     let executor = Arc::new(executor(map.clone()));
-    let _sweeper = Sweeper::start(executor.clone(), config.map.partitioning().partitions())?;
+    let mut sweeper = Sweeper::start(executor.clone(), config.map.partitioning().partitions())?;
     let mut stats = Stats::new(config.threads);
     stats.evictor = executor.evictor().cloned().unwrap_or_default();
     let stats = Arc::new(stats);
@@ -157,7 +157,7 @@ pub async fn serve_with<X: Executor>(
     started(Handle::new(observer.clone(), map, details));
     accept_until(acceptors, shutdown).await;
     stop.send_replace(true);
-    let mut panics = 0;
+    let mut panics = sweeper.stop();
     for thread in threads {
         panics += thread.join().await;
     }

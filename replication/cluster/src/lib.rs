@@ -27,6 +27,7 @@
 
 pub mod announcement;
 pub mod client_sessions;
+mod cluster_clock;
 mod codec;
 pub mod controller;
 pub mod directory;
@@ -54,4 +55,4 @@ pub use directory::Directory;
 pub use outcome::{GroupRefusal, WriteOutcome, WriteOutcomes};
 pub use proposal::{Proposal, Write, WriteSet};
 pub use replica::{ProposalAnswer, Replica};
-pub use replica_reader::ReplicaReader;
+pub use replica_reader::{ReplicaReader, TimedReader};

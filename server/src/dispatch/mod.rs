@@ -16,6 +16,7 @@ mod pipeline;
 mod plan;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
 use batchkv_protocol::{Answer, AnswerSink as _, Counters, Found, Partitioning, Position, Refusal};
@@ -25,7 +26,7 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use self::forwarder::Forwarder;
 pub use self::pipeline::{Drained, Pipeline};
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
-use crate::executor::{Executor, SendFuture};
+use crate::executor::{Executor, SendFuture, clock};
 
 /// A store without type parameters, for protocols that await whole batches.
 pub trait Store: Send + Sync {
@@ -46,6 +47,12 @@ pub trait Store: Send + Sync {
 
     /// The partitions that a listing walks.
     fn partitioning(&self) -> Partitioning;
+
+    /// See [`Executor::now`].
+    fn now(&self, partition: Option<u32>) -> Option<Duration> {
+        let _ = partition;
+        Some(clock::now())
+    }
 }
 
 /// Executes operations here, or has them executed by their leaders. All threads share it.
@@ -206,6 +213,10 @@ impl<X: Executor> Store for Dispatcher<X> {
 
     fn partitioning(&self) -> Partitioning {
         self.partitioning
+    }
+
+    fn now(&self, partition: Option<u32>) -> Option<Duration> {
+        self.executor.now(partition)
     }
 }
 

@@ -3,10 +3,12 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
-use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position};
-use batchkv_store::{Evictor, Exportable, Sweep, WINDOW_OPERATIONS, WindowOperation, memory_limit};
+use batchkv_protocol::Operation;
+use batchkv_store::{Evictor, Exportable, Sweep, WindowOperation, memory_limit};
 
-use crate::executor::updates::unix_millis;
+use crate::cpu_time::CpuStopwatch;
+use crate::executor::clock::now_millis;
+use crate::executor::own_operations::{self, WriteResults};
 
 /// A server's evictor. While it is empty, a full store refuses puts.
 pub type EvictorSlot = Arc<OnceLock<Evictor>>;
@@ -24,50 +26,45 @@ impl Eviction {
     pub(crate) fn prepare(
         &self,
         window: &[WindowOperation<'_>],
-        (engine, partitions): (&dyn Exportable, u32),
-        apply: impl Fn(&[WindowOperation<'_>], &mut AnswerBuffer, &mut Counters) -> usize,
-    ) -> Option<()> {
-        let evictor = self.evictor.get()?;
-        let operations = window.iter().map(|placed| placed.operation);
-        operations
-            .clone()
-            .for_each(|operation| _ = evictor.count_use(operation.key()));
-        let put_bytes = Some(memory_limit::put_bytes(operations)).filter(|bytes| *bytes > 0)?;
-        let wanted = evictor.wanted_room(put_bytes)?;
+        engine: &dyn Exportable,
+        partitions: u32,
+        apply: impl Fn(&[WindowOperation<'_>], &mut WriteResults),
+    ) {
+        let Some(evictor) = self.evictor.get() else {
+            return;
+        };
+        for placed in window {
+            evictor.count_use(placed.operation.key());
+        }
+        let put_bytes = memory_limit::put_bytes(window.iter().map(|placed| placed.operation));
+        let Some(wanted) = evictor.wanted_room(put_bytes) else {
+            return;
+        };
         let lacks_room = || memory_limit::room_bytes(engine, evictor.max_bytes()) < wanted;
-        lacks_room().then_some(())?;
+        if put_bytes == 0 || !lacks_room() {
+            return;
+        }
 
         let mut paused_until = self
             .paused_until
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let (update, mut counters) = (&evictor.removal(), Counters::default());
-        while lacks_room() && counters.refused == 0 && *paused_until <= Some(Instant::now()) {
-            let began = Instant::now();
-            let Some((partition, keys)) = evictor.victims(engine, 0..partitions, unix_millis())
+        let update = &evictor.removal();
+        while lacks_room() && *paused_until <= Some(Instant::now()) {
+            let search = CpuStopwatch::start();
+            let Some((partition, keys)) = evictor.victims(engine, 0..partitions, now_millis())
             else {
-                *paused_until = Some(Instant::now() + Sweep::pause(began.elapsed(), 0));
-                break;
+                *paused_until = Some(Instant::now() + Sweep::pause(search.elapsed(), 0));
+                return;
             };
-            for keys in keys.chunks(WINDOW_OPERATIONS) {
-                let removals = (0..).zip(keys).map(|(operation, key)| WindowOperation {
-                    position: Position {
-                        group: 0,
-                        operation,
-                    },
-                    partition,
-                    operation: Operation::Update {
-                        key: key.into(),
-                        update,
-                    },
-                });
-                apply(
-                    &removals.collect::<Vec<_>>(),
-                    &mut AnswerBuffer::new(usize::MAX),
-                    &mut counters,
-                );
+            let removals = keys.iter().map(|key| Operation::Update {
+                key: key.into(),
+                update,
+            });
+            if let Err(reason) = own_operations::apply_all(partition, removals, &apply) {
+                tracing::warn!("records cannot be evicted: {reason}");
+                return;
             }
         }
-        Some(())
     }
 }

@@ -6,10 +6,12 @@
 //! the next groups.
 
 pub mod admin_api;
+pub(crate) mod clock;
 pub mod commit_wait;
 pub mod confirmed_replicas;
 pub mod durable;
 pub mod eviction;
+pub(crate) mod own_operations;
 pub mod pending;
 #[cfg(feature = "cluster")]
 pub mod replicated;
@@ -20,6 +22,7 @@ mod updates;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use batchkv_protocol::group_options::{self, GroupOptions};
 use batchkv_protocol::record::Update;
@@ -174,6 +177,13 @@ pub trait Executor: Send + Sync + 'static {
         Self: Sized,
     {
         self.apply(window, answers, counters)
+    }
+
+    /// The time since 1970 by which records expire: those of `partition`, if one is named.
+    /// `None` while a member has not compared its clock with the others' yet.
+    fn now(&self, partition: Option<u32>) -> Option<Duration> {
+        let _ = partition;
+        Some(clock::now())
     }
 
     /// Whether all servers of the store know updates.
@@ -427,10 +437,10 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         if self.eviction.evictor.get().is_some()
             && let Some(engine) = self.records()
         {
-            let store = (engine, self.map.live().partitioning().partitions());
+            let partitions = self.map.live().partitioning().partitions();
             self.eviction
-                .prepare(window, store, |window, answers, counters| {
-                    self.apply_window(window, answers, counters)
+                .prepare(window, engine, partitions, |removals, results| {
+                    self.apply_window(removals, results, &mut Counters::default());
                 });
         }
         self.apply_window(window, answers, counters)

@@ -4,81 +4,92 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{Builder, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position};
-use batchkv_store::{Sweep, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_protocol::{Counters, Operation, Refusal};
+use batchkv_store::{Exportable, Sweep};
 
-use crate::executor::Executor;
-use crate::executor::updates::unix_millis;
+use crate::cpu_time::CpuStopwatch;
+use crate::executor::clock::now_millis;
+use crate::executor::{Executor, own_operations};
 
 /// The thread ends when this is dropped.
 pub(crate) struct Sweeper(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Sweeper {
-    /// Starts no thread for an executor without [records](Executor::records) of its own.
+    /// The thread ends at once for an executor without [records](Executor::records) of its own.
     pub(crate) fn start(executor: Arc<impl Executor>, partitions: u32) -> io::Result<Self> {
-        if executor.records().is_none() {
-            return Ok(Self(None));
-        }
         let (stop, stopped) = channel();
         let run = move || {
-            while pause(&stopped, Sweep::INTERVAL).is_some() {
-                // The next round repeats a sweep that has failed.
-                (0..partitions).for_each(|partition| _ = sweep(&*executor, partition, &stopped));
+            while let Some(engine) = executor.records()
+                && continues_after(Sweep::INTERVAL, &stopped)
+            {
+                for partition in 0..partitions {
+                    if let Err(reason) = sweep(&*executor, engine, partition, &stopped) {
+                        tracing::warn!("expired records are not freed yet: {reason}");
+                    }
+                }
             }
         };
         let thread = Builder::new().name("sweep".to_owned()).spawn(run)?;
         Ok(Self(Some((stop, thread))))
     }
+
+    /// Ends the thread, and returns the number of its panics.
+    pub(crate) fn stop(&mut self) -> u64 {
+        let Some((stop, thread)) = self.0.take() else {
+            return 0;
+        };
+        drop(stop);
+        thread.join().is_err().into()
+    }
 }
 
 impl Drop for Sweeper {
     fn drop(&mut self) {
-        if let Some((stop, thread)) = self.0.take() {
-            drop(stop);
-            let _panicked = thread.join();
-        }
+        self.stop();
     }
 }
 
-/// `None` if the server stops.
-fn pause(stopped: &Receiver<()>, time: Duration) -> Option<()> {
-    (stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout)).then_some(())
+/// Pauses, and returns `false` as soon as the server stops.
+fn continues_after(pause: Duration, stopped: &Receiver<()>) -> bool {
+    stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
 }
 
-fn sweep(executor: &impl Executor, partition: u32, stopped: &Receiver<()>) -> Option<()> {
-    let engine = executor.records()?;
-    let mut sweep = Sweep::begin(engine, partition, unix_millis())?;
+/// The next round repeats a sweep that ends early.
+fn sweep(
+    executor: &impl Executor,
+    engine: &dyn Exportable,
+    partition: u32,
+    stopped: &Receiver<()>,
+) -> Result<(), Refusal> {
+    let Some(mut sweep) = Sweep::begin(engine, partition, now_millis()) else {
+        return Ok(());
+    };
     loop {
-        let (began, now) = (Instant::now(), unix_millis());
-        let keys = sweep.step(engine, now).ok()??;
-        let counters = read(executor, partition, &keys);
-        pause(stopped, Sweep::pause(began.elapsed(), keys.len()))?;
-        // After a refusal, or if the clock has stepped back, records with early deadlines are left.
-        if counters.refused > 0 || unix_millis() < now {
-            return None;
+        let work = CpuStopwatch::start();
+        let now = now_millis();
+        let Some(keys) = sweep.step(engine, now)? else {
+            return Ok(());
+        };
+        let removed = read(executor, partition, &keys);
+        // The reads may then have left records whose deadlines the sweep has not noted.
+        let has_stepped_back = now_millis() < now;
+        let continues = continues_after(Sweep::pause(work.elapsed(), keys.len()), stopped);
+        if removed.is_err() || has_stepped_back || !continues {
+            return removed;
         }
     }
 }
 
-fn read(executor: &impl Executor, partition: u32, keys: &[Box<[u8]>]) -> Counters {
-    let (mut answers, mut counters) = (AnswerBuffer::new(usize::MAX), Counters::default());
-    for keys in keys.chunks(WINDOW_OPERATIONS) {
-        let gets = (0..).zip(keys).map(|(operation, key)| WindowOperation {
-            position: Position {
-                group: 0,
-                operation,
-            },
-            partition,
-            operation: Operation::Get { key: key.into() },
-        });
-        answers.clear();
-        executor.apply(&gets.collect::<Vec<_>>(), &mut answers, &mut counters);
-    }
+fn read(executor: &impl Executor, partition: u32, keys: &[Box<[u8]>]) -> Result<(), Refusal> {
+    let gets = keys.iter().map(|key| Operation::Get { key: key.into() });
+    let read = own_operations::apply_all(partition, gets, |window, answers| {
+        executor.apply(window, answers, &mut Counters::default());
+    });
     // Without this, the removals would wait in the log's buffer for the next client.
     if let Some(log) = executor.commit_wait() {
         let _nothing_to_release = log.pass(log.mark(log.enter()));
     }
-    counters
+    read
 }

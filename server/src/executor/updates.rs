@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use batchkv_protocol::record::{Effect, Meta, Update, UpdateAnswer, decide, unused_versions};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal, key_placement};
 use batchkv_store::{Delegate, Engine, Exportable, KeyLister, WindowOperation, answer_refused};
-use batchkv_telemetry::kernel_counters::unix_time;
+
+use crate::executor::clock::{self, now_millis};
 
 /// So many version counters that two threads seldom need the same.
 const COUNTERS: usize = 64;
@@ -16,11 +17,6 @@ const COUNTERS: usize = 64;
 thread_local! {
     /// The old value, a computed value, and an answer.
     static BUFFERS: RefCell<[Vec<u8>; 3]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new()]) };
-}
-
-/// The server's time for deadlines.
-pub(crate) fn unix_millis() -> u64 {
-    unix_time().as_millis() as u64
 }
 
 /// Assigns versions. A key always uses the same counter, so its versions rise.
@@ -34,7 +30,7 @@ struct VersionCounter(AtomicU64);
 impl Versions {
     /// Continues after a start. `known` is the last version in the data directory.
     pub(crate) fn after(known: u64) -> Self {
-        let last = unused_versions(known, unix_time().as_nanos() as u64);
+        let last = unused_versions(known, clock::now().as_nanos() as u64);
         Self(Box::new(std::array::from_fn(|_| {
             VersionCounter(last.into())
         })))
@@ -63,6 +59,9 @@ pub(crate) trait EffectLog {
 
     /// After an error the effect must not be applied.
     fn append(&self, key: Key<'_>, effect: Effect<'_>, is_write: bool) -> Result<(), Refusal>;
+
+    /// Logs the key's present record, because the engine has refused an appended effect. The caller has locked the key.
+    fn correct(&self, partition: u32, key: Key<'_>);
 }
 
 /// The log of a server in memory.
@@ -75,6 +74,8 @@ impl EffectLog for NoLog {
     fn append(&self, _: Key<'_>, _: Effect<'_>, _: bool) -> Result<(), Refusal> {
         Ok(())
     }
+
+    fn correct(&self, _: u32, _: Key<'_>) {}
 }
 
 /// Executes the operations of one window that the engine delegates.
@@ -92,7 +93,7 @@ pub(crate) struct Updater<'a, E, L> {
 impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
     #[inline]
     fn now(&mut self) -> u64 {
-        *self.now.get_or_insert_with(unix_millis)
+        *self.now.get_or_insert_with(now_millis)
     }
 
     /// Whether a record that a listing or a scan has found is alive. An expired one is removed.
@@ -124,7 +125,7 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
         let now = self.now();
         let _locked = self.log.lock(key);
         let mut outcome = Ok(false);
-        BUFFERS.with_borrow_mut(|[old, new, encoded]| {
+        let modified = BUFFERS.with_borrow_mut(|[old, new, encoded]| {
             self.engine.modify(partition, key, old, |stored| {
                 match decide(update, stored, now, self.versions.next(key), new) {
                     Ok((effect, decided)) if answer(&decided, encoded) => {
@@ -139,8 +140,11 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
                 }
                 Effect::Keep
             })
-        })?;
-        outcome
+        });
+        if modified.is_err() && outcome == Ok(true) {
+            self.log.correct(partition, key);
+        }
+        modified.and(outcome)
     }
 
     #[cold]

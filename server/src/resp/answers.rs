@@ -94,6 +94,10 @@ pub(super) enum Failure {
     Overflow,
     #[error("TRYAGAIN not executed: for {0} s other writers have always changed the key first")]
     Conflicts(u64),
+    #[error(
+        "TRYAGAIN not executed: this member has not compared its clock with the other members' yet"
+    )]
+    NoTime,
 }
 
 impl From<Refusal> for Failure {

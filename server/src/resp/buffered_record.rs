@@ -1,26 +1,50 @@
 //! A copy of one record, on which commands run. One conditional write then stores their joint effect.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use batchkv_protocol::record::{
-    Change, Effect, Expiry, Meta, Record, Returns, Update, UpdateAnswer, When, decide,
+    Change, Effect, Expiry, Meta, Record, Returns, Update, UpdateStatus, When, decide,
 };
 use batchkv_security::Rights;
-use batchkv_telemetry::kernel_counters::unix_time;
+#[cfg(feature = "simulation")]
+use batchkv_simulation::answer_mutant::{self, AnswerMutant};
 
 use super::answers::{Failure, Format, ReplySink, Tally};
 use super::commands::Command;
 use super::replies::{Error, Replies};
 use super::staging::Action;
 use super::strings::{self, Plan};
+use crate::dispatch::Store;
 
-#[derive(Debug, Clone, Default)]
+/// The store's clock for one key.
+#[derive(Clone)]
+pub(super) struct RecordClock {
+    store: Arc<dyn Store>,
+    partition: Option<u32>,
+}
+
+impl RecordClock {
+    pub(super) fn new(store: &Arc<dyn Store>, key: Option<&[u8]>) -> Self {
+        Self {
+            store: Arc::clone(store),
+            partition: key.map(|key| store.partitioning().of(key)),
+        }
+    }
+
+    pub(super) fn now(&self) -> Option<Duration> {
+        self.store.now(self.partition)
+    }
+}
+
+#[derive(Clone)]
 pub(super) struct BufferedRecord {
     value: Option<Arc<[u8]>>,
     deadline: u64,
     /// The version that was read; 0 if there was no record.
     version: u64,
-    /// Stands still, so that the record does not expire between two commands.
+    pub(super) clock: RecordClock,
+    /// The clock's time after the read. It stands still, so that the record does not expire between two commands.
     now: u64,
     /// `None` until a command changes the record. A time to live stays relative: only the leader's clock may set deadlines.
     expiry: Option<Expiry>,
@@ -28,28 +52,26 @@ pub(super) struct BufferedRecord {
 }
 
 impl BufferedRecord {
-    /// The record that an update has found and not changed.
-    pub(super) fn found(answer: &UpdateAnswer<'_>) -> Self {
-        let Meta { version, deadline } = answer.meta;
-        let now = match deadline {
-            0 => unix_time().as_millis() as u64,
-            _ => deadline - answer.ttl_millis,
-        };
-        Self {
-            value: answer.value.map(Arc::from),
-            deadline,
-            version,
+    /// The record that a read has found alive, or its absence.
+    pub(super) fn new(
+        value: Option<&[u8]>,
+        meta: Meta,
+        clock: RecordClock,
+    ) -> Result<Self, Failure> {
+        let mut now = clock.now().ok_or(Failure::NoTime)?.as_millis() as u64;
+        if meta.is_expired(now) {
+            // Only the store expires a record. If it has done so since the read, the write's condition fails.
+            now = meta.deadline;
+        }
+        Ok(Self {
+            value: value.map(Arc::from),
+            deadline: meta.deadline,
+            version: meta.version,
+            clock,
             now,
-            ..Self::default()
-        }
-    }
-
-    /// A record for commands that only read its value.
-    pub(super) fn with_value(value: &[u8]) -> Self {
-        Self {
-            value: Some(value.into()),
-            ..Self::default()
-        }
+            expiry: None,
+            has_new_value: false,
+        })
     }
 
     pub(super) fn is_unchanged_since(&self, version: u64) -> bool {
@@ -61,6 +83,8 @@ impl BufferedRecord {
         let change = match &self.value {
             None => Change::Remove,
             Some(value) if self.has_new_value => Change::Set(value),
+            #[cfg(feature = "simulation")]
+            Some(_) if answer_mutant::is(AnswerMutant::RenewalDropped) => return None,
             Some(_) => Change::Keep,
         };
         Some(
@@ -81,7 +105,7 @@ impl BufferedRecord {
     ) -> Result<(), Error> {
         let arguments: Vec<_> = arguments.iter().map(AsRef::as_ref).collect();
         let old = self.value.as_deref().unwrap_or_default();
-        match strings::plan(command, &arguments, rights)? {
+        match strings::plan(command, &arguments, rights, &|| self.clock.now())? {
             Plan::Operation(action, format) => {
                 let (update, format) = match action {
                     Action::Get if format == Format::Plain => (Update::get(), Format::Value),
@@ -146,7 +170,12 @@ impl BufferedRecord {
             tally: &mut Tally::default(),
         }
         .updated(format.tag(), &answer);
+        let sets_deadline = matches!(update.expiry, Expiry::In(_) | Expiry::At(_))
+            && answer.existed
+            && answer.status != UpdateStatus::Unmet;
         match effect {
+            // The deadline is the same only by this copy's time. The store decides by its own.
+            Effect::Keep if sets_deadline => self.expiry = Some(update.expiry),
             Effect::Keep => {}
             Effect::Remove => {
                 (self.value, self.deadline, self.expiry) = (None, 0, Some(Expiry::Never))

@@ -4,11 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batchkv_security::{LoginFailed, PeerAccess, Rights};
 use batchkv_store::Usage;
-use batchkv_telemetry::kernel_counters::{process_memory_bytes, unix_time};
+use batchkv_telemetry::kernel_counters::process_memory_bytes;
 
+use super::answers::Failure;
 use super::commands::{self, COMMANDS, Command, Job, printed};
 use super::database::Database;
 use super::replies::{NO_INTEGER, Replies};
+use super::strings::Clock;
 use crate::stats::Stats;
 
 /// The version of Redis whose commands and replies the server has. Some clients decide by it what they send.
@@ -44,6 +46,7 @@ pub(super) struct ServerFacts<'a> {
     pub(super) usage: &'a dyn Fn() -> Usage,
     pub(super) is_durable: &'a dyn Fn() -> bool,
     pub(super) records: &'a dyn Fn() -> Option<u64>,
+    pub(super) clock: Clock<'a>,
     pub(super) stats: &'a Stats,
 }
 
@@ -70,7 +73,7 @@ impl ClientState {
         match (job, arguments) {
             (Job::Hello, _) => return self.hello(arguments, replies),
             (Job::Auth, _) => return self.auth(arguments, replies),
-            _ if stateless(job, arguments.first().copied(), replies) => {}
+            _ if stateless(job, arguments.first().copied(), facts.clock, replies) => {}
             (Job::Select, [number]) => self.select(number, replies),
             (Job::Client, [subcommand, rest @ ..]) => self.client(subcommand, rest, replies),
             (Job::Command, _) => command(arguments, replies),
@@ -257,16 +260,23 @@ fn refuse_subcommand(subcommand: &[u8], command: &str, replies: &mut Replies<'_>
 }
 
 /// Answers a command that needs no connection, so that scripts can call it. Returns `false` for others.
-pub(super) fn stateless(job: Job, argument: Option<&[u8]>, replies: &mut Replies<'_>) -> bool {
+pub(super) fn stateless(
+    job: Job,
+    argument: Option<&[u8]>,
+    clock: Clock<'_>,
+    replies: &mut Replies<'_>,
+) -> bool {
     match (job, argument) {
         (Job::Ping, None) => replies.raw(b"+PONG\r\n"),
         (Job::Ping | Job::Echo, Some(text)) => replies.text(text),
-        (Job::Time, _) => {
-            let now = unix_time();
-            replies.array(2);
-            replies.text(now.as_secs().to_string().as_bytes());
-            replies.text(now.subsec_micros().to_string().as_bytes());
-        }
+        (Job::Time, _) => match clock() {
+            Some(now) => {
+                replies.array(2);
+                replies.text(now.as_secs().to_string().as_bytes());
+                replies.text(now.subsec_micros().to_string().as_bytes());
+            }
+            None => replies.error(Failure::NoTime.to_string()),
+        },
         _ => return false,
     }
     true

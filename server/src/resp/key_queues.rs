@@ -7,74 +7,36 @@
 //!
 //! 1. A key has a queue exactly while one runner owns it.
 //! 2. A runner takes jobs before it reads, so jobs that write nothing are linearizable, too.
-//! 3. Only a write whose condition has failed is repeated, never one with an unknown outcome.
+//! 3. Only a write that has certainly not taken effect is repeated.
+//! 4. No job is refused for another one. If the store refuses the content of a shared write, each of its jobs runs again alone.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use batchkv_client::Batch;
-use batchkv_protocol::record::{Update, UpdateStatus};
+use batchkv_client::{Answers, Batch};
+use batchkv_protocol::record::{Meta, Update, UpdateStatus};
 use batchkv_protocol::{Answer, Refusal};
-use batchkv_security::Rights;
+#[cfg(feature = "simulation")]
+use batchkv_simulation::answer_mutant::{self, AnswerMutant};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::answers::Failure;
-use super::buffered_record::BufferedRecord;
-use super::commands::{Command, Job};
+use super::buffered_record::{BufferedRecord, RecordClock};
 use super::database::Database;
-use super::lua::{self, Invocation};
-use super::replies::{Error, Replies};
+use super::key_job::{Caller, KeyJob, Outcome, QueuedJob};
 use super::task::{self, TimeSlice};
 use crate::dispatch::Store;
 
 /// Keys that share a read and a write. Each may have a value of the greatest length.
 pub(super) const ROUND_KEYS: usize = 64;
-/// Most bytes of long replies to jobs that are submitted together.
-const REPLY_BYTES_MAX: usize = 64 << 20;
-const SHORT_REPLY_BYTES: usize = 64;
 /// How long jobs are repeated while other writers come first.
 const CONFLICT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A part of a job, which has one reply.
-pub(super) enum Step {
-    /// With the arguments after the key.
-    Command(&'static Command, Vec<Vec<u8>>),
-    Script(Invocation),
-    Refused(Error),
-}
-
-/// Steps that take effect together.
-#[derive(Default)]
-pub(super) struct KeyJob {
-    /// The store's key. An impossible one has no record, and cannot be written.
-    pub(super) key: Vec<u8>,
-    pub(super) steps: Vec<Step>,
-    /// The version that the record must still have.
-    pub(super) watched: Option<u64>,
-}
-
-/// The replies to a job's steps; `None` if its watched record has changed.
-pub(super) type Outcome = Result<Option<Vec<Vec<u8>>>, Failure>;
-
-/// The common part of jobs that are submitted together.
-struct Caller {
-    rights: Rights,
-    is_resp3: bool,
-    reply_bytes: AtomicUsize,
-}
-
-struct QueuedJob {
-    job: KeyJob,
-    caller: Arc<Caller>,
-    /// The replies of the last attempt, and their share of the caller's bytes.
-    replies: Option<Vec<Vec<u8>>>,
-    reply_bytes: usize,
-    outcome: oneshot::Sender<Outcome>,
-}
-
-type Queues = HashMap<Vec<u8>, Vec<QueuedJob>, ahash::RandomState>;
+type Jobs = VecDeque<QueuedJob>;
+type Queues = HashMap<Vec<u8>, Jobs, ahash::RandomState>;
 
 /// The queues of one server.
 #[derive(Default)]
@@ -100,42 +62,34 @@ impl KeyQueues {
         self: Arc<Self>,
         store: Arc<dyn Store>,
         jobs: Vec<KeyJob>,
-        rights: Rights,
-        is_resp3: bool,
+        caller: Arc<Caller>,
     ) -> Vec<Outcome> {
-        let caller = Arc::new(Caller {
-            rights,
-            is_resp3,
-            reply_bytes: AtomicUsize::new(0),
-        });
         let mut runner = Runner {
             queues: Arc::clone(&self),
             store,
             keys: VecDeque::new(),
             is_contended: false,
+            slice: TimeSlice::new(),
         };
-        let (mut receivers, mut slice) = (Vec::with_capacity(jobs.len()), TimeSlice::new());
+        let mut receivers = Vec::with_capacity(jobs.len());
         for mut job in jobs {
-            let (key, (outcome, receiver)) = (std::mem::take(&mut job.key), oneshot::channel());
-            let mut job = QueuedJob {
-                job,
-                caller: Arc::clone(&caller),
-                replies: None,
-                reply_bytes: 0,
-                outcome,
-            };
+            let key = std::mem::take(&mut job.key);
+            let (sender, receiver) = oneshot::channel();
+            let mut job = QueuedJob::new(job, &caller, sender);
             receivers.push(receiver);
             if let Err(failure) = Database::default().check_key(key.len()) {
-                let mut record = BufferedRecord::default();
-                job.run(&mut record, &mut slice).await;
-                finish([job], record.write().map_or(Ok(()), |_| Err(failure)));
+                let result = runner.run_without_key(&mut job, failure).await;
+                job.finish(result);
                 continue;
             }
             let own = |key: &Vec<u8>| {
                 runner.keys.push_back(key.clone());
-                Vec::new()
+                Jobs::new()
             };
-            self.lock().entry(key).or_insert_with_key(own).push(job);
+            self.lock()
+                .entry(key)
+                .or_insert_with_key(own)
+                .push_back(job);
         }
         task::start(runner.run());
         let mut outcomes = Vec::with_capacity(receivers.len());
@@ -143,6 +97,42 @@ impl KeyQueues {
             outcomes.push(receiver.await.unwrap_or(Err(Refusal::Unsettled.into())));
         }
         outcomes
+    }
+
+    /// The next jobs of an owned key that may share a write.
+    fn take(&self, key: &[u8]) -> Jobs {
+        let mut queues = self.lock();
+        let queue = queues.get_mut(key).expect("an owned key has a queue");
+        if queue.front().is_some_and(|job| job.runs_alone) {
+            return queue.drain(..1).collect();
+        }
+        std::mem::take(queue)
+    }
+
+    /// Ends jobs whose read or write has failed. If others may be the cause, it queues them again before all later jobs.
+    fn fail(&self, key: &[u8], jobs: Jobs, failure: Failure) {
+        let may_succeed_alone = match failure {
+            Failure::OutOfMemory
+            | Failure::Disk(_)
+            | Failure::Refused(
+                Refusal::KeyTooLong | Refusal::NoUpdates | Refusal::InvalidTime { .. },
+            ) => jobs.len() > 1,
+            // Other keys came first in the group.
+            Failure::Refused(Refusal::TooMuchReturned) => true,
+            _ => false,
+        };
+        #[cfg(feature = "simulation")]
+        let may_succeed_alone =
+            may_succeed_alone && !answer_mutant::is(AnswerMutant::SharedRefusal);
+        if !may_succeed_alone {
+            return jobs.into_iter().for_each(|job| job.finish(Err(failure)));
+        }
+        let mut queues = self.lock();
+        let queue = queues.get_mut(key).expect("an owned key has a queue");
+        for mut job in jobs.into_iter().rev() {
+            job.runs_alone = true;
+            queue.push_front(job);
+        }
     }
 }
 
@@ -152,78 +142,117 @@ struct Runner {
     store: Arc<dyn Store>,
     keys: VecDeque<Vec<u8>>,
     is_contended: bool,
+    slice: TimeSlice,
 }
 
 impl Runner {
+    /// Runs a job whose key is missing or impossible. `failure` is its outcome if it writes.
+    async fn run_without_key(
+        &mut self,
+        job: &mut QueuedJob,
+        failure: Failure,
+    ) -> Result<(), Failure> {
+        let clock = RecordClock::new(&self.store, None);
+        let mut record = BufferedRecord::new(None, Meta::default(), clock)?;
+        job.run(&mut record, &mut self.slice).await;
+        record.write().map_or(Ok(()), |_| Err(failure))
+    }
+
     async fn run(mut self) {
-        let mut slice = TimeSlice::new();
         while !self.keys.is_empty() {
             let count = self.keys.len().min(ROUND_KEYS);
-            self.round(count, &mut slice).await;
+            self.round(count).await;
             let mut queues = self.queues.lock();
             for _ in 0..count {
                 let key = self.keys.pop_front().expect("the keys were counted");
-                match queues[&key].is_empty() {
-                    true => drop(queues.remove(&key)),
-                    false => self.keys.push_back(key),
+                if queues[&key].is_empty() {
+                    queues.remove(&key);
+                } else {
+                    self.keys.push_back(key);
                 }
             }
         }
     }
 
-    /// Runs the queued jobs of the first `count` keys.
-    async fn round(&mut self, count: usize, slice: &mut TimeSlice) {
-        let (mut batch, mut open) = (Batch::new(), Vec::with_capacity(count));
-        for key in self.keys.iter().take(count) {
-            open.push((
-                key,
-                self.queues
-                    .lock()
-                    .get_mut(key)
-                    .map(std::mem::take)
-                    .unwrap_or_default(),
-            ));
-            batch
-                .update(key, Update::get())
-                .expect("the key was checked");
+    /// Runs the next jobs of the first `count` keys.
+    async fn round(&mut self, count: usize) {
+        let mut batch = Batch::new();
+        // For each operation of the batch: the index of its key, and the jobs that wait for it.
+        let mut open = Vec::with_capacity(count);
+        for (index, key) in self.keys.iter().enumerate().take(count) {
+            let jobs = self.queues.take(key);
+            let added = if jobs.iter().all(QueuedJob::only_reads_the_value) {
+                batch.get(key)
+            } else {
+                batch.update(key, Update::get())
+            };
+            added.expect("the key was checked");
+            open.push((index, jobs));
         }
-        let mut read_at: Option<Instant> = None;
+        let mut read_at = None;
         while !open.is_empty() {
             let answers = Arc::clone(&self.store)
                 .execute(std::mem::take(&mut batch))
                 .await;
-            for (at, (key, mut jobs)) in std::mem::take(&mut open).into_iter().enumerate() {
-                let result = match (answers.update(at), read_at) {
-                    (None, None)
-                        if answers.to_answer(at) == Answer::Refused(Refusal::NoUpdates) =>
-                    {
-                        read_ranges(Arc::clone(&self.store), key, jobs, slice).await;
-                        continue;
-                    }
-                    (None, _) => Err(Failure::at(&answers, at)),
-                    (Some(written), Some(_)) if written.status != UpdateStatus::Unmet => Ok(()),
-                    (_, Some(time)) if time.elapsed() > CONFLICT_TIME_MAX => {
-                        Err(Failure::Conflicts(CONFLICT_TIME_MAX.as_secs()))
-                    }
-                    (Some(found), _) => {
-                        if read_at.is_some() && !std::mem::replace(&mut self.is_contended, true) {
-                            self.queues.contended.fetch_add(1, Relaxed);
-                        }
-                        let mut record = BufferedRecord::found(&found);
-                        for job in &mut jobs {
-                            job.run(&mut record, slice).await;
-                        }
+            for (at, (index, mut jobs)) in std::mem::take(&mut open).into_iter().enumerate() {
+                match self.record_to_run_on(index, &answers, at, read_at) {
+                    Ok(None) => jobs.into_iter().for_each(|job| job.finish(Ok(()))),
+                    Ok(Some(mut record)) => {
+                        self.attempt(&mut jobs, &mut record).await;
                         if let Some(write) = record.write() {
-                            batch.update(key, write).expect("the value was checked");
-                            open.push((key, jobs));
-                            continue;
+                            batch
+                                .update(&self.keys[index], write)
+                                .expect("the value was checked");
+                            open.push((index, jobs));
                         }
-                        Ok(())
                     }
-                };
-                finish(jobs, result);
+                    Err(failure) => self.queues.fail(&self.keys[index], jobs, failure),
+                }
             }
             read_at.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// The record that a read or a conflicting write has found; `None` if the write has succeeded.
+    /// `read_at` is the time of the round's reads, if the answers are those of writes.
+    fn record_to_run_on(
+        &mut self,
+        index: usize,
+        answers: &Answers,
+        at: usize,
+        read_at: Option<Instant>,
+    ) -> Result<Option<BufferedRecord>, Failure> {
+        let (value, meta) = match (answers.update(at), answers.to_answer(at)) {
+            (Some(written), _) if read_at.is_some() && written.status != UpdateStatus::Unmet => {
+                return Ok(None);
+            }
+            (Some(found), _) => (found.value, found.meta),
+            (None, Answer::Value(value)) => (Some(value), Meta::default()),
+            (None, Answer::Missing) => (None, Meta::default()),
+            (None, _) => return Err(Failure::at(answers, at)),
+        };
+        if let Some(read_at) = read_at {
+            if read_at.elapsed() > CONFLICT_TIME_MAX {
+                return Err(Failure::Conflicts(CONFLICT_TIME_MAX.as_secs()));
+            }
+            if !std::mem::replace(&mut self.is_contended, true) {
+                self.queues.contended.fetch_add(1, Relaxed);
+            }
+        }
+        let clock = RecordClock::new(&self.store, Some(&self.keys[index]));
+        BufferedRecord::new(value, meta, clock).map(Some)
+    }
+
+    /// Runs the jobs in order. Those before the first change end at once, and the others stay in `jobs`.
+    async fn attempt(&mut self, jobs: &mut Jobs, record: &mut BufferedRecord) {
+        for _ in 0..jobs.len() {
+            let mut job = jobs.pop_front().expect("the jobs were counted");
+            job.run(record, &mut self.slice).await;
+            if record.write().is_none() {
+                job.finish(Ok(()));
+            } else {
+                jobs.push_back(job);
+            }
         }
     }
 }
@@ -236,74 +265,6 @@ impl Drop for Runner {
         // Keys are left only after a panic or at the server's end.
         for key in &self.keys {
             self.queues.lock().remove(key);
-        }
-    }
-}
-
-/// A cluster with members of b2cc451 has no updates. `GETRANGE` is the one job that this release had, and a plain get serves it.
-async fn read_ranges(
-    store: Arc<dyn Store>,
-    key: &[u8],
-    jobs: Vec<QueuedJob>,
-    slice: &mut TimeSlice,
-) {
-    let mut batch = Batch::new();
-    batch.get(key).expect("the key was checked");
-    let answers = store.execute(batch).await;
-    let mut record = match answers.to_answer(0) {
-        Answer::Value(value) => BufferedRecord::with_value(value),
-        Answer::Missing => BufferedRecord::default(),
-        _ => return finish(jobs, Err(Failure::at(&answers, 0))),
-    };
-    for mut queued in jobs {
-        if matches!(queued.job.steps[..], [Step::Command(command, _)] if command.job == Job::GetRange)
-        {
-            queued.run(&mut record, slice).await;
-            finish([queued], Ok(()));
-        } else {
-            finish([queued], Err(Refusal::NoUpdates.into()));
-        }
-    }
-}
-
-fn finish(jobs: impl IntoIterator<Item = QueuedJob>, result: Result<(), Failure>) {
-    for job in jobs {
-        let _stopped = job.outcome.send(result.map(|()| job.replies));
-    }
-}
-
-impl QueuedJob {
-    async fn run(&mut self, record: &mut BufferedRecord, slice: &mut TimeSlice) {
-        let Caller {
-            rights,
-            is_resp3,
-            reply_bytes,
-        } = &*self.caller;
-        reply_bytes.fetch_sub(std::mem::take(&mut self.reply_bytes), Relaxed);
-        self.replies = self
-            .job
-            .watched
-            .is_none_or(|version| record.is_unchanged_since(version))
-            .then(Vec::new);
-        let Some(replies) = &mut self.replies else {
-            return;
-        };
-        for step in &self.job.steps {
-            let mut reply = Replies::collect(*is_resp3, |replies| match step {
-                Step::Command(command, arguments) => {
-                    record.execute(command, arguments, *rights, replies)
-                }
-                Step::Script(invocation) => lua::run(invocation, record, *rights, replies),
-                Step::Refused(error) => Err(error.clone()),
-            });
-            if reply.len() > SHORT_REPLY_BYTES && reply[0] != b'-' {
-                self.reply_bytes += reply.len();
-                if reply_bytes.fetch_add(reply.len(), Relaxed) > REPLY_BYTES_MAX {
-                    reply = format!("-ERR executed, but the replies exceed {REPLY_BYTES_MAX} bytes: read less at once\r\n").into();
-                }
-            }
-            replies.push(reply);
-            slice.check().await;
         }
     }
 }

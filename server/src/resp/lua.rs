@@ -4,7 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_security::Rights;
@@ -18,12 +17,12 @@ use super::commands::{self, Command};
 use super::connection_commands::stateless;
 use super::parse;
 use super::replies::{Error, Replies};
+use super::script_time::{self, ScriptTime};
 
 pub(super) const SECOND_KEY: &str =
     "ERR a script may use only one key, and must name it in KEYS. This one had no effect";
-const TIME_MAX: Duration = Duration::from_millis(250);
-/// Instructions between two looks at the clock. One of them can copy megabytes.
-const CHECK_INSTRUCTIONS: u32 = 200;
+/// Redis has none of our limits, so no script is written to survive a stop at one of them.
+const NO_EFFECT: &str = "The script had no effect";
 const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// An interpreter with more memory is replaced. That bounds its compiled scripts, and leaves the rest to the next script.
 const KEPT_BYTES_MAX: usize = 4 << 20;
@@ -59,8 +58,16 @@ struct Interpreter {
     compiled: HashMap<String, Function, ahash::RandomState>,
     globals: Table,
     runner: Function,
-    running: Rc<RefCell<Option<Execution>>>,
+    running: Rc<RunState>,
     lua: Lua,
+}
+
+/// The state that an interpreter shares with its callbacks.
+#[derive(Default)]
+struct RunState {
+    execution: RefCell<Option<Execution>>,
+    /// The instructions between two checks of the limits.
+    check_instructions: Cell<u32>,
 }
 
 /// The state of the running script.
@@ -69,10 +76,9 @@ struct Execution {
     record: BufferedRecord,
     rights: Rights,
     is_read_only: bool,
-    began: Instant,
-    elapsed: Duration,
-    /// The longest time between two checks does not count, because the process may have been paused.
-    longest_gap: Duration,
+    time: ScriptTime,
+    /// Whether a function has refused its arguments for their size.
+    has_met_limit: bool,
     /// An error that the script cannot catch.
     fatal: Option<String>,
 }
@@ -110,34 +116,60 @@ pub(super) fn run(
         };
         let (keys, arguments) = invocation.arguments.split_at(invocation.keys);
         let arguments = (script, table(keys)?, table(arguments)?);
-        running.replace(Some(Execution {
+        running.execution.replace(Some(Execution {
             key: invocation.key().to_vec(),
             record: record.clone(),
             rights,
             is_read_only: invocation.is_read_only,
-            began: Instant::now(),
-            elapsed: Duration::ZERO,
-            longest_gap: Duration::ZERO,
+            time: ScriptTime::start(),
+            has_met_limit: false,
             fatal: None,
         }));
+        adapt_checks(lua, running)?;
         let result = runner.call::<(bool, Value, u32)>(arguments);
-        let ended = running.take().expect("it was set above");
-        if ended.fatal.as_deref() != Some(SECOND_KEY) {
-            *record = ended.record;
-        }
+        let ended = running.execution.take().expect("it was set above");
         ended.fatal.map_or(Ok(()), fail)?;
         let (is_ok, value, line) = result?;
         if is_ok {
-            return write_reply(&value, 0, replies);
+            write_reply(&value, 0, replies)?;
+            *record = ended.record;
+            return Ok(());
         }
-        match value.to_string()?.as_str() {
-            "not enough memory" => Err(mlua::Error::MemoryError(String::new())),
-            text => fail(format!(
-                "{text:.1000} script: {}, on @user_script:{line}.",
-                invocation.script.sha
-            )),
+        let text = value.to_string()?;
+        if text == "not enough memory" {
+            return Err(mlua::Error::MemoryError(text));
         }
+        let text = format!(
+            "{text:.1000} script: {}, on @user_script:{line}.",
+            invocation.script.sha
+        );
+        if ended.has_met_limit {
+            return fail(format!("{text} {NO_EFFECT}"));
+        }
+        *record = ended.record;
+        fail(text)
     })
+}
+
+/// Ends the running script if its time is over, or after an error that it cannot catch.
+fn check_limits(lua: &Lua, running: &Rc<RunState>) -> mlua::Result<()> {
+    if let Some(execution) = running.execution.borrow_mut().as_mut() {
+        execution.check_limits()?;
+    }
+    adapt_checks(lua, running)
+}
+
+/// Makes the interpreter check the limits as often as its present memory requires.
+fn adapt_checks(lua: &Lua, running: &Rc<RunState>) -> mlua::Result<()> {
+    let instructions = script_time::check_instructions(lua.used_memory());
+    if running.check_instructions.replace(instructions) == instructions {
+        return Ok(());
+    }
+    let running = Rc::clone(running);
+    lua.set_global_hook(
+        HookTriggers::new().every_nth_instruction(instructions),
+        move |lua, _| check_limits(lua, &running).map(|()| VmState::Continue),
+    )
 }
 
 fn with_interpreter(work: impl FnOnce(&mut Interpreter) -> mlua::Result<()>) -> Result<(), Error> {
@@ -163,7 +195,9 @@ fn message(error: &mlua::Error) -> String {
             format!("ERR Error compiling script (new function): {message}")
         }
         mlua::Error::MemoryError(_) => {
-            format!("ERR the script needs more than the allowed {MEMORY_BYTES_MAX} bytes of memory")
+            format!(
+                "ERR the script needs more than the allowed {MEMORY_BYTES_MAX} bytes of memory. {NO_EFFECT}"
+            )
         }
         other => format!("ERR {other}"),
     }
@@ -175,14 +209,12 @@ impl Interpreter {
             StdLib::STRING | StdLib::TABLE | StdLib::MATH,
             LuaOptions::default(),
         )?;
-        let (running, redis) = (
-            Rc::new(RefCell::new(None::<Execution>)),
-            lua.create_table()?,
-        );
+        let running = Rc::new(RunState::default());
+        let redis = lua.create_table()?;
         for (name, raises) in [("call", true), ("pcall", false)] {
             let running = Rc::clone(&running);
             let call = move |lua: &Lua, words: MultiValue| {
-                let mut running = running.borrow_mut();
+                let mut running = running.execution.borrow_mut();
                 let execution = running.as_mut().expect("only scripts call commands");
                 let reply = Replies::collect(false, |replies| execution.call(&words, replies));
                 execution.fatal.clone().map_or(Ok(()), fail)?;
@@ -197,18 +229,15 @@ impl Interpreter {
             "sha1hex",
             lua.create_function(|_, text: LuaString| Ok(sha(&text.as_bytes())))?,
         )?;
-        let checked = Rc::clone(&running);
-        let check = move || {
-            checked
-                .borrow_mut()
-                .as_mut()
-                .map_or(Ok(()), Execution::check_limits)
-        };
-        let hook = check.clone();
-        lua.set_global_hook(
-            HookTriggers::new().every_nth_instruction(CHECK_INSTRUCTIONS),
-            move |_, _| hook().map(|()| VmState::Continue),
-        )?;
+        let state = Rc::clone(&running);
+        let check = lua.create_function(move |lua, ()| check_limits(lua, &state))?;
+        let state = Rc::clone(&running);
+        let note_limit = lua.create_function(move |_, ()| {
+            if let Some(execution) = state.execution.borrow_mut().as_mut() {
+                execution.has_met_limit = true;
+            }
+            Ok(())
+        })?;
         let message_of = lua.create_function(|_, problem: Value| {
             Ok(match problem {
                 Value::Error(error) => Some(message(&error)),
@@ -217,11 +246,7 @@ impl Interpreter {
             })
         })?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("@sandbox");
-        let (globals, runner) = sandbox.call((
-            redis,
-            lua.create_function(move |_, ()| check())?,
-            message_of,
-        ))?;
+        let (globals, runner) = sandbox.call((redis, check, note_limit, message_of))?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         Ok(Self {
             compiled: HashMap::default(),
@@ -256,15 +281,11 @@ impl Interpreter {
 
 impl Execution {
     fn check_limits(&mut self) -> mlua::Result<()> {
-        let before = std::mem::replace(&mut self.elapsed, self.began.elapsed());
-        self.longest_gap = self.longest_gap.max(self.elapsed.saturating_sub(before));
-        if self.elapsed > TIME_MAX + self.longest_gap {
-            self.fatal.get_or_insert_with(|| {
-                format!(
-                    "ERR the script was stopped after the allowed {} ms",
-                    TIME_MAX.as_millis()
-                )
-            });
+        if self.fatal.is_none() && self.time.is_over() {
+            let millis = script_time::TIME_MAX.as_millis();
+            self.fatal = Some(format!(
+                "ERR the script was stopped after the allowed {millis} ms of CPU time. {NO_EFFECT}"
+            ));
         }
         self.fatal.clone().map_or(Ok(()), fail)
     }
@@ -274,9 +295,11 @@ impl Execution {
         let mut bytes = 0;
         let mut counted = |part: Vec<u8>| {
             bytes += part.len();
-            (bytes <= MESSAGE_BYTES_MAX)
-                .then_some(part)
-                .ok_or_else(|| Error::from(too_long()))
+            if bytes > MESSAGE_BYTES_MAX {
+                self.has_met_limit = true;
+                return Err(Error::from(too_long()));
+            }
+            Ok(part)
         };
         let words = values.iter().map(|value| match value {
             Value::String(text) => counted(text.as_bytes().to_vec()),
@@ -297,7 +320,12 @@ impl Execution {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if !command.has_keys() {
-            let is_known = stateless(command.job, arguments.first().map(Vec::as_slice), replies);
+            let is_known = stateless(
+                command.job,
+                arguments.first().map(Vec::as_slice),
+                &|| self.record.clock.now(),
+                replies,
+            );
             return Ok(is_known
                 .then_some(())
                 .ok_or("ERR This Redis command is not allowed from script")?);
@@ -355,12 +383,13 @@ fn read_reply(lua: &Lua, rest: &mut &[u8]) -> mlua::Result<Value> {
 }
 
 fn write_reply(value: &Value, depth: usize, replies: &mut Replies<'_>) -> mlua::Result<()> {
+    let refuse = || fail(format!("{}. {NO_EFFECT}", too_long()));
     match value {
         Value::Boolean(true) => replies.integer(1),
         Value::Integer(number) => replies.signed(*number),
         Value::Number(number) => replies.signed(*number as i64),
         Value::String(text) => replies.text(&text.as_bytes()),
-        Value::Table(_) if depth == DEPTH_MAX => return fail(too_long()),
+        Value::Table(_) if depth == DEPTH_MAX => return refuse(),
         Value::Table(table) => match (table.raw_get("err")?, table.raw_get("ok")?) {
             (Value::String(text), _) => replies.error(commands::printed(&text.as_bytes(), 1000)),
             (_, Value::String(text)) => replies.line(b'+', &text.as_bytes()),
@@ -374,7 +403,7 @@ fn write_reply(value: &Value, depth: usize, replies: &mut Replies<'_>) -> mlua::
         _ => replies.null(),
     }
     if replies.out.len() > MESSAGE_BYTES_MAX {
-        fail(too_long())
+        refuse()
     } else {
         Ok(())
     }

@@ -2,12 +2,14 @@
 --
 -- Scripts of all users share one state, so they can change nothing in it. The time limit cannot interrupt a function in C, so
 -- those whose work exceeds the size of their arguments are checked first.
-local redis, check_limits, message_of = ...
+local redis, check_limits, note_limit, message_of = ...
 local gsub, match, rep, insert, sort = string.gsub, string.match, string.rep, table.insert, table.sort
 local REPEATED_BYTES_MAX, PATTERN_BYTES_MAX, PATTERN_STEPS_MAX, INDEX_MAX = 4194304, 256, 2e8, 1e9
 
 local function within(what, number, limit)
-  if not (number <= limit) then error(what .. ' is ' .. number .. '; allowed is up to ' .. limit, 0) end
+  if number <= limit then return end
+  note_limit()
+  error(what .. ' is ' .. number .. '; allowed is up to ' .. limit, 0)
 end
 
 local function length(text)
@@ -41,7 +43,9 @@ end
 function string.rep(text, count)
   count = math.max(count, 0)
   within('the length of a repeated string', math.max(length(text), 1) * count, REPEATED_BYTES_MAX)
-  return rep(text, count)
+  text = rep(text, count)
+  check_limits()
+  return text
 end
 
 function table.insert(list, ...)

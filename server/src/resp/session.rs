@@ -16,7 +16,7 @@ use super::commands::{self, Command, Job, Words};
 use super::connection_commands::ClientState;
 use super::fast_path;
 use super::inline;
-use super::key_queues::KeyJob;
+use super::key_job::KeyJob;
 use super::parse::{self, Fault, LINE_BYTES_MAX};
 use super::replies::{Replies, ValueHeader};
 use super::server_state::ServerState;
@@ -130,6 +130,16 @@ impl<X: Executor> Session<X> {
             inline: Bytes::default(),
             end: None,
             header: ValueHeader::of(0),
+        }
+    }
+
+    /// The session of another connection to the same server.
+    #[cfg(feature = "simulation")]
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self {
+            server: Arc::clone(&self.server),
+            ..Self::new(Arc::clone(&self.dispatcher), Arc::clone(&self.stats))
         }
     }
 

@@ -1,8 +1,9 @@
 //! What each command on one key means, in the record's operations. Connections, transactions and scripts share this definition.
 
+use std::time::Duration;
+
 use batchkv_protocol::record::{Change, Expiry, Returns, Update, When};
 use batchkv_security::Rights;
-use batchkv_telemetry::kernel_counters::unix_time;
 
 use super::answers::{Failure, Format};
 use super::commands::{self, Command, Job, Time, printed};
@@ -20,6 +21,9 @@ pub(super) enum Plan<'a> {
     AddFloat(&'a [u8]),
 }
 
+/// Reads the [time of the store's records](crate::executor::Executor::now).
+pub(super) type Clock<'a> = &'a dyn Fn() -> Option<Duration>;
+
 /// Whether `EXPIRE` has the options NX, XX, GT and LT.
 pub(super) type Conditions = [bool; 4];
 
@@ -29,6 +33,7 @@ pub(super) fn plan<'a>(
     command: &Command,
     arguments: &[&'a [u8]],
     rights: Rights,
+    clock: Clock<'_>,
 ) -> Result<Plan<'a>, Error> {
     if let Some(failure) = arguments.iter().find_map(|it| Failure::of_value(it.len())) {
         return Err(failure.into());
@@ -39,12 +44,14 @@ pub(super) fn plan<'a>(
         (Job::Exists, _) => Plan::Operation(Action::Get, Format::LastCounted),
         (Job::Delete, _) => Plan::Operation(Action::Delete, Format::LastCounted),
         (Job::Set | Job::MultiSet, [value]) => Plan::Operation(Action::Put(value), Format::Plain),
-        (Job::Set, [value, options @ ..]) => with_options(command, Update::put(value), options)?,
+        (Job::Set, [value, options @ ..]) => {
+            with_options(command, Update::put(value), options, clock)?
+        }
         (Job::GetEx, options) => {
-            with_options(command, Update::get().returns(Returns::Old), options)?
+            with_options(command, Update::get().returns(Returns::Old), options, clock)?
         }
         (Job::SetEx(time), [number, value]) => update(
-            Update::put(value).expiry(expiry(command, time, number)?),
+            Update::put(value).expiry(expiry(command, time, number, clock)?),
             Format::Plain,
         ),
         (Job::SetNx, [value]) => update(Update::put(value).when(When::Absent), Format::Changed),
@@ -66,7 +73,7 @@ pub(super) fn plan<'a>(
         (Job::Ttl(format), _) => update(Update::new(Change::Keep), format),
         (Job::Persist, _) => update(Update::expire(Expiry::Never), Format::Changed),
         (Job::Expire(time), [number, options @ ..]) => {
-            match (conditions(options)?, expiry(command, time, number)?) {
+            match (conditions(options)?, expiry(command, time, number, clock)?) {
                 ([false, false, false, false], expiry) => {
                     update(Update::expire(expiry), Format::LastCounted)
                 }
@@ -106,6 +113,7 @@ fn with_options<'a>(
     command: &Command,
     mut base: Update<'a>,
     options: &[&[u8]],
+    clock: Clock<'_>,
 ) -> Result<Plan<'a>, Error> {
     const TIMES: [(&str, Time); 4] = [
         ("ex", Time::Secs),
@@ -137,7 +145,7 @@ fn with_options<'a>(
         }
     }
     if let Some((time, number)) = timed {
-        base.expiry = expiry(command, time, number)?;
+        base.expiry = expiry(command, time, number, clock)?;
     }
     Ok(update(
         base,
@@ -150,14 +158,17 @@ fn with_options<'a>(
 }
 
 /// Only the `EXPIRE` family accepts times below 1, which delete the record.
-fn expiry(command: &Command, time: Time, number: &[u8]) -> Result<Expiry, Error> {
+fn expiry(command: &Command, time: Time, number: &[u8], clock: Clock<'_>) -> Result<Expiry, Error> {
     let unit = if matches!(time, Time::Secs | Time::AtSecs) {
         1000
     } else {
         1
     };
     let fits = |millis: i64| {
-        millis < i64::MAX / 2 || millis.checked_add(unix_time().as_millis() as i64).is_some()
+        millis < i64::MAX / 2
+            || millis
+                .checked_add(clock().unwrap_or_default().as_millis() as i64)
+                .is_some()
     };
     match (integer(number)?.checked_mul(unit), time) {
         (Some(..=0), _) if matches!(command.job, Job::Expire(_)) => Ok(Expiry::At(1)),

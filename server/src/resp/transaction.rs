@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use super::commands::{Command, printed};
-use super::key_queues::{KeyJob, Outcome, Step};
+use super::key_job::{KeyJob, Outcome, Step};
 use super::replies::{Error, Replies};
 
 /// Most memory of a transaction, or of the arguments of a script.

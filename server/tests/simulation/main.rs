@@ -24,6 +24,8 @@
 //!
 //! In some seeds servers have memory limits, and a client of [`full_store`] fills them.
 //!
+//! [`redis`] runs scripts, transactions and locks on members and on single servers, with features in combination.
+//!
 //! [`partition_moves`] injects faults into each step of a partition's move.
 
 #![expect(
@@ -48,14 +50,17 @@ mod partition_moves;
 mod power;
 mod processes;
 mod record_model;
+mod redis;
+mod redis_port;
 mod server;
 mod sim_cluster;
+mod single_server;
 mod single_writer_keys;
 mod updates;
 
 use std::ops::Range;
 
-use sim_cluster::run;
+use sim_cluster::{Run, run};
 
 /// The seeds of the default run.
 const SEEDS: Range<u64> = 0..200;
@@ -72,24 +77,29 @@ fn chosen(seeds: Range<u64>) -> Range<u64> {
     }
 }
 
+/// Fails with the end of the run's log if it has broken a promise.
+fn assert_kept(seed: u64, run: Run) {
+    let Err(fault) = run.outcome else {
+        return;
+    };
+    // A seed that is run again, alone, shows its whole log.
+    let lines = if chosen(SEEDS).count() == 1 {
+        usize::MAX
+    } else {
+        60
+    };
+    let last: Vec<_> = run.log.iter().rev().take(lines).rev().collect();
+    panic!(
+        "{last:#?}\nseed {seed}: {fault}\nagain: RUSTFLAGS='--cfg tokio_unstable' BATCHKV_SEEDS={seed}..{} \
+         cargo test --workspace --features batchkv-server/simulation --test simulation seeds",
+        seed + 1
+    );
+}
+
 #[test]
 fn seeds_keep_every_promise() {
     for seed in chosen(SEEDS) {
-        let run = run(seed, None);
-        if let Err(fault) = run.outcome {
-            // A seed that is run again, alone, shows its whole log.
-            let lines = if chosen(SEEDS).count() == 1 {
-                usize::MAX
-            } else {
-                60
-            };
-            let last: Vec<_> = run.log.iter().rev().take(lines).rev().collect();
-            panic!(
-                "{last:#?}\nseed {seed}: {fault}\nagain: RUSTFLAGS='--cfg tokio_unstable' BATCHKV_SEEDS={seed}..{} \
-                 cargo test --workspace --features batchkv-server/simulation --test simulation seeds",
-                seed + 1
-            );
-        }
+        assert_kept(seed, run(seed, None));
     }
 }
 

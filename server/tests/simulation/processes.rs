@@ -151,6 +151,11 @@ impl SimCluster {
         let started = timeout(TIMEOUT, started).await;
         let server = started.map_err(|_| format!("machine {number} is not taken in"))?;
         let server = server.map_err(|error| format!("machine {number}: {error}"))?;
+        if let Some(policy) = self.eviction.get() {
+            server
+                .redis
+                .evict(policy, crate::full_store::limit_bytes(number));
+        }
         let id = server.member.id();
         self.log(format!("machine {number} is server {id}, at {address}"));
         machine.server.replace(Some(Rc::new(server)));

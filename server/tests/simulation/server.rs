@@ -30,6 +30,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::redis_port::RedisPort;
+
 pub(crate) type Store = Dashmap;
 
 /// How long a server must be silent before it is considered dead. Some cuts of the schedules last longer, so that live
@@ -70,6 +72,7 @@ pub(crate) struct Server {
     pub(crate) is_lost: Rc<Cell<bool>>,
     service: Rc<Service>,
     dispatcher: Arc<Dispatcher<ReplicatedExecutor<Store>>>,
+    pub(crate) redis: RedisPort<ReplicatedExecutor<Store>>,
     /// The tasks that serve its clients.
     tasks: RefCell<JoinSet<()>>,
 }
@@ -123,6 +126,7 @@ impl Server {
         let executor = Arc::new(executor);
         let own = (reached.at.to_string(), AccessControl::default());
         let dispatcher = Dispatcher::new(Arc::clone(&executor), partitioning, own, |_, _| {});
+        let redis = RedisPort::new(Arc::clone(&executor), Arc::clone(&dispatcher));
         let service = Rc::new(Service {
             executor,
             identity: Arc::new(ServerIdentity {
@@ -148,6 +152,7 @@ impl Server {
             is_lost,
             service,
             dispatcher,
+            redis,
             tasks: RefCell::new(tasks),
         })
     }

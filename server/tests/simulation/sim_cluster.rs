@@ -19,6 +19,7 @@ use batchkv_protocol::operator::{ClusterStatus, OperatorAnswer, OperatorRequest}
 use batchkv_simulation::disk::Faulty;
 use batchkv_simulation::mutant::Mutant;
 use batchkv_simulation::{below, net};
+use batchkv_store::EvictionPolicy;
 use tokio::runtime::{Builder, RngSeed};
 use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -97,6 +98,8 @@ pub(crate) struct SimCluster {
     /// Whether servers store their data on disks, and return as the same members.
     pub(crate) has_disks: bool,
     pub(crate) has_memory_limits: bool,
+    /// The policy of servers that start from now on.
+    pub(crate) eviction: Cell<Option<EvictionPolicy>>,
     /// Number of replicas of each partition.
     pub(crate) replicas: Cell<u32>,
     pub(crate) read_by: LeaderCheck,
@@ -240,6 +243,7 @@ impl SimCluster {
             may_expire_late: Cell::new(false),
             has_disks: setup.sync.is_some(),
             has_memory_limits: setup.has_memory_limits,
+            eviction: Cell::default(),
             replicas: Cell::new(setup.replicas),
             read_by,
             outages: RefCell::default(),

@@ -63,10 +63,10 @@ impl Sweep {
         Ok(Some(page.keys.into_iter().map(|(key, _)| key).collect()))
     }
 
-    /// The pause after a step that has found and removed `keys` in the time `work`.
+    /// The pause after a step that has found and removed `keys` in the CPU time `work`.
     #[must_use]
     pub fn pause(work: Duration, keys: usize) -> Duration {
-        // A suspended process has not worked.
+        // One slow step must not stop the sweep for minutes.
         work.min(Duration::from_millis(200)) * if keys >= PRODUCTIVE_KEYS { 3 } else { 49 }
     }
 }

@@ -27,7 +27,6 @@ mod admission;
 mod announcer;
 mod backup;
 mod backup_snapshots;
-mod cluster_clock;
 mod cluster_view;
 mod consistency_check;
 mod copy_options;
@@ -60,7 +59,6 @@ mod system;
 mod unsafe_recovery;
 mod upgrade;
 
-pub use self::cluster_clock::ClusterClock;
 pub use self::consistency_check::COUNT_ONLY;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
@@ -68,6 +66,7 @@ pub use self::room::Room;
 pub use self::settings::{JoinMode, NodeSettings};
 pub use self::shared::{EndReason, OwnershipListener};
 pub use self::start_error::StartError;
+pub use crate::cluster_clock::ClusterClock;
 pub use crate::gossip::LocalReplica;
 
 use self::shared::NodeShared;

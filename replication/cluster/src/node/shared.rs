@@ -1,7 +1,6 @@
 //! The state of a running member, which its event loop, its tasks and the holders of the node share.
 
 use super::backup_snapshots::Snapshots;
-use super::cluster_clock::ClusterClock;
 use super::cluster_view::ClusterView;
 use super::election_rate::ElectionRate;
 use super::identity::Identity;
@@ -10,6 +9,7 @@ use super::peer_liveness::PeerLiveness;
 use super::room::Room;
 use super::settings::Notice;
 use super::system::WallClock;
+use crate::cluster_clock::ClusterClock;
 use crate::directory::Directory;
 use crate::gossip::{Load, LocalReplica};
 use crate::mutex::Mutex;

@@ -1,7 +1,6 @@
 //! The start of a member: restores its data, joins the cluster, starts its groups, and spawns its tasks.
 
 use super::backup_snapshots::Snapshots;
-use super::cluster_clock::ClusterClock;
 use super::event_loop::EventLoop;
 use super::identity::Identity;
 use super::join::driver::Joiner;
@@ -13,6 +12,7 @@ use super::settings::NodeSettings;
 use super::shared::NodeShared;
 use super::start_error::StartError;
 use super::{copy_options, directory_recovery, discovery, group_start, own_name, system};
+use crate::cluster_clock::ClusterClock;
 use crate::mutex::Mutex;
 use crate::state_machines::{DirectoryMachine, ProposalContext, Workers};
 use batchkv_consensus::{GroupHandle, Node as Consensus, RecoveredJournal};

@@ -9,6 +9,7 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 /// The number of locks is 2 to this power. With so many, windows of two threads seldom need the same lock, unless they
 /// write the same key. The locks still fit into a core's first-level cache.
 const STRIPES_BITS: u32 = 10;
+pub(super) const STRIPES: usize = 1 << STRIPES_BITS;
 
 /// How often a thread tries a lock that is taken before it sleeps. The attempts last about as long as a window takes.
 ///
@@ -46,7 +47,7 @@ impl WindowLocks {
 /// The index of a key's lock. The top bits of a product with the golden ratio's fraction depend on all bits of the
 /// word.
 #[inline]
-fn stripe(key: &Key<'_>) -> u16 {
+pub(super) fn stripe(key: &Key<'_>) -> u16 {
     let word = key.short_word();
     let word = word.unwrap_or_else(|| crc32c::crc32c(key).into());
     (word.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - STRIPES_BITS)) as u16
@@ -54,7 +55,7 @@ fn stripe(key: &Key<'_>) -> u16 {
 
 impl KeyLocks {
     pub(super) fn new() -> Self {
-        Self((0..1 << STRIPES_BITS).map(|_| Mutex::new(())).collect())
+        Self((0..STRIPES).map(|_| Mutex::new(())).collect())
     }
 
     /// Calls `work` once. Meanwhile no other thread writes keys of these locks.

@@ -4,8 +4,9 @@
 //!  rule     as without a disk
 //!  apply    a window that only reads                          a window that writes
 //!             |                                                | the locks of its keys are taken
-//!             |                                                | its writes are appended as a log record    (log)
-//!           executed                                         executed, and the locks released
+//!             |                                                | it is answered, as far as there is room    (preview)
+//!             |                                                | the answered writes become one log record  (log)
+//!           executed                                         they are applied, and the locks released
 //!             |                                                |
 //!  commit_wait answers are sent when the log is as safe as `--sync` says, up to the last record that they may show
 //! ```
@@ -19,8 +20,8 @@
 //! 1. A record is appended before its writes can be read. A log position that is looked up after an execution
 //!    therefore covers everything that the execution has read or written.
 //! 2. Writes of a key are executed in the order of the log. The next start therefore restores the same content.
-//! 3. An operation can be in the log without being executed, if its window had no room for its answer. It is
-//!    unanswered then, and is appended and executed again with the rest of its window.
+//! 3. A write is logged once, and only if it is executed. The engine refuses a logged write only if the system fails it.
+//!    The key's unchanged record is then logged again, before the refusal is sent.
 //! 4. When the log fails, waiting answers are never sent. The server knows the keys whose last writes may not survive,
 //!    and refuses reads of them from then on. It serves all other reads.
 //! 5. A put is admitted by [`memory_limit`] before it is appended, so the log has no refused put.
@@ -33,10 +34,15 @@ mod committer;
 mod key_locks;
 mod log;
 mod log_record;
+mod plain_writes;
+mod preview;
 mod restore;
 mod service;
+#[cfg(feature = "simulation")]
+mod simulation;
 #[cfg(test)]
 mod tests;
+mod window_subset;
 
 use std::sync::Arc;
 use std::{iter, slice};
@@ -44,22 +50,20 @@ use std::{iter, slice};
 pub use batchkv_journal::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, SyncPolicy};
 use batchkv_journal::{Directory, Disk, LogRow};
 use batchkv_protocol::record::{Effect, Record, Update};
-use batchkv_protocol::{
-    Answer, AnswerSink, Counters, Found, Key, Operation, Refusal, group_options,
-};
+use batchkv_protocol::{AnswerSink, Counters, Found, Key, Operation, Refusal, group_options};
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
-use batchkv_store::{
-    Delegate, Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
-};
+use batchkv_store::{Exportable, KeyLister, Usage, WindowOperation, answer_refused};
 
 pub use self::assignment::StoredAssignment;
-use self::key_locks::{KeyLocks, WindowLocks};
+use self::key_locks::KeyLocks;
 use self::log::Log;
 pub use self::service::{DurableError, run_durable};
+use self::window_subset::WindowSubset;
+use crate::executor::clock::now_millis;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::eviction::{Eviction, EvictorSlot};
 use crate::executor::shared_map::SharedMap;
-use crate::executor::updates::{EffectLog, Updater, Versions, unix_millis};
+use crate::executor::updates::{EffectLog, Updater, Versions};
 use crate::executor::{Executor, Group, GroupDecision, owner_check};
 
 /// Executes operations and appends their writes to the log.
@@ -90,58 +94,6 @@ fn is_plain_write(placed: &WindowOperation<'_>) -> bool {
     )
 }
 
-/// Ends a logged window before the get of an expired record: its removal must precede the window's later writes in the log.
-#[derive(Default)]
-struct StopAtExpiry {
-    now: Option<u64>,
-    has_stopped: bool,
-}
-
-impl<A> Delegate<A> for StopAtExpiry {
-    fn now(&mut self) -> u64 {
-        *self.now.get_or_insert_with(unix_millis)
-    }
-
-    fn execute(&mut self, _: &WindowOperation<'_>, _: &mut A, _: &mut Counters) -> bool {
-        self.has_stopped = true;
-        false
-    }
-}
-
-/// The operations of a window that are not gets. They are found without branches, because a branch on the kind of operation would be
-/// unpredictable.
-#[derive(Clone, Copy)]
-struct WindowWrites<'a> {
-    window: &'a [WindowOperation<'a>],
-    /// One bit for each operation, starting with the lowest.
-    places: u64,
-}
-
-const _: () = assert!(WINDOW_OPERATIONS <= u64::BITS as usize);
-
-impl<'a> WindowWrites<'a> {
-    #[inline]
-    fn of(window: &'a [WindowOperation<'a>]) -> Self {
-        let bit = |(place, one): (usize, &WindowOperation<'_>)| {
-            u64::from(!matches!(one.operation, Operation::Get { .. })) << place
-        };
-        let bits = window.iter().enumerate().map(bit);
-        let places = bits.fold(0, |places, bit| places | bit);
-        Self { window, places }
-    }
-}
-
-impl<'a> Iterator for WindowWrites<'a> {
-    type Item = &'a WindowOperation<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Self::Item> {
-        let next = self.places.trailing_zeros() as usize;
-        self.places &= self.places.wrapping_sub(1);
-        self.window.get(next)
-    }
-}
-
 impl<E, D> Executor for DurableExecutor<E, D>
 where
     E: Exportable,
@@ -153,16 +105,8 @@ where
     fn admit(&self, group: &Group<'_>, _: bool) -> GroupDecision {
         let known = self.map.live().ownership(group.header.partition);
         let ruling = owner_check(&group.header, known, self.server_index);
-        if ruling != GroupDecision::Execute {
-            let scans = group.header.flags == group_options::SCANS && self.scans();
-            return if scans { GroupDecision::Scan } else { ruling };
-        }
-        let refusal = self.shared.log.refusal();
-        let refusal = refusal.filter(|_| group.operations().any(|one| one.is_write()));
-        match refusal.or_else(|| self.shared.too_long(group)) {
-            Some(reason) => GroupDecision::Refuse(Answer::Refused(reason)),
-            None => ruling,
-        }
+        let scans = group.header.flags == group_options::SCANS && self.scans();
+        if scans { GroupDecision::Scan } else { ruling }
     }
 
     #[inline]
@@ -173,40 +117,19 @@ where
         counters: &mut Counters,
     ) -> usize {
         let shared = &self.shared;
-        if shared.eviction.evictor.get().is_some() {
+        if shared.eviction.evictor.get().is_some() && shared.log.refusal().is_none() {
             let partitions = self.map.live().partitioning().partitions();
-            shared.eviction.prepare(
-                window,
-                (&*shared.engine, partitions),
-                |window, answers, counters| shared.apply(window, answers, counters),
-            );
+            shared
+                .eviction
+                .prepare(window, &*shared.engine, partitions, |removals, results| {
+                    shared.apply(removals, results, &mut Counters::default());
+                });
         }
         shared.apply(window, answers, counters)
     }
 
     fn evictor(&self) -> Option<&EvictorSlot> {
         Some(&self.shared.eviction.evictor)
-    }
-
-    fn apply_ungrouped(
-        &self,
-        window: &[WindowOperation<'_>],
-        answers: &mut impl AnswerSink,
-        counters: &mut Counters,
-    ) -> usize {
-        let shared = &self.shared;
-        let reason = shared.log.refusal();
-        let refuse = |operation: &Operation<'_>| {
-            let is_long = operation.key().len() > shared.key_bytes_max;
-            let reason = reason.or(is_long.then_some(Refusal::KeyTooLong));
-            reason.filter(|_| operation.is_write())
-        };
-        let is_refused = |one: &WindowOperation<'_>| refuse(&one.operation).is_some();
-        // A failed disk makes some reads impossible, too: `apply` knows them.
-        match reason != Some(Refusal::DiskFailed) && window.iter().any(is_refused) {
-            true => shared.apply_each(window, answers, counters, refuse),
-            false => self.apply(window, answers, counters),
-        }
     }
 
     fn records(&self) -> Option<&dyn Exportable> {
@@ -225,7 +148,7 @@ where
         if self.shared.log.refusal() == Some(Refusal::DiskFailed) {
             return Err(Refusal::DiskFailed);
         }
-        let (mut updater, now, mut removed) = (self.shared.updater(), unix_millis(), Ok(true));
+        let (mut updater, now, mut removed) = (self.shared.updater(), now_millis(), Ok(true));
         let mut take = |key: &[u8], record: Record<'_>| {
             if !record.meta.is_expired(now) {
                 return found.push(key, record.value);
@@ -238,9 +161,11 @@ where
             continues && removed.is_ok()
         };
         let scanned = files.scan(partition, start, &mut take);
-        scanned
-            .map_err(|_| Refusal::DiskFailed)
-            .and(removed.map(drop))
+        if let Err(error) = scanned {
+            tracing::error!("a scan cannot read the engine's files: {error}");
+            return Err(Refusal::DiskFailed);
+        }
+        removed.map(drop)
     }
 
     fn usage(&self) -> Usage {
@@ -272,6 +197,22 @@ impl<E: Exportable, D: Directory> EffectLog for DurableShared<E, D> {
         };
         self.log.append(iter::once(row))
     }
+
+    #[cold]
+    fn correct(&self, partition: u32, key: Key<'_>) {
+        let mut appended = Ok(());
+        let read = self
+            .engine
+            .modify(partition, key, &mut Vec::new(), |stored| {
+                appended = self.append(key, stored.map_or(Effect::Remove, Effect::Write), true);
+                Effect::Keep
+            });
+        if let Err(reason) = read.and(appended) {
+            tracing::error!(
+                "a refused write stays in the log, and may take effect at the next start: {reason}"
+            );
+        }
+    }
 }
 
 impl<E: Exportable, D: Directory> DurableShared<E, D> {
@@ -292,11 +233,13 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        if self.log.refusal() == Some(Refusal::DiskFailed) {
-            return self.apply_failed(window, answers, counters);
+        let writes = WindowSubset::writes(window);
+        let is_too_long =
+            |one: &WindowOperation<'_>| one.operation.key().len() > self.key_bytes_max;
+        if self.log.refusal().is_some() || { writes }.any(is_too_long) {
+            return self.apply_each(window, answers, counters);
         }
-        let writes = WindowWrites::of(window);
-        if writes.places == 0 {
+        if writes.is_empty() {
             return self
                 .engine
                 .apply_with(window, answers, counters, &mut self.updater());
@@ -306,17 +249,20 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
                 self.apply_logged(writes, answers, counters)
             }
             Ok(_memory) => self.apply_runs(window, answers, counters),
-            Err(_) => self.apply_each(window, answers, counters, |_| None),
+            Err(_) => self.apply_each(window, answers, counters),
         }
     }
 
-    /// The reason to refuse a group that writes a key too long for the engine. Such a key must not get into the log.
-    #[inline]
-    fn too_long(&self, group: &Group<'_>) -> Option<Refusal> {
-        let is_short = group.bytes.len() <= self.key_bytes_max;
-        let is_long = |one: Operation<'_>| one.is_write() && one.key().len() > self.key_bytes_max;
-        let has_long = !is_short && group.operations().any(is_long);
-        has_long.then_some(Refusal::KeyTooLong)
+    /// The reason to refuse an operation before it is logged, apart from memory.
+    fn refusal(&self, operation: &Operation<'_>) -> Option<Refusal> {
+        let of_log = self.log.refusal();
+        if operation.is_write() {
+            let is_too_long = operation.key().len() > self.key_bytes_max;
+            return of_log.or(is_too_long.then_some(Refusal::KeyTooLong));
+        }
+        let may_show_lost_write =
+            matches!(operation, Operation::List { .. }) || self.log.is_lost(&operation.key());
+        of_log.filter(|reason| *reason == Refusal::DiskFailed && may_show_lost_write)
     }
 
     /// Applies any window in runs: plain writes, which are logged ahead, and other operations, which log their effects.
@@ -330,7 +276,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         let (mut updater, mut done) = (self.updater(), 0);
         for run in window.chunk_by(|one, next| is_plain_write(one) == is_plain_write(next)) {
             let applied = match is_plain_write(&run[0]) {
-                true => self.apply_logged(WindowWrites::of(run), answers, counters),
+                true => self.apply_logged(WindowSubset::writes(run), answers, counters),
                 false => self.engine.apply_with(run, answers, counters, &mut updater),
             };
             done += applied;
@@ -341,59 +287,20 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         done
     }
 
-    /// Applies a window of plain operations that writes.
-    fn apply_logged(
-        &self,
-        writes: WindowWrites<'_>,
-        answers: &mut impl AnswerSink,
-        counters: &mut Counters,
-    ) -> usize {
-        let window = writes.window;
-        let wanted = WindowLocks::of(writes);
-        let (mut applied, mut stop) = (None, StopAtExpiry::default());
-        self.key_locks.within(&wanted, &mut || {
-            let rows = writes.map(|placed| log_record::row_of(placed.operation));
-            if self.log.append(rows).is_ok() {
-                applied = Some(self.engine.apply_with(window, answers, counters, &mut stop));
-            }
-        });
-        match applied {
-            Some(done) if stop.has_stopped => {
-                done + self.apply_runs(&window[done..], answers, counters)
-            }
-            Some(done) => done,
-            None => self.apply_failed(window, answers, counters),
-        }
-    }
-
-    /// Applies a window after the log has failed: writes are refused.
-    #[cold]
-    fn apply_failed(
-        &self,
-        window: &[WindowOperation<'_>],
-        answers: &mut impl AnswerSink,
-        counters: &mut Counters,
-    ) -> usize {
-        self.apply_each(window, answers, counters, |operation| {
-            let is_refused = operation.is_write()
-                || matches!(operation, Operation::List { .. })
-                || self.log.is_lost(&operation.key());
-            is_refused.then_some(Refusal::DiskFailed)
-        })
-    }
-
-    /// Applies a window's operations one by one, except those for which `refuse` gives a reason, and puts without room.
+    /// Applies a window's operations one by one, so that each has its own refusal.
     #[cold]
     fn apply_each(
         &self,
         window: &[WindowOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
-        refuse: impl Fn(&Operation<'_>) -> Option<Refusal>,
     ) -> usize {
         let mut one_by_one = |one: &WindowOperation<'_>| {
-            let writes = WindowWrites::of(slice::from_ref(one));
-            match refuse(&one.operation).map_or_else(|| self.reserve_in_turn(writes), Err) {
+            let writes = WindowSubset::writes(slice::from_ref(one));
+            match self
+                .refusal(&one.operation)
+                .map_or_else(|| self.reserve_in_turn(writes), Err)
+            {
                 Err(reason) => answer_refused(one.position, reason, answers, counters),
                 Ok(_memory) => self.apply_runs(writes.window, answers, counters) == 1,
             }
@@ -402,7 +309,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     }
 
     /// Reserves the memory of the puts among `writes`, if it is limited.
-    fn reserve(&self, writes: WindowWrites<'_>) -> Result<Option<Reservation>, Refusal> {
+    fn reserve(&self, writes: WindowSubset<'_>) -> Result<Option<Reservation>, Refusal> {
         let Some(max_bytes) = self.max_memory_bytes else {
             return Ok(None);
         };
@@ -417,7 +324,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     }
 
     /// As [`reserve`](Self::reserve), but waits for the windows of other threads. They hold their reservations only while they execute.
-    fn reserve_in_turn(&self, writes: WindowWrites<'_>) -> Result<Option<Reservation>, Refusal> {
+    fn reserve_in_turn(&self, writes: WindowSubset<'_>) -> Result<Option<Reservation>, Refusal> {
         loop {
             match self.reserve(writes) {
                 Err(Refusal::Busy) => std::thread::yield_now(),

@@ -8,7 +8,7 @@ use std::thread::Builder;
 use std::time::Instant;
 
 use batchkv_journal::{
-    CheckpointTrigger, CommitSchedule, Disk, DiskNotices, Durability, Journal, JournalFault,
+    CheckpointTrigger, CommitSchedule, Directory, Disk, DiskNotices, Durability, JournalFault,
     OpenError, Options, RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
@@ -192,30 +192,18 @@ fn start<E: Exportable>(
             cause,
         })?;
     let engine = engine(&directory.join(ENGINE_FILES), partitions).map_err(refused)?;
-    let (journal, recovered, versions) = read(config, &durability, &disk, &engine)?;
-    check_files(&engine, recovered.checkpoint).map_err(refused)?;
-    assignment::keep(&disk, journal.store(), &config.map).map_err(refused)?;
+    let RestoredStore {
+        shared,
+        id,
+        recovered,
+    } = restore(config, &durability, Arc::clone(&disk), engine)?;
+    check_files(&*shared.engine, recovered.checkpoint).map_err(refused)?;
+    assignment::keep(&disk, id, &config.map).map_err(refused)?;
     let Durability {
-        sync,
-        segment_bytes,
         checkpoint_after_bytes,
         notice,
         ..
     } = durability;
-    let id = journal.store();
-    let shared = Arc::new(DurableShared {
-        key_bytes_max: engine
-            .on_disk()
-            .map_or(KEY_BYTES_MAX, |files| files.key_bytes_max()),
-        engine: Arc::new(engine),
-        max_memory_bytes: config.max_memory_bytes,
-        reservations: Reservations::default(),
-        key_locks: KeyLocks::new(),
-        eviction: Default::default(),
-        versions,
-        lister: KeyLister::new(Some(u128::from_le_bytes(id))),
-        log: Log::new(journal, sync, segment_bytes),
-    });
     let store = Arc::new(DurableStore {
         shared: Arc::clone(&shared),
         partitions,
@@ -234,13 +222,20 @@ fn start<E: Exportable>(
     Ok((shared, committer))
 }
 
+/// A store with all records of its directory.
+pub(super) struct RestoredStore<E: Exportable, D: Directory> {
+    pub(super) shared: Arc<DurableShared<E, D>>,
+    id: [u8; 16],
+    recovered: RecoveryReport,
+}
+
 /// Reads the records of the directory into the engine, and reports how many there are.
-fn read(
+pub(super) fn restore<E: Exportable, D: Directory>(
     config: &Config,
     durability: &Durability,
-    disk: &Arc<Disk>,
-    engine: &impl Exportable,
-) -> Result<(Journal<Arc<Disk>>, RecoveryReport, Versions), DurableError> {
+    disk: D,
+    engine: E,
+) -> Result<RestoredStore<E, D>, DurableError> {
     let (directory, notice) = (&durability.directory, &durability.notice);
     let server = StoreOwner::new(config.server_index, &config.map);
     let options = Options {
@@ -249,8 +244,8 @@ fn read(
         zeros_bytes: durability.sync.zeros_bytes(),
     };
     let began = Instant::now();
-    let mut restore = LogReplay::new(engine, &config.map, server, Arc::clone(notice));
-    let opened = open(Arc::clone(disk), options, &mut restore);
+    let mut replay = LogReplay::new(&engine, &config.map, server, Arc::clone(notice));
+    let opened = open(disk, options, &mut replay);
     let (journal, recovered) = opened.map_err(|cause| DurableError::Open {
         directory: directory.clone(),
         cause,
@@ -267,7 +262,25 @@ fn read(
             began.elapsed().as_secs_f64()
         ));
     }
-    Ok((journal, recovered, Versions::after(restore.last_version)))
+    let id = journal.store();
+    let shared = Arc::new(DurableShared {
+        versions: Versions::after(replay.last_version),
+        key_bytes_max: engine
+            .on_disk()
+            .map_or(KEY_BYTES_MAX, |files| files.key_bytes_max()),
+        engine: Arc::new(engine),
+        max_memory_bytes: config.max_memory_bytes,
+        reservations: Reservations::default(),
+        key_locks: KeyLocks::new(),
+        eviction: Default::default(),
+        lister: KeyLister::new(Some(u128::from_le_bytes(id))),
+        log: Log::new(journal, durability.sync, durability.segment_bytes),
+    });
+    Ok(RestoredStore {
+        shared,
+        id,
+        recovered,
+    })
 }
 
 /// Checks that an engine's files contain the records that the log no longer has.

@@ -5,7 +5,6 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-use batchkv_consensus::Role;
 use batchkv_protocol::{Operation, Refusal};
 use batchkv_store::memory_limit::{self, Reservation};
 use batchkv_store::{Exportable, Sweep};
@@ -13,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::ReplicatedShared;
+use super::expiry::UpkeepError;
 use crate::executor::eviction::EvictorSlot;
 
 /// The reserve has one part in this many of the live bytes, beside that of a single server.
@@ -86,65 +86,65 @@ impl<E: Exportable> ReplicatedShared<E> {
                 return;
             };
             let waiting_bytes = shared.eviction.waiting_bytes.swap(0, Relaxed);
-            while shared.evict_once(partitions, waiting_bytes).await.is_some() {}
+            if let Err(error) = shared.evict(partitions, waiting_bytes).await {
+                error.log("eviction");
+            }
         }
     }
 
-    /// `None` if there is nothing to do at present.
-    async fn evict_once(self: &Arc<Self>, partitions: u32, waiting_bytes: u64) -> Option<()> {
-        let (evictor, now) = (self.eviction.evictor.get()?, self.clock.now().ok()?);
-        let is_led = |partition| {
-            self.groups.with(partition, |running| {
-                running.handle.status().role == Role::Leader
-            })
-        };
+    /// The partitions that this server leads, and that should give up records now.
+    fn due_partitions(&self, partitions: u32, waiting_bytes: u64) -> Vec<u32> {
         let records = |partition| self.engine.records(self.slots.of(partition));
-        let local: Vec<_> = (0..partitions)
-            .filter_map(|it| Some((it, is_led(it)?)))
-            .collect();
-        let mean = local
-            .iter()
-            .map(|(it, _)| records(*it))
-            .sum::<u64>()
-            .checked_div(local.len() as u64)?;
-        // Small partitions give only what a waiting put needs. A quick leader would otherwise empty its own for the others.
-        let is_due = |partition| match records(partition) >= mean - mean / 16 {
-            true => self.lacks_room(partition, waiting_bytes),
-            false => self
-                .room
+        let is_local = |partition: &u32| self.groups.with(*partition, |_| ()).is_some();
+        let mut local: Vec<_> = (0..partitions).filter(is_local).collect();
+        let mean = local.iter().copied().map(records).sum::<u64>() / local.len().max(1) as u64;
+        let is_due = |partition| {
+            if records(partition) >= mean - mean / 16 {
+                return self.lacks_room(partition, waiting_bytes);
+            }
+            // Small partitions give only what a waiting put needs. A quick leader would otherwise empty its own for the others.
+            self.room
                 .room_bytes(partition)
-                .is_some_and(|room| room < waiting_bytes),
+                .is_some_and(|room| room < waiting_bytes)
         };
-        let due = local
-            .into_iter()
-            .filter(|&(it, is_led)| is_led && is_due(it));
-        let due: Vec<_> = due.map(|(partition, _)| partition).collect();
-        let (replica, shared) = (
-            self.groups.with(*due.first()?, |it| it.replica.clone())?,
-            Arc::clone(self),
-        );
-        let search = move || {
-            let slots = due.into_iter().map(|it| shared.slots.of(it));
-            shared
-                .eviction
-                .evictor
-                .get()?
-                .victims(&*shared.engine, slots, now)
-        };
-        let victims = replica.on_worker(search).await?;
-        if victims.is_some() || waiting_bytes > 0 {
-            self.eviction.is_exhausted.store(victims.is_none(), Relaxed);
+        local.retain(|partition| is_due(*partition) && self.led_replica(*partition).is_some());
+        local
+    }
+
+    /// Evicts until nothing is due, or no victim is found.
+    async fn evict(
+        self: &Arc<Self>,
+        partitions: u32,
+        waiting_bytes: u64,
+    ) -> Result<(), UpkeepError> {
+        while let Some(evictor) = self.eviction.evictor.get()
+            && let Ok(now) = self.clock.now()
+        {
+            let due = self.due_partitions(partitions, waiting_bytes);
+            let Some(replica) = due.first().and_then(|first| self.led_replica(*first)) else {
+                break;
+            };
+            let shared = Arc::clone(self);
+            let search = move || {
+                let slots = due.into_iter().map(|it| shared.slots.of(it));
+                shared
+                    .eviction
+                    .evictor
+                    .get()?
+                    .victims(&*shared.engine, slots, now)
+            };
+            let victims = replica.on_worker(search).await.ok_or(UpkeepError::NotLed)?;
+            if victims.is_some() || waiting_bytes > 0 {
+                self.eviction.is_exhausted.store(victims.is_none(), Relaxed);
+            }
+            let Some((slot, keys)) = victims else {
+                sleep(Sweep::INTERVAL).await;
+                break;
+            };
+            let partition = self.slots.partition_at(slot);
+            self.commit_updates(partition, now, &keys, &evictor.removal())
+                .await?;
         }
-        let Some((slot, keys)) = victims else {
-            sleep(Sweep::INTERVAL).await;
-            return None;
-        };
-        self.commit_updates(
-            self.slots.partition_at(slot),
-            now,
-            &keys,
-            &evictor.removal(),
-        )
-        .await
+        Ok(())
     }
 }

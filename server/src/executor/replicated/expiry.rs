@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use batchkv_cluster::state_machines::PartitionView;
 use batchkv_cluster::{Proposal, Write};
-use batchkv_consensus::Role;
+use batchkv_consensus::{ProposeError, Role};
 use batchkv_protocol::record::{Change, Effect, Update};
 use batchkv_protocol::{Key, Operation, Refusal};
 #[cfg(feature = "simulation")]
@@ -18,13 +18,51 @@ use batchkv_store::{Exportable, Sweep};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ReplicatedShared;
+use crate::cpu_time::CpuStopwatch;
+use crate::executor::clock;
 
 /// How long a time or a removal may take to be applied.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// While records expire, a sweeping leader keeps the committed time this close to its clock, for reads at other replicas.
 const LAG_MILLIS_MAX: u64 = 1000;
 
+/// Why a leader's own proposal, or the search for its keys, has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UpkeepError {
+    #[error("this server does not lead the partition any more")]
+    NotLed,
+    #[error("no majority has committed the entry within {COMMIT_TIMEOUT:?}")]
+    Timeout,
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    NotProposed(ProposeError),
+}
+
+impl UpkeepError {
+    /// Logs the failure of `work`. A change of leader is normal: the next leader continues the work.
+    pub(super) fn log(&self, work: &str) {
+        if matches!(self, Self::NotLed) {
+            tracing::debug!("{work} has ended: {self}");
+        } else {
+            tracing::warn!("{work} has failed, and will be repeated: {self}");
+        }
+    }
+}
+
 impl<E: Exportable> ReplicatedShared<E> {
+    /// See [`Executor::now`](crate::executor::Executor::now).
+    pub(super) fn now(&self, partition: Option<u32>) -> Option<Duration> {
+        if !self.is_upgraded() {
+            // Old members announce no clock, and no record has a deadline yet.
+            return Some(clock::now());
+        }
+        let committed =
+            partition.and_then(|it| self.groups.with(it, |running| running.replica.time()));
+        let committed = Duration::from_millis(committed.unwrap_or(0));
+        Some(self.clock.time()?.max(committed))
+    }
+
     /// The cluster's time, if a record of the partition may be past its deadline by now.
     ///
     /// # Errors
@@ -75,10 +113,10 @@ impl<E: Exportable> ReplicatedShared<E> {
         partition: u32,
         time: u64,
         keys: &[Box<[u8]>],
-    ) -> Option<()> {
+    ) -> Result<(), UpkeepError> {
         #[cfg(feature = "simulation")]
         if keys.is_empty() && mutant::is(Mutant::UncommittedExpiry) {
-            return Some(());
+            return Ok(());
         }
         let update = &mut Vec::new();
         Update::new(Change::Keep).encode(update);
@@ -92,7 +130,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         time: u64,
         keys: &[Box<[u8]>],
         update: &[u8],
-    ) -> Option<()> {
+    ) -> Result<(), UpkeepError> {
         let proposal = Proposal::TimedWrites {
             time,
             sequence: None,
@@ -101,11 +139,24 @@ impl<E: Exportable> ReplicatedShared<E> {
                 .map(|key| Write::Update { key, update })
                 .collect(),
         };
-        let applied = self
-            .groups
-            .of(partition)?
-            .propose(proposal.encode().ok()?.into(), None);
-        timeout(COMMIT_TIMEOUT, applied).await.ok()?.ok().map(drop)
+        let bytes = proposal.encode().expect("the store's keys keep the limits");
+        let group = self.groups.of(partition).ok_or(UpkeepError::NotLed)?;
+        match timeout(COMMIT_TIMEOUT, group.propose(bytes.into(), None)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(
+                ProposeError::NotLeader { .. } | ProposeError::Stopped | ProposeError::Unknown,
+            )) => Err(UpkeepError::NotLed),
+            Ok(Err(error)) => Err(UpkeepError::NotProposed(error)),
+            Err(_elapsed) => Err(UpkeepError::Timeout),
+        }
+    }
+
+    /// The partition's replica, if this server leads it.
+    pub(super) fn led_replica(&self, partition: u32) -> Option<PartitionView<E>> {
+        self.groups.with(partition, |running| {
+            let is_leader = running.handle.status().role == Role::Leader;
+            is_leader.then(|| running.replica.clone())
+        })?
     }
 
     /// Frees the expired records of the partitions that this server leads, as long as its executor lives.
@@ -118,27 +169,33 @@ impl<E: Exportable> ReplicatedShared<E> {
                 return;
             };
             for partition in 0..partitions {
-                // The next round repeats a sweep that has failed.
-                shared.sweep(partition).await;
+                if let Err(error) = shared.sweep(partition).await {
+                    error.log("the sweep for expired records");
+                }
             }
         }
     }
 
-    async fn sweep(&self, partition: u32) -> Option<()> {
-        let (slot, now) = (self.slots.of(partition), self.expiry_time(partition).ok()??);
-        let mut sweep = Sweep::begin(&*self.engine, slot, now)?;
-        loop {
-            let replica = self.groups.with(partition, |running| {
-                let is_leader = running.handle.status().role == Role::Leader;
-                is_leader.then(|| running.replica.clone())
-            })??;
-            let (engine, now) = (Arc::clone(&self.engine), self.clock.now().ok()?);
+    async fn sweep(&self, partition: u32) -> Result<(), UpkeepError> {
+        // A member that does not know the time yet has nothing to do.
+        let Ok(Some(now)) = self.expiry_time(partition) else {
+            return Ok(());
+        };
+        let Some(mut sweep) = Sweep::begin(&*self.engine, self.slots.of(partition), now) else {
+            return Ok(());
+        };
+        while let Some(replica) = self.led_replica(partition) {
+            let engine = Arc::clone(&self.engine);
+            let now = self.clock.now()?;
             let step = move || {
-                let began = Instant::now();
-                (sweep.step(&*engine, now), sweep, began.elapsed())
+                let work = CpuStopwatch::start();
+                (sweep.step(&*engine, now), sweep, work.elapsed())
             };
-            let (keys, rest, work) = replica.on_worker(step).await?;
-            let (keys, began) = (keys.ok()??, Instant::now());
+            let (keys, rest, work) = replica.on_worker(step).await.ok_or(UpkeepError::NotLed)?;
+            let Some(keys) = keys? else {
+                break;
+            };
+            let began = Instant::now();
             if !keys.is_empty() || replica.time() + LAG_MILLIS_MAX < now {
                 self.commit_time(partition, now, &keys).await?;
             }
@@ -146,5 +203,6 @@ impl<E: Exportable> ReplicatedShared<E> {
             sleep(Sweep::pause(work, keys.len()) + began.elapsed()).await;
             sweep = rest;
         }
+        Ok(())
     }
 }

@@ -27,6 +27,7 @@ mod writes;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use batchkv_cluster::ReplicaReader;
 use batchkv_cluster::node::{ClusterClock, LocalGroup, LocalGroups, Node, Room};
@@ -210,6 +211,10 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         self.read_immediately(window, answers, counters)
     }
 
+    fn now(&self, partition: Option<u32>) -> Option<Duration> {
+        self.shared.now(partition)
+    }
+
     fn has_updates(&self) -> bool {
         self.shared.is_upgraded()
     }
@@ -313,7 +318,8 @@ impl<E: Exportable> ReplicatedShared<E> {
     ) -> usize {
         let partition = window.first().map_or(slot, |first| first.partition);
         self.count_uses(window.iter().map(|placed| placed.operation));
-        let mut reader = self.reader(partition, replica.time());
+        let reader = self.reader(partition, replica.time());
+        let mut reader = reader.timed_by(Some(&self.clock));
         if partition == slot {
             return reader.read(window, versions, answers, counters);
         }

@@ -7,12 +7,14 @@ use batchkv_cluster::node::{LocalGroup, PartitionGroup};
 use batchkv_cluster::ownership;
 use batchkv_cluster::state_machines::PartitionView;
 use batchkv_consensus::{LeaderCheck, ReadError, Role};
+use batchkv_protocol::{Answer, Refusal};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::Exportable;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::expiry::UpkeepError;
 use super::{PendingReplicated, ProposedGroup, QueueTurn, ReplicatedShared, Resumption};
 
 /// How long a leader may take to be confirmed before its reads are refused: the length of an election.
@@ -51,24 +53,22 @@ impl<E: Exportable> ReadIndexQueue<E> {
             while let Ok(more) = queue.try_recv() {
                 groups.push(more);
             }
-            let mut led = self.point().await;
-            if let Some((_, replica)) = &led {
-                let reads = groups
-                    .iter()
-                    .flat_map(|(group, _)| group.group().operations());
-                led = match self.shared.time_for(self.partition, replica, reads) {
-                    Ok(None) => led,
-                    Ok(Some(now)) => self
-                        .shared
-                        .commit_time(self.partition, now, &[])
-                        .await
-                        .and(led),
-                    Err(_) => None,
-                };
+            let led = self.point().await;
+            let mut is_time_committed = true;
+            if let Some((_, replica)) = &led
+                && let Err(error) = self.commit_time(replica, &groups).await
+            {
+                error.log("a read of expired records");
+                is_time_committed = false;
             }
             for (group, turn) in groups {
                 // A group of an earlier epoch may follow writes of its connection that were refused.
                 match &led {
+                    Some((_, replica))
+                        if !is_time_committed && self.needs_time(replica, &group) =>
+                    {
+                        group.refuse(Answer::Refused(Refusal::Busy));
+                    }
                     Some((epoch, replica)) if *epoch == group.group().header.epoch => {
                         let versions = group.group().options().versions;
                         group.resume(Resumption {
@@ -82,6 +82,27 @@ impl<E: Exportable> ReadIndexQueue<E> {
                 }
             }
         }
+    }
+
+    /// Commits the time, if one of the reads would otherwise find a record past its deadline.
+    async fn commit_time(
+        &self,
+        replica: &PartitionView<E>,
+        groups: &[(PendingReplicated<E>, QueueTurn<E>)],
+    ) -> Result<(), UpkeepError> {
+        let reads = groups
+            .iter()
+            .flat_map(|(group, _)| group.group().operations());
+        match self.shared.time_for(self.partition, replica, reads)? {
+            Some(now) => self.shared.commit_time(self.partition, now, &[]).await,
+            None => Ok(()),
+        }
+    }
+
+    fn needs_time(&self, replica: &PartitionView<E>, group: &PendingReplicated<E>) -> bool {
+        self.shared
+            .time_for(self.partition, replica, group.group().operations())
+            != Ok(None)
     }
 
     /// The partitions of a server share polls. Leases need none, and old members know only openraft's heartbeats.

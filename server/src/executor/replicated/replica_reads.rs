@@ -130,7 +130,8 @@ impl<E: Exportable, A: AnswerSink> Delegate<A> for ConfirmedReader<'_, E> {
                 .expires_within(*slot, key, *time..self.replicas.now)
         });
         replica.is_some_and(|(_, time)| {
-            let reader = &mut self.shared.reader(partition, time);
+            let reader = self.shared.reader(partition, time);
+            let reader = &mut reader.timed_by(Some(&self.shared.clock));
             self.shared
                 .engine
                 .apply_with(&[*placed], answers, counters, reader)

@@ -15,7 +15,8 @@ use crate::resp::bytes::Bytes;
 use crate::resp::commands::{self, Command, Job, Words};
 use crate::resp::connection_commands::ServerFacts;
 use crate::resp::database::Database;
-use crate::resp::key_queues::{self, KeyJob, Outcome, ROUND_KEYS};
+use crate::resp::key_job::{self, Caller, KeyJob, Outcome};
+use crate::resp::key_queues::ROUND_KEYS;
 use crate::resp::keyspace::{self, Search};
 use crate::resp::parse::{self, Fault};
 use crate::resp::replies::{Error, Replies};
@@ -109,7 +110,8 @@ impl<X: Executor> Session<X> {
                 || matches!(action, Action::Update(_))
                     && self.server.queues.is_contended(&database, key)
         };
-        match strings::plan(command, &arguments[1..], self.client.peer.rights()) {
+        let clock = || context.executor.now(None);
+        match strings::plan(command, &arguments[1..], self.client.peer.rights(), &clock) {
             Ok(Plan::Operation(action, format)) if !needs_queue(action) => {
                 if !self.jobs.is_empty() {
                     return false;
@@ -186,6 +188,7 @@ impl<X: Executor> Session<X> {
                             })
                     },
                     records: &|| self.dispatcher.known_records(),
+                    clock: &|| executor.now(None),
                     stats: &self.stats,
                 };
                 if self
@@ -259,8 +262,8 @@ impl<X: Executor> Session<X> {
     }
 
     /// The steps of a script or of a command with keys, each with the store's key.
-    fn steps(&self, call: Call) -> Vec<(Vec<u8>, key_queues::Step)> {
-        use key_queues::Step::{Command, Refused, Script};
+    fn steps(&self, call: Call) -> Vec<(Vec<u8>, key_job::Step)> {
+        use key_job::Step::{Command, Refused, Script};
         let database = self.client.database;
         if !call.command.is_script() {
             let parts = call.command.split(&call.arguments);
@@ -295,8 +298,7 @@ impl<X: Executor> Session<X> {
         Arc::clone(&self.server.queues).run(
             self.store(),
             jobs,
-            self.client.peer.rights(),
-            self.client.is_resp3,
+            Caller::new(self.client.peer.rights(), self.client.is_resp3),
         )
     }
 

@@ -1,6 +1,6 @@
-//! The time that a leader proposes for deadlines.
+//! A member's time for records: a leader proposes it, and every member counts times to live by it.
 //!
-//! It advances by the monotonic clock, from an origin that the event loop takes from [`member_clocks`](super::member_clocks).
+//! It advances by the monotonic clock, from an origin that the event loop takes from `node::member_clocks`.
 //! So no proposal sees a step of the wall clock before that step was compared with the other members' clocks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ pub struct ClusterClock {
 }
 
 impl ClusterClock {
-    pub(super) fn new(has_updates: bool) -> Self {
+    pub(crate) fn new(has_updates: bool) -> Self {
         Self {
             started: Instant::now(),
             origin_micros: UNKNOWN.into(),
@@ -37,24 +37,29 @@ impl ClusterClock {
         if !self.has_updates.load(Ordering::Relaxed) {
             return Err(Refusal::NoUpdates);
         }
-        match self.origin_micros.load(Ordering::Relaxed) {
-            UNKNOWN => Err(Refusal::Busy),
-            origin => Ok((Duration::from_micros(origin) + self.elapsed()).as_millis() as u64),
-        }
+        let time = self.time().ok_or(Refusal::Busy)?;
+        Ok(time.as_millis() as u64)
+    }
+
+    /// The time since 1970, if it is known.
+    #[must_use]
+    pub fn time(&self) -> Option<Duration> {
+        let origin = self.origin_micros.load(Ordering::Relaxed);
+        (origin != UNKNOWN).then(|| Duration::from_micros(origin) + self.elapsed())
     }
 
     /// The monotonic time since the origin.
-    pub(super) fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
 
-    pub(super) fn set_origin(&self, origin: Duration) {
+    pub(crate) fn set_origin(&self, origin: Duration) {
         self.origin_micros
             .store(origin.as_micros() as u64, Ordering::Relaxed);
     }
 
     /// Allows proposals with a time, for good. Returns whether they were refused so far.
-    pub(super) fn enable_updates(&self) -> bool {
+    pub(crate) fn enable_updates(&self) -> bool {
         !self.has_updates.swap(true, Ordering::Relaxed)
     }
 }

@@ -1,0 +1,157 @@
+//! Answers a window of plain operations before its writes are logged or applied.
+//!
+//! Only the answers show how much of a window has room in the connection's output, and only that part may enter the log.
+//! But a write must be in the log before others can read it. So the engine executes the gets alone. This file answers the writes,
+//! and the gets that follow a write of their key. The caller holds the locks of the written keys.
+
+use batchkv_protocol::record::Effect;
+use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Refusal};
+use batchkv_store::{Delegate, Engine, WindowOperation};
+
+use super::key_locks::{STRIPES, stripe};
+use super::window_subset::WindowSubset;
+use crate::executor::clock::now_millis;
+
+/// The answered part of a window.
+pub(super) struct Preview<'a> {
+    pub(super) answered: usize,
+    /// The writes that the answers acknowledge.
+    pub(super) writes: WindowSubset<'a>,
+    /// Whether the next operation is the get of an expired record. Its removal must precede later writes in the log.
+    pub(super) is_at_expiry: bool,
+    /// The time of the answers; 0 if none depends on it.
+    pub(super) now: u64,
+}
+
+/// `scratch` is empty.
+pub(super) fn answer<'a>(
+    engine: &impl Engine,
+    writes: WindowSubset<'a>,
+    scratch: &mut Vec<WindowOperation<'a>>,
+    answers: &mut impl AnswerSink,
+    counters: &mut Counters,
+) -> Preview<'a> {
+    let mut delegate = WrittenKeys {
+        engine,
+        delegated: WindowSubset::empty(writes.window),
+        acknowledged: WindowSubset::empty(writes.window),
+        now: None,
+        is_at_expiry: false,
+    };
+    scratch.extend_from_slice(writes.window);
+    let mut candidates = with_written_stripes(writes);
+    while let Some(place) = candidates.next_place() {
+        let key = scratch[place].operation.key();
+        if writes.has(place) || writes.last_before(place, key).is_some() {
+            // The engine prefetches the record of an update, and leaves the rest to its delegate.
+            scratch[place].operation = Operation::Update { key, update: &[] };
+            delegate.delegated.add_if(place, true);
+        }
+    }
+    Preview {
+        answered: engine.apply_with(scratch, answers, counters, &mut delegate),
+        writes: delegate.acknowledged,
+        is_at_expiry: delegate.is_at_expiry,
+        now: delegate.now.unwrap_or(0),
+    }
+}
+
+/// The writes, and the gets whose keys share a lock with an earlier write.
+#[inline]
+fn with_written_stripes(writes: WindowSubset<'_>) -> WindowSubset<'_> {
+    let mut found = writes;
+    let mut are_written = [false; STRIPES];
+    for (place, placed) in writes.window.iter().enumerate() {
+        let is_written = &mut are_written[usize::from(stripe(&placed.operation.key()))];
+        found.add_if(place, *is_written);
+        *is_written |= writes.has(place);
+    }
+    found
+}
+
+/// Answers the operations on keys that the window has written so far.
+struct WrittenKeys<'a, 'e, E> {
+    engine: &'e E,
+    /// Those that are still to come.
+    delegated: WindowSubset<'a>,
+    acknowledged: WindowSubset<'a>,
+    now: Option<u64>,
+    is_at_expiry: bool,
+}
+
+impl<'a, E: Engine> WrittenKeys<'a, '_, E> {
+    fn time(&mut self) -> u64 {
+        *self.now.get_or_insert_with(now_millis)
+    }
+
+    #[inline]
+    fn answer_at(&mut self, place: usize) -> Answer<'a> {
+        let placed = &self.delegated.window[place];
+        if let Operation::Put { .. } = placed.operation {
+            return Answer::Stored;
+        }
+        let earlier = self.acknowledged.last_before(place, placed.operation.key());
+        match (placed.operation, earlier) {
+            (Operation::Get { .. }, Some(Operation::Put { value, .. })) => Answer::Value(value),
+            (Operation::Get { .. }, Some(_delete)) => Answer::Missing,
+            // The earlier write was a delete whose record could not be read.
+            (Operation::Get { .. }, None) => Answer::Refused(Refusal::DiskFailed),
+            (_delete, Some(earlier)) => Answer::Deleted {
+                existed: matches!(earlier, Operation::Put { .. }),
+            },
+            (_delete, None) => match self.exists(placed) {
+                Ok(existed) => Answer::Deleted { existed },
+                Err(reason) => Answer::Refused(reason),
+            },
+        }
+    }
+
+    fn exists(&mut self, placed: &WindowOperation<'_>) -> Result<bool, Refusal> {
+        let mut found = None;
+        let key = placed.operation.key();
+        self.engine
+            .modify(placed.partition, key, &mut Vec::new(), |stored| {
+                found = stored.map(|record| record.meta);
+                Effect::Keep
+            })?;
+        Ok(found.is_some_and(|meta| !meta.is_expired(self.time())))
+    }
+}
+
+impl<E: Engine, A: AnswerSink> Delegate<A> for WrittenKeys<'_, '_, E> {
+    fn now(&mut self) -> u64 {
+        self.time()
+    }
+
+    fn execute(
+        &mut self,
+        placed: &WindowOperation<'_>,
+        answers: &mut A,
+        counters: &mut Counters,
+    ) -> bool {
+        if let Operation::Get { .. } = placed.operation {
+            self.is_at_expiry = true;
+            return false;
+        }
+        let place = self
+            .delegated
+            .next_place()
+            .expect("the engine keeps the order");
+        let answer = self.answer_at(place);
+        if !answers.answer(placed.position, answer) {
+            return false;
+        }
+        match answer {
+            // The engine counts them when it applies them.
+            Answer::Stored | Answer::Deleted { .. } => self.acknowledged.add_if(place, true),
+            Answer::Refused(_) => counters.refused += 1,
+            Answer::Value(_) => {
+                answers.refer(placed.operation.key().word());
+                counters.gets += 1;
+                counters.hits += 1;
+            }
+            _missing => counters.gets += 1,
+        }
+        true
+    }
+}

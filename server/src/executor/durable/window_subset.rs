@@ -1,0 +1,78 @@
+//! Sets of a window's operations.
+
+use batchkv_protocol::{Key, Operation};
+use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+
+/// Some operations of a window, in their order.
+#[derive(Clone, Copy)]
+pub(super) struct WindowSubset<'a> {
+    pub(super) window: &'a [WindowOperation<'a>],
+    /// One bit for each operation, starting with the lowest.
+    places: u64,
+}
+
+const _: () = assert!(WINDOW_OPERATIONS <= u64::BITS as usize);
+
+impl<'a> WindowSubset<'a> {
+    #[inline]
+    pub(super) fn empty(window: &'a [WindowOperation<'a>]) -> Self {
+        Self { window, places: 0 }
+    }
+
+    /// All but the gets. They are found without branches, because a branch on the kind of operation would be unpredictable.
+    #[inline]
+    pub(super) fn writes(window: &'a [WindowOperation<'a>]) -> Self {
+        let bit = |(place, one): (usize, &WindowOperation<'_>)| {
+            u64::from(!matches!(one.operation, Operation::Get { .. })) << place
+        };
+        let bits = window.iter().enumerate().map(bit);
+        let places = bits.fold(0, |places, bit| places | bit);
+        Self { window, places }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.places == 0
+    }
+
+    #[inline]
+    pub(super) fn has(&self, place: usize) -> bool {
+        self.places >> place & 1 == 1
+    }
+
+    #[inline]
+    pub(super) fn add_if(&mut self, place: usize, is_added: bool) {
+        self.places |= u64::from(is_added) << place;
+    }
+
+    /// Removes the first operation, and returns its place in the window.
+    #[inline]
+    pub(super) fn next_place(&mut self) -> Option<usize> {
+        let place = (!self.is_empty()).then(|| self.places.trailing_zeros() as usize);
+        self.places &= self.places.wrapping_sub(1);
+        place
+    }
+
+    /// The last operation on `key` before the place `end`.
+    #[inline]
+    pub(super) fn last_before(&self, end: usize, key: Key<'_>) -> Option<Operation<'a>> {
+        let mut earlier = self.places & ((1 << end) - 1);
+        while let Some(place) = earlier.checked_ilog2() {
+            let operation = self.window[place as usize].operation;
+            if operation.key().word() == key.word() && operation.key() == key {
+                return Some(operation);
+            }
+            earlier ^= 1 << place;
+        }
+        None
+    }
+}
+
+impl<'a> Iterator for WindowSubset<'a> {
+    type Item = &'a WindowOperation<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.window.get(self.next_place()?)
+    }
+}

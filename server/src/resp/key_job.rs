@@ -1,0 +1,137 @@
+//! A job: the steps of one client that take effect together on one key.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use batchkv_security::Rights;
+use tokio::sync::oneshot;
+
+use super::answers::Failure;
+use super::buffered_record::BufferedRecord;
+use super::commands::{Command, Job};
+use super::lua::{self, Invocation};
+use super::replies::{Error, Replies};
+use super::task::TimeSlice;
+
+/// Most bytes of long replies to jobs that are submitted together.
+const REPLY_BYTES_MAX: usize = 64 << 20;
+const SHORT_REPLY_BYTES: usize = 64;
+
+/// A part of a job, which has one reply.
+pub(super) enum Step {
+    /// With the arguments after the key.
+    Command(&'static Command, Vec<Vec<u8>>),
+    Script(Invocation),
+    Refused(Error),
+}
+
+/// Steps that take effect together.
+#[derive(Default)]
+pub(super) struct KeyJob {
+    /// The store's key. An impossible one has no record, and cannot be written.
+    pub(super) key: Vec<u8>,
+    pub(super) steps: Vec<Step>,
+    /// The version that the record must still have.
+    pub(super) watched: Option<u64>,
+}
+
+/// The replies to a job's steps; `None` if its watched record has changed.
+pub(super) type Outcome = Result<Option<Vec<Vec<u8>>>, Failure>;
+
+/// The common part of jobs that are submitted together.
+pub(super) struct Caller {
+    rights: Rights,
+    is_resp3: bool,
+    reply_bytes: AtomicUsize,
+}
+
+impl Caller {
+    pub(super) fn new(rights: Rights, is_resp3: bool) -> Arc<Self> {
+        Arc::new(Self {
+            rights,
+            is_resp3,
+            reply_bytes: AtomicUsize::new(0),
+        })
+    }
+}
+
+/// A job that waits for its outcome.
+pub(super) struct QueuedJob {
+    job: KeyJob,
+    caller: Arc<Caller>,
+    /// Whether the job must share its read and its write with no other.
+    pub(super) runs_alone: bool,
+    /// The replies of the last attempt, and their share of the caller's bytes.
+    replies: Option<Vec<Vec<u8>>>,
+    reply_bytes: usize,
+    outcome: oneshot::Sender<Outcome>,
+}
+
+impl QueuedJob {
+    pub(super) fn new(
+        job: KeyJob,
+        caller: &Arc<Caller>,
+        outcome: oneshot::Sender<Outcome>,
+    ) -> Self {
+        Self {
+            job,
+            caller: Arc::clone(caller),
+            runs_alone: false,
+            replies: None,
+            reply_bytes: 0,
+            outcome,
+        }
+    }
+
+    /// Whether a plain get serves the job. That assigns no version, and works in a cluster that has no updates yet.
+    pub(super) fn only_reads_the_value(&self) -> bool {
+        let reads_value = |step: &Step| match step {
+            Step::Command(command, _) => matches!(
+                command.job,
+                Job::GetRange | Job::Get(_) | Job::MultiGet | Job::Exists
+            ),
+            Step::Script(_) | Step::Refused(_) => false,
+        };
+        self.job.watched.is_none() && self.job.steps.iter().all(reads_value)
+    }
+
+    /// Gives the client the replies of the last attempt, or the failure.
+    pub(super) fn finish(self, result: Result<(), Failure>) {
+        let _stopped = self.outcome.send(result.map(|()| self.replies));
+    }
+
+    /// Makes one attempt.
+    pub(super) async fn run(&mut self, record: &mut BufferedRecord, slice: &mut TimeSlice) {
+        let Caller {
+            rights,
+            is_resp3,
+            reply_bytes,
+        } = &*self.caller;
+        reply_bytes.fetch_sub(std::mem::take(&mut self.reply_bytes), Relaxed);
+        self.replies = self
+            .job
+            .watched
+            .is_none_or(|version| record.is_unchanged_since(version))
+            .then(Vec::new);
+        let Some(replies) = &mut self.replies else {
+            return;
+        };
+        for step in &self.job.steps {
+            let mut reply = Replies::collect(*is_resp3, |replies| match step {
+                Step::Command(command, arguments) => {
+                    record.execute(command, arguments, *rights, replies)
+                }
+                Step::Script(invocation) => lua::run(invocation, record, *rights, replies),
+                Step::Refused(error) => Err(error.clone()),
+            });
+            if reply.len() > SHORT_REPLY_BYTES && reply[0] != b'-' {
+                self.reply_bytes += reply.len();
+                if reply_bytes.fetch_add(reply.len(), Relaxed) > REPLY_BYTES_MAX {
+                    reply = format!("-ERR executed, but the replies exceed {REPLY_BYTES_MAX} bytes: read less at once\r\n").into();
+                }
+            }
+            replies.push(reply);
+            slice.check().await;
+        }
+    }
+}
