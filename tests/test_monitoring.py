@@ -38,6 +38,8 @@ CASES = {
     "NotScraped": ('up{job="batchkv"}', "1x99", "_x99", 5),
     "ServerDown": ('up{job="batchkv"}', "1x99", "0x99", 1),
     "MemoryFull": ("batchkv_server_memory_full{}", *LEVEL, 1),
+    "DiskFull": ("batchkv_server_disk_full{}", *LEVEL, 1),
+    "DiskFailed": ("batchkv_server_disk_failed{}", *LEVEL, 1),
     "PutsRefused": ('batchkv_server_refusals_total{reason="out_of_memory"}', *RISE, 2),
     "ConnectionsRefused": ('batchkv_server_closed_connections_total{reason="no_file_descriptor"}', *RISE, 2),
     "AnswersNotRead": ('batchkv_server_closed_connections_total{reason="buffers_exhausted"}', *RISE, 2),

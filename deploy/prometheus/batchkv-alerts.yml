@@ -23,6 +23,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is full and refuses puts."
           description: Delete records, add servers or raise --max-memory.
+      - alert: BatchkvDiskFull
+        expr: batchkv_server_disk_full > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has no room for writes."
+          description: Free space on the file system of --data-dir. The server then continues by itself.
+      - alert: BatchkvDiskFailed
+        expr: batchkv_server_disk_failed > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has failed, so the server refuses writes."
+          description: Read the cause in the server's log, repair the disk, and restart the server.
       - alert: BatchkvPutsRefused
         expr: rate(batchkv_server_refusals_total{reason="out_of_memory"}[5m]) > 0
         for: 1m

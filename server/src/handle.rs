@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use batchkv_protocol::{ClusterStatus, DetailedStatus};
+use batchkv_protocol::{ClusterStatus, DetailedStatus, Refusal};
 use batchkv_store::{Evictor, Usage};
 
 use crate::executor::shared_map::SharedMap;
@@ -69,6 +69,7 @@ pub struct Observer {
     pub(crate) usage: Arc<dyn Fn() -> Usage + Send + Sync>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) is_memory_full: Arc<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) disk_refusal: Arc<dyn Fn() -> Option<Refusal> + Send + Sync>,
     /// The full servers of the server's cluster, if it is in one.
     pub(crate) full_servers: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
     /// The status of the server's cluster, if it is in one.
@@ -95,6 +96,12 @@ impl Observer {
         (self.is_memory_full)()
     }
 
+    /// The reason why the server's disk takes no writes at present, if there is one.
+    #[must_use]
+    pub fn disk_refusal(&self) -> Option<Refusal> {
+        (self.disk_refusal)()
+    }
+
     /// The ids of the servers in the server's cluster whose memory is full. `None` if the server is in no cluster.
     #[must_use]
     pub fn full_servers(&self) -> Option<Vec<u64>> {
@@ -108,6 +115,11 @@ impl Observer {
         self.is_ready
             .as_ref()
             .is_none_or(|slot| slot.get().is_some_and(|is_ready| is_ready()))
+    }
+
+    #[cfg(feature = "gateway")]
+    pub(crate) fn is_member(&self) -> bool {
+        self.is_ready.is_some()
     }
 
     /// The present counters.

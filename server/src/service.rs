@@ -23,6 +23,7 @@ use crate::net::accept::Acceptor;
 use crate::net::budget::Budget;
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::OutputBuffers;
+use crate::net::connection_limit::ConnectionLimit;
 use crate::net::listeners::Listeners;
 use crate::net::threads::{ConnectionThread, THREAD_NAME};
 use crate::startup::{Server, Service, Startup};
@@ -150,8 +151,12 @@ pub async fn serve_with<X: Executor>(
     };
     let threads = (0..config.threads).map(|thread| ConnectionThread::start(context(thread)));
     let threads = threads.collect::<io::Result<Vec<_>>>()?;
+    let limit = ConnectionLimit {
+        clients_max: config.max_connections,
+        has_reserve: executor.admin_api().is_some(),
+    };
     let acceptors = { sockets.into_iter() }
-        .map(|listener| Acceptor::new(listener, &threads, &stats, config.max_connections, &access))
+        .map(|listener| Acceptor::new(listener, &threads, &stats, limit, &access))
         .collect::<io::Result<Vec<_>>>()?;
     let details = Arc::clone(&identity.details);
     started(Handle::new(observer.clone(), map, details));
@@ -184,6 +189,10 @@ fn observer<X: Executor>(
             let (executor, max_bytes) = (executor.clone(), config.max_memory_bytes);
             let is_full = move |max| memory_limit::is_full(executor.room_bytes(max), max);
             Arc::new(move || max_bytes.is_some_and(&is_full))
+        },
+        disk_refusal: {
+            let executor = executor.clone();
+            Arc::new(move || executor.disk_refusal())
         },
         full_servers: None,
         cluster: None,

@@ -15,6 +15,8 @@ pub struct Stats {
     threads: Box<[ThreadStats]>,
     closed: [AtomicU64; CloseReason::ALL.len()],
     clients: Mutex<ConnectedClients>,
+    /// The open connections that do not count against the limit for clients.
+    pub(crate) reserved_connections: AtomicU64,
     pub(crate) evictor: Arc<OnceLock<Evictor>>,
 }
 
@@ -71,7 +73,7 @@ impl CloseReason {
 /// One thread's counters, on cache lines of their own.
 ///
 /// Invariant: only the owning thread writes the counters that [`add`](Self::add) changes. An update is therefore a
-/// load and a store, not a read-modify-write. [`OpenConnection`] writes the other counters.
+/// load and a store, not a read-modify-write. `OpenConnection` writes the other counters.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct ThreadStats {
@@ -85,8 +87,8 @@ pub(crate) struct ThreadStats {
     ruled_out: AtomicU64,
     bytes_received: AtomicU64,
     bytes_sent: AtomicU64,
-    dropped: AtomicU64,
-    connections: AtomicU64,
+    pub(crate) dropped: AtomicU64,
+    pub(crate) connections: AtomicU64,
     service: [AtomicU64; SERVICE_BUCKETS],
     service_nanos: AtomicU64,
 }
@@ -198,6 +200,7 @@ impl Stats {
             threads: (0..threads).map(|_| ThreadStats::default()).collect(),
             closed: Default::default(),
             clients: Mutex::default(),
+            reserved_connections: AtomicU64::new(0),
             evictor: Arc::default(),
         }
     }
@@ -319,51 +322,6 @@ impl Drop for ClientConnection {
                 clients.remove(&self.client);
             }
         }
-    }
-}
-
-/// Counts an admitted connection as open until it is dropped, on any thread.
-#[derive(Debug)]
-pub(crate) struct OpenConnection {
-    stats: Arc<Stats>,
-    thread: usize,
-    /// Whether the connection counts as dropped if it ends now.
-    pub(crate) dropped: bool,
-}
-
-impl OpenConnection {
-    /// A connection of the thread with the number `thread`, if fewer than `connections_max` are open.
-    ///
-    /// # Errors
-    /// The reason for the refused client.
-    pub(crate) fn admit(
-        stats: &Arc<Stats>,
-        thread: usize,
-        connections_max: u64,
-    ) -> Result<Self, String> {
-        if stats.connections() >= connections_max {
-            stats.closed(CloseReason::Crowded);
-            return Err(format!(
-                "{connections_max} connections are open, and no more are allowed"
-            ));
-        }
-        let connections = &stats.thread(thread).connections;
-        connections.fetch_add(1, Ordering::Relaxed);
-        Ok(Self {
-            stats: stats.clone(),
-            thread,
-            dropped: false,
-        })
-    }
-}
-
-impl Drop for OpenConnection {
-    fn drop(&mut self) {
-        let stats = self.stats.thread(self.thread);
-        stats.connections.fetch_sub(1, Ordering::Relaxed);
-        stats
-            .dropped
-            .fetch_add(u64::from(self.dropped), Ordering::Relaxed);
     }
 }
 

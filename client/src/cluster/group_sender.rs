@@ -536,8 +536,14 @@ impl<G: PartitionGroup> GroupSender<G> {
 
     /// Why a group without any other cause was not settled.
     pub(super) fn no_answer(&self, partition: u32, deadline: Duration) -> Arc<ConnectionError> {
+        let leader = self.leader(partition).owner;
+        if let Some(failure) = self.pool.failure(leader)
+            && matches!(failure.loss, Loss::NotBack(_))
+        {
+            return failure;
+        }
         Arc::new(ConnectionError {
-            address: format!("server {}", self.leader(partition).owner),
+            address: format!("server {leader}"),
             loss: match self.pool.is_closed() {
                 true => Loss::ClosedHere,
                 false => Loss::Unsettled(deadline),

@@ -1,7 +1,7 @@
 //! The groups that the library sends to a cluster. Each carries a part of one batch, or parts of several.
 //!
 //! A full server refuses a whole group because of its puts. The other operations are then sent again, in a new group with a new
-//! number, before the next parts of their lanes.
+//! number, before the next parts of their lanes. If several batches have puts in the group, each first tries alone.
 
 use super::batch_split::{GroupKind, fits};
 use super::execution::DuePart;
@@ -133,6 +133,18 @@ impl SharedGroup {
     #[cold]
     fn resend_remainders(self) {
         let has_puts = |member: &GroupMember| member.due.part().has_write(OperationKind::Put);
+        if self
+            .members
+            .iter()
+            .filter(|member| has_puts(member))
+            .count()
+            > 1
+        {
+            for member in self.members {
+                self.sender.send(vec![member.due]);
+            }
+            return;
+        }
         let refused = match self.members.iter().any(has_puts) {
             true => OperationKind::Put,
             false => OperationKind::Delete,

@@ -191,6 +191,11 @@ impl<X: PipelinedRequest> ConnectionPool<X> {
         self.lines().values().for_each(|line| line.abandon());
     }
 
+    /// Why this server is out of reach, if it is.
+    pub(crate) fn failure(&self, server: u32) -> Option<Arc<ConnectionError>> {
+        self.lines().get(&server)?.failure()
+    }
+
     /// Why servers are out of reach: one failure for each, in the order of their numbers.
     pub(crate) fn failures(&self) -> Vec<Arc<ConnectionError>> {
         let lines = self.lines();

@@ -23,17 +23,28 @@ pub fn show(bytes: &[u8]) {
 
 /// Prints an error message of the program with this name.
 pub fn complain(program: &str, line: impl Display) {
-    let typed: Vec<_> = std::env::args_os().collect();
-    let text = crate::passwords::masked_text(format!("{program}: {line}\n"), &typed);
+    let text = without_passwords(format!("{program}: {line}\n"));
     // In one piece: other programs may write to the same file or terminal.
     let _ = io::stderr().write_all(text.as_bytes());
 }
 
 /// Prints an event of the program with this name, and the time. For long-running programs.
 pub fn notice(program: &str, line: impl Display) {
+    complain(program, format_args!("{} {line}", utc_now()));
+}
+
+/// `text` with a mask for each password of this program's command line.
+#[must_use]
+pub fn without_passwords(text: String) -> String {
+    let typed: Vec<_> = std::env::args_os().collect();
+    crate::passwords::masked_text(text, &typed)
+}
+
+/// The present date and time, for a log.
+#[must_use]
+pub fn utc_now() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = utc(now.map_or(0, |now| now.as_secs()));
-    complain(program, format_args!("{now} {line}"));
+    utc(now.map_or(0, |now| now.as_secs()))
 }
 
 /// Seconds since 1970 as date and time, `2026-01-31T23:59:59Z`.

@@ -2,7 +2,9 @@
 //!
 //! [`AnswerWriter`] writes answers directly into a frame. [`AnswerBuffer`](crate::AnswerBuffer) stores them for a later frame.
 
-use crate::answer::{Answer, AnswerWriter, Mark, Position};
+use std::error::Error;
+
+use crate::answer::{Answer, AnswerWriter, Mark, Position, Refusal};
 
 /// Receives answers one by one, as long as it has space for them.
 ///
@@ -20,6 +22,23 @@ pub trait AnswerSink {
     /// Adds an answer; a value is copied. Returns `false` if it does not fit; then nothing is added.
     fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool;
 
+    /// Answers a forwarded operation that has got no answer, because of `cause`. A receiver that can pass on more than a
+    /// [`Refusal`] should do so. Returns `false` if it does not fit.
+    fn unanswered(
+        &mut self,
+        position: Position,
+        may_be_applied: bool,
+        cause: &(dyn Error + 'static),
+    ) -> bool {
+        let _ = cause;
+        let reason = if may_be_applied {
+            Refusal::Unsettled
+        } else {
+            Refusal::NoLeader
+        };
+        self.answer(position, Answer::Refused(reason))
+    }
+
     /// Answers a get with a value of `value_bytes`. Returns the space for the value, which the caller must fill completely, or
     /// `None` if it does not fit. If the space is shorter than the value, the caller fills it with the start of the value.
     fn value(&mut self, position: Position, value_bytes: usize) -> Option<&mut [u8]>;
@@ -27,6 +46,11 @@ pub trait AnswerSink {
     /// Names the record of the last answer's value, so that a repeated value is sent only once. `record` is any number that is
     /// always the same for one record and seldom for others.
     fn refer(&mut self, record: u64);
+
+    /// Whether a client sees the versions in the answers to updates. Otherwise no read needs to assign one.
+    fn shows_versions(&self) -> bool {
+        true
+    }
 
     /// Whether [`repeat`](Self::repeat) can succeed.
     fn takes_repeats(&self) -> bool {

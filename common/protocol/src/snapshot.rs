@@ -6,7 +6,7 @@
 //! record   := 1 | key: 2 bytes | stored: 4 bytes | key | stored value      the key has this value
 //!           | 2 | key: 2 bytes | key                                       the key is absent
 //!           | 4 | deadline: 8 bytes | the fields of kind 1                  the key has this value until the deadline
-//!           | 5 | time: 8 bytes                                             the partition's time, if it has one
+//!           | 5 | time: 8 bytes                                             the partition's time, if it has one; not in backups
 //! end      := 3 | applied: 8 bytes | version: 8 bytes | table: 4 bytes | table of the clients' sessions
 //! ```
 //!

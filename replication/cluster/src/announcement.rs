@@ -17,6 +17,8 @@ pub const FEATURE_ROOM: u64 = 1;
 pub const FEATURE_UPDATES: u64 = 2;
 /// No program without updates can return under the sender's id, or join through the sender.
 pub const FEATURE_NO_ROLLBACK: u64 = 4;
+/// No feature, but a state: the sender holds a partition twice while a snapshot replaces it, so its room is too low for the moment.
+pub(crate) const HAS_DUPLICATES: u64 = 8;
 
 /// One server's announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

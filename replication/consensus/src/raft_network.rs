@@ -168,7 +168,7 @@ impl Peer {
             RpcError::Unsent(_) | RpcError::Refused(_) => {
                 RPCError::Unreachable(Unreachable::new(&error))
             }
-            RpcError::UnexpectedReply | RpcError::Damaged => {
+            RpcError::UnexpectedReply | RpcError::Damaged | RpcError::ChunkRefused => {
                 RPCError::Network(NetworkError::new(&error))
             }
         }

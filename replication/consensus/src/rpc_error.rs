@@ -19,6 +19,8 @@ pub(crate) enum RpcError {
     UnexpectedReply,
     #[error("a chunk arrived damaged {CHUNK_TRIES_MAX} times")]
     Damaged,
+    #[error("that server could not store it, and its log has the reason")]
+    ChunkRefused,
 }
 
 /// Returns the error of a call, or [`RpcError::UnexpectedReply`] if the reply has the wrong kind.

@@ -106,6 +106,7 @@ async fn send_chunk(
         match call(peer, chunk, time_limit).await {
             Ok(Reply::Next { number: next }) if next == number + 1 => return Ok(()),
             Ok(Reply::Next { number: next }) if next == number => {}
+            Err(RpcError::Refused(RefusedRequest::Failed)) => return Err(RpcError::ChunkRefused),
             other => return Err(error_of(other)),
         }
     }
@@ -203,6 +204,9 @@ impl TransferReceiver {
             return Reply::Next { number: next };
         };
         let taken = import.take(bytes).await;
+        if let Err(reason) = &taken {
+            tracing::warn!("a copy from server {from} is refused: {reason}");
+        }
         let mut slot = self.arriving.borrow_mut();
         match slot.as_mut() {
             Some(arriving) if arriving.is(from, transfer) && taken.is_ok() => {

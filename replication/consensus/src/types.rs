@@ -59,7 +59,7 @@ pub(crate) struct MemberAddress {
 }
 
 /// The payload of an entry: the proposals that arrived while the previous batch was in progress.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ProposalBatch {
     /// Identifies the callers that wait for this batch on the member that proposed it; 0 elsewhere. It is not sent.
     pub(crate) ticket: u64,
@@ -72,6 +72,13 @@ impl ProposalBatch {
     /// Returns the size of the batch's proposals in memory and on the wire, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.proposals.iter().map(Bytes::len).sum()
+    }
+}
+
+/// Shows no key and no value, because openraft logs entries.
+impl fmt::Debug for ProposalBatch {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{self} of {} bytes", self.bytes())
     }
 }
 

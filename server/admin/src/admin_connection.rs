@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use batchkv_cli::credentials::credentials;
-use batchkv_protocol::control::FEATURE_CLUSTER;
+use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_UPDATES};
 use batchkv_protocol::{
     Control, Hello, Login, OperatorAnswer, OperatorRequest, ReceiveBuffer, Role, SendBuffer,
 };
@@ -75,7 +75,7 @@ fn greet(address: &str) -> anyhow::Result<(AdminConnection, bool)> {
         let token = token.to_owned();
         link.send(&Control::Login(Login { token }))?;
     }
-    match link.exchange(&Hello::new(Role::Operator, FEATURE_CLUSTER).into())? {
+    match link.exchange(&Hello::new(Role::Operator, FEATURE_CLUSTER | FEATURE_UPDATES).into())? {
         Control::ServerHello(hello) => Ok((link, hello.features & FEATURE_CLUSTER != 0)),
         _ => bail!("no batchkv server at {address}: its answer is not a hello"),
     }

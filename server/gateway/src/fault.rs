@@ -64,11 +64,16 @@ impl Fault {
 
     /// Why the first operation of a batch has failed.
     pub(crate) fn of_first(answers: &Answers, is_write: bool) -> Self {
-        let mut fault = Self::from(match answers.get(0).unwrap_or(Outcome::Unknown) {
+        Self::at(answers, 0, is_write)
+    }
+
+    /// Why an operation of a batch has failed.
+    pub(crate) fn at(answers: &Answers, index: usize, is_write: bool) -> Self {
+        let mut fault = Self::from(match answers.get(index).unwrap_or(Outcome::Unknown) {
             Outcome::Unknown if !is_write => Outcome::NotSent,
             outcome => outcome,
         });
-        if let (None, Some(cause)) = (fault.refusal, answers.lost()) {
+        if let Some(cause) = answers.unanswered_because(index) {
             fault.text = format!("{fault}: {cause}").into();
         }
         fault

@@ -32,6 +32,12 @@ pub trait Backend: Send + Sync {
 
     /// What gRPC's health service reports.
     fn is_ready(&self) -> bool;
+
+    /// Whether the backend bounds the answers that it awaits. The gateway's own bound covers all partitions together, so an
+    /// unavailable one could use it up.
+    fn bounds_answers(&self) -> bool {
+        false
+    }
 }
 
 /// Bounds the answers whose lengths are not known yet.
@@ -53,6 +59,9 @@ impl Store {
 
     /// The answers to at most [`UNANSWERED_MAX`] operations.
     pub(crate) async fn execute(&self, batch: Batch) -> Answers {
+        if self.backend.bounds_answers() {
+            return self.backend.execute(batch).await;
+        }
         let _permits = self.unanswered.acquire_many(batch.len() as u32).await;
         self.backend.execute(batch).await
     }

@@ -6,19 +6,21 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use batchkv_client::{Answers, Batch, Client, Options};
-use batchkv_protocol::Refusal;
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_client::client::DEADLINE;
+use batchkv_client::error::Loss;
+use batchkv_client::{Answers, Batch, Client, ConnectionError, Options};
+use batchkv_protocol::{Partitioning, Refusal};
 use batchkv_security::AccessControl;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
 
 #[cfg(feature = "cluster")]
 use super::all_records::{count, delete, retry};
+use super::value_budget::{BatchPart, ValueBudget};
+use crate::net::connection_limit::member_id;
 
-/// Most awaited answers of all connections that may have a value of the greatest length.
-const VALUES_MAX: usize = (1 << 30) / VALUE_BYTES_MAX;
 /// The next wave waits for more batches half as long as the last one took, but at least this long.
 const GATHER_TIME: Duration = Duration::from_millis(1);
 /// A slower wave does not delay the next one: it may wait for a silent leader.
@@ -36,20 +38,24 @@ pub(super) struct Forwarder {
     client: OnceCell<Client>,
     /// Runs the client's connections.
     runtime: Handle,
-    values: Semaphore,
+    values: ValueBudget,
     hints: Semaphore,
     writes: mpsc::UnboundedSender<QueuedBatch>,
 }
 
 impl Forwarder {
-    pub(super) fn start(address: String, access: AccessControl) -> Arc<Self> {
+    pub(super) fn start(
+        address: String,
+        access: AccessControl,
+        partitioning: Partitioning,
+    ) -> Arc<Self> {
         let (writes, queue) = mpsc::unbounded_channel();
         let forwarder = Arc::new(Self {
             address,
             access,
             client: OnceCell::new(),
             runtime: Handle::current(),
-            values: Semaphore::new(VALUES_MAX),
+            values: ValueBudget::new(partitioning),
             hints: Semaphore::new(HINTS_MAX),
             writes,
         });
@@ -58,17 +64,33 @@ impl Forwarder {
     }
 
     /// The answers to a batch in which `values` operations return values.
-    pub(super) async fn execute(&self, values: usize, batch: Batch) -> Answers {
-        let operations = batch.len();
-        if operations == 0 {
+    pub(super) async fn execute(self: &Arc<Self>, values: usize, batch: Batch) -> Answers {
+        if batch.is_empty() {
             return Answers::default();
         }
-        let _permits = self
-            .values
-            .acquire_many(values.min(VALUES_MAX) as u32)
-            .await;
-        let Some(client) = self.client().await else {
-            return Answers::refused(operations, Refusal::NoLeader);
+        if let Some(_permits) = self.values.try_common(values) {
+            return self.send(batch).await;
+        }
+        let mut parts = JoinSet::new();
+        for (partition, BatchPart { indexes, batch }) in self.values.split(batch) {
+            let forwarder = Arc::clone(self);
+            parts.spawn(async move { (indexes, forwarder.send_part(partition, batch).await) });
+        }
+        Answers::joined(parts.join_all().await)
+    }
+
+    async fn send_part(&self, partition: u32, batch: Batch) -> Answers {
+        match timeout(DEADLINE, self.values.of_partition(partition, &batch)).await {
+            Ok(_permits) => self.send(batch).await,
+            Err(_elapsed) => Answers::refused(batch.len(), Refusal::Busy),
+        }
+    }
+
+    async fn send(&self, batch: Batch) -> Answers {
+        let operations = batch.len();
+        let client = match self.client().await {
+            Ok(client) => client,
+            Err(cause) => return Answers::not_sent(operations, Arc::new(cause)),
         };
         if !batch.has_writes() {
             return Box::pin(client.execute(batch)).await;
@@ -90,17 +112,30 @@ impl Forwarder {
         });
     }
 
-    /// `None` if there is no connection. The next call tries again.
-    async fn client(&self) -> Option<&Client> {
+    /// After an error the next call tries again.
+    async fn client(&self) -> Result<&Client, ConnectionError> {
         let connect = || async {
-            let (hosts, mut options) = ([self.address.clone()], Options::default());
+            let hosts = [self.address.clone()];
+            let mut options = Options::default();
             options.connect.credentials = self.access.credentials();
+            options.connect.client_id = Some(member_id());
             let connected = self
                 .runtime
                 .spawn(async move { Client::connect(&hosts, options).await });
-            connected.await.map_err(drop)?.map_err(drop)
+            let loss = match connected.await {
+                Ok(Ok(client)) => return Ok(client),
+                Ok(Err(error)) => Loss::NotBack(Arc::new(error)),
+                Err(_stopped) => Loss::Dropped,
+            };
+            tracing::warn!(
+                "this member cannot forward operations, because it does not reach its own port: {loss}"
+            );
+            Err(ConnectionError {
+                address: self.address.clone(),
+                loss,
+            })
         };
-        self.client.get_or_try_init(connect).await.ok()
+        self.client.get_or_try_init(connect).await
     }
 
     /// The number of the cluster's records, after all acknowledged writes.
@@ -119,10 +154,7 @@ impl Forwarder {
         partitions: u32,
         is_chosen: &(dyn Fn(&[u8]) -> bool + Sync),
     ) -> Result<(), String> {
-        let client = self
-            .client()
-            .await
-            .ok_or_else(|| Refusal::NoLeader.to_string())?;
+        let client = self.client().await.map_err(|error| error.to_string())?;
         for partition in 0..partitions {
             retry(|| delete(client, &self.address, partition, &self.access, is_chosen)).await?;
         }

@@ -12,8 +12,10 @@
 #[cfg(feature = "cluster")]
 mod all_records;
 mod forwarder;
+mod own_records;
 mod pipeline;
 mod plan;
+mod value_budget;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +29,9 @@ use self::forwarder::Forwarder;
 pub use self::pipeline::{Drained, Pipeline};
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::executor::{Executor, SendFuture, clock};
+
+/// Tells whether a key is meant.
+pub type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
 
 /// A store without type parameters, for protocols that await whole batches.
 pub trait Store: Send + Sync {
@@ -44,6 +49,17 @@ pub trait Store: Send + Sync {
         &'a self,
         is_chosen: &'a (dyn Fn(&[u8]) -> bool + Sync),
     ) -> SendFuture<'a, Result<(), String>>;
+
+    /// Deletes the chosen keys among those with `prefix`. `None` if this server does not have all records.
+    /// After an error some of them may be deleted.
+    fn delete_own<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        is_chosen: KeyChoice<'a>,
+    ) -> Option<SendFuture<'a, Result<(), Refusal>>> {
+        let _ = (prefix, is_chosen);
+        None
+    }
 
     /// The partitions that a listing walks.
     fn partitioning(&self) -> Partitioning;
@@ -76,7 +92,7 @@ impl<X: Executor> Dispatcher<X> {
         Arc::new(Self {
             forwarder: executor
                 .admin_api()
-                .map(|_| Forwarder::start(address, access)),
+                .map(|_| Forwarder::start(address, access, partitioning)),
             executor,
             partitioning,
             count: Box::new(count),
@@ -98,8 +114,7 @@ impl<X: Executor> Dispatcher<X> {
             .filter(|_| !self.executor.has_updates())
         {
             // Old members know versions only as an option of groups.
-            let gets = (0..batch.len()).filter(|at| plan::returns_value(&batch.operation(*at)));
-            return forwarder.execute(gets.count(), batch).await;
+            return forwarder.execute(plan::values(&batch), batch).await;
         }
         let log = self.executor.commit_wait();
         let entered = log.map_or(LogPosition::default(), CommitWait::enter);
@@ -209,6 +224,15 @@ impl<X: Executor> Store for Dispatcher<X> {
             }
             _ => Box::pin(async { Err("this server is no member of a cluster".to_owned()) }),
         }
+    }
+
+    fn delete_own<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        is_chosen: KeyChoice<'a>,
+    ) -> Option<SendFuture<'a, Result<(), Refusal>>> {
+        let engine = self.executor.records()?;
+        Some(Box::pin(self.delete_from(engine, prefix, is_chosen)))
     }
 
     fn partitioning(&self) -> Partitioning {

@@ -9,7 +9,7 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use tokio::sync::Notify;
 
 use super::Dispatcher;
-use super::plan::{self, Source};
+use super::plan::{self, Source, Unanswered};
 use crate::executor::Executor;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
@@ -153,12 +153,19 @@ impl<X: Executor> Pipeline<X> {
                     plan::answer_after(*at, &queue.batch, &queue.sources, &queue.forwarded)
                 }
             };
-            if !answers.answer(position, answer) {
+            let fits = match answer {
+                Ok(answer) => answers.answer(position, answer),
+                Err(Unanswered {
+                    may_be_applied,
+                    cause,
+                }) => answers.unanswered(position, may_be_applied, cause),
+            };
+            if !fits {
                 return Drained::Full;
             }
             if let Source::Earlier(_) = queue.sources[queue.next] {
                 self.counters.gets += 1;
-                self.counters.hits += u64::from(matches!(answer, Answer::Value(_)));
+                self.counters.hits += u64::from(matches!(answer, Ok(Answer::Value(_))));
             }
             queue.next += 1;
         }

@@ -4,8 +4,9 @@
 //! the first get. Later gets follow from these answers, so a hot key's value is not sent hundreds of times.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use batchkv_client::{Answers, Batch};
+use batchkv_client::{Answers, Batch, ConnectionError};
 use batchkv_protocol::record::{Change, Returns, Update};
 use batchkv_protocol::{Answer, Operation, Refusal};
 
@@ -26,8 +27,14 @@ pub(super) enum Source {
     Fetched(u32),
 }
 
-/// Whether the answer can be as long as a value.
-pub(super) fn returns_value(operation: &Operation<'_>) -> bool {
+/// The number of operations whose answers can be as long as a value.
+pub(super) fn values(batch: &Batch) -> usize {
+    (0..batch.len())
+        .filter(|at| returns_value(&batch.operation(*at)))
+        .count()
+}
+
+fn returns_value(operation: &Operation<'_>) -> bool {
     match operation {
         Operation::Put { .. } | Operation::Delete { .. } => false,
         Operation::Get { .. } | Operation::List { .. } => true,
@@ -85,18 +92,30 @@ pub(super) fn forward(batch: &mut Batch, operation: &Operation<'_>) -> u32 {
         - 1
 }
 
+/// A forwarded operation that has got no answer.
+#[derive(Debug)]
+pub(super) struct Unanswered<'a> {
+    pub(super) may_be_applied: bool,
+    pub(super) cause: &'a Arc<ConnectionError>,
+}
+
 /// The leader's answer to `operation`.
 pub(super) fn leaders_answer<'a>(
     operation: &Operation<'_>,
     answers: &'a Answers,
     index: u32,
-) -> Answer<'a> {
-    match (answers.to_answer(index as usize), operation) {
-        (Answer::Value(page), Operation::List { .. }) => Answer::Keys(page),
-        (Answer::Refused(Refusal::Unsettled), _) if !operation.is_write() => {
-            Answer::Refused(Refusal::NoLeader)
-        }
-        (answer, _) => answer,
+) -> Result<Answer<'a>, Unanswered<'a>> {
+    let answer = answers.to_answer(index as usize);
+    if let Some(cause) = answers.unanswered_because(index as usize) {
+        let may_be_applied = operation.is_write() && answer == Answer::Refused(Refusal::Unsettled);
+        return Err(Unanswered {
+            may_be_applied,
+            cause,
+        });
+    }
+    match (answer, operation) {
+        (Answer::Value(page), Operation::List { .. }) => Ok(Answer::Keys(page)),
+        _ => Ok(answer),
     }
 }
 
@@ -106,22 +125,26 @@ pub(super) fn answer_after<'a>(
     batch: &'a Batch,
     sources: &[Source],
     answers: &'a Answers,
-) -> Answer<'a> {
-    while let Source::Leader { index, before } = sources[at as usize] {
+) -> Result<Answer<'a>, Unanswered<'a>> {
+    loop {
+        let Source::Leader { index, before } = sources[at as usize] else {
+            unreachable!("only forwarded operations tell a value");
+        };
         let operation = batch.operation(at as usize);
-        match (
-            operation,
-            leaders_answer(&operation, answers, index),
-            before,
-        ) {
-            (Operation::Get { .. }, answer, _) => return answer,
-            (Operation::Put { value, .. }, Answer::Stored, _) => return Answer::Value(value),
-            (_, Answer::Deleted { .. }, _) => return Answer::Missing,
-            (_, Answer::Refused(Refusal::Unsettled), _) | (_, _, None) => break,
+        let for_a_get = |unanswered| Unanswered {
+            may_be_applied: false,
+            ..unanswered
+        };
+        let answer = leaders_answer(&operation, answers, index).map_err(for_a_get)?;
+        match (operation, answer, before) {
+            (Operation::Put { value, .. }, Answer::Stored, _) => return Ok(Answer::Value(value)),
+            (_, Answer::Deleted { .. }, _) => return Ok(Answer::Missing),
+            (Operation::Get { .. }, ..)
+            | (_, Answer::Refused(Refusal::Unsettled), _)
+            | (.., None) => return Ok(answer),
             (_, _, Some(before)) => at = before,
         }
     }
-    Answer::Refused(Refusal::NoLeader)
 }
 
 #[cfg(test)]
@@ -173,8 +196,8 @@ mod tests {
                 for (at, source) in sources.iter().enumerate().skip(start) {
                     let operation = batch.operation(at);
                     let answer = match *source {
-                        Source::Leader { index, .. } => leaders_answer(&operation, &answers, index),
-                        Source::Earlier(earlier) => answer_after(earlier, &batch, &sources, &answers),
+                        Source::Leader { index, .. } => leaders_answer(&operation, &answers, index).unwrap(),
+                        Source::Earlier(earlier) => answer_after(earlier, &batch, &sources, &answers).unwrap(),
                         _ => execute(&mut store, operation),
                     };
                     prop_assert_eq!(answer, execute(&mut model, operation));

@@ -271,6 +271,11 @@ pub trait Executor: Send + Sync + 'static {
         max_bytes.saturating_sub(self.usage().memory_bytes)
     }
 
+    /// The reason why the server's disk takes no writes at present, if there is one.
+    fn disk_refusal(&self) -> Option<Refusal> {
+        None
+    }
+
     /// The place for an evictor, if this executor can evict.
     fn evictor(&self) -> Option<&EvictorSlot> {
         None
@@ -368,6 +373,7 @@ impl<E: Engine> ImmediateExecutor<E> {
             versions: &self.versions,
             log: &NoLog,
             now: None,
+            shows_versions: false,
         };
         self.engine.apply_with(window, answers, counters, updater)
     }
@@ -452,6 +458,11 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
 
     fn usage(&self) -> Usage {
         self.engine.usage()
+    }
+
+    fn room_bytes(&self, max_bytes: u64) -> u64 {
+        let max_bytes = max_bytes.saturating_add(self.engine.read_version_bytes());
+        max_bytes.saturating_sub(self.usage().memory_bytes)
     }
 
     fn records(&self) -> Option<&dyn Exportable> {

@@ -65,13 +65,17 @@ impl AnswerSink for WriteResults {
     }
 
     fn refer(&mut self, _: u64) {}
+
+    fn shows_versions(&self) -> bool {
+        false
+    }
 }
 
 /// Passes operations of one partition to `apply` in windows, until one is refused.
 pub(crate) fn apply_all<'a>(
     partition: u32,
     operations: impl Iterator<Item = Operation<'a>>,
-    apply: impl Fn(&[WindowOperation<'_>], &mut WriteResults),
+    mut apply: impl FnMut(&[WindowOperation<'_>], &mut WriteResults),
 ) -> Result<(), Refusal> {
     let place = |(number, operation)| WindowOperation {
         position: Position {

@@ -5,9 +5,13 @@
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use batchkv_protocol::record::{Effect, Meta, Update, UpdateAnswer, decide, unused_versions};
+use batchkv_protocol::record::{
+    Effect, Meta, Update, UpdateAnswer, UpdateStatus, decide, unused_versions,
+};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal, key_placement};
-use batchkv_store::{Delegate, Engine, Exportable, KeyLister, WindowOperation, answer_refused};
+use batchkv_store::{
+    Delegate, Engine, Exportable, KeyLister, WindowOperation, answer_refused, read_versions,
+};
 
 use crate::executor::clock::{self, now_millis};
 
@@ -36,12 +40,29 @@ impl Versions {
         })))
     }
 
-    /// The caller has locked the key.
+    #[inline]
+    fn counter(&self, key: Key<'_>) -> &AtomicU64 {
+        // The low bits choose the partition, and so the server.
+        &self.0[(key_placement(key) >> 32) as usize % COUNTERS].0
+    }
+
+    /// The version of a write. The caller has locked the key.
     #[inline]
     fn next(&self, key: Key<'_>) -> u64 {
-        // The low bits choose the partition, and so the server.
-        let counter = (key_placement(key) >> 32) as usize % COUNTERS;
-        self.0[counter].0.fetch_add(1, Relaxed) + 1
+        let counter = self.counter(key);
+        loop {
+            let version = counter.fetch_add(1, Relaxed) + 1;
+            if !read_versions::is_marked(version) {
+                return version;
+            }
+        }
+    }
+
+    /// The first version of a plain record that is read. The caller has locked the key.
+    fn next_of_read(&self, key: Key<'_>) -> u64 {
+        let version = read_versions::after(self.next(key));
+        self.counter(key).fetch_max(version, Relaxed);
+        version
     }
 
     /// The highest version so far.
@@ -57,7 +78,7 @@ pub(crate) trait EffectLog {
     /// Keeps other writers of the key waiting, so that the log has their order.
     fn lock(&self, key: Key<'_>) -> impl Sized;
 
-    /// After an error the effect must not be applied.
+    /// Unless `is_write`, the effect is an expiry or a first version. After an error it must not be applied.
     fn append(&self, key: Key<'_>, effect: Effect<'_>, is_write: bool) -> Result<(), Refusal>;
 
     /// Logs the key's present record, because the engine has refused an appended effect. The caller has locked the key.
@@ -78,6 +99,11 @@ impl EffectLog for NoLog {
     fn correct(&self, _: u32, _: Key<'_>) {}
 }
 
+#[inline]
+fn is_change(decided: &UpdateAnswer<'_>) -> bool {
+    matches!(decided.status, UpdateStatus::Stored | UpdateStatus::Deleted)
+}
+
 /// Executes the operations of one window that the engine delegates.
 pub(crate) struct Updater<'a, E, L> {
     pub(crate) engine: &'a E,
@@ -88,6 +114,8 @@ pub(crate) struct Updater<'a, E, L> {
     pub(crate) log: &'a L,
     /// `None` until the window needs the clock.
     pub(crate) now: Option<u64>,
+    /// Whether a client sees the versions of the present operation.
+    pub(crate) shows_versions: bool,
 }
 
 impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
@@ -127,11 +155,13 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
         let mut outcome = Ok(false);
         let modified = BUFFERS.with_borrow_mut(|[old, new, encoded]| {
             self.engine.modify(partition, key, old, |stored| {
-                match decide(update, stored, now, self.versions.next(key), new) {
+                let decided = decide(update, stored, now, self.versions.next(key), new);
+                match decided.map(|(effect, decided)| self.with_first_version(key, effect, decided))
+                {
                     Ok((effect, decided)) if answer(&decided, encoded) => {
                         outcome = self
                             .log
-                            .append(key, effect, update.is_write())
+                            .append(key, effect, is_change(&decided))
                             .map(|()| true);
                         return outcome.map_or(Effect::Keep, |_| effect);
                     }
@@ -145,6 +175,27 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
             self.log.correct(partition, key);
         }
         modified.and(outcome)
+    }
+
+    /// A decision that only gives a plain record its first version gets one of [`read_versions`], or none if nobody sees it.
+    #[inline]
+    fn with_first_version<'r>(
+        &self,
+        key: Key<'_>,
+        effect: Effect<'r>,
+        mut decided: UpdateAnswer<'r>,
+    ) -> (Effect<'r>, UpdateAnswer<'r>) {
+        match effect {
+            Effect::Write(mut record) if !is_change(&decided) => {
+                if !self.shows_versions {
+                    return (Effect::Keep, decided);
+                }
+                record.meta.version = self.versions.next_of_read(key);
+                decided.meta = record.meta;
+                (Effect::Write(record), decided)
+            }
+            _ => (effect, decided),
+        }
     }
 
     #[cold]
@@ -172,6 +223,8 @@ impl<E: Engine, L: EffectLog, A: AnswerSink> Delegate<A> for Updater<'_, E, L> {
             partition,
             operation,
         } = *placed;
+        self.shows_versions =
+            matches!(operation, Operation::Update { .. }) && answers.shows_versions();
         let update = match operation {
             Operation::List { listing, .. } => {
                 return KeyLister::answer(

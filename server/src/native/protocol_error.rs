@@ -6,6 +6,8 @@ use batchkv_protocol::limits::{
 };
 use batchkv_protocol::{Control, ErrorFrame, Malformed, SendBuffer};
 
+use crate::net::connection_limit::TooManyConnections;
+
 /// Why a session ends. The peer gets the reason in an error frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProtocolError {
@@ -39,6 +41,8 @@ pub(crate) enum ProtocolError {
     NoToken,
     #[error("this user may not administer servers: that needs the role admin")]
     NoAdmin,
+    #[error(transparent)]
+    Crowded(TooManyConnections),
 }
 
 impl ProtocolError {

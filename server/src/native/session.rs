@@ -17,7 +17,7 @@ use std::time::Instant;
 use batchkv_protocol::frame::Kind;
 use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
 use batchkv_protocol::{
-    AnswerBuffer, AnswerBufferCursor, Control, Counters, ReceiveBuffer, RequestFrame, Role,
+    AnswerBuffer, AnswerBufferCursor, Control, Counters, Hello, ReceiveBuffer, RequestFrame, Role,
     SendBuffer, ValueDedup, frame,
 };
 use batchkv_security::{PeerAccess, Rights};
@@ -33,6 +33,7 @@ use crate::native::open_requests::{FinishedRequest, OpenRequests};
 use crate::native::protocol_error::{ProtocolError, write_error};
 use crate::native::response_writer::{AdvanceContext, FrameHeader, ResponseWriter, StopReason};
 use crate::net::budget::Budget;
+use crate::net::connection_limit::{TooManyConnections, may_use_reserve};
 
 /// A peer that has sent more than this without a hello is disconnected.
 const FIRST_BYTES_MAX: usize = 3 * REQUEST_FRAME_BYTES;
@@ -57,6 +58,8 @@ pub struct Session<R = ()> {
     peer: PeerAccess,
     /// Set when the hello has come.
     greeted: Option<HandshakeResult>,
+    /// Set if only a member or an operator may use the connection.
+    client_refusal: Option<TooManyConnections>,
     failed: bool,
     /// Whether it has failed because the peer may not do what it has asked for.
     is_denied: bool,
@@ -113,6 +116,7 @@ impl<R: Send + 'static> Session<R> {
             identity,
             peer: PeerAccess::full(),
             greeted: None,
+            client_refusal: None,
             failed: false,
             is_denied: false,
             read_at: None,
@@ -158,6 +162,15 @@ impl<R: Send + 'static> Session<R> {
             Role::Client { id } => Some(id),
             Role::Peer { .. } | Role::Operator => None,
         }
+    }
+
+    pub(crate) fn refuse_clients(&mut self, reason: TooManyConnections) {
+        self.client_refusal = Some(reason);
+    }
+
+    pub(crate) fn is_member_or_operator(&self) -> bool {
+        self.greeted
+            .is_some_and(|greeted| may_use_reserve(greeted.role, self.peer.rights()))
     }
 
     /// Whether the client is sent partition maps.
@@ -298,6 +311,12 @@ impl<R: Send + 'static> Session<R> {
             }
             if self.peer.rights() == Rights::NONE {
                 return Err(ProtocolError::NoToken);
+            }
+            let hello = Hello::from_control(&control);
+            if let Some(reason) = self.client_refusal
+                && !hello.is_some_and(|hello| may_use_reserve(hello.role, self.peer.rights()))
+            {
+                return Err(ProtocolError::Crowded(reason));
             }
             let can = (admin_api.is_some(), turn.executor.scans());
             let greeted = self.identity.greet(&control, can, out)?;

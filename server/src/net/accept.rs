@@ -21,9 +21,10 @@ use tokio::time::{sleep, timeout};
 use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
 use crate::net::budget::socket_receive_bytes;
+use crate::net::connection_limit::{ConnectionLimit, OpenConnection};
 use crate::net::listeners::ProtocolKind;
 use crate::net::threads::ConnectionThread;
-use crate::stats::{CloseReason, OpenConnection, Stats};
+use crate::stats::{CloseReason, Stats};
 
 /// Time between two attempts to accept, if an attempt failed and no client could get an error.
 const RETRY_TIME: Duration = Duration::from_millis(50);
@@ -46,7 +47,7 @@ pub(crate) struct Acceptor<'a> {
     listener: TcpListener,
     threads: &'a [ConnectionThread],
     stats: &'a Arc<Stats>,
-    max_connections: u64,
+    limit: ConnectionLimit,
     access: &'a AccessControl,
     /// A file descriptor to close when no other is left.
     reserve: Option<File>,
@@ -61,7 +62,7 @@ impl<'a> Acceptor<'a> {
         (protocol, listener): (ProtocolKind, std::net::TcpListener),
         threads: &'a [ConnectionThread],
         stats: &'a Arc<Stats>,
-        max_connections: u64,
+        limit: ConnectionLimit,
         access: &'a AccessControl,
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
@@ -73,7 +74,10 @@ impl<'a> Acceptor<'a> {
             listener: TcpListener::from_std(listener)?,
             threads,
             stats,
-            max_connections,
+            limit: ConnectionLimit {
+                has_reserve: limit.has_reserve && protocol == ProtocolKind::Native,
+                ..limit
+            },
             access,
             reserve: reserve(),
         })
@@ -106,7 +110,7 @@ impl<'a> Acceptor<'a> {
         self.threads[index].assign(AcceptedConnection {
             protocol: self.protocol,
             stream,
-            open: OpenConnection::admit(self.stats, index, self.max_connections),
+            open: OpenConnection::admit(self.stats, index, self.limit),
         });
     }
 
@@ -114,6 +118,7 @@ impl<'a> Acceptor<'a> {
     async fn failed(&mut self, error: &io::Error) {
         let out_of_descriptors = [nix::libc::EMFILE, nix::libc::ENFILE].map(Some);
         if !out_of_descriptors.contains(&error.raw_os_error()) {
+            tracing::warn!("a connection could not be accepted: {error}");
             return sleep(RETRY_TIME).await;
         }
         drop(self.reserve.take());

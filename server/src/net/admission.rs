@@ -4,14 +4,15 @@ use batchkv_security::{PeerAccess, Rejected, SecureStream};
 use tokio::net::TcpStream;
 
 use crate::net::connection::ThreadContext;
+use crate::net::connection_limit::{OpenConnection, TooManyConnections};
 use crate::net::listeners::ProtocolKind;
-use crate::stats::{CloseReason, OpenConnection};
+use crate::stats::CloseReason;
 
 /// An accepted connection for the thread that serves it, or refuses it with a reason.
 pub(crate) struct AcceptedConnection {
     pub(crate) protocol: ProtocolKind,
     pub(crate) stream: std::net::TcpStream,
-    pub(crate) open: Result<OpenConnection, String>,
+    pub(crate) open: Result<OpenConnection, TooManyConnections>,
 }
 
 /// The error is the reason for the refused peer.
@@ -35,7 +36,10 @@ pub(crate) async fn admit<X>(
         _ = shutdown.wait_for(|stop| *stop) => return None,
     };
     let plain = match admitted {
-        Ok((stream, peer)) => return Some((stream, accepted.open.map(|open| (peer, open)))),
+        Ok((stream, peer)) => {
+            let open = accepted.open.map_err(|refusal| refusal.to_string());
+            return Some((stream, open.map(|open| (peer, open))));
+        }
         Err(Rejected::Silent) => return None,
         Err(Rejected::Plain(stream)) => Some(SecureStream::plain(stream)),
         Err(Rejected::Handshake(_)) => None,

@@ -37,7 +37,8 @@ use crate::executor::Executor;
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
-use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, OpenConnection, Stats};
+use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
+use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::{InputBuffer, OutputBuffer, OutputBuffers, Protocol};
 use read_ahead::ReadAhead;
 use response_queue::DelayedResponses;
@@ -102,6 +103,8 @@ struct Connection<'a, X: Executor, P: Protocol<X>> {
     context: &'a ThreadContext<X>,
     stream: SecureStream<TcpStream>,
     session: P,
+    /// `None` for a connection that is refused at once.
+    open: Option<OpenConnection>,
     /// Set when the client has sent its hello.
     client: Option<ClientConnection>,
     /// Set if the client is sent partition maps.
@@ -136,10 +139,28 @@ pub(crate) async fn serve<X: Executor, P: Protocol<X>>(
     open.dropped = true;
     let mut connection = Connection::<X, P>::new(stream, context);
     connection.session.let_in(peer);
+    if let Some(reason) = open.refusal {
+        connection.session.refuse_clients(reason);
+    }
+    connection.open = Some(open);
     let end = connection.converse().await;
     connection.publish_counters();
-    open.dropped = !matches!(end, ConnectionEnd::ClosedWithReason(_)) && !connection.is_clean();
+    let is_dropped = !matches!(end, ConnectionEnd::ClosedWithReason(_)) && !connection.is_clean();
+    if let Some(open) = &mut connection.open {
+        open.dropped = is_dropped;
+    }
+    // A refused client gives its place in the reserve back at once.
+    let is_refused = connection
+        .open
+        .take_if(|open| open.refusal.is_some())
+        .is_some();
     if let ConnectionEnd::ClosedWithReason(reason) = end {
+        let reason = if is_refused {
+            CloseReason::Crowded
+        } else {
+            reason
+        };
+        tracing::debug!("a connection is closed: {}", reason.word());
         context.stats.closed(reason);
     }
     if matches!(
@@ -167,6 +188,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             context,
             stream,
             session: P::new(context),
+            open: None,
             client: None,
             maps: None,
             input: P::Input::default(),
@@ -183,6 +205,11 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             bytes_sent: 0,
             frame_since: Some(Instant::now()),
         }
+    }
+
+    /// See [`OpenConnection::refusal`].
+    fn refusal(&self) -> Option<TooManyConnections> {
+        self.open.as_ref()?.refusal
     }
 
     /// Whether no frame and no answer is unfinished.
@@ -367,6 +394,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             self.frame_since = None;
         }
         let deadline = match self.frame_since {
+            Some(since) if self.refusal().is_some() => since + RESERVE_HELLO_TIME,
             Some(since) => since + self.context.time_limit,
             None => Instant::now() + QUIET_TIME,
         };
@@ -409,7 +437,9 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     async fn late(&mut self) -> Result<(), ConnectionEnd> {
         if self.frame_since.is_some() {
             let seconds = self.context.time_limit.as_secs_f64();
-            let text = if self.session.is_greeted() {
+            let text = if let Some(reason) = self.refusal() {
+                reason.to_string()
+            } else if self.session.is_greeted() {
                 let request = P::REQUEST;
                 format!("a {request} was not complete within {seconds} s of its first byte")
             } else {
@@ -484,6 +514,11 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         if self.client.is_none() {
             let stats = &self.context.stats;
             self.client = self.session.client().map(|id| stats.meet(id));
+            if let Some(open) = &mut self.open
+                && self.session.is_member_or_operator()
+            {
+                open.move_to_reserve();
+            }
         }
         if self.maps.is_none() && self.session.is_told_of_maps() {
             self.maps = Some(self.context.identity.map.subscribe());

@@ -39,6 +39,10 @@ impl Backend for ThisServer {
     fn is_ready(&self) -> bool {
         self.1.is_ready()
     }
+
+    fn bounds_answers(&self) -> bool {
+        self.1.is_member()
+    }
 }
 
 /// Also returns a future that is ready when the gateway has stopped after `shutdown`. The native protocol must be served until

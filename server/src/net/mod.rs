@@ -4,6 +4,7 @@ pub(crate) mod accept;
 pub(crate) mod admission;
 pub mod budget;
 pub(crate) mod connection;
+pub(crate) mod connection_limit;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;
 pub mod listeners;

@@ -10,6 +10,7 @@ use crate::access_args::AccessArgs;
 use crate::assignment::MapFlags;
 use crate::cluster_args::ClusterArgs;
 use crate::gateway_args::{GatewayArgs, GatewaySettings};
+use crate::logging::LogArgs;
 use crate::member::ClusterSettings;
 use crate::{features, help, memory_limit};
 use batchkv_cli::listen_address::address_unless_public;
@@ -108,6 +109,8 @@ pub(crate) struct Args {
     /// Write one CSV row per second to this file with the resources that the machine and the program use
     #[arg(long, value_name = "FILE", help_heading = help::DIAGNOSTICS)]
     resources_file: Option<PathBuf>,
+    #[command(flatten)]
+    log: LogArgs,
     /// Check the flags, read certificates and users, and start nothing; exits 2 for a wrong flag, 1 for an unusable file
     #[arg(long, help_heading = help::DIAGNOSTICS)]
     check: bool,
@@ -208,6 +211,7 @@ pub(crate) struct ServerSettings {
     pub(crate) metrics_listen: Option<SocketAddr>,
     pub(crate) stats_file: Option<PathBuf>,
     pub(crate) resources_file: Option<PathBuf>,
+    pub(crate) log: LogArgs,
     /// Whether the program only checks its flags and files.
     pub(crate) check: bool,
     /// Settings for a member of a cluster, if the server is to be one.
@@ -275,6 +279,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         stats_file: args.stats_file,
         resources_file: args.resources_file,
         eviction: args.when_full.eviction(max_memory_bytes)?,
+        log: args.log,
         check: args.check,
         cluster,
         data,

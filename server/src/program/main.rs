@@ -8,6 +8,7 @@ mod cluster_args;
 mod features;
 mod gateway_args;
 mod help;
+mod logging;
 #[cfg_attr(not(feature = "cluster"), path = "no_member.rs")]
 mod member;
 mod memory_limit;
@@ -16,8 +17,10 @@ mod open_file_limit;
 mod report;
 mod settings_list;
 
+use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -35,7 +38,7 @@ use batchkv_telemetry::container::Container;
 use args::{DataSettings, ServerSettings};
 use metrics::metrics;
 use nix::sys::resource::{Resource, setrlimit};
-use report::{Rates, Report, ReportThread, complain};
+use report::{Rates, Report, ReportThread};
 use settings_list::settings_list;
 use tokio::runtime::Builder;
 
@@ -48,19 +51,38 @@ fn main() -> ExitCode {
         Ok(settings) => settings,
         Err(said) => return terminal::end_in_log("batchkv-server", &said),
     };
-    match serve(settings) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            complain(format_args!("{error:#}"));
-            match member::has_lost_membership(&error) {
-                true => ExitCode::from(START_AGAIN),
-                false => ExitCode::FAILURE,
-            }
-        }
+    let log = settings.log.clone();
+    let Err(error) = serve(settings) else {
+        return ExitCode::SUCCESS;
+    };
+    if member::was_dropped_while_joining(&error) {
+        tracing::warn!("{error:#}: it joins again as a new server");
+        log.write_failure(&format!(
+            "the server cannot start itself again: {}",
+            start_again()
+        ));
+    }
+    log.write_failure(&format!("{error:#}"));
+    if member::has_lost_membership(&error) {
+        ExitCode::from(START_AGAIN)
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
+/// Replaces this process by a new start with the same command line, so that no thread, lock or port of the former member is left.
+/// Returns only if that fails.
+fn start_again() -> io::Error {
+    let mut words = std::env::args_os();
+    let name = words.next().unwrap_or_default();
+    match std::env::current_exe() {
+        Ok(program) => Command::new(program).arg0(name).args(words).exec(),
+        Err(error) => error,
     }
 }
 
 fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
+    settings.log.install()?;
     if settings.cluster.is_some() {
         memory_limit::check_member(Container::here().memory_limit_bytes())?;
     }
@@ -68,7 +90,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     if settings.check {
         return check_paths(&settings);
     }
-    fit_open_files(&mut settings.config);
+    fit_open_files(&mut settings.config, settings.cluster.is_some());
     let (listener, bound) = bind(settings.listen).context("cannot listen on --listen")?;
     warn_if_open(bound, settings.missing_for_strangers.as_deref());
     let metrics = bind_optional(settings.metrics_listen, "--metrics-listen")?;
@@ -92,7 +114,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             stop.next().await;
             probed.is_stopping.store(true, Ordering::Relaxed);
         };
-        tokio::spawn(access.clone().keep_current(complain));
+        tokio::spawn(access.clone().keep_current(|text| tracing::warn!("{text}")));
         let metrics = metrics.and_then(|metrics| serve_metrics(metrics, &probed, &access));
         let others = other_addresses(&access, others, metrics);
         let mut reporting = None;
@@ -156,7 +178,8 @@ fn durability(data: DataSettings) -> Durability {
         sync: data.sync,
         segment_bytes: SEGMENT_BYTES,
         checkpoint_after_bytes: CHECKPOINT_AFTER_BYTES,
-        notice: Arc::new(complain),
+        // The log has the same messages as events.
+        notice: Arc::new(drop),
     }
 }
 
@@ -230,7 +253,9 @@ fn access(files: Option<(ServerFiles, PeerSettings)>) -> anyhow::Result<AccessCo
     // A core dump would have the server's key. The kernel passes it to no program either if the limit is 1 byte.
     let _ = setrlimit(Resource::RLIMIT_CORE, 1, 1);
     let access = AccessControl::load_with_peers(files, peers)?;
-    access.warnings().into_iter().for_each(complain);
+    for warning in access.warnings() {
+        tracing::warn!("{warning}");
+    }
     Ok(access)
 }
 
@@ -239,25 +264,25 @@ fn warn_if_open(bound: SocketAddr, missing: Option<&str>) {
     if let Some(missing) = missing
         && !bound.ip().to_canonical().is_loopback()
     {
-        complain(format_args!(
+        tracing::warn!(
             "any client that reaches {bound} may read, write and administer: add {missing} to restrict access"
-        ));
+        );
     }
 }
 
 /// Raises the limit of open files, and lowers `max_connections` to what it allows. The server reports the lower
 /// number.
-fn fit_open_files(config: &mut Config) {
+fn fit_open_files(config: &mut Config, is_member: bool) {
     let Some(files) = batchkv_cli::open_file_limit::raise_limit() else {
         return;
     };
-    let connections = open_file_limit::connections(files, config.threads);
+    let connections = open_file_limit::connections(files, config.threads, is_member);
     if connections < config.max_connections {
-        complain(format_args!(
+        tracing::warn!(
             "at most {connections} connections can be open at a time, and not {} (--max-connections): the \
              limit of open files is {files} (ulimit -Hn)",
             config.max_connections
-        ));
+        );
         config.max_connections = connections;
     }
 }
@@ -267,7 +292,7 @@ fn bind(address: SocketAddr) -> anyhow::Result<(TcpListener, SocketAddr)> {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         let bound = listener.local_addr()?;
-        std::io::Result::Ok((listener, bound))
+        io::Result::Ok((listener, bound))
     };
     bind().with_context(|| address.to_string())
 }
@@ -320,7 +345,7 @@ fn serve_metrics(
 ) -> Option<SocketAddr> {
     let listener = tokio::net::TcpListener::from_std(listener);
     let listener = listener
-        .inspect_err(|error| complain(format_args!("metrics are not served: {error}")))
+        .inspect_err(|error| tracing::warn!("metrics are not served: {error}"))
         .ok()?;
     let (metrics, is_ready) = (Arc::clone(probed), Arc::clone(probed));
     let shown = access.clone();

@@ -17,7 +17,6 @@ use batchkv_server::replicated::{MemberError, Membership};
 
 use crate::args::Args;
 use crate::cluster_args::{ClusterArgs, Reads};
-use crate::report::complain;
 
 const DEAD_TIME_DEFAULT: Duration = Duration::from_secs(5);
 const DRAIN_TIME_DEFAULT: Duration = Duration::from_secs(60);
@@ -28,6 +27,11 @@ const PEER_PORT_OFFSET: u16 = 10_000;
 /// Whether a server that ended with this error can join again after a restart.
 pub(crate) fn has_lost_membership(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(MemberError::Lost(_)))
+}
+
+/// Whether the server has lost its membership before it had a replica.
+pub(crate) fn was_dropped_while_joining(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(MemberError::Lost(reason)) if reason == batchkv_cluster::node::DROPPED_WHILE_JOINING)
 }
 
 /// The settings of a cluster's member, validated.
@@ -59,7 +63,7 @@ impl ClusterSettings {
         if let JoinMode::Bootstrap { replicas: 2, .. }
         | JoinMode::BootstrapOrJoin { replicas: 2, .. } = self.entry
         {
-            complain(
+            tracing::warn!(
                 "--replicas 2: a majority needs both, so a partition stops if either server dies; 3 replicas survive one failure",
             );
         }
@@ -76,7 +80,8 @@ impl ClusterSettings {
             dead_after: self.dead_after,
             drain_within: self.drain_within,
             move_bytes_per_second: self.move_bytes_per_second,
-            notice: Arc::new(complain),
+            // The log has the same messages as events.
+            notice: Arc::new(drop),
         })
     }
 

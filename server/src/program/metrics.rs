@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use batchkv_protocol::Refusal;
 use batchkv_protocol::health::Health;
 use batchkv_security::AccessControl;
 use batchkv_server::Observer;
@@ -30,8 +31,25 @@ pub(crate) fn metrics(observer: &Observer, access: &AccessControl) -> Vec<Metric
         "1 while the server's memory is so full that it refuses puts, or at least the longest ones",
         Value::Gauge(observer.is_memory_full().into()),
     ));
+    metrics.extend(of_the_disk(observer.disk_refusal()));
     metrics.extend(of_access(access));
     metrics
+}
+
+fn of_the_disk(refusal: Option<Refusal>) -> [Metric; 2] {
+    let gauge = |reason| Value::Gauge((refusal == Some(reason)).into());
+    [
+        metric(
+            "batchkv_server_disk_full",
+            "1 while the server's disk has no room for further writes",
+            gauge(Refusal::DiskFull),
+        ),
+        metric(
+            "batchkv_server_disk_failed",
+            "1 after a write to the server's disk has failed: it refuses writes until it is restarted",
+            gauge(Refusal::DiskFailed),
+        ),
+    ]
 }
 
 /// Metrics of a server with TLS.

@@ -46,3 +46,7 @@ pub(crate) async fn run_member(
 pub(crate) fn has_lost_membership(_: &anyhow::Error) -> bool {
     false
 }
+
+pub(crate) fn was_dropped_while_joining(_: &anyhow::Error) -> bool {
+    false
+}

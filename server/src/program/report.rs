@@ -12,7 +12,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use batchkv_cli::terminal;
 use batchkv_server::Observer;
 use batchkv_server::stats::{CloseReason, Snapshot};
 use batchkv_telemetry::kernel_counters::unix_time;
@@ -41,11 +40,6 @@ const CSV_COLUMNS: [&str; 16] = [
     // Its id begins with that of the run, by which a program that merges a run's files knows its own.
     "newest_client",
 ];
-
-/// Prints an event of this program with its time.
-pub(crate) fn complain(text: impl std::fmt::Display) {
-    terminal::notice("batchkv-server", text);
-}
 
 /// The seconds for which rates are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,9 +85,9 @@ impl<T> OptionalOutput<T> {
         };
         if let Err(error) = write(target) {
             let name = self.name;
-            complain(format_args!(
+            tracing::warn!(
                 "{name}: {error:#}; nothing more is written there, and the server keeps running"
-            ));
+            );
             self.target = None;
             self.failed = true;
         }
@@ -126,7 +120,7 @@ impl ReportThread {
         let _ = self.totals.send(*totals);
         let written = self.written.recv_timeout(TOTALS_TIME);
         if written == Err(RecvTimeoutError::Timeout) {
-            complain("the totals are not written: the output is blocked");
+            tracing::error!("the totals are not written: the output is blocked");
         }
         written.unwrap_or(false)
     }
@@ -219,9 +213,21 @@ impl Report {
         let exhausted = |of: &Snapshot| of.closed[CloseReason::Exhausted as usize];
         let closed = exhausted(now) - exhausted(&self.last);
         if closed > 0 {
-            complain(format_args!(
+            tracing::warn!(
                 "connections closed for lack of buffers: {closed}; their clients send too much before they read"
-            ));
+            );
+        }
+        let has_refused =
+            |reason: CloseReason| now.closed[reason as usize] > self.last.closed[reason as usize];
+        if has_refused(CloseReason::Crowded) {
+            tracing::warn!(
+                "new clients are refused, because too many connections are open: close some, or raise --max-connections"
+            );
+        }
+        if has_refused(CloseReason::NoDescriptor) {
+            tracing::warn!(
+                "new connections are refused, because the process may open no more files: raise that limit (ulimit -n)"
+            );
         }
         self.last = *now;
         self.last_time = Instant::now();
@@ -241,10 +247,10 @@ impl Report {
             std::mem::replace(&mut self.is_memory_short, is_full),
             is_full,
         ) {
-            (false, true) => complain(format_args!(
+            (false, true) => tracing::warn!(
                 "{which}: puts are refused, reads and deletes continue; delete records, add servers, or raise --max-memory"
-            )),
-            (true, false) => complain("the store has room for puts again"),
+            ),
+            (true, false) => tracing::info!("the store has room for puts again"),
             _ => {}
         }
     }

@@ -1,6 +1,9 @@
 //! Turns the answers of operations into replies. An operation's position is a tag that names its [`Format`].
 
-use batchkv_client::Answers;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use batchkv_client::{Answers, Outcome};
 use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
@@ -74,7 +77,7 @@ impl Format {
 }
 
 /// Why an operation of a command was not executed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
@@ -98,6 +101,10 @@ pub(super) enum Failure {
         "TRYAGAIN not executed: this member has not compared its clock with the other members' yet"
     )]
     NoTime,
+    #[error("ERR not executed: {0}")]
+    NotSent(Arc<str>),
+    #[error("ERR the outcome is unknown ({0}): it may take effect, or not")]
+    Unknown(Arc<str>),
 }
 
 impl From<Refusal> for Failure {
@@ -107,6 +114,9 @@ impl From<Refusal> for Failure {
             Refusal::DiskFull | Refusal::DiskFailed => Self::Disk(reason),
             Refusal::NotANumber { .. } => Self::NoInteger,
             Refusal::Overflow { .. } => Self::Overflow,
+            Refusal::Unsettled => {
+                Self::Unknown("this server's disk has failed, or the server stops".into())
+            }
             _ => Self::Refused(reason),
         }
     }
@@ -130,7 +140,20 @@ impl Failure {
 
     /// Why an operation lacks the expected answer.
     pub(super) fn at(answers: &Answers, index: usize) -> Self {
-        Self::of(answers.to_answer(index)).unwrap_or(Self::Refused(Refusal::Unsettled))
+        if let Some(cause) = answers.unanswered_because(index) {
+            return Self::unanswered(answers.get(index) == Some(Outcome::Unknown), cause);
+        }
+        let unexpected = || Self::Unknown("the store has sent an answer of another kind".into());
+        Self::of(answers.to_answer(index)).unwrap_or_else(unexpected)
+    }
+
+    fn unanswered(may_be_applied: bool, cause: impl Display) -> Self {
+        let cause = cause.to_string().into();
+        if may_be_applied {
+            Self::Unknown(cause)
+        } else {
+            Self::NotSent(cause)
+        }
     }
 
     /// Checks the length of a value.
@@ -140,7 +163,7 @@ impl Failure {
 }
 
 /// The answers so far of a command that has one reply for many operations.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Tally {
     /// Records that were found or deleted; negative after a failure. A mark needs only this word.
     records: i64,
@@ -163,7 +186,7 @@ impl ReplySink<'_, '_> {
             self.replies.array(tag.group as usize);
         }
         match (format, found) {
-            (Format::Counted | Format::LastCounted | Format::LastStored, _) => {
+            (Format::Counted | Format::LastCounted | Format::LastStored, found) => {
                 self.count(format, found)
             }
             (_, Err(failure)) => self.replies.error(failure.to_string()),
@@ -209,7 +232,7 @@ impl ReplySink<'_, '_> {
             Err(failure) => (self.tally.records, self.tally.failure) = (-1, Some(failure)),
         }
         if format != Format::Counted {
-            match (std::mem::take(&mut self.tally.records), self.tally.failure) {
+            match (std::mem::take(&mut self.tally.records), &self.tally.failure) {
                 (..0, Some(failure)) => self.replies.error(failure.to_string()),
                 _ if format == Format::LastStored => self.replies.ok(),
                 (records, _) => self.replies.integer(records as u64),
@@ -262,7 +285,7 @@ impl AnswerSink for ReplySink<'_, '_> {
                 }
                 match UpdateAnswer::decode(bytes) {
                     Ok(answer) => self.updated(tag, &answer),
-                    Err(_) => self.status(tag, Err(Refusal::Unsettled.into())),
+                    Err(error) => self.status(tag, Err(Failure::unanswered(true, error))),
                 }
             }
             _ if !self.replies.make_room(STATUS_BYTES_MAX) => return false,
@@ -275,6 +298,19 @@ impl AnswerSink for ReplySink<'_, '_> {
             other => self.status(tag, Failure::of(other).map_or(Ok(None), Err)),
         }
         true
+    }
+
+    fn unanswered(
+        &mut self,
+        tag: Position,
+        may_be_applied: bool,
+        cause: &(dyn std::error::Error + 'static),
+    ) -> bool {
+        let fits = self.replies.make_room(STATUS_BYTES_MAX);
+        if fits {
+            self.status(tag, Err(Failure::unanswered(may_be_applied, cause)));
+        }
+        fits
     }
 
     #[inline(always)]
@@ -290,4 +326,8 @@ impl AnswerSink for ReplySink<'_, '_> {
 
     #[inline(always)]
     fn refer(&mut self, _: u64) {}
+
+    fn shows_versions(&self) -> bool {
+        false
+    }
 }

@@ -4,7 +4,7 @@ use batchkv_protocol::limits::KEY_BYTES_MAX;
 
 use super::answers::Failure;
 
-/// The start of all prefixes. Two digits and a colon follow.
+/// The start of all prefixes. Two digits and a colon follow. It begins with the [reserved prefix](batchkv_store::RESERVED_PREFIX).
 pub(super) const HIDDEN: &[u8] = b"__batchkv_redis_db_";
 const PREFIX_BYTES: usize = HIDDEN.len() + 3;
 const DATABASES: u8 = 16;

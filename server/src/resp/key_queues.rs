@@ -10,7 +10,7 @@
 //! 3. Only a write that has certainly not taken effect is repeated.
 //! 4. No job is refused for another one. If the store refuses the content of a shared write, each of its jobs runs again alone.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -64,13 +64,9 @@ impl KeyQueues {
         jobs: Vec<KeyJob>,
         caller: Arc<Caller>,
     ) -> Vec<Outcome> {
-        let mut runner = Runner {
-            queues: Arc::clone(&self),
-            store,
-            keys: VecDeque::new(),
-            is_contended: false,
-            slice: TimeSlice::new(),
-        };
+        // Each partition has its own runner, so that an unavailable one delays no job of another.
+        let mut runners = BTreeMap::new();
+        let mut slice = TimeSlice::new();
         let mut receivers = Vec::with_capacity(jobs.len());
         for mut job in jobs {
             let key = std::mem::take(&mut job.key);
@@ -78,11 +74,13 @@ impl KeyQueues {
             let mut job = QueuedJob::new(job, &caller, sender);
             receivers.push(receiver);
             if let Err(failure) = Database::default().check_key(key.len()) {
-                let result = runner.run_without_key(&mut job, failure).await;
+                let result = run_without_key(&store, &mut job, failure, &mut slice).await;
                 job.finish(result);
                 continue;
             }
             let own = |key: &Vec<u8>| {
+                let runner = runners.entry(store.partitioning().of(key));
+                let runner = runner.or_insert_with(|| Runner::new(&self, &store));
                 runner.keys.push_back(key.clone());
                 Jobs::new()
             };
@@ -91,10 +89,18 @@ impl KeyQueues {
                 .or_insert_with_key(own)
                 .push_back(job);
         }
-        task::start(runner.run());
+        for runner in runners.into_values() {
+            task::start(runner.run());
+            slice.check().await;
+        }
         let mut outcomes = Vec::with_capacity(receivers.len());
+        let aborted = |_| {
+            Err(Failure::Unknown(
+                "the server has aborted the command".into(),
+            ))
+        };
         for receiver in receivers {
-            outcomes.push(receiver.await.unwrap_or(Err(Refusal::Unsettled.into())));
+            outcomes.push(receiver.await.unwrap_or_else(aborted));
         }
         outcomes
     }
@@ -125,7 +131,9 @@ impl KeyQueues {
         let may_succeed_alone =
             may_succeed_alone && !answer_mutant::is(AnswerMutant::SharedRefusal);
         if !may_succeed_alone {
-            return jobs.into_iter().for_each(|job| job.finish(Err(failure)));
+            return jobs
+                .into_iter()
+                .for_each(|job| job.finish(Err(failure.clone())));
         }
         let mut queues = self.lock();
         let queue = queues.get_mut(key).expect("an owned key has a queue");
@@ -136,7 +144,19 @@ impl KeyQueues {
     }
 }
 
-/// Owns keys until their queues are empty.
+/// Runs a job whose key is missing or impossible. `failure` is its outcome if it writes.
+async fn run_without_key(
+    store: &Arc<dyn Store>,
+    job: &mut QueuedJob,
+    failure: Failure,
+    slice: &mut TimeSlice,
+) -> Result<(), Failure> {
+    let mut record = BufferedRecord::new(None, Meta::default(), RecordClock::new(store, None))?;
+    job.run(&mut record, slice).await;
+    record.write().map_or(Ok(()), |_| Err(failure))
+}
+
+/// Owns keys of one partition until their queues are empty.
 struct Runner {
     queues: Arc<KeyQueues>,
     store: Arc<dyn Store>,
@@ -146,16 +166,14 @@ struct Runner {
 }
 
 impl Runner {
-    /// Runs a job whose key is missing or impossible. `failure` is its outcome if it writes.
-    async fn run_without_key(
-        &mut self,
-        job: &mut QueuedJob,
-        failure: Failure,
-    ) -> Result<(), Failure> {
-        let clock = RecordClock::new(&self.store, None);
-        let mut record = BufferedRecord::new(None, Meta::default(), clock)?;
-        job.run(&mut record, &mut self.slice).await;
-        record.write().map_or(Ok(()), |_| Err(failure))
+    fn new(queues: &Arc<KeyQueues>, store: &Arc<dyn Store>) -> Self {
+        Self {
+            queues: Arc::clone(queues),
+            store: Arc::clone(store),
+            keys: VecDeque::new(),
+            is_contended: false,
+            slice: TimeSlice::new(),
+        }
     }
 
     async fn run(mut self) {

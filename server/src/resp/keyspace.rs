@@ -9,7 +9,7 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
-use batchkv_client::Batch;
+use batchkv_client::{Batch, Outcome};
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_protocol::listing::{ListedKeys, Listing};
 use batchkv_protocol::{Answer, Operation, Refusal};
@@ -90,6 +90,7 @@ impl Walk {
 }
 
 /// The reply to `DBSIZE`. The store counts only all records, so those of the databases above 0 are listed.
+/// That takes no time in a store that has never had one.
 pub(super) async fn count(store: Arc<dyn Store>, database: Database) -> Result<Vec<u8>, Error> {
     let is_first = database.prefix().is_empty();
     let (mut walk, mut records) = (
@@ -121,6 +122,10 @@ pub(super) async fn flush(
 ) -> Result<Vec<u8>, Error> {
     let mut walk = Walk::new(store, database.unwrap_or_default().prefix());
     let is_flushed = |key: &[u8]| database.is_none_or(|it| it.shown(key).is_some());
+    if let Some(deleted) = walk.store.delete_own(&walk.prefix, &is_flushed) {
+        deleted.await.map_err(Failure::from)?;
+        return Ok("+OK\r\n".into());
+    }
     while walk.has_more() {
         let mut batch = Batch::new();
         let page = match walk.page(PAGE_KEYS).await {
@@ -137,9 +142,12 @@ pub(super) async fn flush(
             }
         }
         let answers = Arc::clone(&walk.store).execute(batch).await;
-        (0..answers.len())
-            .find_map(|at| Failure::of(answers.to_answer(at)))
-            .map_or(Ok(()), Err)?;
+        if let Some(failed) = answers
+            .iter()
+            .position(|it| !matches!(it, Outcome::Deleted { .. }))
+        {
+            return Err(Failure::at(&answers, failed).into());
+        }
     }
     Ok("+OK\r\n".into())
 }

@@ -133,7 +133,7 @@ impl SimCluster {
                 let machine = number as u64;
                 let limit = self
                     .has_memory_limits
-                    .then(|| crate::full_store::limit_bytes(number));
+                    .then(|| self.limit_bytes.get()(number));
                 let started = Server::start(
                     reached,
                     machine,
@@ -152,9 +152,7 @@ impl SimCluster {
         let server = started.map_err(|_| format!("machine {number} is not taken in"))?;
         let server = server.map_err(|error| format!("machine {number}: {error}"))?;
         if let Some(policy) = self.eviction.get() {
-            server
-                .redis
-                .evict(policy, crate::full_store::limit_bytes(number));
+            server.redis.evict(policy, self.limit_bytes.get()(number));
         }
         let id = server.member.id();
         self.log(format!("machine {number} is server {id}, at {address}"));

@@ -98,6 +98,8 @@ pub(crate) struct SimCluster {
     /// Whether servers store their data on disks, and return as the same members.
     pub(crate) has_disks: bool,
     pub(crate) has_memory_limits: bool,
+    /// The memory limit of the server on each machine.
+    pub(crate) limit_bytes: Cell<fn(usize) -> u64>,
     /// The policy of servers that start from now on.
     pub(crate) eviction: Cell<Option<EvictionPolicy>>,
     /// Number of replicas of each partition.
@@ -243,6 +245,7 @@ impl SimCluster {
             may_expire_late: Cell::new(false),
             has_disks: setup.sync.is_some(),
             has_memory_limits: setup.has_memory_limits,
+            limit_bytes: Cell::new(full_store::limit_bytes),
             eviction: Cell::default(),
             replicas: Cell::new(setup.replicas),
             read_by,

@@ -21,7 +21,7 @@ use crate::redis_port::RedisPort;
 use crate::server::{Store, durability};
 use crate::sim_cluster::{PARTITIONS, SimCluster, disk};
 
-const LIMIT_BYTES: u64 = 48 << 10;
+pub(crate) const LIMIT_BYTES: u64 = 48 << 10;
 const SYNC_TIME_MAX: Duration = Duration::from_millis(8);
 
 /// Dropping it ends the process.

@@ -3,6 +3,7 @@
 use crate::directory::Directory;
 use crate::durability::SyncPolicy;
 use crate::group_commit::{CommitSignals, GroupCommit};
+use crate::notice;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -79,14 +80,20 @@ impl CommitSchedule {
         now: Instant,
     ) {
         if let Err(error) = log.purge() {
-            (self.notice)(format!(
-                "an old segment of the log could not be removed: {error}"
-            ));
+            notice!(
+                WARN,
+                self.notice,
+                format!("an old segment of the log could not be removed: {error}")
+            );
         }
         if let Some(fault) = log.fault()
             && !std::mem::replace(&mut self.has_failed, true)
         {
-            (self.notice)(format!("{fault}; {}", self.notices.failed));
+            notice!(
+                ERROR,
+                self.notice,
+                format!("{fault}; {}", self.notices.failed)
+            );
         }
         if self.room_due.is_some_and(|due| now < due) {
             return;
@@ -95,12 +102,22 @@ impl CommitSchedule {
         let is_full = log.is_full() && log.fault().is_none();
         self.room_due = (is_full || prepared.is_err()).then(|| now + ROOM_PAUSE);
         if let Err(error) = prepared {
-            (self.notice)(format!("the next segment is not ready: {error}"));
+            notice!(
+                ERROR,
+                self.notice,
+                format!("the next segment is not ready: {error}")
+            );
         }
         if std::mem::replace(&mut self.is_full, is_full) != is_full && !self.has_failed {
-            let again = "there is room on the disk again";
-            let text = if is_full { self.notices.full } else { again };
-            (self.notice)(text.to_owned());
+            if is_full {
+                notice!(ERROR, self.notice, self.notices.full.to_owned());
+            } else {
+                notice!(
+                    INFO,
+                    self.notice,
+                    "there is room on the disk again".to_owned()
+                );
+            }
         }
     }
 }

@@ -32,6 +32,7 @@ pub mod format;
 mod group_commit;
 mod last_segment;
 mod log_row;
+mod notice;
 mod old_names;
 mod recovery;
 mod recovery_progress;

@@ -5,6 +5,8 @@
 //! row           := 0: u8 | key length: u16 | value length: u32 | key | value     the key has the value
 //!                | 1: u8 | key length: u16 | key                                 the key is absent
 //!                | 3: u8 | version: u64 | deadline: u64 | a row of kind 0
+//!                | 3: u8 | version: u64 | 0: u64 | a row of kind 1               its key is "__batchkv_\0v" and another key,
+//!                                                                                whose plain record gets this version
 //! first block   := 4: u8 | version: u64                                           the last version that was assigned
 //! ```
 //!
@@ -65,13 +67,13 @@ impl<'a> LogRow<'a> {
     #[inline]
     pub fn write(&self, out: &mut Vec<u8>) {
         let key_bytes = (self.key.len() as u16).to_le_bytes();
+        if (self.version, self.deadline) != (0, 0) {
+            out.push(WITH_META);
+            out.extend_from_slice(&self.version.to_le_bytes());
+            out.extend_from_slice(&self.deadline.to_le_bytes());
+        }
         match self.value {
             Some(value) => {
-                if (self.version, self.deadline) != (0, 0) {
-                    out.push(WITH_META);
-                    out.extend_from_slice(&self.version.to_le_bytes());
-                    out.extend_from_slice(&self.deadline.to_le_bytes());
-                }
                 out.push(PRESENT);
                 out.extend_from_slice(&key_bytes);
                 out.extend_from_slice(&(value.len() as u32).to_le_bytes());

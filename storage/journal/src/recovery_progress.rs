@@ -1,5 +1,6 @@
 //! Reports the progress of a recovery.
 
+use crate::notice;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -45,10 +46,14 @@ impl Progress {
         self.reported_at = now;
         let left = bytes_left as f64 / self.bytes_done as f64;
         let secs_left = (now - self.began).as_secs_f64() * left;
-        (self.notice)(format!(
-            "reading the data directory: {} of {} MiB, about {secs_left:.0} s left",
-            self.bytes_done >> 20,
-            self.bytes >> 20,
-        ));
+        notice!(
+            INFO,
+            self.notice,
+            format!(
+                "reading the data directory: {} of {} MiB, about {secs_left:.0} s left",
+                self.bytes_done >> 20,
+                self.bytes >> 20,
+            )
+        );
     }
 }

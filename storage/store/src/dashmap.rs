@@ -5,6 +5,8 @@ use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
     WindowOperation, answer_delete, answer_put,
 };
+use crate::read_versions::{self, ReadVersionBytes};
+use crate::reserved_keys::ReservedKeys;
 use ::dashmap::DashMap;
 use ::dashmap::mapref::entry::Entry;
 use batchkv_protocol::record::{Effect, Meta, Record};
@@ -64,6 +66,8 @@ pub struct Dashmap {
     deadlines: Box<[EarliestDeadline]>,
     memory_bytes: AtomicU64,
     memory_bytes_max: u64,
+    read_version_bytes: ReadVersionBytes,
+    reserved_keys: ReservedKeys,
 }
 
 impl Dashmap {
@@ -79,6 +83,8 @@ impl Dashmap {
             deadlines: EarliestDeadline::for_each(partitions, None),
             memory_bytes: AtomicU64::new(0),
             memory_bytes_max: memory_bytes_max.unwrap_or(u64::MAX),
+            read_version_bytes: ReadVersionBytes::default(),
+            reserved_keys: ReservedKeys::default(),
         }
     }
 
@@ -131,6 +137,9 @@ impl Dashmap {
             Entry::Occupied(mut present) => self.replace(present.get_mut(), record),
             Entry::Vacant(vacant) => {
                 self.exchange_bytes(0, record_bytes(vacant.key(), record), self.memory_bytes_max)?;
+                self.read_version_bytes
+                    .exchange(0, read_version_bytes(record));
+                self.reserved_keys.note(vacant.key());
                 vacant.insert(OwnedRecord::new(record));
                 Ok(())
             }
@@ -147,6 +156,8 @@ impl Dashmap {
             u64::MAX
         };
         self.exchange_bytes(record_bytes(b"", old), record_bytes(b"", new), bytes_max)?;
+        self.read_version_bytes
+            .exchange(read_version_bytes(old), read_version_bytes(new));
         *present = OwnedRecord::new(new);
         Ok(())
     }
@@ -155,6 +166,8 @@ impl Dashmap {
     fn release(&self, key: &[u8], removed: &OwnedRecord) -> Meta {
         self.memory_bytes
             .fetch_sub(record_bytes(key, removed.record()), Relaxed);
+        self.read_version_bytes
+            .exchange(read_version_bytes(removed.record()), 0);
         removed.record().meta
     }
 
@@ -171,7 +184,7 @@ impl Dashmap {
         }
         let more = new_bytes - old_bytes;
         let used = self.memory_bytes.fetch_add(more, Relaxed);
-        if used + more > bytes_max {
+        if used + more > bytes_max.saturating_add(self.read_version_bytes.get()) {
             self.memory_bytes.fetch_sub(more, Relaxed);
             return Err(OutOfMemory);
         }
@@ -183,6 +196,11 @@ impl Dashmap {
 fn record_bytes(key: &[u8], record: Record<'_>) -> u64 {
     let meta_bytes = u64::from(record.meta != Meta::default()) * META_BYTES;
     (key.len() + record.value.len()) as u64 + RECORD_OVERHEAD_BYTES + meta_bytes
+}
+
+#[inline]
+fn read_version_bytes(record: Record<'_>) -> u64 {
+    u64::from(read_versions::is_all(record.meta)) * META_BYTES
 }
 
 impl Engine for Dashmap {
@@ -260,6 +278,10 @@ impl Engine for Dashmap {
     fn live_bytes(&self) -> u64 {
         self.memory_bytes.load(Relaxed)
     }
+
+    fn read_version_bytes(&self) -> u64 {
+        self.read_version_bytes.get()
+    }
 }
 
 impl Exportable for Dashmap {
@@ -300,6 +322,9 @@ impl Exportable for Dashmap {
         cursor: &ExportCursor,
         page: &mut KeyPage<'_>,
     ) -> Result<Option<ExportCursor>, Refusal> {
+        if self.reserved_keys.rules_out(page.prefix) {
+            return Ok(None);
+        }
         let map = self.map(partition);
         let (keys, next) = first_keys(map, cursor.hash(), page.keys_max, |key, record| {
             page.wants(key, record.meta).into()

@@ -22,8 +22,8 @@ pub struct WindowOperation<'a> {
 /// The number of records in a store, and the memory that it uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The number of records. An engine [on disk](DiskEngine) also counts overwritten and deleted records until compaction
-    /// removes them.
+    /// The number of records. For an engine [on disk](DiskEngine) it is an estimate: a put does not search the files, so it
+    /// counts as a new record unless its key is cached.
     pub records: u64,
     /// Bytes of the slabs and tables, with the free blocks between records; for an engine on disk, only those in memory. An
     /// engine's memory limit applies to this number.
@@ -102,6 +102,11 @@ pub trait Engine: Send + Sync + 'static {
     /// The call is cheap enough for every window that writes.
     fn live_bytes(&self) -> u64 {
         self.usage().memory_bytes
+    }
+
+    /// The memory of [versions that reads have assigned](crate::read_versions). It raises the memory limit by as much.
+    fn read_version_bytes(&self) -> u64 {
+        0
     }
 }
 
@@ -266,6 +271,14 @@ pub trait DiskEngine: Send + Sync {
     /// # Errors
     /// Errors of the system, or damaged files.
     fn flushed(&self) -> io::Result<u64>;
+
+    /// Corrects the [estimate](Usage::records) of the number of records, by reading all of them.
+    ///
+    /// # Errors
+    /// Errors of the system, or damaged files.
+    fn recount(&self) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Whether enough unflushed data has accumulated that a flush is due.
     fn is_due(&self) -> bool;

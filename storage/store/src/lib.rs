@@ -19,6 +19,8 @@ mod key_listing;
 mod lsm;
 pub mod memory_limit;
 mod partitioned;
+pub mod read_versions;
+mod reserved_keys;
 mod sweep;
 #[cfg_attr(feature = "loom", path = "system_loom.rs")]
 mod system;
@@ -35,6 +37,7 @@ pub use self::key_listing::KeyLister;
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;
+pub use self::reserved_keys::RESERVED_PREFIX;
 pub use self::sweep::Sweep;
 
 /// Earlier name of [`Exportable`].

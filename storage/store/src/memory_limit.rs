@@ -30,8 +30,17 @@ pub fn engine_limit(max_bytes: Option<u64>) -> Option<u64> {
 /// The bytes that puts may still take in `engine`.
 #[must_use]
 pub fn room_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
-    let for_records = (max_bytes - max_bytes / HEADROOM_PART).saturating_sub(engine.live_bytes());
+    let headroom = max_bytes / HEADROOM_PART;
+    let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
+    let for_records = (max_bytes - headroom).saturating_sub(engine.live_bytes());
     for_records.min(max_bytes.saturating_sub(engine.memory_bytes()))
+}
+
+/// The bytes until `engine` has reached its limit, with the headroom.
+#[must_use]
+pub fn free_bytes(engine: &impl Engine, max_bytes: u64) -> u64 {
+    let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
+    max_bytes.saturating_sub(engine.memory_bytes())
 }
 
 /// Whether a store with this room counts as full: it refuses the longest values, or is about to.

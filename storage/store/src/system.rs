@@ -50,6 +50,25 @@ impl Words {
         Ok(Self(memory))
     }
 
+    /// Allows or forbids huge pages for `words`, which begin at a page. A system without huge pages ignores that.
+    pub(crate) fn set_huge_pages(&self, words: Range<usize>, are_allowed: bool) {
+        #[cfg(target_os = "linux")]
+        {
+            let advice = if are_allowed {
+                Advice::HugePage
+            } else {
+                Advice::NoHugePage
+            };
+            let _unsupported = self.0.advise_range(
+                advice,
+                words.start * size_of::<u64>(),
+                size_of_val(&self[words]),
+            );
+        }
+        #[cfg(not(target_os = "linux"))]
+        let _ = (words, are_allowed);
+    }
+
     /// Returns the memory of `words`, which are whole pages, to the system. Each word then is zero or keeps its value.
     pub(crate) fn discard(&self, words: Range<usize>) {
         let (offset, bytes) = (words.start * size_of::<u64>(), size_of_val(&self[words]));

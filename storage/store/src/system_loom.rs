@@ -25,6 +25,8 @@ pub(crate) const IDLE_BYTES_MIN: usize = 0;
 pub(crate) struct Words(Box<[AtomicU64]>);
 
 impl Words {
+    pub(crate) fn set_huge_pages(&self, _: Range<usize>, _: bool) {}
+
     pub(crate) fn zeroed(count: usize) -> io::Result<Self> {
         let words = (0..count.min(WORDS_MAX)).map(|_| AtomicU64::new(0));
         Ok(Self(words.collect()))

@@ -1,9 +1,13 @@
 //! Converts between outcomes and the protocol's answers, for servers that execute or forward batches.
 //!
 //! [`Refusal::Unsettled`] stands for an unknown outcome, and [`Refusal::NoLeader`] for an operation that was not sent.
+//! [`Answers::unanswered_because`] has the true reason for both.
 
 use super::{AnswerSlot, Answers, Outcome, OwnedOutcome, RequestOutcomes};
+use crate::error::ConnectionError;
 use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
+use std::error::Error;
+use std::sync::Arc;
 
 impl Answers {
     /// The same refusal for each of a batch's operations.
@@ -12,6 +16,41 @@ impl Answers {
         let mut answers = Self::default();
         (0..operations).for_each(|_| answers.push(Answer::Refused(reason)));
         answers
+    }
+
+    /// The outcomes of a batch that was not sent.
+    #[must_use]
+    pub fn not_sent(operations: usize, cause: Arc<ConnectionError>) -> Self {
+        let mut answers = Self::with_operations(operations);
+        answers.add(
+            0..operations as u32,
+            RequestOutcomes::not_sent(operations, cause),
+        );
+        answers
+    }
+
+    /// The outcomes of a batch that was executed in parts. Each part names the indexes that its operations have in the batch.
+    ///
+    /// # Panics
+    /// When the parts together do not name each operation once.
+    #[must_use]
+    pub fn joined(parts: Vec<(Vec<usize>, Self)>) -> Self {
+        let mut whole = Self::with_operations(parts.iter().map(|(_, part)| part.len()).sum());
+        for (indexes, part) in parts {
+            for (index, mut slot) in indexes.into_iter().zip(part.slots) {
+                slot.reply += whole.replies.len() as u32;
+                whole.slots[index] = slot;
+            }
+            whole.replies.extend(part.replies);
+        }
+        whole
+    }
+
+    /// Why operation `index` is [unknown](Outcome::Unknown) or [was not sent](Outcome::NotSent); `None` for other outcomes.
+    #[must_use]
+    pub fn unanswered_because(&self, index: usize) -> Option<&Arc<ConnectionError>> {
+        let cause = self.cause(index)?;
+        matches!(self.get(index), Some(Outcome::Unknown | Outcome::NotSent)).then_some(cause)
     }
 
     /// The outcome of operation `index` as an answer.
@@ -83,6 +122,31 @@ impl AnswerSink for Answers {
 
     fn answer(&mut self, _: Position, answer: Answer<'_>) -> bool {
         self.push(answer);
+        true
+    }
+
+    fn unanswered(
+        &mut self,
+        _: Position,
+        may_be_applied: bool,
+        cause: &(dyn Error + 'static),
+    ) -> bool {
+        // A request has one cause, so this operation gets a request of its own. All others are in the first.
+        let mut own = RequestOutcomes::with_operations(1);
+        own.kept.push(if may_be_applied {
+            OwnedOutcome::Unknown
+        } else {
+            OwnedOutcome::NotSent
+        });
+        own.lost = cause.downcast_ref().cloned();
+        if self.replies.is_empty() {
+            self.replies.push(RequestOutcomes::default());
+        }
+        self.slots.push(AnswerSlot {
+            reply: self.replies.len() as u32,
+            index: 0,
+        });
+        self.replies.push(own);
         true
     }
 

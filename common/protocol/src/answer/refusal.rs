@@ -55,9 +55,9 @@ pub enum Refusal {
     /// The server's disk is full.
     #[error("the server's disk is full")]
     DiskFull,
-    /// A write to the server's disk has failed, so the server can store nothing more.
+    /// The server cannot read the record from its disk. Or a write to that disk has failed, so the server can store nothing more.
     #[error(
-        "the server's disk has failed a write; the server refuses writes until it is restarted"
+        "the server's disk has failed, and its log has the cause; after a failed write the server refuses writes until it is restarted"
     )]
     DiskFailed,
     /// The key is too long for the files of the server's engine.

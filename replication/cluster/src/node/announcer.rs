@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use batchkv_journal::notice;
 use batchkv_store::Exportable;
 
 use super::member_clocks::MemberClocks;
 use super::shared::NodeShared;
 use super::upgrade::{Upgrade, UpgradeStep};
-use crate::announcement::{Announcement, FEATURE_NO_ROLLBACK, FEATURE_ROOM, FEATURE_UPDATES};
+use crate::announcement::{
+    Announcement, FEATURE_NO_ROLLBACK, FEATURE_ROOM, FEATURE_UPDATES, HAS_DUPLICATES,
+};
 use crate::directory::{Command, Directory};
 use crate::gossip::LocalReplica;
 use crate::state_machines::ProposalContext;
@@ -36,9 +39,12 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
     }
 
     pub(super) fn announcement(&self) -> Announcement {
+        // In this order, a copy that has lowered the room is always announced.
+        let memory = self.shared.room.own();
+        let has_duplicates = self.shared.room.imports.has_duplicates();
         Announcement {
-            features: self.features(),
-            memory: self.shared.room.own(),
+            features: self.features() | (u64::from(has_duplicates) * HAS_DUPLICATES),
+            memory,
             unix_nanos: Some(self.shared.wall_clock.unix_nanos()),
         }
     }
@@ -50,7 +56,8 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
 
     pub(super) fn receive(&mut self, from: u64, announcement: Announcement) {
         self.shared.room.receive(from, announcement);
-        self.upgrade.features.insert(from, announcement.features);
+        self.upgrade
+            .receive(from, announcement.features, self.shared.started.elapsed());
         if let Some(wall) = announcement.unix_nanos.map(Duration::from_nanos) {
             self.clocks.receive(from, wall, self.shared.clock.elapsed());
         }
@@ -65,7 +72,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         let wall = Duration::from_nanos(shared.wall_clock.unix_nanos());
         let now = shared.clock.elapsed();
         if let Some(message) = self.clocks.choose((wall, now), &others, commits_alone) {
-            (shared.notice)(message);
+            notice!(WARN, shared.notice, message);
         }
         if let Some(origin) = self.clocks.origin {
             shared.clock.set_origin(origin);
@@ -77,14 +84,15 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         let shared = &self.shared;
         if directory.has_updates() && shared.clock.enable_updates() {
             let message = "all members have deadlines, counters and conditions: the cluster accepts them, and refuses older servers";
-            (shared.notice)(message.to_owned());
+            notice!(INFO, shared.notice, message.to_owned());
         }
-        self.upgrade.features.insert(shared.id, self.features());
+        self.upgrade
+            .receive(shared.id, self.features(), shared.started.elapsed());
         match self
             .upgrade
             .step(shared.id, directory, shared.started.elapsed())?
         {
-            UpgradeStep::Report(message) => (shared.notice)(message),
+            UpgradeStep::Report(message) => notice!(WARN, shared.notice, message),
             UpgradeStep::PreventRollback => self.prevent_rollback(),
             UpgradeStep::Propose(command) => return Some(command),
         }

@@ -3,6 +3,7 @@
 use super::settings::Notice;
 use crate::incarnation;
 use batchkv_consensus::{SnapshotFailure, SnapshotRules};
+use batchkv_journal::notice;
 use std::sync::Arc;
 
 /// The rules for a server that copies at most `bytes_per_second`; `notice` receives messages for the operator.
@@ -10,7 +11,7 @@ pub(super) fn rules(bytes_per_second: Option<u64>, notice: &Notice) -> SnapshotR
     let notice = Arc::clone(notice);
     SnapshotRules {
         bytes_per_second,
-        on_failure: Arc::new(move |failure| notice(failure_notice(&failure))),
+        on_failure: Arc::new(move |failure| notice!(WARN, notice, failure_notice(&failure))),
     }
 }
 

@@ -14,11 +14,12 @@
 use super::cluster_view::{ClusterView, KnownLeader};
 use super::join::requests;
 use super::join::survey::Survey;
-use super::shared::{EndReason, NodeShared, REPLACED};
+use super::shared::NodeShared;
 use crate::directory::{Command, ServerRecord};
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::{Role, Status};
+use batchkv_journal::notice;
 use batchkv_protocol::join::Membership;
 use batchkv_protocol::{JoinAnswer, JoinRequest};
 #[cfg(feature = "simulation")]
@@ -84,16 +85,19 @@ async fn run<E: Exportable, P: ProposalContext>(
             .clone_from(&survey.other_clusters);
         for (name, cluster) in survey.other_clusters {
             if reported.insert((name.clone(), cluster)) {
-                (local.notice)(format!(
-                    "two clusters: {name} belongs to cluster {cluster:032x}, and this server to {:032x}. Stop the unwanted \
+                notice!(
+                    ERROR,
+                    local.notice,
+                    format!(
+                        "two clusters: {name} belongs to cluster {cluster:032x}, and this server to {:032x}. Stop the unwanted \
                      cluster, and start its servers with --join and addresses of the other",
-                    id.0
-                ));
+                        id.0
+                    )
+                );
             }
         }
         if survey.is_replaced {
-            let reason = EndReason::Lost(REPLACED.to_owned());
-            return local.end_membership(reason).await;
+            return local.end_membership(local.replaced()).await;
         }
         pause = (pause * 2).min(PAUSE_MAX);
     }

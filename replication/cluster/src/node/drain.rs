@@ -8,6 +8,7 @@ use super::leader_transfer::{self, TRANSFER_TIMEOUT};
 use super::shared::EndReason;
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
+use batchkv_journal::notice;
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
 use batchkv_store::Exportable;
 use std::collections::BTreeSet;
@@ -84,9 +85,13 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
             Ok(Err(reason)) => reason,
             Err(_late) => format!("it was not empty after {} s", time_limit.as_secs_f64()),
         };
-        (self.shared.notice)(format!(
-            "this server ends and is not drained, so each of its partitions loses a replica: {reason}"
-        ));
+        notice!(
+            WARN,
+            self.shared.notice,
+            format!(
+                "this server ends and is not drained, so each of its partitions loses a replica: {reason}"
+            )
+        );
         let server = self.shared.id;
         let stay = self.order(OperatorRequest::Undrain { server });
         // Without this, the server would continue to drain after a restart.
@@ -112,10 +117,14 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         {
             if !std::mem::replace(&mut is_reported, true) {
                 let time = until.duration_since(Instant::now()).as_secs_f64();
-                (shared.notice)(format!(
-                    "this server waits for up to {time:.0} s before it ends: {what} would lose its majority, and another \
+                notice!(
+                    WARN,
+                    shared.notice,
+                    format!(
+                        "this server waits for up to {time:.0} s before it ends: {what} would lose its majority, and another \
                      server is down or still receives a snapshot"
-                ));
+                    )
+                );
             }
             sleep(POLL_TIME).await;
         }

@@ -4,7 +4,7 @@ use super::announcer::Announcer;
 use super::cluster_view::ClusterView;
 use super::events::Events;
 use super::reconcile::{Action, DirectoryChange};
-use super::shared::{EndReason, NodeShared, REPLACED};
+use super::shared::{EndReason, NodeShared};
 use super::{directory_recovery, group_start};
 use crate::announcement::Announcement;
 use crate::controller::MembershipStep;
@@ -16,6 +16,7 @@ use crate::ownership;
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::{ChangeError, GroupHandle, Role, StartError, StateMachine, Status};
+use batchkv_journal::notice;
 use batchkv_protocol::partition_map::Ownership;
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
@@ -121,7 +122,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let me = directory.server(shared.id);
         let ended = match me.is_some_and(|me| me.has_drained) {
             true => EndReason::Drained,
-            false => EndReason::Lost(REPLACED.to_owned()),
+            false => shared.replaced(),
         };
         tokio::spawn(async move { shared.end_membership(ended).await });
     }
@@ -162,9 +163,13 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             let shared = Arc::clone(&self.shared);
             tokio::spawn(async move {
                 if let Err(error) = directory_recovery::follow(&shared, incarnation).await {
-                    (shared.notice)(format!(
-                        "the directory was recreated, but this server cannot follow it: {error}"
-                    ));
+                    notice!(
+                        ERROR,
+                        shared.notice,
+                        format!(
+                            "the directory was recreated, but this server cannot follow it: {error}"
+                        )
+                    );
                 }
                 drop(busy);
             });
@@ -196,6 +201,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let pause = now.saturating_sub(self.last_reconciled);
         self.last_reconciled = now;
         let local = shared.local_replicas();
+        shared.room.imports.settle(now);
         shared.room.update(&directory, &local);
         self.announcer.set_clock(&directory, &local);
         let upgrade = self.announcer.upgrade(&directory);
@@ -233,9 +239,15 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         if !shared.is_ready.load(Ordering::Relaxed) && cluster_view.is_ready(has_joined) {
             shared.is_ready.store(true, Ordering::Relaxed);
         }
-        let events = self.events.look(&cluster_view);
+        let events = self.events.since_last_look(&cluster_view);
         drop(peers);
-        events.into_iter().for_each(|event| (shared.notice)(event));
+        for event in events {
+            if event.is_fault {
+                notice!(WARN, shared.notice, event.text);
+            } else {
+                notice!(INFO, shared.notice, event.text);
+            }
+        }
         self.publish_ownership(&directory, &owners, may_serve);
         if shared.is_leaving.load(Ordering::Relaxed) {
             return;
@@ -463,9 +475,11 @@ fn report<E: Exportable, P: ProposalContext>(
     changed: Result<(), ChangeError>,
 ) {
     if let Err(ChangeError::NotAllowed(reason)) = changed {
-        (shared.notice)(format!(
-            "a change of a group's members is not allowed: {reason}"
-        ));
+        notice!(
+            WARN,
+            shared.notice,
+            format!("a change of a group's members is not allowed: {reason}")
+        );
     }
 }
 
@@ -473,12 +487,17 @@ async fn stop<E: Exportable, P: ProposalContext>(shared: &Arc<NodeShared<E, P>>,
     let Some(incarnation) = shared.groups.with(partition, |running| running.incarnation) else {
         return;
     };
+    shared.note_replicas();
     shared.groups.set(partition, None);
     if let Err(error) = shared
         .save_identity(|me| me.leave(partition, incarnation))
         .await
     {
-        return (shared.notice)(format!("partition {partition} stays on the disk: {error}"));
+        return notice!(
+            ERROR,
+            shared.notice,
+            format!("partition {partition} stays on the disk: {error}")
+        );
     }
     let group = incarnation::group(partition, incarnation);
     if shared.consensus.stop_group(group).await.is_ok() {
@@ -499,7 +518,11 @@ async fn propose<E: Exportable, P: ProposalContext>(
         .directory_group()
         .propose(command.encode().into(), ());
     if let Ok(Err(refusal)) = proposed.await {
-        (shared.notice)(format!("the directory refuses {command:?}: {refusal}"));
+        notice!(
+            WARN,
+            shared.notice,
+            format!("the directory refuses {command:?}: {refusal}")
+        );
     }
 }
 

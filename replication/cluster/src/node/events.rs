@@ -19,6 +19,28 @@ struct ReportedServer {
     is_silent: bool,
 }
 
+/// One message.
+pub(super) struct Event {
+    pub(super) text: String,
+    pub(super) is_fault: bool,
+}
+
+impl Event {
+    fn change(text: String) -> Self {
+        Self {
+            text,
+            is_fault: false,
+        }
+    }
+
+    fn fault(text: String) -> Self {
+        Self {
+            text,
+            is_fault: true,
+        }
+    }
+}
+
 /// The state reported so far.
 #[derive(Debug, Default)]
 pub struct Events {
@@ -33,12 +55,17 @@ pub struct Events {
 impl Events {
     /// The events since the last call, as sentences.
     pub fn look(&mut self, cluster_view: &ClusterView<'_>) -> Vec<String> {
+        let events = self.since_last_look(cluster_view);
+        events.into_iter().map(|event| event.text).collect()
+    }
+
+    pub(super) fn since_last_look(&mut self, cluster_view: &ClusterView<'_>) -> Vec<Event> {
         let mut messages = self.servers(cluster_view);
-        messages.extend(self.elections(cluster_view));
+        messages.extend(self.elections(cluster_view).map(Event::change));
         messages
     }
 
-    fn servers(&mut self, cluster_view: &ClusterView<'_>) -> Vec<String> {
+    fn servers(&mut self, cluster_view: &ClusterView<'_>) -> Vec<Event> {
         let present = cluster_view.directory.servers().iter().map(|server| {
             let known = ReportedServer {
                 address: server.arrival.address.clone(),
@@ -64,31 +91,31 @@ impl Events {
             let name = name(id, now);
             messages.extend(match (was, now.state) {
                 (None | Some(ServerState::Joining), ServerState::Up) => {
-                    Some(format!("{name} has joined the cluster"))
+                    Some(Event::change(format!("{name} has joined the cluster")))
                 }
-                (Some(ServerState::Gone), ServerState::Up) => {
-                    Some(format!("{name} was declared dead, and is back"))
-                }
+                (Some(ServerState::Gone), ServerState::Up) => Some(Event::change(format!(
+                    "{name} was declared dead, and is back"
+                ))),
                 (Some(ServerState::Up), ServerState::Draining) => {
-                    Some(format!("{name} is being drained"))
+                    Some(Event::change(format!("{name} is being drained")))
                 }
-                (Some(ServerState::Up), ServerState::Gone) => {
-                    Some(format!("{name} is declared dead: other servers replace it"))
-                }
+                (Some(ServerState::Up), ServerState::Gone) => Some(Event::fault(format!(
+                    "{name} is declared dead: other servers replace it"
+                ))),
                 _ => None,
             });
-            if now.is_silent != was_silent {
-                let does = if now.is_silent {
-                    "does not answer"
-                } else {
-                    "answers again"
-                };
-                messages.push(format!("{name} {does}"));
+            match (was_silent, now.is_silent) {
+                (false, true) => messages.push(Event::fault(format!("{name} does not answer"))),
+                (true, false) => messages.push(Event::change(format!("{name} answers again"))),
+                _ => {}
             }
         }
         let left = before.iter().filter(|(id, _)| !present.contains_key(id));
-        messages
-            .extend(left.map(|(id, known)| format!("{} has left the cluster", name(id, known))));
+        messages.extend(
+            left.map(|(id, known)| {
+                Event::change(format!("{} has left the cluster", name(id, known)))
+            }),
+        );
         messages
     }
 

@@ -8,6 +8,7 @@ use crate::incarnation;
 use crate::replica::Replica;
 use crate::state_machines::{PartitionMachine, ProposalContext};
 use batchkv_consensus::{ChangeError, ForcedGroup, Status};
+use batchkv_journal::notice;
 use batchkv_store::Exportable;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,9 +68,11 @@ pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
         }
     };
     let Some(replica) = replica else {
-        return (shared.notice)(format!(
-            "partition {partition} was not recreated: its worker has ended"
-        ));
+        return notice!(
+            ERROR,
+            shared.notice,
+            format!("partition {partition} was not recreated: its worker has ended")
+        );
     };
     let forced = ForcedGroup {
         instead_of: old.map(|(_, old)| incarnation::group(partition, old)),
@@ -143,7 +146,7 @@ async fn start_with<E: Exportable, P: ProposalContext>(
         Arc::clone(&shared.slots),
         Arc::clone(&shared.workers),
     )
-    .copying_within(Arc::clone(&shared.room.max_bytes))
+    .copying_within(Arc::clone(&shared.room.imports))
     .reserving_in(shared.room.reservations.clone());
     let replica = machine.watch();
     let (consensus, config) = (&shared.consensus, system::config());
@@ -170,7 +173,11 @@ async fn start_with<E: Exportable, P: ProposalContext>(
             shared.groups.set(partition, Some(running));
             shared.wake.notify_one();
         }
-        Err(error) => (shared.notice)(format!("partition {partition} does not start: {error}")),
+        Err(error) => notice!(
+            ERROR,
+            shared.notice,
+            format!("partition {partition} does not start: {error}")
+        ),
     }
 }
 

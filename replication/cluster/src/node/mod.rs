@@ -18,7 +18,7 @@
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts | `room` |
-//! | agree on time and features | `announcer`, `member_clocks`, `cluster_clock`, `upgrade` |
+//! | agree on time and features | `announcer`, `member_clocks`, `upgrade` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
 //! | stop | `drain`, `leader_transfer` |
 
@@ -64,7 +64,7 @@ pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
 pub use self::room::Room;
 pub use self::settings::{JoinMode, NodeSettings};
-pub use self::shared::{EndReason, OwnershipListener};
+pub use self::shared::{DROPPED_WHILE_JOINING, EndReason, OwnershipListener};
 pub use self::start_error::StartError;
 pub use crate::cluster_clock::ClusterClock;
 pub use crate::gossip::LocalReplica;

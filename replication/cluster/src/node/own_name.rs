@@ -8,6 +8,7 @@ use super::join::requests;
 use super::join::survey::Survey;
 use super::shared::NodeShared;
 use crate::state_machines::ProposalContext;
+use batchkv_journal::notice;
 use batchkv_protocol::JoinRequest;
 use batchkv_security::AccessControl;
 use batchkv_store::Exportable;
@@ -48,10 +49,14 @@ pub(super) fn start<E: Exportable, P: ProposalContext>(
         };
         shared.awaits_name.store(false, Ordering::Relaxed);
         if is_late {
-            (shared.notice)(format!(
-                "this server has not reached itself at {} in {TIME_LIMIT:?}: correct --advertise, if clients cannot reach it either",
-                me.address
-            ));
+            notice!(
+                WARN,
+                shared.notice,
+                format!(
+                    "this server has not reached itself at {} in {TIME_LIMIT:?}: correct --advertise, if clients cannot reach it either",
+                    me.address
+                )
+            );
         }
     });
 }

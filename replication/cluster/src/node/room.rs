@@ -3,10 +3,13 @@
 //! Other servers' announcements are up to a heartbeat old, and those of a silent server much older. But this server holds about
 //! the same records as they do. So another server's room is the announced one, less what this server has gained since. Each
 //! announcement thus gives a *ceiling*: this server's live bytes at which the other one is full.
+//!
+//! A server that receives snapshots gains records that the others already have. It then takes their announced room as it is.
+//! While it holds a partition twice, its own room counts for nobody, and the others keep its earlier ceiling.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use batchkv_protocol::{Operation, Refusal};
 #[cfg(feature = "simulation")]
@@ -14,11 +17,12 @@ use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::Engine;
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
 
-use crate::announcement::{Announcement, MemoryRoom};
+use crate::announcement::{Announcement, HAS_DUPLICATES, MemoryRoom};
 use crate::directory::Directory;
 use crate::gossip::LocalReplica;
 use crate::mutex::Mutex;
 use crate::placement::ServerState;
+use crate::state_machines::ImportMemory;
 
 const NO_CEILING: u64 = u64::MAX;
 
@@ -26,6 +30,7 @@ const NO_CEILING: u64 = u64::MAX;
 #[derive(Debug)]
 struct LimitedServer {
     max_bytes: u64,
+    announced_bytes: u64,
     ceiling: u64,
     /// This server's live bytes at the other's last announcements.
     live_bytes: [u64; 2],
@@ -39,21 +44,27 @@ impl LimitedServer {
         let at = |live_bytes| memory.room_bytes.saturating_add(live_bytes);
         Self {
             max_bytes: memory.max_bytes,
+            announced_bytes: memory.room_bytes,
             ceiling: ceiling.max(at(older.min(old))).min(at(live_bytes)),
             live_bytes: [old, live_bytes],
         }
     }
 }
 
+/// The lowest ceiling and the least announced room among the other voters of a partition.
+#[derive(Debug)]
+struct VotersRoom {
+    ceiling: AtomicU64,
+    announced_bytes: AtomicU64,
+}
+
 /// A member's knowledge of its own memory and of the others'.
 #[derive(Debug)]
 pub struct Room<E> {
     engine: Arc<E>,
-    /// Empty if this server's memory has no limit.
-    pub(super) max_bytes: Arc<OnceLock<u64>>,
+    pub(super) imports: Arc<ImportMemory>,
     others: Mutex<BTreeMap<u64, LimitedServer>>,
-    /// The lowest ceiling among each partition's voters.
-    ceilings: Box<[AtomicU64]>,
+    voters: Box<[VotersRoom]>,
     /// The number of servers that may lead partitions.
     servers: AtomicU64,
     pub(super) reservations: Reservations,
@@ -61,11 +72,15 @@ pub struct Room<E> {
 
 impl<E: Engine> Room<E> {
     pub(super) fn new(engine: Arc<E>, partitions: usize) -> Self {
+        let unlimited = |_| VotersRoom {
+            ceiling: NO_CEILING.into(),
+            announced_bytes: NO_CEILING.into(),
+        };
         Self {
             engine,
-            max_bytes: Arc::default(),
+            imports: Arc::default(),
             others: Mutex::default(),
-            ceilings: (0..partitions).map(|_| NO_CEILING.into()).collect(),
+            voters: (0..partitions).map(unlimited).collect(),
             servers: AtomicU64::new(1),
             reservations: Reservations::default(),
         }
@@ -73,13 +88,13 @@ impl<E: Engine> Room<E> {
 
     /// Sets this server's limit. Only the first call counts.
     pub fn limit(&self, max_bytes: u64) {
-        let _already_set = self.max_bytes.set(max_bytes);
+        let _already_set = self.imports.max_bytes.set(max_bytes);
     }
 
     /// This server's limit and room; `None` without a limit.
     #[must_use]
     pub fn own(&self) -> Option<MemoryRoom> {
-        self.max_bytes.get().map(|&max_bytes| MemoryRoom {
+        self.imports.max_bytes.get().map(|&max_bytes| MemoryRoom {
             max_bytes,
             room_bytes: memory_limit::room_bytes(&*self.engine, max_bytes),
         })
@@ -88,11 +103,33 @@ impl<E: Engine> Room<E> {
     /// The least room among the voters of a partition; `None` if none has a limit.
     #[must_use]
     pub fn room_bytes(&self, partition: u32) -> Option<u64> {
-        let ceiling = self.ceilings[partition as usize].load(Ordering::Relaxed);
-        let others =
-            (ceiling != NO_CEILING).then(|| ceiling.saturating_sub(self.engine.live_bytes()));
-        let own = self.own().map(|own| own.room_bytes);
-        own.into_iter().chain(others).min()
+        let voters = &self.voters[partition as usize];
+        let ceiling = voters.ceiling.load(Ordering::Relaxed);
+        let announced_bytes = voters.announced_bytes.load(Ordering::Relaxed);
+        let others = (ceiling != NO_CEILING).then(|| self.room_of_other(ceiling, announced_bytes));
+        self.own_room_bytes().into_iter().chain(others).min()
+    }
+
+    fn room_of_other(&self, ceiling: u64, announced_bytes: u64) -> u64 {
+        let estimate = ceiling.saturating_sub(self.engine.live_bytes());
+        if self.is_importing() {
+            announced_bytes
+        } else {
+            estimate
+        }
+    }
+
+    /// This server's room; `None` without a limit, and while it holds a partition twice.
+    #[must_use]
+    pub fn own_room_bytes(&self) -> Option<u64> {
+        let own = self.own()?;
+        (!self.imports.has_duplicates()).then_some(own.room_bytes)
+    }
+
+    /// Whether this server receives snapshots. Its own puts and deletes then change the others' room only with their announcements.
+    #[must_use]
+    pub fn is_importing(&self) -> bool {
+        self.imports.is_importing()
     }
 
     /// Admits the puts among `operations`, which this server is about to propose. The caller keeps the reservation until they
@@ -120,11 +157,16 @@ impl<E: Engine> Room<E> {
 
     /// The servers that are full, as far as this one knows. `me` is its id.
     pub(super) fn full_servers(&self, me: u64) -> Vec<u64> {
-        let live_bytes = self.engine.live_bytes();
-        let own = self.own().map(|own| (me, own.room_bytes, own.max_bytes));
+        let own = self.own().filter(|_| !self.imports.has_duplicates());
+        let own = own.map(|own| (me, own.room_bytes, own.max_bytes));
         let others = self.others.lock();
-        let others = { others.iter() }
-            .map(|(id, it)| (*id, it.ceiling.saturating_sub(live_bytes), it.max_bytes));
+        let others = { others.iter() }.map(|(id, it)| {
+            (
+                *id,
+                self.room_of_other(it.ceiling, it.announced_bytes),
+                it.max_bytes,
+            )
+        });
         let full = others
             .chain(own)
             .filter(|(_, room, max)| memory_limit::is_full(*room, *max));
@@ -138,8 +180,11 @@ impl<E: Engine> Room<E> {
         if mutant::is(Mutant::OthersRoomIgnored) {
             return;
         }
+        if announcement.features & HAS_DUPLICATES != 0 {
+            return;
+        }
         let mut others = self.others.lock();
-        let known = others.remove(&from);
+        let known = others.remove(&from).filter(|_| !self.is_importing());
         if let Some(memory) = announcement.memory {
             others.insert(
                 from,
@@ -161,12 +206,17 @@ impl<E: Engine> Room<E> {
         self.servers
             .store(servers.count().max(1) as u64, Ordering::Relaxed);
         for (&partition, local) in local {
-            let ceilings = local
-                .status
-                .voters()
-                .filter_map(|id| Some(others.get(&id)?.ceiling));
-            self.ceilings[partition as usize]
-                .store(ceilings.min().unwrap_or(NO_CEILING), Ordering::Relaxed);
+            let lowest = |bytes: fn(&LimitedServer) -> u64| {
+                let limited = local.status.voters().filter_map(|id| others.get(&id));
+                limited.map(bytes).min().unwrap_or(NO_CEILING)
+            };
+            let voters = &self.voters[partition as usize];
+            voters
+                .announced_bytes
+                .store(lowest(|it| it.announced_bytes), Ordering::Relaxed);
+            voters
+                .ceiling
+                .store(lowest(|it| it.ceiling), Ordering::Relaxed);
         }
     }
 }

@@ -29,8 +29,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// The reason given to a server that was presumed dead and replaced.
-pub(super) const REPLACED: &str = "the cluster took this server for dead while it was silent, and has replaced its replicas: \
+const REPLACED: &str = "the cluster took this server for dead while it was silent, and has replaced its replicas: \
                                    start it again, and it joins as a new server";
+
+/// The reason of a server that has lost its membership, but no data. It may join again at once.
+pub const DROPPED_WHILE_JOINING: &str =
+    "the cluster has dropped this server, which was silent before it had a replica";
 
 /// Why a server is no longer a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,6 +98,8 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) wake: Notify,
     /// Whether the server can usefully answer any client.
     pub(super) is_serving: watch::Sender<bool>,
+    /// Whether this process has returned with data, or has got some.
+    pub(super) has_had_replica: AtomicBool,
     /// See [`Node::is_ready`].
     pub(super) is_ready: AtomicBool,
     pub(super) ended: watch::Sender<Option<EndReason>>,
@@ -134,6 +140,28 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
             identity.encode()
         };
         self.consensus.save_metadata(message.into()).await
+    }
+
+    /// Updates `has_had_replica`. That must happen before a replica is deleted.
+    pub(super) fn note_replicas(&self) {
+        let has_replica = self
+            .local_replicas()
+            .values()
+            .any(|it| it.status.applied > 0);
+        self.has_had_replica
+            .fetch_or(has_replica, Ordering::Relaxed);
+    }
+
+    /// The reason for the end of a server that the cluster has taken for dead.
+    pub(super) fn replaced(&self) -> EndReason {
+        self.note_replicas();
+        let has_had_replica = self.has_had_replica.load(Ordering::Relaxed);
+        let reason = if has_had_replica {
+            REPLACED
+        } else {
+            DROPPED_WHILE_JOINING
+        };
+        EndReason::Lost(reason.to_owned())
     }
 
     /// Ends the membership for good: at its next start the server joins as a new one.

@@ -92,6 +92,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         other_clusters: Mutex::default(),
         wake: Notify::new(),
         is_serving: watch::Sender::new(false),
+        has_had_replica: AtomicBool::new(has_returned),
         is_ready: AtomicBool::new(false),
         ended: watch::Sender::new(None),
     });

@@ -9,6 +9,7 @@ use crate::mutex::Mutex;
 use batchkv_consensus::transport::tcp::{ClosedConnection, TcpConfig, TcpTransport};
 use batchkv_consensus::{Config, Node as Consensus};
 use batchkv_journal::Durability;
+use batchkv_journal::notice;
 use batchkv_security::{AccessControl, ListenerKind, PeerAccess, SecureStream};
 use batchkv_store::Exportable;
 use std::collections::BTreeSet;
@@ -135,9 +136,11 @@ pub(super) fn start_consensus(
                 && strangers.len() < STRANGERS_MAX
                 && strangers.insert((host, reason.clone()))
             {
-                notice(format!(
-                    "the peer connection with {address} was closed: {reason}"
-                ));
+                notice!(
+                    WARN,
+                    notice,
+                    format!("the peer connection with {address} was closed: {reason}")
+                );
             }
         }),
     };

@@ -1,12 +1,12 @@
 //! Decides when a cluster that an older program has founded begins to accept updates. This module has no I/O.
 //!
 //! 1. Each member announces that its program has updates. It can still be rolled back.
-//! 2. When all have announced that, each stores its identity in a format that older programs refuse, and lets no older program
-//!    join. Once that is durable, it announces that it cannot be rolled back.
+//! 2. When all announce that at the same time, each stores its identity in a format that older programs refuse, and lets no older
+//!    program join. Once that is durable, it announces that it cannot be rolled back.
 //! 3. When all have announced that, the directory's leader enables updates. The command names the directory's version, so it
 //!    fails if a server has joined meanwhile. An older program cannot decode the command, and thus refuses it too.
 //!
-//! Gone servers count until they are dropped, because they may return.
+//! An older program announces nothing, so only silence shows a rollback. Gone servers count until they are dropped, because they may return.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +16,10 @@ use crate::directory::{Command, Directory};
 
 /// How long the same servers must be missing before the operator is told.
 const REPORT_TIME: Duration = Duration::from_secs(2);
+/// A member that has not announced its features for this long may have been rolled back.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// How long all members must announce updates together. Delayed announcements arrive in a shorter time.
+const OVERLAP_TIME: Duration = Duration::from_millis(200);
 
 /// The next step of an upgrade.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,13 +35,45 @@ pub(super) enum UpgradeStep {
 /// One member's knowledge of an upgrade.
 #[derive(Debug, Default)]
 pub(super) struct Upgrade {
-    /// The features that each member has last announced, including this one.
-    pub(super) features: BTreeMap<u64, u64>,
+    /// Includes this member.
+    members: BTreeMap<u64, AnnouncedFeatures>,
     missing: Vec<String>,
     report_at: Option<Duration>,
 }
 
+/// A member's last features, and the times between which it has announced features without a silence.
+#[derive(Debug)]
+struct AnnouncedFeatures {
+    features: u64,
+    since: Duration,
+    last: Duration,
+}
+
+impl AnnouncedFeatures {
+    fn is_final(&self) -> bool {
+        self.features & FEATURE_NO_ROLLBACK != 0
+    }
+
+    fn is_upgraded_at(&self, now: Duration) -> bool {
+        self.is_final() || self.features & FEATURE_UPDATES != 0 && now <= self.last + SILENCE_MAX
+    }
+}
+
 impl Upgrade {
+    /// Takes an announcement, at this member's monotonic time `now`.
+    pub(super) fn receive(&mut self, from: u64, features: u64, now: Duration) {
+        let unbroken = self.members.get(&from).filter(|it| it.is_upgraded_at(now));
+        let since = unbroken.map_or(now, |it| it.since);
+        self.members.insert(
+            from,
+            AnnouncedFeatures {
+                features,
+                since,
+                last: now,
+            },
+        );
+    }
+
     /// The next step of the member `me`, at its monotonic time `now`.
     pub(super) fn step(
         &mut self,
@@ -45,27 +81,44 @@ impl Upgrade {
         directory: &Directory,
         now: Duration,
     ) -> Option<UpgradeStep> {
-        self.features.retain(|id, _| !directory.has_dropped(*id));
+        self.members.retain(|id, _| !directory.has_dropped(*id));
         if directory.has_updates() {
             return None;
         }
-        let has = |id, feature: u64| self.features.get(&id).is_some_and(|it| it & feature != 0);
-        let is_final = has(me, FEATURE_NO_ROLLBACK);
-        let awaited = if is_final {
-            FEATURE_NO_ROLLBACK
-        } else {
-            FEATURE_UPDATES
+        let is_final = |id| {
+            self.members
+                .get(&id)
+                .is_some_and(AnnouncedFeatures::is_final)
         };
-        let missing = directory.servers().iter().filter(|it| !has(it.id, awaited));
+        let is_upgraded = |id| {
+            self.members
+                .get(&id)
+                .is_some_and(|it| it.is_upgraded_at(now))
+        };
+        let is_awaited = |id| {
+            if is_final(me) {
+                !is_final(id)
+            } else {
+                !is_upgraded(id)
+            }
+        };
+        let missing = directory.servers().iter().filter(|it| is_awaited(it.id));
         let missing: Vec<_> = missing
             .map(|it| format!("server {} ({})", it.id, it.arrival.address))
             .collect();
-        if missing.is_empty() {
+        if missing.is_empty() && is_final(me) {
             let version = directory.version();
-            return Some(match is_final {
-                true => UpgradeStep::Propose(Command::EnableUpdates { version }),
-                false => UpgradeStep::PreventRollback,
-            });
+            return Some(UpgradeStep::Propose(Command::EnableUpdates { version }));
+        }
+        if missing.is_empty() {
+            let latest_start = self.members.values().map(|it| it.since).max()?;
+            let has_run_since =
+                |it: &AnnouncedFeatures| it.is_final() || it.last >= latest_start + OVERLAP_TIME;
+            return self
+                .members
+                .values()
+                .all(has_run_since)
+                .then_some(UpgradeStep::PreventRollback);
         }
         if missing != self.missing {
             (self.missing, self.report_at) = (missing, Some(now + REPORT_TIME));
@@ -110,18 +163,43 @@ mod tests {
     }
 
     #[test]
+    fn members_that_are_upgraded_in_turn_can_all_be_rolled_back() {
+        let mut directory = Directory::default();
+        (0..3).for_each(|_| add_server(&mut directory));
+        let mut upgrade = Upgrade::default();
+        let mut now = Duration::ZERO;
+        let mut prevents_rollback = |upgraded: &[u64]| {
+            (0..20).any(|_| {
+                now += Duration::from_millis(100);
+                for id in upgraded {
+                    upgrade.receive(*id, FEATURE_UPDATES, now);
+                }
+                upgrade.step(1, &directory, now) == Some(UpgradeStep::PreventRollback)
+            })
+        };
+        for upgraded in [[1, 2], [1, 3], [1, 2]] {
+            assert!(!prevents_rollback(&upgraded));
+        }
+        assert!(prevents_rollback(&[1, 2, 3]));
+    }
+
+    #[test]
     fn updates_wait_for_a_member_that_is_rolled_back_or_joins_meanwhile() {
         let (mut directory, mut upgrade, mut now) =
             (Directory::default(), Upgrade::default(), Duration::ZERO);
         let mut step = |directory: &Directory, features: &[u64]| {
-            upgrade.features.extend((1..).zip(features.iter().copied()));
-            now += REPORT_TIME;
+            for _ in 0..4 {
+                now += REPORT_TIME / 4;
+                for (id, features) in (1..).zip(features) {
+                    upgrade.receive(id, *features, now);
+                }
+            }
             upgrade.step(1, directory, now)
         };
         add_server(&mut directory);
         add_server(&mut directory);
         assert_eq!(step(&directory, &[FEATURE_UPDATES]), None);
-        let report = step(&directory, &[]);
+        let report = step(&directory, &[FEATURE_UPDATES]);
         assert!(
             matches!(report, Some(UpgradeStep::Report(it)) if it.ends_with("remove server 2 (kv2:1)"))
         );

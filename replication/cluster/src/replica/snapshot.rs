@@ -56,6 +56,8 @@ pub(super) struct SnapshotCursors {
 struct SnapshotCursor {
     /// Where the copy continues; `None` once the end is written.
     cursor: Option<ExportCursor>,
+    /// Whether the snapshot has the partition's time.
+    has_time: bool,
     is_too_slow: bool,
     /// Bytes written since the last chunk was fetched.
     written_bytes: usize,
@@ -67,6 +69,13 @@ struct SnapshotCursor {
 }
 
 impl SnapshotCursors {
+    fn insert(&mut self, snapshot: SnapshotCursor) -> SnapshotId {
+        let id = SnapshotId(self.next);
+        self.next += 1;
+        self.snapshots.insert(id, snapshot);
+        id
+    }
+
     #[inline]
     pub(super) fn stored(&mut self, key: &[u8], stored: Record<'_>) {
         self.add(|waiting| snapshot::write_record(waiting, key, stored));
@@ -91,11 +100,12 @@ impl SnapshotCursors {
 }
 
 impl SnapshotCursor {
-    fn begin() -> Self {
+    fn begin(has_time: bool) -> Self {
         let mut waiting = Vec::new();
         snapshot::write_begin(&mut waiting);
         Self {
             cursor: Some(ExportCursor::default()),
+            has_time,
             is_too_slow: false,
             written_bytes: 0,
             is_falling_behind: false,
@@ -121,7 +131,7 @@ impl SnapshotCursor {
                     true => crate::ClientSessions::default().encode(),
                     false => table,
                 };
-                if state.time != 0 {
+                if self.has_time && state.time != 0 {
                     snapshot::write_time(&mut self.waiting, state.time);
                 }
                 snapshot::write_end(&mut self.waiting, state.applied, state.version, &table);
@@ -155,10 +165,12 @@ impl SnapshotCursor {
 impl<E: Exportable> Replica<E> {
     /// Begins a snapshot. From now on, writes are recorded for it until it ends.
     pub fn begin_snapshot(&mut self) -> SnapshotId {
-        let id = SnapshotId(self.snapshots.next);
-        self.snapshots.next += 1;
-        self.snapshots.snapshots.insert(id, SnapshotCursor::begin());
-        id
+        self.snapshots.insert(SnapshotCursor::begin(true))
+    }
+
+    /// Begins a snapshot without the partition's time. No restore uses that, and a tool without deadlines could not read it.
+    pub(crate) fn begin_backup(&mut self) -> SnapshotId {
+        self.snapshots.insert(SnapshotCursor::begin(false))
     }
 
     /// Returns the snapshot's next chunk, of at most [`CHUNK_BYTES`]; `None` after the last one, which ends the

@@ -4,6 +4,7 @@
 //! partition belongs to. While it waits for the answers, it continues with other groups.
 
 mod directory;
+mod import_memory;
 mod partition;
 mod partition_slots;
 #[cfg_attr(feature = "simulation", path = "workers_simulation.rs")]
@@ -13,6 +14,7 @@ pub(crate) use self::directory::directory_after;
 pub use self::directory::{
     DirectoryImport, DirectoryMachine, DirectoryReceiver, DirectorySnapshot,
 };
+pub(crate) use self::import_memory::ImportMemory;
 pub use self::partition::{
     AppliedPosition, PartitionImport, PartitionMachine, PartitionSnapshot, PartitionView,
     ProposalContext,

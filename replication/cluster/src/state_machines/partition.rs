@@ -1,5 +1,6 @@
 //! A partition's replica as a state machine of its Raft group.
 
+use super::import_memory::{ImportMemory, RunningImport};
 use super::partition_slots::PartitionSlots;
 use super::workers::Workers;
 use crate::mutex::Mutex;
@@ -94,8 +95,8 @@ struct ReplicaMember<E> {
     import: AtomicU64,
     /// Number of imports in progress.
     imports: AtomicUsize,
-    /// The server's memory limit, if it has one.
-    max_bytes: OnceLock<Arc<OnceLock<u64>>>,
+    /// Empty for a replica that belongs to no server.
+    memory: OnceLock<Arc<ImportMemory>>,
     /// Index of the newest entry whose effects the records may show. It is raised before the entry is applied.
     newest: AtomicU64,
     /// The partition's time. It is raised after the records have changed, and before a proposal is answered.
@@ -134,7 +135,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 replica: Mutex::new(replica),
                 import: AtomicU64::new(0),
                 imports: AtomicUsize::new(0),
-                max_bytes: OnceLock::new(),
+                memory: OnceLock::new(),
                 newest: AtomicU64::new(newest),
                 time: AtomicU64::new(time),
             }),
@@ -143,11 +144,11 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
         }
     }
 
-    /// Makes a first copy of the partition fail if the server's records would exceed `max_bytes`. A copy that replaces records
+    /// Makes a first copy of the partition fail if the server's records would exceed its limit. A copy that replaces records
     /// may exceed it for a while: otherwise a full replica that lags could never learn of deletes.
     #[must_use]
-    pub(crate) fn copying_within(self, max_bytes: Arc<OnceLock<u64>>) -> Self {
-        let _set_once = self.member.max_bytes.set(max_bytes);
+    pub(crate) fn copying_within(self, memory: Arc<ImportMemory>) -> Self {
+        let _set_once = self.member.memory.set(memory);
         self
     }
 
@@ -217,9 +218,9 @@ impl<E: Exportable> PartitionView<E> {
         self.0.workers.run(self.0.partition, work).await
     }
 
-    /// Starts a snapshot, which is read while the replica continues; `None` if the partition's worker has ended.
+    /// Starts a snapshot for a backup, which is read while the replica continues; `None` if the partition's worker has ended.
     pub(crate) async fn snapshot(&self) -> Option<PartitionSnapshot<E>> {
-        let id = self.0.work(Replica::begin_snapshot).await?;
+        let id = self.0.work(Replica::begin_backup).await?;
         Some(PartitionSnapshot::new(&self.0, id))
     }
 
@@ -255,6 +256,10 @@ impl<E: Exportable> PartitionView<E> {
 }
 
 impl<E: Exportable> ReplicaMember<E> {
+    fn has_records(&self) -> bool {
+        self.engine.records(self.slots.of(self.partition)) > 0
+    }
+
     /// Runs `work` on the replica, on the partition's worker.
     async fn work<T: Send + 'static>(
         self: &Arc<Self>,
@@ -313,6 +318,11 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
             member: Arc::clone(&self.member),
             number: self.member.import.fetch_add(1, Ordering::Relaxed) + 1,
             import: None,
+            running: self
+                .member
+                .memory
+                .get()
+                .map(|it| it.begin(self.member.has_records())),
             _importing: ImportCounter::begin(&self.member),
         }
     }
@@ -435,6 +445,8 @@ pub struct PartitionImport<E: Exportable> {
     number: u64,
     /// `None` before the first chunk, and while a worker uses it.
     import: Option<replica::ReplicaImport<E>>,
+    /// Kept until the replaced records, or the aborted copy, are deleted.
+    running: Option<RunningImport>,
     _importing: ImportCounter<E>,
 }
 
@@ -475,11 +487,13 @@ impl<E: Exportable> Drop for PartitionImport<E> {
             return;
         };
         let (member, number) = (Arc::clone(&self.member), self.number);
+        let running = self.running.take();
         let clear = move || {
             // A later import already uses the slot, and has cleared it.
             if member.import.load(Ordering::Relaxed) == number {
                 import.abandon();
             }
+            drop(running);
         };
         drop(self.member.workers.run(self.member.partition, clear));
     }
@@ -500,19 +514,18 @@ fn take<E: Exportable>(
         replica::ReplicaImport::begin(Arc::clone(&member.engine), spare)
     };
     let mut import = import.unwrap_or_else(begin);
-    let max_bytes = member.max_bytes.get().and_then(|max| max.get());
-    let is_first = || member.engine.records(member.slots.of(member.partition)) == 0;
-    let taken = import.take(chunk).and_then(|()| match max_bytes {
-        Some(&max) if member.engine.live_bytes() > max && is_first() => {
-            Err(replica::ImportError::OutOfMemory)
-        }
-        _ => Ok(()),
-    });
+    let mut taken = import.take(chunk).map_err(|error| error.to_string());
+    if let Some(memory) = member.memory.get()
+        && !member.has_records()
+    {
+        taken =
+            taken.and(memory.check_first_copy(&*member.engine, member.slots.engine_partitions()));
+    }
     match taken {
         Ok(()) => Ok(import),
-        Err(error) => {
+        Err(reason) => {
             import.abandon();
-            Err(error.to_string())
+            Err(reason)
         }
     }
 }

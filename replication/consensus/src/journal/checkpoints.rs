@@ -6,6 +6,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use batchkv_journal::notice;
 use batchkv_journal::{CheckpointTrigger, CheckpointWriter, Durability};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -89,7 +90,11 @@ impl Checkpoints {
             match self.save(&*source).await {
                 Ok(bytes) => trigger.saved(written_bytes, bytes),
                 Err(reason) => {
-                    (self.durability.notice)(CheckpointTrigger::failure_notice(&reason));
+                    notice!(
+                        ERROR,
+                        self.durability.notice,
+                        CheckpointTrigger::failure_notice(&reason)
+                    );
                     drop(source);
                     sleep(CheckpointTrigger::RETRY_PAUSE).await;
                 }

@@ -116,7 +116,7 @@ impl Results {
         let not_found = match outcome {
             Outcome::Missing | Outcome::Deleted { existed: false } => true,
             Outcome::Stored | Outcome::Deleted { existed: true } => false,
-            _ => return self.fail(&Fault::from(outcome)),
+            _ => return self.fail(&Fault::at(answers, index, true)),
         };
         self.response.add(&OperationResult {
             not_found,

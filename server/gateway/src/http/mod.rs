@@ -12,10 +12,10 @@ use batchkv_client::{Returns, Update};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body, Bytes};
 use hyper::header::{
-    ACCEPT_ENCODING, ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE,
+    ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE,
 };
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response, Uri};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 
 use crate::fault::{Fault, FaultKind};
 use crate::memory::RequestBody;
@@ -32,7 +32,12 @@ const LISTING: &str = "/v1/keys";
 pub(crate) async fn respond(request: Request<RequestBody>, store: &Store) -> Response<Bytes> {
     let (head, mut body) = request.into_parts();
     let executed = execute(head, &mut body, store).await;
-    executed.unwrap_or_else(|fault| fault_response(&fault, &body))
+    let mut response = executed.unwrap_or_else(|fault| fault_response(&fault, &body));
+    // Otherwise a proxy may reuse a 200 or a 404 for a time of its own choice (RFC 9111, 4.2.2).
+    response
+        .headers_mut()
+        .insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    response
 }
 
 /// The response to a request that has failed: the reason as a line of text.
@@ -134,6 +139,17 @@ async fn list(head: &Parts, store: &Store) -> Result<Response<Bytes>, Fault> {
     let keys_max = query.parsed("count", count(1, LIST_KEYS_MAX))?;
     let cursor = String::from_utf8_lossy(query.bytes("cursor"));
     let page = operations::keys(store, query.bytes("prefix"), &cursor, keys_max).await?;
+    // A listing exists and has no entity tag, so only `*` names it.
+    let conditions = Conditions::new(&head.headers);
+    if !conditions.match_holds(Some(0)) {
+        let text = "a listing has no ETag: leave If-Match out";
+        return Err(Fault::new(FaultKind::VersionMismatch, text));
+    }
+    if !conditions.none_match_holds(Some(0)) {
+        let mut response = Response::default();
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+        return Ok(response);
+    }
     let mut lines = String::new();
     for key in &page.keys {
         percent::encode(key, &mut lines);

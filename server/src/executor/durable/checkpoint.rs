@@ -11,6 +11,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::{Builder, JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
+use batchkv_journal::notice;
 use batchkv_journal::{
     CheckpointTrigger, CheckpointWriter, CommitSignals as _, Disk, IN_FILES, LastVersion, LogMark,
     ReleaseDecision,
@@ -147,7 +148,11 @@ impl<E: Exportable> Checkpointer<E> {
     fn not_saved(&mut self, reason: &io::Error) {
         // Reported once, because the attempt may be repeated every second.
         if std::mem::replace(&mut self.is_saved, false) {
-            (self.notice)(CheckpointTrigger::failure_notice(reason));
+            notice!(
+                ERROR,
+                self.notice,
+                CheckpointTrigger::failure_notice(reason)
+            );
         }
         let has_files = self.store.shared.engine.on_disk().is_some();
         let pause = if has_files {

@@ -7,6 +7,9 @@ use batchkv_protocol::{Key, Operation};
 
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize && VALUE_BYTES_MAX <= u32::MAX as usize);
 
+/// Precedes the key in a row that has only a version. A reader that does not know such rows thus deletes a key that nobody has.
+const VERSION_OF: &[u8] = b"__batchkv_\0v";
+
 /// The row of a plain put or delete.
 #[inline]
 pub(super) fn row_of(write: Operation<'_>) -> LogRow<'_> {
@@ -25,6 +28,30 @@ pub(super) fn row<'a>(key: &'a [u8], record: Record<'a>) -> LogRow<'a> {
         version,
         deadline,
     }
+}
+
+/// The shortest row for a plain record that has got its first version. Its key may lie in `buffer`.
+pub(super) fn version_row<'a>(
+    key: &'a [u8],
+    record: Record<'a>,
+    buffer: &'a mut Vec<u8>,
+) -> LogRow<'a> {
+    if record.value.len() <= VERSION_OF.len() || VERSION_OF.len() + key.len() > KEY_BYTES_MAX {
+        return row(key, record);
+    }
+    *buffer = [VERSION_OF, key].concat();
+    LogRow {
+        version: record.meta.version,
+        ..LogRow::plain(buffer, None)
+    }
+}
+
+/// The key of a [`version_row`] that has no value.
+pub(super) fn versioned_key(row: LogRow<'_>) -> Option<&[u8]> {
+    let is_version_row = row.value.is_none() && row.version != 0;
+    row.key
+        .strip_prefix(VERSION_OF)
+        .filter(|key| is_version_row && !key.is_empty())
 }
 
 /// The keys of the rows.

@@ -128,6 +128,10 @@ where
         shared.apply(window, answers, counters)
     }
 
+    fn disk_refusal(&self) -> Option<Refusal> {
+        self.shared.log.refusal()
+    }
+
     fn evictor(&self) -> Option<&EvictorSlot> {
         Some(&self.shared.eviction.evictor)
     }
@@ -188,10 +192,15 @@ impl<E: Exportable, D: Directory> EffectLog for DurableShared<E, D> {
     }
 
     fn append(&self, key: Key<'_>, effect: Effect<'_>, is_write: bool) -> Result<(), Refusal> {
+        let mut buffer = Vec::new();
         let row = match (effect, self.log.refusal().filter(|_| !is_write)) {
             // Without room on the disk a read still assigns a version. After a restart the record gets a later one.
             (Effect::Keep, _) | (Effect::Write(_), Some(_)) => return Ok(()),
             (Effect::Remove, Some(reason)) => return Err(reason),
+            // An engine's files may keep a value whose put the log has lost. A replay must not give that value this version.
+            (Effect::Write(record), None) if !is_write && self.engine.on_disk().is_none() => {
+                log_record::version_row(key.bytes(), record, &mut buffer)
+            }
             (Effect::Write(record), None) => log_record::row(key.bytes(), record),
             (Effect::Remove, None) => LogRow::plain(key.bytes(), None),
         };
@@ -224,6 +233,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             versions: &self.versions,
             log: self,
             now: None,
+            shows_versions: false,
         }
     }
 
@@ -316,7 +326,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         let bytes = memory_limit::put_bytes(writes.map(|placed| placed.operation));
         let room_bytes = || match self.eviction.evictor.get() {
             // Other threads may take the room that this one has made, so a cache may use the headroom.
-            Some(_) => max_bytes.saturating_sub(self.engine.memory_bytes()),
+            Some(_) => memory_limit::free_bytes(&*self.engine, max_bytes),
             None => memory_limit::room_bytes(&*self.engine, max_bytes),
         };
         let reserve = || self.reservations.reserve(bytes, room_bytes(), 1);

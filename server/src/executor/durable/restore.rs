@@ -51,6 +51,12 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
                 self.store(row.key, Record { value, meta })?;
                 continue;
             }
+            if let Some(key) = log_record::versioned_key(row) {
+                self.execute(&window)?;
+                window.clear();
+                self.set_version(key, row.version)?;
+                continue;
+            }
             let operation = log_record::operation(row);
             window.push(WindowOperation {
                 position: Position {
@@ -85,6 +91,29 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
             .modify(partition, key.into(), &mut Vec::new(), |_| {
                 Effect::Write(record)
             });
+        stored.map_err(|_| self.refusal())
+    }
+
+    /// A checkpoint may already have a later record. The log then has that record's own row after this one.
+    fn set_version(&mut self, key: &[u8], version: u64) -> Result<(), String> {
+        self.last_version = self.last_version.max(version);
+        let meta = Meta {
+            version,
+            deadline: 0,
+        };
+        let partition = self.map.partition_of(key);
+        let stored =
+            self.engine.modify(
+                partition,
+                key.into(),
+                &mut Vec::new(),
+                |stored| match stored {
+                    Some(plain) if plain.meta == Meta::default() => {
+                        Effect::Write(Record { meta, ..plain })
+                    }
+                    _ => Effect::Keep,
+                },
+            );
         stored.map_err(|_| self.refusal())
     }
 

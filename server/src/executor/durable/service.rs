@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread::Builder;
 use std::time::Instant;
 
+use batchkv_journal::notice;
 use batchkv_journal::{
     CheckpointTrigger, CommitSchedule, Directory, Disk, DiskNotices, Durability, JournalFault,
     OpenError, Options, RecoveryReport, open,
@@ -251,16 +252,20 @@ pub(super) fn restore<E: Exportable, D: Directory>(
         cause,
     })?;
     if recovered.bytes > 0 {
-        notice(format!(
-            "{} records read from {} ({} MiB) in {:.1} s",
-            match engine.on_disk() {
-                Some(_) => recovered.records,
-                None => engine.usage().records,
-            },
-            directory.display(),
-            recovered.bytes >> 20,
-            began.elapsed().as_secs_f64()
-        ));
+        notice!(
+            INFO,
+            notice,
+            format!(
+                "{} records read from {} ({} MiB) in {:.1} s",
+                match engine.on_disk() {
+                    Some(_) => recovered.records,
+                    None => engine.usage().records,
+                },
+                directory.display(),
+                recovered.bytes >> 20,
+                began.elapsed().as_secs_f64()
+            )
+        );
     }
     let id = journal.store();
     let shared = Arc::new(DurableShared {

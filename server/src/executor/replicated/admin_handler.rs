@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use batchkv_cluster::node::OwnershipListener;
-use batchkv_protocol::operator::OperatorAnswer;
+use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
 use batchkv_protocol::{Control, JoinAnswer, Ownership, ServerAddress};
 use batchkv_store::Exportable;
 use tokio::runtime::Handle;
@@ -40,12 +40,34 @@ impl<E: Exportable> AdminApi for AdminHandler<E> {
                     Control::JoinAnswer(JoinAnswer::Wait { reason: reason() })
                 }
                 (Control::OperatorRequest(request), Some(member)) => {
-                    Control::OperatorAnswer(member.operate(request).await)
+                    let answer = member.operate(request).await;
+                    if let (
+                        OperatorRequest::Snapshot { partition },
+                        OperatorAnswer::Snapshot { .. },
+                    ) = (request, &answer)
+                        && !has_updates
+                    {
+                        warn_of_deadlines(&member, partition);
+                    }
+                    Control::OperatorAnswer(answer)
                 }
                 // No other request reaches this handler.
                 _ => Control::OperatorAnswer(OperatorAnswer::Refused { reason: reason() }),
             });
         });
+    }
+}
+
+/// The tools of b2cc451 and 33a2a93 send the same requests, and only the latter reads deadlines. So the server cannot refuse.
+fn warn_of_deadlines<E: Exportable>(member: &Member<E>, partition: u32) {
+    let deadlines = member
+        .engine()
+        .earliest_deadline(member.slots().of(partition));
+    if deadlines.get().is_some() {
+        tracing::warn!(
+            "an older batchkv-admin backs up records with deadlines. If it reports an unknown kind of record, use the batchkv-admin \
+             of this server's version"
+        );
     }
 }
 

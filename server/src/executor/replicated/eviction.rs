@@ -99,7 +99,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         let mut local: Vec<_> = (0..partitions).filter(is_local).collect();
         let mean = local.iter().copied().map(records).sum::<u64>() / local.len().max(1) as u64;
         let is_due = |partition| {
-            if records(partition) >= mean - mean / 16 {
+            if records(partition) >= mean - mean / 16 && !self.room.is_importing() {
                 return self.lacks_room(partition, waiting_bytes);
             }
             // Small partitions give only what a waiting put needs. A quick leader would otherwise empty its own for the others.
@@ -144,6 +144,10 @@ impl<E: Exportable> ReplicatedShared<E> {
             let partition = self.slots.partition_at(slot);
             self.commit_updates(partition, now, &keys, &evictor.removal())
                 .await?;
+            if self.room.is_importing() {
+                // Only the next announcements show the room that this round has made.
+                break;
+            }
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ mod service;
 mod single_voter_reads;
 mod writes;
 
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -38,9 +38,7 @@ use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{
-    Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation, memory_limit,
-};
+use batchkv_store::{Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -289,7 +287,13 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
     }
 
     fn room_bytes(&self, max_bytes: u64) -> u64 {
-        memory_limit::room_bytes(&*self.shared.engine, max_bytes)
+        self.shared.room.own_room_bytes().unwrap_or(max_bytes)
+    }
+
+    /// A member ends when its disk fails.
+    fn disk_refusal(&self) -> Option<Refusal> {
+        let is_full = self.shared.disk_is_full.load(Ordering::Relaxed);
+        is_full.then_some(Refusal::DiskFull)
     }
 
     fn evictor(&self) -> Option<&EvictorSlot> {

@@ -9,6 +9,7 @@ use batchkv_cluster::gossip::Load;
 use batchkv_cluster::node::{EndReason, JoinMode, NodeSettings, StartError};
 use batchkv_consensus::LeaderCheck;
 use batchkv_journal::Durability;
+use batchkv_journal::notice;
 use batchkv_protocol::operator::ClusterStatus;
 use batchkv_store::Exportable;
 use batchkv_telemetry::{Container, machine};
@@ -215,7 +216,11 @@ async fn become_member<E: Exportable>(
         };
         match Member::start(settings, engine.clone()).await {
             Err(error) if error.is_transient() => {
-                (membership.notice)(format!("{error}. This server starts again as a new one"));
+                notice!(
+                    WARN,
+                    membership.notice,
+                    format!("{error}. This server starts again as a new one")
+                );
             }
             member => return Ok(member?),
         }
@@ -241,18 +246,26 @@ fn check_expected(membership: &Membership, status: &ClusterStatus) {
     if let Some(expected) = membership.expected_replicas
         && expected != status.replicas
     {
-        (membership.notice)(format!(
-            "--replicas {expected} changes nothing: the cluster keeps {} replicas of each partition; `batchkv-admin set \
+        notice!(
+            WARN,
+            membership.notice,
+            format!(
+                "--replicas {expected} changes nothing: the cluster keeps {} replicas of each partition; `batchkv-admin set \
              replicas {expected}` changes that",
-            status.replicas
-        ));
+                status.replicas
+            )
+        );
     }
     if let Some(expected) = membership.expected_partitions
         && expected != partitions
     {
-        (membership.notice)(format!(
-            "--partitions {expected} changes nothing: the cluster was founded with {partitions}, and that number is fixed"
-        ));
+        notice!(
+            WARN,
+            membership.notice,
+            format!(
+                "--partitions {expected} changes nothing: the cluster was founded with {partitions}, and that number is fixed"
+            )
+        );
     }
 }
 

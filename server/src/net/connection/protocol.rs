@@ -15,6 +15,7 @@ use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{Progress, Session, WindowBuffer};
 use crate::net::connection::ThreadContext;
+use crate::net::connection_limit::TooManyConnections;
 
 /// Received bytes that the protocol has not consumed.
 pub(crate) trait InputBuffer: Default {
@@ -152,6 +153,14 @@ pub(crate) trait Protocol<X: Executor>: Sized {
         None
     }
 
+    /// Makes the session fail at its handshake, unless the peer is a member or an operator.
+    fn refuse_clients(&mut self, _reason: TooManyConnections) {}
+
+    /// Whether the handshake has shown a member of the cluster, or an operator.
+    fn is_member_or_operator(&self) -> bool {
+        false
+    }
+
     /// Whether the client is sent partition maps.
     fn is_told_of_maps(&self) -> bool {
         false
@@ -243,6 +252,14 @@ impl<X: Executor> Protocol<X> for Session<X::Resumption> {
 
     fn client(&self) -> Option<[u8; 16]> {
         self.client()
+    }
+
+    fn refuse_clients(&mut self, reason: TooManyConnections) {
+        self.refuse_clients(reason);
+    }
+
+    fn is_member_or_operator(&self) -> bool {
+        self.is_member_or_operator()
     }
 
     fn is_told_of_maps(&self) -> bool {

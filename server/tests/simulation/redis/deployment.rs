@@ -15,7 +15,7 @@ use super::wire::{self, Reply};
 use crate::clocks::HOUR_MILLIS;
 use crate::processes;
 use crate::sim_cluster::{REPLICAS, Run, Setup, SimCluster, disk, run_in};
-use crate::single_server::SingleServer;
+use crate::single_server::{LIMIT_BYTES, SingleServer};
 
 /// Clocks are read in whole milliseconds, and a member adds two such readings.
 const ROUNDING_MILLIS: i64 = 2;
@@ -97,6 +97,7 @@ impl Deployment {
         };
         run_in(seed, None, setup, async |world| {
             world.eviction.set(features.eviction);
+            world.limit_bytes.set(|_| LIMIT_BYTES);
             let single = (features.members == 0).then(|| SingleServer::start(world));
             if single.is_none() {
                 world.found().await?;

@@ -1,7 +1,7 @@
 //! The engine's own data, which each flush writes into the tree.
 //!
 //! ```text
-//! mark := sequence: u64 | [partitions: u32 | [tag: 16 bytes | earliest deadline: u64, 0 = none]]          little-endian
+//! mark := sequence: u64 | [partitions: u32 | [tag: 16 bytes | earliest deadline: u64, 0 = none | [records: u64]]]    little-endian
 //! ```
 
 use super::stored_value::MetaTag;
@@ -20,6 +20,8 @@ pub(super) struct Mark {
     pub(super) tag: MetaTag,
     /// A lower bound on the deadlines up to that position.
     pub(super) earliest_deadline: Option<u64>,
+    /// The estimate of the number of records.
+    pub(super) records: Option<u64>,
 }
 
 impl Mark {
@@ -28,6 +30,7 @@ impl Mark {
         bytes.extend(self.partitions.to_le_bytes());
         bytes.extend(self.tag.0);
         bytes.extend(self.earliest_deadline.unwrap_or(0).to_le_bytes());
+        bytes.extend(self.records.into_iter().flat_map(u64::to_le_bytes));
         bytes
     }
 
@@ -42,6 +45,7 @@ impl Mark {
             earliest_deadline: field(&mut bytes)
                 .map(u64::from_le_bytes)
                 .filter(|it| *it != 0),
+            records: field(&mut bytes).map(u64::from_le_bytes),
         }
     }
 }

@@ -23,8 +23,9 @@ mod stored_value;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
+use std::ops::Bound;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use batchkv_protocol::limits::PARTITIONS_MAX;
@@ -75,6 +76,12 @@ pub struct Lsm {
     recent: RecordCache,
     /// The cache of the files' blocks.
     blocks: Arc<Cache>,
+    /// See [`Usage::records`].
+    records: AtomicI64,
+    /// Whether that number was corrected since the last flush. No log has the correction.
+    is_recounted: AtomicBool,
+    /// Two counts at once would make the same correction twice.
+    counting: Mutex<()>,
     /// The size of the tables in memory.
     unflushed_bytes: AtomicU64,
     unflushed_bytes_max: u64,
@@ -124,6 +131,12 @@ impl Lsm {
                 .map_or(1, |last| last + 1),
         );
         Ok(Self {
+            records: mark
+                .and_then(|mark| mark.records)
+                .map_or(tree.approximate_len() as i64, |it| it as i64)
+                .into(),
+            is_recounted: AtomicBool::new(false),
+            counting: Mutex::default(),
             compactor: Compactor::start(tree.clone())?,
             tree,
             partitions,
@@ -171,6 +184,9 @@ impl Lsm {
     fn put(&self, key: Slice, value: &[u8]) {
         let stored = self.tag.encode(Record::plain(value));
         let _locked = self.lock(&key);
+        if !self.recent.contains(&key) {
+            self.records.fetch_add(1, Relaxed);
+        }
         self.insert(key, stored);
     }
 
@@ -199,6 +215,7 @@ impl Lsm {
     }
 
     fn insert_tombstone(&self, key: Slice) {
+        self.records.fetch_sub(1, Relaxed);
         self.recent.remove(&key);
         let (bytes, _) = self.tree.remove(key, self.numbers.next());
         self.unflushed_bytes.fetch_add(bytes, Relaxed);
@@ -235,7 +252,7 @@ impl Lsm {
                     record => Answer::Value(record.value),
                 },
                 Ok(None) => Answer::Missing,
-                Err(_) => Answer::Refused(Refusal::DiskFailed),
+                Err(error) => Answer::Refused(unreadable(error)),
             };
             return answers.answer(placed.position, answer) && count(answer, counters);
         }
@@ -253,7 +270,7 @@ impl Lsm {
                 Ok(old) => Answer::Deleted {
                     existed: old.is_some_and(|old| !delegate.is_expired(old)),
                 },
-                Err(_) => Answer::Refused(Refusal::DiskFailed),
+                Err(error) => Answer::Refused(unreadable(&error)),
             },
         };
         answers.rewind(mark);
@@ -335,6 +352,15 @@ fn tree_key(partition: u32, key: &[u8]) -> Slice {
     Slice::new(bytes)
 }
 
+/// Logs the cause, which a refusal cannot carry.
+#[cold]
+fn unreadable(error: &io::Error) -> Refusal {
+    tracing::error!(
+        "the engine cannot read its files: {error}. Check the disk, and run batchkv-admin check-data"
+    );
+    Refusal::DiskFailed
+}
+
 /// Converts an error of lsm-tree into one of the standard library.
 fn system(error: lsm_tree::Error) -> io::Error {
     match error {
@@ -380,11 +406,16 @@ impl Engine for Lsm {
         }
         let key = tree_key(partition, &key);
         let _locked = self.lock(&key);
-        let found = self.find(&key).map_err(|_| Refusal::DiskFailed)?;
+        let found = self.find(&key).map_err(|error| unreadable(&error))?;
+        let is_new = found.is_none();
         match decide(found.map(|stored| self.tag.decode(&stored).copy_into(buffer))) {
             Effect::Keep => {}
+            Effect::Remove if is_new => {}
             Effect::Remove => self.insert_tombstone(key),
             Effect::Write(record) => {
+                if is_new {
+                    self.records.fetch_add(1, Relaxed);
+                }
                 self.insert(key, self.tag.encode(record));
                 self.earliest_deadline(partition)
                     .cover(record.meta.deadline);
@@ -395,7 +426,7 @@ impl Engine for Lsm {
 
     fn usage(&self) -> Usage {
         Usage {
-            records: self.tree.approximate_len() as u64,
+            records: self.records.load(Relaxed).max(0) as u64,
             memory_bytes: self.unflushed_bytes.load(Relaxed)
                 + self.recent.bytes()
                 + self.blocks.size(),
@@ -433,24 +464,26 @@ impl Exportable for Lsm {
         cursor: &ExportCursor,
         page: &mut KeyPage<'_>,
     ) -> Result<Option<ExportCursor>, Refusal> {
-        let (mut bytes, mut next) = (0, None);
-        let scanned = self.scan(
-            partition,
-            cursor.place().max(page.prefix),
-            &mut |key, record| {
-                if !key.starts_with(page.prefix) {
-                    return false;
-                }
-                if page.is_full() || bytes > PAGE_READ_BYTES_MAX {
-                    next = Some(ExportCursor::at(key));
-                    return false;
-                }
-                bytes += key.len() + record.value.len();
-                page.offer(key, record.meta);
-                true
-            },
-        );
-        scanned.map(|()| next).map_err(|_| Refusal::DiskFailed)
+        let start = cursor.place().max(page.prefix);
+        if start.len() > KEY_BYTES_MAX || !start.starts_with(page.prefix) {
+            return Ok(None);
+        }
+        // Without this end the iterator would skip all deleted records after the prefix.
+        let (_, end) = lsm_tree::range::prefix_to_range(&tree_key(partition, page.prefix));
+        let range = (Bound::Included(tree_key(partition, start)), end);
+        let mut bytes = 0;
+        for record in self.tree.range(range, SeqNo::MAX, None) {
+            let (key, stored) = record
+                .into_inner()
+                .map_err(|error| unreadable(&system(error)))?;
+            let key = &key[size_of::<u16>()..];
+            if page.is_full() || bytes > PAGE_READ_BYTES_MAX {
+                return Ok(Some(ExportCursor::at(key)));
+            }
+            bytes += key.len() + stored.len();
+            page.offer(key, self.tag.decode(&stored).meta);
+        }
+        Ok(None)
     }
 
     fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline {
@@ -487,10 +520,12 @@ impl Exportable for Lsm {
 impl DiskEngine for Lsm {
     fn flush(&self, sequence: u64) -> io::Result<()> {
         let settling = self.tree.get_flush_lock();
+        self.is_recounted.store(false, Relaxed);
         let mark = Mark {
             sequence,
             partitions: self.partitions,
             tag: self.tag,
+            records: Some(self.usage().records),
             earliest_deadline: self
                 .deadlines
                 .iter()
@@ -509,8 +544,26 @@ impl DiskEngine for Lsm {
         flushed(&self.tree)
     }
 
+    fn recount(&self) -> io::Result<()> {
+        let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut surplus = self.records.load(Relaxed);
+        if surplus == 0 {
+            return Ok(());
+        }
+        for partition in 0..self.partitions {
+            self.scan(partition, b"", &mut |_, _| {
+                surplus -= 1;
+                true
+            })?;
+        }
+        self.records.fetch_sub(surplus, Relaxed);
+        self.is_recounted.fetch_or(surplus != 0, Relaxed);
+        Ok(())
+    }
+
     fn is_due(&self) -> bool {
         self.unflushed_bytes.load(Relaxed) > self.unflushed_bytes_max / TABLES
+            || self.is_recounted.load(Relaxed)
     }
 
     fn is_behind(&self) -> bool {

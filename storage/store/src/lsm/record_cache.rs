@@ -33,6 +33,10 @@ impl RecordCache {
         self.0.get(key)
     }
 
+    pub(super) fn contains(&self, key: &Slice) -> bool {
+        self.0.contains_key(key)
+    }
+
     pub(super) fn put(&self, key: Slice, value: Slice) {
         self.0.insert(key, value);
     }

@@ -26,9 +26,9 @@ pub(super) struct AddressSpace {
     /// Former spans that are still resident, so that their reuse costs no page fault.
     idle: Ranges,
     /// Former spans whose whole pages the system has taken back.
-    returned: Ranges,
+    returned: ReturnedRanges,
     /// Segments that their tables do not use at present. The system has taken back their whole pages.
-    retired: Ranges,
+    retired: ReturnedRanges,
 }
 
 impl AddressSpace {
@@ -36,19 +36,24 @@ impl AddressSpace {
         Self {
             never_used,
             idle: Ranges::default(),
-            returned: Ranges::default(),
-            retired: Ranges::default(),
+            returned: ReturnedRanges::default(),
+            retired: ReturnedRanges::default(),
         }
     }
 
     /// The first of `units` with arbitrary content.
-    pub(super) fn take(&mut self, units: usize) -> Option<usize> {
-        let reused = self.idle.take(units).or_else(|| self.returned.take(units));
-        reused.or_else(|| {
-            (self.never_used.len() >= units).then(|| {
-                self.never_used.start += units;
-                self.never_used.start - units
-            })
+    pub(super) fn take(&mut self, words: &Words, units: usize) -> Option<usize> {
+        if let Some(first) = self.idle.best_fit(units) {
+            self.idle.cut(first..first + units);
+            return Some(first);
+        }
+        if let Some(first) = self.returned.ranges.best_fit(units) {
+            self.returned.cut(words, first..first + units);
+            return Some(first);
+        }
+        (self.never_used.len() >= units).then(|| {
+            self.never_used.start += units;
+            self.never_used.start - units
         })
     }
 
@@ -58,14 +63,19 @@ impl AddressSpace {
         while self.idle.units > idle_units_max
             && let Some(range) = self.idle.pop_last()
         {
-            return_pages(words, &mut self.returned, range);
+            self.returned.insert(words, range);
         }
     }
 
     /// The first unit of a segment whose versions are zero: the retired one at `first`, or a new one if `first` is 0.
-    pub(super) fn take_segment(&mut self, first: usize, units: usize) -> Option<usize> {
+    pub(super) fn take_segment(
+        &mut self,
+        words: &Words,
+        first: usize,
+        units: usize,
+    ) -> Option<usize> {
         if first != 0 {
-            self.retired.cut(first..first + units);
+            self.retired.cut(words, first..first + units);
             return Some(first);
         }
         (self.never_used.len() >= units).then(|| {
@@ -75,22 +85,75 @@ impl AddressSpace {
     }
 
     pub(super) fn retire_segment(&mut self, words: &Words, range: Range<usize>) {
-        return_pages(words, &mut self.retired, range);
+        self.retired.insert(words, range);
     }
 }
 
-/// Adds `range` to `free`, and returns the free pages around it to the system. This covers its huge pages as far as they are free,
-/// because the kernel may have filled them again since an earlier call.
-fn return_pages(words: &Words, free: &mut Ranges, range: Range<usize>) {
-    let merged = free.insert(range.clone());
-    let start = (range.start - range.start % HUGE_PAGE_UNITS).max(merged.start);
-    let end = range.end.next_multiple_of(HUGE_PAGE_UNITS).min(merged.end);
-    let (start, end) = (start.next_multiple_of(PAGE_UNITS), end - end % PAGE_UNITS);
-    if start < end {
-        // A reader that sees the zeros also sees the bucket change that freed the memory.
-        fence(Release);
-        words.discard(start * UNIT_WORDS..end * UNIT_WORDS);
+/// Free ranges whose whole pages the system has taken back.
+///
+/// The kernel fills the holes in a partly used huge page again within minutes. So huge pages are forbidden where such holes are.
+#[derive(Debug, Default)]
+struct ReturnedRanges {
+    ranges: Ranges,
+    /// The first units of the forbidden huge pages.
+    forbidden: BTreeSet<usize>,
+}
+
+impl ReturnedRanges {
+    /// Adds `range`, and returns the free pages around it to the system. This covers its huge pages as far as they are free,
+    /// because the first use of a free huge page has filled all of it.
+    fn insert(&mut self, words: &Words, range: Range<usize>) {
+        let merged = self.ranges.insert(range.clone());
+        for huge_page in huge_pages(&range) {
+            let free = whole_pages(&merged, &huge_page);
+            if !free.is_empty() {
+                self.set_allowed(words, &huge_page, free == huge_page);
+                // A reader that sees the zeros also sees the bucket change that freed the memory.
+                fence(Release);
+                words.discard(free.start * UNIT_WORDS..free.end * UNIT_WORDS);
+            }
+        }
     }
+
+    /// Removes units that are in the set.
+    fn cut(&mut self, words: &Words, part: Range<usize>) {
+        self.ranges.cut(part.clone());
+        for huge_page in huge_pages(&part) {
+            let earlier = self.ranges.ends.range(..huge_page.end).rev();
+            let mut within = earlier.take_while(|(_, end)| **end > huge_page.start);
+            if within.all(|(start, end)| whole_pages(&(*start..*end), &huge_page).is_empty()) {
+                self.set_allowed(words, &huge_page, true);
+            }
+        }
+    }
+
+    fn set_allowed(&mut self, words: &Words, huge_page: &Range<usize>, is_allowed: bool) {
+        let has_changed = if is_allowed {
+            self.forbidden.remove(&huge_page.start)
+        } else {
+            self.forbidden.insert(huge_page.start)
+        };
+        if has_changed {
+            words.set_huge_pages(
+                huge_page.start * UNIT_WORDS..huge_page.end * UNIT_WORDS,
+                is_allowed,
+            );
+        }
+    }
+}
+
+/// The huge pages that `range` touches.
+fn huge_pages(range: &Range<usize>) -> impl Iterator<Item = Range<usize>> + use<> {
+    let first = range.start - range.start % HUGE_PAGE_UNITS;
+    let starts = (first..range.end).step_by(HUGE_PAGE_UNITS);
+    starts.map(|start| start..start + HUGE_PAGE_UNITS)
+}
+
+/// The whole pages of `range` within a huge page.
+fn whole_pages(range: &Range<usize>, huge_page: &Range<usize>) -> Range<usize> {
+    let start = range.start.max(huge_page.start);
+    let end = range.end.min(huge_page.end);
+    start.next_multiple_of(PAGE_UNITS)..end - end % PAGE_UNITS
 }
 
 /// A set of units as ranges, no two of which touch.
@@ -120,10 +183,9 @@ impl Ranges {
         range
     }
 
-    /// Removes `units` from the start of the shortest range that has them, and returns the first.
-    fn take(&mut self, units: usize) -> Option<usize> {
+    /// The start of the shortest range that has `units`.
+    fn best_fit(&self, units: usize) -> Option<usize> {
         let &(_, start) = self.by_length.range((units, 0)..).next()?;
-        self.cut(start..start + units);
         Some(start)
     }
 
@@ -154,5 +216,48 @@ impl Ranges {
         self.ends.remove(&range.start);
         self.by_length.remove(&(range.len(), range.start));
         self.units -= range.len();
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    /// Whether the kernel may not use a huge page for the first word.
+    fn is_forbidden(words: &Words) -> bool {
+        let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let has_words = |line: &str| {
+            let mut ends = line
+                .split(['-', ' '])
+                .map(|it| usize::from_str_radix(it, 16));
+            matches!((ends.next(), ends.next()), (Some(Ok(start)), Some(Ok(end))) if (start..end).contains(&words.as_ptr().addr()))
+        };
+        let mut lines = maps.lines().skip_while(|line| !has_words(line));
+        lines
+            .find(|line| line.starts_with("VmFlags:"))
+            .unwrap()
+            .contains(" nh")
+    }
+
+    #[test]
+    fn huge_pages_are_forbidden_only_while_they_have_holes() {
+        let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+        let words = Words::zeroed(2 * HUGE_PAGE_UNITS * UNIT_WORDS).unwrap();
+        let check = |space: &AddressSpace, has_holes: bool| {
+            assert_eq!(space.returned.forbidden.contains(&0), has_holes);
+            assert_eq!(is_forbidden(&words), has_holes && has_huge_pages);
+        };
+        let mut space = AddressSpace::new(0..2 * HUGE_PAGE_UNITS);
+        space.take(&words, HUGE_PAGE_UNITS);
+        space.give(&words, 0..2 * PAGE_UNITS, 0);
+        for has_holes in [true, false] {
+            space.take(&words, PAGE_UNITS);
+            check(&space, has_holes);
+        }
+        space.give(&words, 0..PAGE_UNITS, 0);
+        check(&space, true);
+        space.give(&words, PAGE_UNITS..HUGE_PAGE_UNITS, 0);
+        check(&space, false);
     }
 }

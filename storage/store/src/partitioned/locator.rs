@@ -1,8 +1,9 @@
 //! The second word of a slot: it says where the record's block is, and what the block contains.
 
-use super::key::Key;
+use super::key::{Key, long_key_words};
 use super::slab::{Block, Slab};
 use super::words::{WORD_BYTES, copy_in};
+use crate::read_versions;
 use crate::system::AtomicU64;
 use batchkv_protocol::limits::VERSIONED_VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Meta, Record};
@@ -114,6 +115,23 @@ impl Locator {
             }
             value => (Meta::default(), value),
         }
+    }
+
+    /// The memory that the record takes only because a read has given it a version. No other thread may change the record.
+    #[inline(always)]
+    pub(super) fn read_version_bytes(self, slab: &Slab) -> u64 {
+        let Some(block) = self.block().filter(|_| self.has_meta()) else {
+            return 0;
+        };
+        let key_words = match self.form() {
+            0 => long_key_words(slab.words(block.unit)[0].load(Relaxed) as usize),
+            _ => 0,
+        };
+        let (meta, _) = self.record(slab, key_words);
+        if !read_versions::is_all(meta) {
+            return 0;
+        }
+        block.bytes_beyond(key_words * WORD_BYTES + self.value_bytes()) as u64
     }
 
     /// See [`Key::form`].

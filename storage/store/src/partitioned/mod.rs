@@ -69,6 +69,7 @@ use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
     WINDOW_OPERATIONS, WindowOperation,
 };
+use crate::reserved_keys::ReservedKeys;
 use crate::system::TABLES_MIN;
 use batchkv_protocol::record::{Effect, Record};
 use batchkv_protocol::{AnswerSink, Counters, Refusal};
@@ -91,6 +92,7 @@ pub struct Partitioned {
     secrets: Secrets,
     compaction: Compaction,
     deadlines: Box<[EarliestDeadline]>,
+    reserved_keys: ReservedKeys,
 }
 
 impl Partitioned {
@@ -112,6 +114,7 @@ impl Partitioned {
             secrets: Secrets::random(),
             compaction: Compaction::default(),
             deadlines: EarliestDeadline::for_each(partitions, None),
+            reserved_keys: ReservedKeys::default(),
         }
     }
 
@@ -197,6 +200,10 @@ impl Engine for Partitioned {
     fn live_bytes(&self) -> u64 {
         self.slab.live_bytes()
     }
+
+    fn read_version_bytes(&self) -> u64 {
+        self.slab.read_version_bytes().get()
+    }
 }
 
 impl Exportable for Partitioned {
@@ -219,6 +226,9 @@ impl Exportable for Partitioned {
         cursor: &ExportCursor,
         page: &mut KeyPage<'_>,
     ) -> Result<Option<ExportCursor>, Refusal> {
+        if self.reserved_keys.rules_out(page.prefix) {
+            return Ok(None);
+        }
         Ok(self
             .fill_page(partition, cursor.hash(), page)
             .map(ExportCursor::at_hash))

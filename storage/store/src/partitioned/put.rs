@@ -8,6 +8,7 @@ use super::slab::{Block, Limit};
 use super::table::{Finding, Lookup};
 use super::words::{copy_in, copy_out};
 use crate::engine::OutOfMemory;
+use crate::read_versions;
 use batchkv_protocol::record::{Effect, Meta, Record};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -75,7 +76,9 @@ impl Partitioned {
     ) -> Result<(), OutOfMemory> {
         let (table, key) = (lookup.table, lookup.key);
         if let Finding::Present(slot) = lookup.finding {
+            let version_bytes = slot.locator.read_version_bytes(&self.slab);
             let old = self.replace(&key, &slot, record, written)?;
+            self.slab.read_version_bytes().exchange(version_bytes, 0);
             drop(guard);
             if old.is_some() {
                 self.reclaim(old);
@@ -87,9 +90,11 @@ impl Partitioned {
             None => self.write_block(&key, record, Limit::Enforced)?,
         };
         let content = (key.word, Locator::new(block, record, &key));
+        self.reserved_keys.note(key.bytes);
         let pushed = bucket::push(&self.slab, lookup.head, content);
         if pushed.is_ok() {
             table.record_added();
+            self.count_read_version(record, content.1);
         }
         drop(guard);
         match (pushed, block) {
@@ -135,7 +140,9 @@ impl Partitioned {
                 (Err(OutOfMemory), _) => return Err(OutOfMemory),
             },
         };
-        slot.set_locator(Locator::new(new, record, key));
+        let locator = Locator::new(new, record, key);
+        slot.set_locator(locator);
+        self.count_read_version(record, locator);
         Ok(old)
     }
 
@@ -143,7 +150,18 @@ impl Partitioned {
     #[inline(always)]
     fn overwrite(&self, key: &Key<'_>, slot: &Slot<'_>, block: Block, record: Record<'_>) {
         write_record(record, &self.slab.words(block.unit)[key.block_words()..]);
-        slot.set_locator(Locator::new(Some(block), record, key));
+        let locator = Locator::new(Some(block), record, key);
+        slot.set_locator(locator);
+        self.count_read_version(record, locator);
+    }
+
+    /// Counts the version of a record that was just written to `locator`, if a read has assigned it.
+    #[inline(always)]
+    fn count_read_version(&self, record: Record<'_>, locator: Locator) {
+        if read_versions::is_all(record.meta) {
+            let bytes = locator.read_version_bytes(&self.slab);
+            self.slab.read_version_bytes().exchange(0, bytes);
+        }
     }
 
     /// Allocates and writes a block for the record, and for the key if it is long; returns none if both need no block.
@@ -178,6 +196,8 @@ impl Partitioned {
             return None;
         };
         let (meta, _) = slot.locator.record(&self.slab, lookup.key.block_words());
+        let version_bytes = slot.locator.read_version_bytes(&self.slab);
+        self.slab.read_version_bytes().exchange(version_bytes, 0);
         bucket::remove(&self.slab, lookup.head, &slot);
         drop(guard);
         lookup.table.records_removed(1);

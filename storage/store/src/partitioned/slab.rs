@@ -6,9 +6,10 @@
 //! Lookups that are under way may still read a freed block: see the invariants in the parent module.
 
 use super::address_space::AddressSpace;
-use super::spans::Spans;
+use super::spans::{GROWTH_SHARE, Spans};
 use super::words::{LINE_BYTES, LINE_UNITS, Line, UNIT_BYTES, UNIT_WORDS, WORD_BYTES};
 use crate::engine::OutOfMemory;
+use crate::read_versions::ReadVersionBytes;
 use crate::system::{AtomicU64, IDLE_BYTES_MIN, Mutex, Words, fence, prefetch};
 use std::iter;
 use std::ops::Range;
@@ -69,6 +70,19 @@ impl Block {
         class_units(self.class.into()) * UNIT_BYTES
     }
 
+    /// The memory that this block takes beyond the smallest one for `bytes`, with its share of its class's partly used span.
+    pub(super) fn bytes_beyond(self, bytes: usize) -> usize {
+        let smallest = if bytes == 0 {
+            0
+        } else {
+            class_units(class_of(bytes)) * UNIT_BYTES
+        };
+        if smallest == self.bytes() {
+            return 0;
+        }
+        self.bytes() - smallest + self.bytes().div_ceil(GROWTH_SHARE)
+    }
+
     /// Whether the block has the class for `bytes` >= 1.
     #[inline]
     pub(super) fn suits(self, bytes: usize) -> bool {
@@ -115,6 +129,7 @@ struct ByteCounts {
     live: AtomicUsize,
     /// The segments of tables.
     segments: AtomicUsize,
+    read_versions: ReadVersionBytes,
 }
 
 impl Slab {
@@ -140,6 +155,10 @@ impl Slab {
     /// The bytes of blocks in use and of tables.
     pub(super) fn live_bytes(&self) -> u64 {
         self.bytes.live.load(Relaxed) as u64
+    }
+
+    pub(super) fn read_version_bytes(&self) -> &ReadVersionBytes {
+        &self.bytes.read_versions
     }
 
     /// The lines of all tables' segments.
@@ -202,7 +221,7 @@ impl Slab {
             // Near the limit a span leaves half of the room to other classes.
             let units = spans.next_span_units(self.room_bytes(limit) / UNIT_BYTES / 2);
             spans.add(
-                self.take_units(units, limit, |space| space.take(units))?,
+                self.take_units(units, limit, |space| space.take(&self.words, units))?,
                 units,
             );
         }
@@ -260,7 +279,7 @@ impl Slab {
     /// Allocates a table's first segment, with arbitrary content, and counts `other_bytes` for the table. Ignores the limit.
     pub(super) fn first_segment(&self, lines: usize, other_bytes: usize) -> Option<u32> {
         let mut space = self.space.lock().ok()?;
-        let first = space.take(lines * LINE_UNITS)?;
+        let first = space.take(&self.words, lines * LINE_UNITS)?;
         let bytes = lines * LINE_BYTES;
         self.bytes.memory.fetch_add(bytes + other_bytes, Relaxed);
         self.bytes.live.fetch_add(bytes + other_bytes, Relaxed);
@@ -272,7 +291,7 @@ impl Slab {
     pub(super) fn take_segment(&self, first: u32, lines: usize) -> Result<u32, OutOfMemory> {
         let units = lines * LINE_UNITS;
         let first = self.take_units(units, Limit::Enforced, |space| {
-            space.take_segment(first as usize, units)
+            space.take_segment(&self.words, first as usize, units)
         })?;
         self.bytes.live.fetch_add(lines * LINE_BYTES, Relaxed);
         self.bytes.segments.fetch_add(lines * LINE_BYTES, Relaxed);
@@ -292,8 +311,11 @@ impl Slab {
 
     fn room_bytes(&self, limit: Limit) -> usize {
         let memory_bytes = self.bytes.memory.load(Relaxed);
+        let bytes_max = self
+            .memory_bytes_max
+            .saturating_add(self.bytes.read_versions.get() as usize);
         match limit {
-            Limit::Enforced => self.memory_bytes_max.saturating_sub(memory_bytes),
+            Limit::Enforced => bytes_max.saturating_sub(memory_bytes),
             Limit::Ignored => usize::MAX,
         }
     }

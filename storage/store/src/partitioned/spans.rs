@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// A new span has this share of the blocks that its class has in use, within the bounds below and at least one block. So a small
 /// store reserves little for each class.
-const GROWTH_SHARE: usize = 32;
+pub(super) const GROWTH_SHARE: usize = 32;
 const SPAN_UNITS_MIN: usize = 256 / UNIT_BYTES;
 const SPAN_UNITS_MAX: usize = (64 << 10) / UNIT_BYTES;
 const SPAN_BLOCKS_MAX: usize = u128::BITS as usize;

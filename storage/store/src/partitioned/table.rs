@@ -139,6 +139,10 @@ impl Table {
             bucket::refill(slab, head, iter::empty(), lines);
             drop(guard);
             self.records_removed(contents.len() as u64);
+            let version_bytes = contents
+                .iter()
+                .map(|(_, locator)| locator.read_version_bytes(slab));
+            slab.read_version_bytes().exchange(version_bytes.sum(), 0);
             let blocks = contents.iter().filter_map(|(_, locator)| locator.block());
             freed_bytes += blocks.map(|block| slab.free(block)).sum::<usize>();
             freed_bytes += scratch.finish(slab);

@@ -14,6 +14,7 @@ use crate::node::system;
 use crate::placement::ServerState;
 use crate::state_machines::DirectoryMachine;
 use batchkv_consensus::{GroupHandle, ProposeError, Role};
+use batchkv_journal::notice;
 use batchkv_protocol::JoinRequest;
 use batchkv_protocol::join::Intent;
 use batchkv_security::AccessControl;
@@ -94,10 +95,14 @@ impl Joiner {
         }
         let new_cluster = match restored.replaced.take() {
             Some(replaced) => {
-                (settings.notice)(format!(
-                    "server {} of cluster {:032x} was replaced while it was down: it joins as a new server",
-                    replaced.server, replaced.cluster
-                ));
+                notice!(
+                    WARN,
+                    settings.notice,
+                    format!(
+                        "server {} of cluster {:032x} was replaced while it was down: it joins as a new server",
+                        replaced.server, replaced.cluster
+                    )
+                );
                 joiner.seeds.extend(replaced.others);
                 None
             }
@@ -137,9 +142,13 @@ impl Joiner {
             return Err(StartError::Another { path, reason });
         }
         if let JoinMode::Bootstrap { .. } = settings.entry {
-            (self.notice)(format!(
-                "--bootstrap is ignored: --data-dir belongs to server {server} of cluster {cluster:032x}, which rejoins"
-            ));
+            notice!(
+                INFO,
+                self.notice,
+                format!(
+                    "--bootstrap is ignored: --data-dir belongs to server {server} of cluster {cluster:032x}, which rejoins"
+                )
+            );
         }
         self.peers = survey.peers;
         Ok(true)
@@ -156,7 +165,9 @@ impl Joiner {
             let intent = match decision {
                 Decision::Ask(intent) => intent,
                 Decision::Retry(messages) => {
-                    messages.into_iter().for_each(&*self.notice);
+                    for message in messages {
+                        notice!(WARN, self.notice, message);
+                    }
                     sleep(ROUND_TIME).await;
                     Intent::Join
                 }
@@ -223,7 +234,11 @@ impl Joiner {
                         .map_err(|it| broken(&it))?
                         .map_err(StartError::Founding)?;
                     let advice = new_cluster.advice;
-                    (self.notice)(format!("founded cluster {cluster:032x}: {advice}"));
+                    notice!(
+                        INFO,
+                        self.notice,
+                        format!("founded cluster {cluster:032x}: {advice}")
+                    );
                     return Ok(());
                 }
                 Ok(Err(refusal)) => return Err(StartError::Founding(refusal)),

@@ -1,0 +1,85 @@
+//! Deletes many records of a server that has all records. It takes their keys from the engine, without the pages of a listing.
+
+use std::sync::Arc;
+
+use batchkv_protocol::{Counters, Operation, Refusal};
+use batchkv_store::{ExportCursor, Exportable, KeyPage};
+
+use super::{Dispatcher, KeyChoice, is_durable};
+use crate::executor::{Executor, own_operations};
+
+/// Other connections of the thread wait for one page. `dashmap` reads a whole partition for each page, so it gets longer ones.
+const PAGE_KEYS: usize = 4096;
+
+impl<X: Executor> Dispatcher<X> {
+    /// See [`Store::delete_own`](super::Store::delete_own).
+    pub(super) async fn delete_from(
+        &self,
+        engine: &dyn Exportable,
+        prefix: &[u8],
+        is_chosen: KeyChoice<'_>,
+    ) -> Result<(), Refusal> {
+        if self.executor.disk_refusal() == Some(Refusal::DiskFailed) {
+            // The log may have lost deletes, so the engine's keys may not be all.
+            return Err(Refusal::DiskFailed);
+        }
+        let log = self.executor.commit_wait().map(|log| (log, log.enter()));
+        let wait_for_log = async || match log {
+            Some((log, entered)) if !is_durable(log, log.mark(entered)).await => {
+                Err(Refusal::Unsettled)
+            }
+            _ => Ok(()),
+        };
+        for partition in 0..self.partitioning.partitions() {
+            let mut cursor = Some(ExportCursor::default());
+            while let Some(from) = cursor {
+                cursor = self.delete_page(engine, partition, &from, prefix, is_chosen)?;
+                if log.is_some_and(|(log, _)| !log.has_room()) {
+                    wait_for_log().await?;
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        if prefix.is_empty() && engine.on_disk().is_some() {
+            self.recount().await;
+        }
+        wait_for_log().await
+    }
+
+    /// Returns the cursor of the next page.
+    fn delete_page(
+        &self,
+        engine: &dyn Exportable,
+        partition: u32,
+        cursor: &ExportCursor,
+        prefix: &[u8],
+        is_chosen: KeyChoice<'_>,
+    ) -> Result<Option<ExportCursor>, Refusal> {
+        let mut all = |_| true;
+        let mut page = KeyPage::new(prefix, PAGE_KEYS, &mut all);
+        let next = engine.keys(partition, cursor, &mut page)?;
+        let chosen = page.keys.iter().filter(|(key, _)| is_chosen(key));
+        let deletes = chosen.map(|(key, _)| Operation::Delete { key: key.into() });
+        let mut counters = Counters::default();
+        let deleted = own_operations::apply_all(partition, deletes, |window, results| {
+            self.executor
+                .apply_ungrouped(window, results, &mut counters);
+        });
+        (self.count)(counters, counters.refused);
+        deleted.map(|()| next)
+    }
+
+    async fn recount(&self) {
+        let executor = Arc::clone(&self.executor);
+        let recount = move || {
+            executor
+                .records()
+                .and_then(Exportable::on_disk)
+                .map_or(Ok(()), |files| files.recount())
+        };
+        let counted = tokio::task::spawn_blocking(recount).await;
+        if let Err(error) = counted.unwrap_or_else(|error| Err(error.into())) {
+            tracing::error!("the records were not counted: {error}");
+        }
+    }
+}

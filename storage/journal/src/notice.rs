@@ -1,0 +1,13 @@
+//! Messages for a server's operator.
+
+/// Reports a message in both ways: as an event of `tracing` with this level, and to the `notice` function of the server's settings.
+/// A program listens to one of them.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! notice {
+    ($level:ident, $notice:expr, $message:expr $(,)?) => {{
+        let message: String = $message;
+        tracing::event!(tracing::Level::$level, "{message}");
+        ($notice)(message)
+    }};
+}
