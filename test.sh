@@ -15,9 +15,9 @@ Tiers:
   --all-seeds                 --full with 200 seeds of the simulation
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
-                              npm, tcsh, sudo, pgrep, systemd, containerd, and Prometheus with its
-                              services masked. With micromamba, into .cache/: podman, Kubernetes
-                              and geni-lib. A skipped test then counts as a failure
+                              npm, tcsh, sudo, pgrep, faketime, systemd, containerd, and Prometheus
+                              with its services masked. With micromamba, into .cache/: podman,
+                              Kubernetes and geni-lib. A skipped test then counts as a failure
 
 Instead of the tests:
   --audit                     checks licences, sources and known faults of all crates with
@@ -94,6 +94,7 @@ install_system_packages() {
     install_package prometheus prometheus prometheus.service
     install_package promtool promtool # older Debians have it in the package above
     install_package prometheus-node-exporter prometheus-node-exporter prometheus-node-exporter.service
+    install_package faketime faketime
     install_package tcsh tcsh
     install_package sudo sudo
     install_package pgrep procps
@@ -216,6 +217,10 @@ untimed_checks() {
     # The server that run-cluster.sh builds first.
     cargo check -p batchkv-server --no-default-features
     RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
+    # The fuzz targets, with the versions of crates that the programs have.
+    cp Cargo.lock fuzz/
+    cargo fmt --check --manifest-path fuzz/Cargo.toml
+    cargo check --manifest-path fuzz/Cargo.toml --no-default-features --target-dir "${CARGO_TARGET_DIR:-target}"
 }
 
 full_tier() {

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import shutil
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE))
-pytest.register_assert_rewrite("user_shell")
+pytest.register_assert_rewrite("user_shell", "logged_servers")
 
+from logged_servers import Servers  # noqa: E402
 from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402
 from user_shell import UserShell  # noqa: E402
 
@@ -53,3 +55,12 @@ def shell(tmp_path: Path) -> UserShell:
     if programs_absent():
         pytest.skip(PROGRAMS_ABSENT)
     return UserShell(tmp_path)
+
+
+@pytest.fixture
+def servers(tmp_path: Path) -> Iterator[Servers]:
+    """Starts servers that end with the test."""
+    if programs_absent():
+        pytest.skip(PROGRAMS_ABSENT)
+    with Servers(tmp_path) as started:
+        yield started

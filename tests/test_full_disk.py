@@ -15,6 +15,9 @@ from pathlib import Path
 import pytest
 from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, children, programs_absent
 from test_cluster import is_whole, run, until
+from test_metrics import fetch
+
+from bench.launcher.preflight import local_ports
 
 # A small disk has space for the writes that wait while the disk is full, which become one segment of the log, and for
 # more after it. A large disk has space for all writes.
@@ -167,11 +170,14 @@ def test_a_limit_of_files_is_waited_for_like_a_full_disk(tmp_path: Path) -> None
     with server([], data, *ALONE) as (address, _):
         assert put(address, "before") == ""
     limited = ["sh", "-c", 'ulimit -Sf 1000 && exec "$0" "$@"']
-    with server(limited, data, *ALONE) as (address, pid):
+    metrics = f"127.0.0.1:{local_ports(1)[0]}"
+    with server(limited, data, *ALONE, "--metrics-listen", metrics) as (address, pid):
         assert run("batchkv-client", "get", "key", "--hosts", address) == "before"
         assert "disk is full" in put(address, "while there is a limit")
+        assert fetch(f"http://{metrics}/metrics")["batchkv_server_disk_full",] == 1
         subprocess.run(["prlimit", f"--pid={pid}", "--fsize=unlimited"], check=True)
         until_taken(address, "after")
+        assert fetch(f"http://{metrics}/metrics")["batchkv_server_disk_full",] == 0
 
 
 @pytest.mark.parametrize("engine", ["partitioned", "lsm"])

@@ -70,8 +70,10 @@ def test_replies_are_those_of_redis(tmp_path: Path, peer: Peer) -> None:
 def test_scripts_keep_their_limits(peer: Peer) -> None:
     for script, error in {
         "while true do pcall(function() while true do end end) end": b"250 ms",
+        "redis.call('set', KEYS[1], 1) while true do end": b"250 ms",
+        "redis.call('set', KEYS[1], 1) local a, b = ('x'):rep(4e6), ('x'):rep(4e6) .. 'y' while a < b do end": b"250 ms",
         "xpcall(function() while true do end end, function() while true do end end)": b"250 ms",
-        "local s = ('x'):rep(4e6) return s..s..s..s..s..s..s..s..s": b"memory",
+        "redis.call('set', KEYS[1], 1) local s = ('x'):rep(4e6) return s..s..s..s..s..s..s..s..s": b"memory",
         "return string.rep('', 2e9)": b"allowed is",
         "return ('a'):rep(999):find('.*.*.*.*b')": b"worst case",
         "local t = {} t[1] = t return t": b"levels",
@@ -132,3 +134,18 @@ def test_keys_refuses_a_huge_reply() -> None:
         for number in range(600):
             peer.ask("SET", f"{number:060000}", "")
         assert peer.ask("KEYS", "*").endswith(b"use SCAN\r\n")
+
+
+@pytest.mark.parametrize("engine", ["partitioned", "dashmap", "lsm"])
+def test_counts_follow_flushes_and_other_databases_through_restarts(tmp_path: Path, engine: str) -> None:
+    def counts(peer: Peer) -> list[int]:
+        return [int([peer.ask("SELECT", database), peer.ask("DBSIZE")][1][1:]) for database in (0, 1)]
+
+    puts = "MSET " + " ".join(f"{key} v" for key in range(1000))
+    before = [0, 0]
+    for lines, after in [([puts, "FLUSHALL"], [0, 0]), ([puts, "SELECT 1", "SET a 1"], [1000, 1]), (["FLUSHDB"], [0, 1]), ([], [0, 1])]:
+        with serving("--engine", engine, "--data-dir", tmp_path / "data") as address, closing(Peer(address)) as peer:
+            assert counts(peer) == before
+            assert {peer.ask(*line.split()) for line in ["SELECT 0", *lines]} == {b"+OK\r\n"}
+            assert counts(peer) == after
+        before = after

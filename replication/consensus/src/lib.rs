@@ -43,6 +43,9 @@
 mod config;
 mod dyn_state_machine;
 mod error;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod group;
 mod journal;
 pub mod limits;

@@ -45,6 +45,9 @@ mod task;
 mod transaction;
 
 pub use bytes::Bytes;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use glob::{matches as glob_matches, prefix as glob_prefix};
 
 pub(crate) use server_state::ServerState;
 pub use session::Session;

@@ -58,8 +58,11 @@ impl Member {
     /// Starts `program`, and waits until it is ready. It is live before that.
     fn start(&mut self, program: &Path, flags: &[&str]) {
         let mut command = Command::new(program);
-        // A cluster drops a joining server that is silent for --dead-secs, which a busy machine can cause.
-        command.args(["--cluster", "--listen", &self.listen, "--dead-secs", "30"]);
+        command.args(["--cluster", "--listen", &self.listen]);
+        if program != Path::new(CURRENT) {
+            // A released server exits if it is silent for --dead-secs while it joins, which a busy machine can cause.
+            command.args(["--dead-secs", "30"]);
+        }
         command
             .args(["--metrics-listen", &self.metrics])
             .args(flags);

@@ -34,6 +34,8 @@ mod committer;
 mod key_locks;
 mod log;
 mod log_record;
+#[cfg(test)]
+mod logged_writes_tests;
 mod plain_writes;
 mod preview;
 mod restore;

@@ -10,10 +10,11 @@ use batchkv_store::{Dashmap, WindowOperation};
 
 use super::key_locks::KeyLocks;
 use super::log::Log;
+use super::log_record::row_of;
 use super::{DurableShared, SyncPolicy};
 use crate::executor::commit_wait::{CommitWait as _, ReleaseDecision};
 
-const OPTIONS: Options = Options {
+pub(super) const OPTIONS: Options = Options {
     store: [1; 16],
     segment_bytes: 4096,
     zeros_bytes: 0,
@@ -114,9 +115,18 @@ impl Replay for Nothing {
 
 fn start(policy: SyncPolicy) -> (Forgetful, DurableShared<Dashmap, Arc<Forgetful>>) {
     let disk = Forgetful::default();
-    let (journal, _) = open(Arc::new(disk.clone()), OPTIONS, &mut Nothing).unwrap();
-    let shared = DurableShared {
-        engine: Arc::new(Dashmap::new(1, None)),
+    let shared = start_on(Arc::new(disk.clone()), policy, Dashmap::new(1, None));
+    (disk, shared)
+}
+
+pub(super) fn start_on<D: Directory>(
+    directory: D,
+    policy: SyncPolicy,
+    engine: Dashmap,
+) -> DurableShared<Dashmap, D> {
+    let (journal, _) = open(directory, OPTIONS, &mut Nothing).unwrap();
+    DurableShared {
+        engine: Arc::new(engine),
         key_bytes_max: 100,
         max_memory_bytes: None,
         reservations: batchkv_store::memory_limit::Reservations::default(),
@@ -125,8 +135,7 @@ fn start(policy: SyncPolicy) -> (Forgetful, DurableShared<Dashmap, Arc<Forgetful
         versions: super::Versions::after(0),
         lister: batchkv_store::KeyLister::new(None),
         log: Log::new(journal, policy, OPTIONS.segment_bytes),
-    };
-    (disk, shared)
+    }
 }
 
 /// The answers: values, absences and acknowledgements, refusals.
@@ -282,16 +291,19 @@ fn a_full_disk_is_known_before_anything_waits_for_it_and_forgotten_when_there_is
             assert_eq!(shared.log.pass(mark), ReleaseDecision::Now);
         }
         assert_eq!(shared.log.refusal(), Some(Refusal::DiskFull));
-        // A write that was admitted before still fits into the remaining room.
-        let (stored, mark) = shared.converse(put("b", "2"));
-        shared.log.make_durable().unwrap();
-        assert_eq!(
-            (stored, shared.log.pass(mark)),
-            (Ok(None), ReleaseDecision::Now)
-        );
-        // If a write does not fit, its answer waits.
+        assert_eq!(shared.execute(put("b", "2")), Err(Refusal::DiskFull));
+        assert_eq!(shared.execute(get("a")), value(&long));
+        let append = |write| {
+            shared.log.append([row_of(write)].into_iter()).unwrap();
+            shared.log.last()
+        };
         let longer = "x".repeat(OPTIONS.segment_bytes as usize);
-        let (_, waits) = shared.converse(put("c", &longer));
+        // A write that was admitted before still fits into the remaining room.
+        let mark = append(put("b", "2"));
+        shared.log.make_durable().unwrap();
+        assert_eq!(shared.log.pass(mark), ReleaseDecision::Now);
+        // If a write does not fit, its answer waits.
+        let waits = append(put("c", &longer));
         assert!(matches!(shared.log.make_durable(), Err(JournalFault::Full)));
         assert_eq!(shared.log.pass(waits), ReleaseDecision::Later);
         disk.is(WELL);

@@ -1,10 +1,11 @@
 //! The server's log: one line on standard error for each event of `tracing`, our libraries' too.
 //!
 //! ```text
-//!  event -> filter: by level and source -> repeats: bounds those of warnings and errors -> a line of text, or of JSON
+//!  event -> filter: by level and source -> raft_warnings: drops routine ones -> repeats: bounds them -> a line of text, or of JSON
 //! ```
 
 mod filter;
+mod raft_warnings;
 mod repeats;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -22,6 +23,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 
 use self::filter::{LogFilter, is_own};
+use self::raft_warnings::RaftWarnings;
 use self::repeats::Repeats;
 
 /// The flags of the log.
@@ -53,11 +55,13 @@ impl LogArgs {
             .log_filter
             .clone()
             .map_or_else(|| LogFilter::parse(&variable), Ok);
+        let targets = filter.clone().unwrap_or_default().into_targets();
+        let names_raft = targets.iter().any(|(target, _)| is_of_raft(target));
         let lines = LogLines {
             format: self.log_format,
+            raft_warnings: (!names_raft).then(Mutex::default),
             repeats: Mutex::default(),
         };
-        let targets = filter.clone().unwrap_or_default().into_targets();
         tracing_subscriber::registry()
             .with(lines)
             .with(targets)
@@ -116,7 +120,13 @@ impl LogFormat {
 /// Writes the events that have passed the filter.
 struct LogLines {
     format: LogFormat,
+    /// `None` if the operator has asked for openraft's events.
+    raft_warnings: Option<Mutex<RaftWarnings>>,
     repeats: Mutex<Repeats>,
+}
+
+fn is_of_raft(target: &str) -> bool {
+    target.starts_with("openraft")
 }
 
 impl<S: Subscriber> Layer<S> for LogLines {
@@ -127,6 +137,15 @@ impl<S: Subscriber> Layer<S> for LogLines {
         event.record(&mut fields);
         // Texts of peers must not begin a line of their own.
         let mut message = (fields.message + &fields.others).replace(char::is_control, " ");
+        if let Some(warnings) = &self.raft_warnings
+            && *metadata.level() == Level::WARN
+            && is_of_raft(metadata.target())
+        {
+            let mut warnings = warnings.lock().unwrap_or_else(PoisonError::into_inner);
+            if !warnings.shows_fault(&message, Instant::now()) {
+                return;
+            }
+        }
         if *metadata.level() <= Level::WARN {
             // A library's message often has a counter, so its place in the source identifies it.
             let kind = if is_own(metadata.target()) {

@@ -7,6 +7,7 @@ mod clients;
 mod clock_table;
 mod deployment;
 mod job;
+mod lost_partition;
 mod model;
 mod wire;
 

@@ -7,6 +7,7 @@ use batchkv_protocol::record::{Effect, Meta, Record, Update, decide};
 use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position, Refusal};
 use batchkv_store::{
     Dashmap, ExportCursor, Exportable, KeyLister, Partitioned, PlainOnly, Sweep, WindowOperation,
+    read_versions,
 };
 use std::collections::BTreeSet;
 
@@ -213,6 +214,44 @@ fn a_full_store_takes_versions_and_deadlines() {
     }
     check(&Partitioned::new(PARTITIONS, Some(2 << 20)));
     check(&Dashmap::new(PARTITIONS, Some(2 << 20)));
+}
+
+#[test]
+fn the_memory_of_versions_from_reads_is_allowed_only_while_they_last() {
+    fn check(engine: &impl Exportable, value: &[u8]) {
+        let of_read = Meta {
+            version: read_versions::after(0),
+            deadline: 0,
+        };
+        let ends: [&dyn Fn(); 5] = [
+            &|| engine.import(0, b"k", value).unwrap(),
+            &|| engine.import(0, b"k", &[0; 5000]).unwrap(),
+            &|| write(engine, b"k", value, meta(9)).unwrap(),
+            &|| drop(take(engine, b"k", Effect::Remove)),
+            &|| engine.clear(0),
+        ];
+        for end in ends {
+            engine.import(0, b"k", value).unwrap();
+            let plain_bytes = engine.live_bytes();
+            write(engine, b"k", value, of_read).unwrap();
+            assert!(engine.live_bytes() <= plain_bytes + engine.read_version_bytes());
+            end();
+            assert_eq!(engine.read_version_bytes(), 0, "{}", value.len());
+        }
+    }
+    for bytes in [
+        0,
+        1,
+        112,
+        128,
+        1000,
+        1024,
+        VALUE_BYTES_MAX / 2,
+        VALUE_BYTES_MAX,
+    ] {
+        check(&Partitioned::new(1, None), &vec![1; bytes]);
+        check(&Dashmap::new(1, None), &vec![1; bytes]);
+    }
 }
 
 #[cfg(feature = "lsm")]

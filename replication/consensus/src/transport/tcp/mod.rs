@@ -8,8 +8,8 @@
 //! are in bounded lanes (`frames`). They are dropped if the peer cannot be reached, or accepts nothing for `STALL_MAX`. The
 //! callers then repeat their requests.
 
-mod frames;
-mod handshake;
+pub(crate) mod frames;
+pub(crate) mod handshake;
 mod peer_connection;
 
 use std::cell::{Cell, RefCell};

@@ -1,0 +1,80 @@
+"""Servers with ports for Redis' clients and HTTP, whose logs are kept in files."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import NamedTuple
+
+from conformance.deployments import listeners
+from support import PROGRAMS, RUN_SECS_MAX, run
+from test_redis_clients import Peer
+
+
+def wait_until(what: str, is_so: Callable[[], object]) -> None:
+    end = time.monotonic() + RUN_SECS_MAX
+    while not is_so():
+        assert time.monotonic() < end, f"{what} never came"
+        time.sleep(0.05)
+
+
+class Server(NamedTuple):
+    process: subprocess.Popen[str]
+    addresses: dict[str, str]
+    log: Path
+
+    @property
+    def host(self) -> str:
+        return self.addresses["ready"]
+
+    def connect(self, protocol: str = "redis") -> Peer:
+        host, _, port = self.addresses[protocol].rpartition(":")
+        return Peer((host, int(port)))
+
+    def ask(self, *words: object) -> bytes:
+        with closing(self.connect()) as peer:
+            return peer.ask(*words)
+
+    def http(self) -> HTTPConnection:
+        return HTTPConnection(self.addresses["http"].removeprefix("http://"), timeout=RUN_SECS_MAX)
+
+    def wait_for_whole_cluster(self) -> None:
+        run("batchkv-admin", "--hosts", self.host, "status", "--wait", RUN_SECS_MAX)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+class Servers(ExitStack):
+    """Starts servers, and kills them at the end of the block."""
+
+    def __init__(self, directory: Path, program: Path = PROGRAMS / "batchkv-server") -> None:
+        super().__init__()
+        self._directory = directory
+        self._program = program
+        self._started = 0
+
+    def start(self, *flags: object, listen: str = "127.0.0.1:0", **variables: str) -> Server:
+        self._started += 1
+        log = self._directory / f"server-{self._started}.log"
+        ports = [f"--listen={listen}", "--resp-listen=127.0.0.1:0", "--http-listen=127.0.0.1:0"]
+        command = [self._program, *ports, *map(str, flags)]
+        environment = os.environ | {"RUST_LOG": ""} | variables
+        with log.open("w") as errors:
+            process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True, env=environment)
+        self.enter_context(process)
+        self.callback(process.kill)
+        return Server(process, listeners(process), log)
+
+    def three(self, *flags: object, replicas: int = 3) -> list[Server]:
+        """A whole cluster."""
+        first = self.start("--cluster", "--bootstrap", "--replicas", replicas, *flags)
+        others = [self.start("--cluster", "--join", first.host, *flags) for _ in range(2)]
+        first.wait_for_whole_cluster()
+        return [first, *others]

@@ -1,0 +1,69 @@
+"""The server's log: its formats and filters, its bounds, and what it must not show."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from conformance.deployments import create_credentials
+from logged_servers import Server, Servers, wait_until
+from redis import AuthenticationError, Redis, ResponseError
+from support import run
+
+LONE_MEMBER = ("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 1)
+
+
+def events(server: Server) -> list[dict]:
+    return [json.loads(line) for line in server.log.read_text().split("\n")[:-1]]
+
+
+@pytest.mark.parametrize(
+    ("flags", "variable", "sources"),
+    [
+        ([], "", {"batchkv"}),
+        ([], "error", set()),
+        ([], "openraft=info", {"batchkv", "openraft"}),
+        (["--log-filter", "off,openraft=info"], "info", {"openraft"}),
+        ([], "h2=loud", {"batchkv"}),
+    ],
+)
+def test_the_flag_and_the_variable_choose_the_events(servers: Servers, flags: list[str], variable: str, sources: set[str]) -> None:
+    logged = events(servers.start(*LONE_MEMBER, "--log-format=json", *flags, RUST_LOG=variable))
+    assert all(event.keys() == {"timestamp", "level", "target", "message"} for event in logged)
+    assert {event["target"].replace("::", "_").partition("_")[0] for event in logged} == sources
+    assert any("RUST_LOG is ignored" in event["message"] for event in logged) == (variable == "h2=loud")
+
+
+def test_no_filter_hides_why_a_server_ends(servers: Servers) -> None:
+    said = run("batchkv-server", "--listen", servers.start().host, "--log-format=json", "--log-filter=off", code=1)
+    assert "cannot listen" in json.loads(said)["message"]
+
+
+def test_the_fullest_log_has_no_token_and_no_value(servers: Servers, tmp_path: Path) -> None:
+    files = create_credentials(tmp_path / "credentials")
+    names = {"tls-cert": "kv1.pem", "tls-key": "kv1.key", "tls-ca": "ca.pem", "auth-file": "users"}
+    flags = [f"--{flag}={files / name}" for flag, name in names.items()]
+    server = servers.start(*LONE_MEMBER, *flags, RUST_LOG="trace,openraft,rustls,hyper,h2")
+    token = (files / "root").read_text().strip()
+    url = f"rediss://{server.addresses['redis'].rpartition('/')[2]}?ssl_cert_reqs=none"
+    with closing(Redis.from_url(url, username="root", password=token)) as client:
+        assert client.set("key", "a-secret")
+        with pytest.raises(ResponseError):
+            client.eval("error(ARGV[1])", 0, "a-secret")
+        with pytest.raises(AuthenticationError):
+            client.auth(token, "reader")
+    log = server.log.read_text()
+    assert "DEBUG openraft" in log
+    for secret in (token, "a-secret"):
+        assert all(form not in log for form in (secret, secret.encode().hex(), str(list(secret.encode()))[1:-1]))
+
+
+@pytest.mark.full
+def test_raft_warns_of_a_dead_member_with_few_lines_and_not_of_joins(servers: Servers) -> None:
+    first, _, dead = servers.three("--log-format=json")
+    assert "does not run there" not in first.log.read_text()
+    dead.kill()
+    wait_until("the bound", lambda: any("heartbeat" in it["target"] and "repeats are logged" in it["message"] for it in events(first)))
+    assert any(it["level"] == "WARN" and "does not answer" in it["message"] for it in events(first))

@@ -1,0 +1,57 @@
+"""A member that is crowded, catches up or pauses harms only itself."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterable
+from contextlib import closing
+
+import pytest
+from logged_servers import Server, Servers, wait_until
+from support import run
+from test_cluster import until
+from test_redis_clients import encode
+
+pytestmark = pytest.mark.full
+
+
+def pipeline(server: Server, lines: Iterable[str]) -> list[bytes]:
+    commands = [encode(line.encode().split()) for line in lines]
+    with closing(server.connect()) as peer:
+        peer.send(b"".join(commands))
+        return [peer.reply() for _ in commands]
+
+
+def test_clients_lock_out_neither_members_nor_operators(servers: Servers) -> None:
+    members = servers.three("--max-connections", 20)
+    crowded = members[0]
+    peers = [servers.enter_context(closing(crowded.connect())) for _ in range(20)]
+    assert {peer.ask("PING") for peer in peers} == {b"+PONG\r\n"}
+    for peer in (peers[0], servers.enter_context(closing(members[1].connect()))):
+        assert {peer.ask("SET", key, 1) for key in range(100)} == {b"+OK\r\n"}
+    crowded.wait_for_whole_cluster()
+    assert "--max-connections" in run("batchkv-client", "get", "1", "--hosts", crowded.host, code=1)
+    wait_until("the warning", lambda: "--max-connections" in crowded.log.read_text())
+
+
+@pytest.mark.parametrize("engine", ["partitioned", "dashmap"])
+def test_a_new_member_takes_a_full_store_whose_records_got_deadlines(servers: Servers, engine: str) -> None:
+    flags = ("--cluster", "--max-memory=4MiB", f"--engine={engine}")
+    first = servers.start(*flags, "--bootstrap", "--replicas=2", "--partitions=2")
+    keys = 0
+    while b"+OK\r\n" in pipeline(first, (f"SET {key} 12345678" for key in range(keys, keys + 1000))):
+        keys += 1000
+    for start in range(0, keys, 1000):
+        assert set(pipeline(first, (f"EXPIRE {key} 3600" for key in range(start, start + 1000)))) <= {b":0\r\n", b":1\r\n"}
+    servers.start(*flags, "--join", first.host).wait_for_whole_cluster()
+
+
+def test_a_server_that_is_dropped_before_it_has_a_replica_joins_again(servers: Servers) -> None:
+    first, *_ = servers.three()
+    run("batchkv-admin", "--hosts", first.host, "pause-moves")
+    joining = servers.start("--cluster", "--join", first.host)
+    joining.process.send_signal(signal.SIGSTOP)
+    until(first.host, "its removal", lambda seen: len(seen["servers"]) == 3)
+    joining.process.send_signal(signal.SIGCONT)
+    until(first.host, "its return", lambda seen: len(seen["servers"]) == 4 or joining.process.poll() is not None)
+    assert joining.process.poll() is None and "joins again" in joining.log.read_text()
