@@ -84,12 +84,13 @@ def test_a_corrected_clock_counts_for_all_commands(servers: Servers, tmp_path: P
             return abs(int(peer.ask("TIME").split()[2]) * 1000 - now_millis()) < HOUR_MILLIS
 
         assert not is_right()
-        offset.write_text("+0")
+        (tmp_path / "corrected").write_text("+0")
+        (tmp_path / "corrected").replace(offset)
         wait_until("the right time", is_right)
         for form in ("alone", "script", "transaction"):
             began = now_millis()
             ask_in(form, peer, ["SET", form, "1", "EX", "3600"])
-            assert began - HOUR_MILLIS // 2 <= int(peer.ask("PEXPIRETIME", form)[1:]) - HOUR_MILLIS <= now_millis()
+            assert began - HOUR_MILLIS // 2 <= int(peer.ask("PEXPIRETIME", form)[1:]) - HOUR_MILLIS <= now_millis() + ROUNDING_MILLIS
             for deadline, exists in ((began + HOUR_MILLIS, b":1\r\n"), (began - HOUR_MILLIS, b":0\r\n")):
                 ask_in(form, peer, ["PEXPIREAT", form, str(deadline)])
                 assert peer.ask("EXISTS", form) == exists

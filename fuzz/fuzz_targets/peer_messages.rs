@@ -6,6 +6,7 @@ use std::sync::Arc;
 use batchkv_cluster::announcement::Announcement;
 use batchkv_cluster::directory::Command;
 use batchkv_cluster::gossip::GossipMessage;
+use batchkv_cluster::replica::ReplicaFault;
 use batchkv_cluster::{Proposal, Replica};
 use batchkv_consensus::fuzzing;
 use batchkv_store::Dashmap;
@@ -30,14 +31,15 @@ fn gossip(bytes: &[u8]) {
     }
 }
 
-/// A replica that failed on a proposal would do so on every member.
+/// The updates in a proposal are decoded when it is applied.
 fn proposal(bytes: &[u8]) {
     let Ok(read) = Proposal::decode(bytes) else {
         return;
     };
     assert_eq!(Proposal::decode(&read.encode().unwrap()), Ok(read));
     let mut replica = Replica::new(Arc::new(Dashmap::new(1, None)), 0);
-    replica.apply(1, 1, [bytes, bytes], |_, _| ()).unwrap();
+    let applied = replica.apply(1, 1, [bytes, bytes], |_, _| ());
+    assert!(matches!(applied, Ok(()) | Err(ReplicaFault::Malformed(_))));
 }
 
 fn directory_command(bytes: &[u8]) {

@@ -22,6 +22,12 @@ pub trait AnswerSink {
     /// Adds an answer; a value is copied. Returns `false` if it does not fit; then nothing is added.
     fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool;
 
+    /// Writes an answer without a value in the place of one that was rewound. A sink whose refusals are longer than its other
+    /// answers must take it beyond its limit.
+    fn answer_again(&mut self, position: Position, answer: Answer<'_>) {
+        self.answer(position, answer);
+    }
+
     /// Answers a forwarded operation that has got no answer, because of `cause`. A receiver that can pass on more than a
     /// [`Refusal`] should do so. Returns `false` if it does not fit.
     fn unanswered(

@@ -8,8 +8,47 @@ use batchkv_store::{ExportCursor, Exportable, KeyPage};
 use super::{Dispatcher, KeyChoice, is_durable};
 use crate::executor::{Executor, own_operations};
 
-/// Other connections of the thread wait for one page. `dashmap` reads a whole partition for each page, so it gets longer ones.
-const PAGE_KEYS: usize = 4096;
+/// Other connections of the thread wait for one page. `dashmap` reads a whole partition for each page, so pages are not shorter.
+const PAGE_KEYS: usize = 8192;
+
+/// Tells the engine of a mass delete, which ends when this is dropped.
+struct MassDelete<X: Executor>(Arc<X>);
+
+impl<X: Executor> MassDelete<X> {
+    fn begin(executor: &Arc<X>) -> Self {
+        let mass_delete = Self(Arc::clone(executor));
+        if let Some(engine) = mass_delete.engine() {
+            engine.begin_mass_delete();
+        }
+        mass_delete
+    }
+
+    /// `None` for a cache, which would evict until the engine has freed memory.
+    fn engine(&self) -> Option<&dyn Exportable> {
+        let is_cache = self.0.evictor().is_some_and(|slot| slot.get().is_some());
+        self.0.records().filter(|_| !is_cache)
+    }
+
+    /// Ends it, and corrects the count of an engine on disk. Both may read all remaining records, so another thread does them.
+    async fn finish(self) {
+        let finish = move || {
+            let files = self.0.records().and_then(Exportable::on_disk);
+            files.map_or(Ok(()), |files| files.recount())
+        };
+        let counted = tokio::task::spawn_blocking(finish).await;
+        if let Err(error) = counted.unwrap_or_else(|error| Err(error.into())) {
+            tracing::error!("the records were not counted: {error}");
+        }
+    }
+}
+
+impl<X: Executor> Drop for MassDelete<X> {
+    fn drop(&mut self) {
+        if let Some(engine) = self.engine() {
+            engine.end_mass_delete();
+        }
+    }
+}
 
 impl<X: Executor> Dispatcher<X> {
     /// See [`Store::delete_own`](super::Store::delete_own).
@@ -30,6 +69,7 @@ impl<X: Executor> Dispatcher<X> {
             }
             _ => Ok(()),
         };
+        let mass_delete = prefix.is_empty().then(|| MassDelete::begin(&self.executor));
         for partition in 0..self.partitioning.partitions() {
             let mut cursor = Some(ExportCursor::default());
             while let Some(from) = cursor {
@@ -40,8 +80,8 @@ impl<X: Executor> Dispatcher<X> {
                 tokio::task::yield_now().await;
             }
         }
-        if prefix.is_empty() && engine.on_disk().is_some() {
-            self.recount().await;
+        if let Some(mass_delete) = mass_delete {
+            mass_delete.finish().await;
         }
         wait_for_log().await
     }
@@ -67,19 +107,5 @@ impl<X: Executor> Dispatcher<X> {
         });
         (self.count)(counters, counters.refused);
         deleted.map(|()| next)
-    }
-
-    async fn recount(&self) {
-        let executor = Arc::clone(&self.executor);
-        let recount = move || {
-            executor
-                .records()
-                .and_then(Exportable::on_disk)
-                .map_or(Ok(()), |files| files.recount())
-        };
-        let counted = tokio::task::spawn_blocking(recount).await;
-        if let Err(error) = counted.unwrap_or_else(|error| Err(error.into())) {
-            tracing::error!("the records were not counted: {error}");
-        }
     }
 }

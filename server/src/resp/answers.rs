@@ -290,6 +290,15 @@ impl AnswerSink for ReplySink<'_, '_> {
             }
             _ if !self.replies.make_room(STATUS_BYTES_MAX) => return false,
             Answer::Stored if tag.operation == Format::Plain as u32 => self.replies.ok(),
+            other => self.answer_again(tag, other),
+        }
+        true
+    }
+
+    #[inline]
+    fn answer_again(&mut self, tag: Position, answer: Answer<'_>) {
+        match answer {
+            Answer::Stored if tag.operation == Format::Plain as u32 => self.replies.ok(),
             Answer::Stored | Answer::Deleted { existed: true } => self.status(tag, Ok(Some(0))),
             Answer::Refused(reason) => {
                 self.tally.ruled_out += u64::from(reason != Refusal::OutOfMemory);
@@ -297,7 +306,6 @@ impl AnswerSink for ReplySink<'_, '_> {
             }
             other => self.status(tag, Failure::of(other).map_or(Ok(None), Err)),
         }
-        true
     }
 
     fn unanswered(

@@ -188,7 +188,9 @@ impl<'a> KeyPage<'a> {
     }
 
     pub(crate) fn wants(&mut self, key: &[u8], meta: Meta) -> bool {
-        key.starts_with(self.prefix) && (self.is_wanted)(meta)
+        // With AVX-512, comparing no bytes at the dangling address of an empty prefix takes as long as a cache miss.
+        let has_prefix = self.prefix.is_empty() || key.starts_with(self.prefix);
+        has_prefix && (self.is_wanted)(meta)
     }
 
     /// Adds the key if it is wanted.
@@ -244,6 +246,12 @@ pub trait Exportable: Engine {
 
     /// The number of records of `partition`; exact while no operation is being applied to it.
     fn records(&self, partition: u32) -> u64;
+
+    /// Announces deletes of most records. The engine may keep their memory until [`end_mass_delete`](Self::end_mass_delete).
+    fn begin_mass_delete(&self) {}
+
+    /// Must follow each [`begin_mass_delete`](Self::begin_mass_delete) once. It may move all remaining records.
+    fn end_mass_delete(&self) {}
 
     /// Removes all records of `partition` that exist at the time of the call. Records that are written meanwhile may be removed
     /// or stay. Their memory becomes free.

@@ -88,7 +88,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
 }
 
 /// Replaces the answers of a preview after the engine has refused a write for `reason`.
-/// The gets are refused too, because they may have shown that write. No answer is longer than the one that it replaces.
+/// The gets are refused too, because they may have shown that write.
 #[cold]
 fn answer_again(
     preview: &Preview<'_>,
@@ -104,7 +104,7 @@ fn answer_again(
             answer = results.answer_to(writes, placed.operation);
             writes += 1;
         }
-        answers.answer(placed.position, answer);
+        answers.answer_again(placed.position, answer);
         match answer {
             Answer::Stored => counters.puts += 1,
             Answer::Deleted { .. } => counters.deletes += 1,

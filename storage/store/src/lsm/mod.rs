@@ -425,8 +425,10 @@ impl Engine for Lsm {
     }
 
     fn usage(&self) -> Usage {
+        // Both are upper bounds: the counter has overwrites of uncached keys, and the tree has what is not compacted yet.
+        let counted = self.records.load(Relaxed).max(0) as u64;
         Usage {
-            records: self.records.load(Relaxed).max(0) as u64,
+            records: counted.min(self.tree.approximate_len() as u64),
             memory_bytes: self.unflushed_bytes.load(Relaxed)
                 + self.recent.bytes()
                 + self.blocks.size(),

@@ -42,6 +42,12 @@ struct Cursor {
 impl Partitioned {
     /// Frees the block of a record that was deleted or replaced, and does a step of compaction. The caller has locked no bucket.
     pub(super) fn reclaim(&self, block: Option<Block>) {
+        if self.mass_deletes.is_running() {
+            if let Some(block) = block {
+                self.mass_deletes.free(&self.slab, block);
+            }
+            return;
+        }
         let freed_bytes = block.map_or(0, |block| self.slab.free(block));
         self.compact(freed_bytes + SLOT_BYTES, STEP_BUCKETS_MAX);
     }

@@ -57,6 +57,7 @@ mod export;
 mod get;
 mod key;
 mod locator;
+mod mass_delete;
 mod put;
 mod slab;
 mod spans;
@@ -64,6 +65,7 @@ mod table;
 mod window;
 mod words;
 
+use self::mass_delete::MassDeletes;
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
@@ -93,6 +95,7 @@ pub struct Partitioned {
     compaction: Compaction,
     deadlines: Box<[EarliestDeadline]>,
     reserved_keys: ReservedKeys,
+    mass_deletes: MassDeletes,
 }
 
 impl Partitioned {
@@ -115,6 +118,7 @@ impl Partitioned {
             compaction: Compaction::default(),
             deadlines: EarliestDeadline::for_each(partitions, None),
             reserved_keys: ReservedKeys::default(),
+            mass_deletes: MassDeletes::default(),
         }
     }
 
@@ -246,6 +250,14 @@ impl Exportable for Partitioned {
 
     fn records(&self, partition: u32) -> u64 {
         self.tables_of(partition).iter().map(Table::records).sum()
+    }
+
+    fn begin_mass_delete(&self) {
+        self.mass_deletes.begin();
+    }
+
+    fn end_mass_delete(&self) {
+        self.compact(self.mass_deletes.end(&self.slab), u64::MAX);
     }
 
     fn clear(&self, partition: u32) {

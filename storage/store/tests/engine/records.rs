@@ -6,8 +6,8 @@ use batchkv_protocol::listing::{ListedKeys, Listing};
 use batchkv_protocol::record::{Effect, Meta, Record, Update, decide};
 use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position, Refusal};
 use batchkv_store::{
-    Dashmap, ExportCursor, Exportable, KeyLister, Partitioned, PlainOnly, Sweep, WindowOperation,
-    read_versions,
+    Dashmap, Engine as _, ExportCursor, Exportable, KeyLister, Partitioned, PlainOnly, Sweep,
+    WindowOperation, read_versions,
 };
 use std::collections::BTreeSet;
 
@@ -214,6 +214,30 @@ fn a_full_store_takes_versions_and_deadlines() {
     }
     check(&Partitioned::new(PARTITIONS, Some(2 << 20)));
     check(&Dashmap::new(PARTITIONS, Some(2 << 20)));
+}
+
+#[test]
+fn a_mass_delete_leaves_compact_memory_and_the_other_records() {
+    let engine = Partitioned::new(1, None);
+    let keys = || (0..10_000_u32).map(u32::to_le_bytes);
+    let is_kept = |key: &[u8; 4]| key[0].is_multiple_of(8);
+    for key in keys() {
+        engine.import(0, &key, &key.repeat(100)).unwrap();
+    }
+    let full_bytes = engine.memory_bytes();
+    engine.begin_mass_delete();
+    for key in keys().filter(|key| !is_kept(key)) {
+        take(&engine, &key, Effect::Remove);
+    }
+    assert!(engine.memory_bytes() > full_bytes / 2, "records were moved");
+    engine.end_mass_delete();
+    assert!(engine.memory_bytes() < full_bytes / 5);
+    for key in keys().filter(is_kept) {
+        assert_eq!(
+            take(&engine, &key, Effect::Keep).unwrap().0,
+            key.repeat(100)
+        );
+    }
 }
 
 #[test]

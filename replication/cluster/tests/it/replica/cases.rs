@@ -76,13 +76,16 @@ fn a_replica_that_cannot_follow_stops_for_good() {
     let snapshot = small.begin_snapshot();
     assert_eq!(small.next_chunk(snapshot), Err(SnapshotError::Stopped));
 
-    let mut damaged = replica();
-    let found = apply_all(&mut damaged, 1, 0, [&[1, 9][..]]);
-    assert!(
-        matches!(found, Err(ReplicaFault::Malformed(_))),
-        "{found:?}"
-    );
-    assert!(apply_all(&mut damaged, 1, 0, [&put(1, 1)[..]]).is_err());
+    let with_empty_update = [1, 4, 2, 0, 1, 5, 3, 1, 0, 2, 0];
+    for proposal in [&[1, 9][..], &with_empty_update] {
+        let mut damaged = replica();
+        let found = apply_all(&mut damaged, 1, 0, [proposal]);
+        assert!(
+            matches!(found, Err(ReplicaFault::Malformed(_))),
+            "{found:?}"
+        );
+        assert!(apply_all(&mut damaged, 1, 0, [&put(1, 1)[..]]).is_err());
+    }
 }
 
 #[test]

@@ -1,0 +1,74 @@
+//! Frees blocks in batches while most records are being deleted.
+//!
+//! Compaction would then move records just before their deletion. And blocks in the order of their addresses find their spans in the
+//! CPU's cache.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::slab::{Block, Slab};
+
+/// A batch ends at this share of the live bytes, or with this many blocks.
+const BATCH_SHARE: u64 = 64;
+const BATCH_BLOCKS_MAX: usize = 1 << 17;
+
+/// The mass deletes of one engine.
+#[derive(Debug, Default)]
+pub(super) struct MassDeletes {
+    running: AtomicUsize,
+    batch: Mutex<BlockBatch>,
+}
+
+#[derive(Debug, Default)]
+struct BlockBatch {
+    blocks: Vec<Block>,
+    bytes: usize,
+    /// The bytes of earlier batches, for which no compaction has been done.
+    freed_bytes: usize,
+}
+
+impl MassDeletes {
+    pub(super) fn begin(&self) {
+        self.running.fetch_add(1, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn is_running(&self) -> bool {
+        self.running.load(Relaxed) > 0
+    }
+
+    /// Frees the block, at the latest when the mass delete ends.
+    pub(super) fn free(&self, slab: &Slab, block: Block) {
+        let mut batch = self.lock();
+        batch.blocks.push(block);
+        batch.bytes += block.bytes();
+        let is_full = batch.blocks.len() >= BATCH_BLOCKS_MAX
+            || batch.bytes as u64 >= slab.live_bytes() / BATCH_SHARE;
+        // The mass delete may have ended since the caller looked.
+        if is_full || !self.is_running() {
+            batch.free(slab);
+        }
+    }
+
+    /// Returns the bytes that were freed without compaction.
+    pub(super) fn end(&self, slab: &Slab) -> usize {
+        self.running.fetch_sub(1, Relaxed);
+        let mut batch = std::mem::take(&mut *self.lock());
+        batch.free(slab);
+        batch.freed_bytes
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BlockBatch> {
+        self.batch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BlockBatch {
+    fn free(&mut self, slab: &Slab) {
+        self.blocks.sort_unstable_by_key(|block| block.unit);
+        for block in self.blocks.drain(..) {
+            slab.free(block);
+        }
+        self.freed_bytes += std::mem::take(&mut self.bytes);
+    }
+}
