@@ -191,7 +191,24 @@ async fn send(
         }
         _ => {
             let time = store.time_since(sent);
-            Ok(Outcome::Answered(AnsweredJob { job, replies, time }))
+            let mut answered = AnsweredJob { job, replies, time };
+            if may_fail && answered.job.form == Form::Transaction {
+                drop_refused_times(&mut answered);
+            }
+            Ok(Outcome::Answered(answered))
+        }
+    }
+}
+
+/// A member that has just started refuses `TIME`. As in Redis, one command's error does not end its transaction.
+fn drop_refused_times(answered: &mut AnsweredJob) {
+    for place in (0..answered.replies.len()).rev() {
+        if let Some(Command::Time) = answered.job.commands.get(place)
+            && let Reply::Error(error) = &answered.replies[place]
+            && error.contains("has not compared its clock")
+        {
+            answered.job.commands.remove(place);
+            answered.replies.remove(place);
         }
     }
 }
