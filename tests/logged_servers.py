@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -13,7 +13,9 @@ from typing import NamedTuple
 
 from conformance.deployments import listeners
 from support import PROGRAMS, RUN_SECS_MAX, run
-from test_redis_clients import Peer
+from test_redis_clients import Peer, encode
+
+LONE_MEMBER = ("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 1)
 
 
 def wait_until(what: str, is_so: Callable[[], object]) -> None:
@@ -39,6 +41,12 @@ class Server(NamedTuple):
     def ask(self, *words: object) -> bytes:
         with closing(self.connect()) as peer:
             return peer.ask(*words)
+
+    def pipeline(self, lines: Iterable[str]) -> list[bytes]:
+        commands = [encode(line.encode().split()) for line in lines]
+        with closing(self.connect()) as peer:
+            peer.send(b"".join(commands))
+            return [peer.reply() for _ in commands]
 
     def http(self) -> HTTPConnection:
         return HTTPConnection(self.addresses["http"].removeprefix("http://"), timeout=RUN_SECS_MAX)

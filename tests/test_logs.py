@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import json
+import shutil
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 from conformance.deployments import create_credentials
-from logged_servers import Server, Servers, wait_until
+from logged_servers import LONE_MEMBER, Server, Servers, wait_until
 from redis import AuthenticationError, Redis, ResponseError
 from support import run
-
-LONE_MEMBER = ("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 1)
 
 
 def events(server: Server) -> list[dict]:
@@ -41,6 +41,7 @@ def test_no_filter_hides_why_a_server_ends(servers: Servers) -> None:
     assert "cannot listen" in json.loads(said)["message"]
 
 
+@pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed: apt-get install curl")
 def test_the_fullest_log_has_no_token_and_no_value(servers: Servers, tmp_path: Path) -> None:
     files = create_credentials(tmp_path / "credentials")
     names = {"tls-cert": "kv1.pem", "tls-key": "kv1.key", "tls-ca": "ca.pem", "auth-file": "users"}
@@ -54,6 +55,10 @@ def test_the_fullest_log_has_no_token_and_no_value(servers: Servers, tmp_path: P
             client.eval("error(ARGV[1])", 0, "a-secret")
         with pytest.raises(AuthenticationError):
             client.auth(token, "reader")
+    # gRPC shares the code of HTTP/2.
+    for version in ("--http1.1", "--http2"):
+        put = ["-X", "PUT", "-d", "a-secret", f"https://{server.addresses['http'].rpartition('/')[2]}/v1/keys/key"]
+        subprocess.run(["curl", "-fsk", "--noproxy", "*", version, "-H", f"Authorization: Bearer {token}", *put], check=True)
     log = server.log.read_text()
     assert "DEBUG openraft" in log
     for secret in (token, "a-secret"):

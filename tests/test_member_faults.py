@@ -3,23 +3,14 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterable
 from contextlib import closing
 
 import pytest
-from logged_servers import Server, Servers, wait_until
+from logged_servers import Servers, wait_until
 from support import run
 from test_cluster import until
-from test_redis_clients import encode
 
 pytestmark = pytest.mark.full
-
-
-def pipeline(server: Server, lines: Iterable[str]) -> list[bytes]:
-    commands = [encode(line.encode().split()) for line in lines]
-    with closing(server.connect()) as peer:
-        peer.send(b"".join(commands))
-        return [peer.reply() for _ in commands]
 
 
 def test_clients_lock_out_neither_members_nor_operators(servers: Servers) -> None:
@@ -39,10 +30,10 @@ def test_a_new_member_takes_a_full_store_whose_records_got_deadlines(servers: Se
     flags = ("--cluster", "--max-memory=4MiB", f"--engine={engine}")
     first = servers.start(*flags, "--bootstrap", "--replicas=2", "--partitions=2")
     keys = 0
-    while b"+OK\r\n" in pipeline(first, (f"SET {key} 12345678" for key in range(keys, keys + 1000))):
+    while b"+OK\r\n" in first.pipeline(f"SET {key} 12345678" for key in range(keys, keys + 1000)):
         keys += 1000
     for start in range(0, keys, 1000):
-        assert set(pipeline(first, (f"EXPIRE {key} 3600" for key in range(start, start + 1000)))) <= {b":0\r\n", b":1\r\n"}
+        assert set(first.pipeline(f"EXPIRE {key} 3600" for key in range(start, start + 1000))) <= {b":0\r\n", b":1\r\n"}
     servers.start(*flags, "--join", first.host).wait_for_whole_cluster()
 
 

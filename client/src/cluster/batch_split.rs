@@ -4,10 +4,10 @@
 //! the other, each after the answers to the one before. Each partition has two lanes, which are sent side by side: gets of keys
 //! that the batch does not write need not wait for its writes.
 
+use super::memory_need::MemoryNeed;
 use crate::api::answers::AnswerSlot;
 use crate::api::batch::Batch;
 use crate::wire::operation_kind::OperationKind;
-use batchkv_protocol::record::Update;
 use batchkv_protocol::request::{EncodedOperations, GROUP_BYTES_MAX};
 use batchkv_protocol::{Operation, Partitioning, RequestCursor, key_placement};
 
@@ -147,36 +147,21 @@ impl PartitionBatch {
         })
     }
 
-    /// Whether each operation is a write of this kind. An update counts as a put if it stores a value.
-    pub(super) fn are_writes(&self, kind: OperationKind) -> impl Iterator<Item = bool> {
-        self.decoded().map(move |operation| {
-            let is_put = match operation {
-                Operation::Update { update, .. } => {
-                    Update::decode(update).is_ok_and(|it| it.added_bytes().is_some())
-                }
-                other => matches!(other, Operation::Put { .. }),
-            };
-            operation.is_write() && is_put == (kind == OperationKind::Put)
-        })
+    /// The memory that each operation needs.
+    pub(super) fn needs(&self) -> impl Iterator<Item = MemoryNeed> {
+        self.decoded().map(MemoryNeed::of)
     }
 
-    /// Whether the part has a write of this kind.
-    pub(super) fn has_write(&self, kind: OperationKind) -> bool {
-        self.are_writes(kind).any(|is_write| is_write)
-    }
-
-    /// The part without its writes of this kind.
-    pub(super) fn without(&self, removed: OperationKind) -> Self {
+    /// The part without its operations that need `refused` or more.
+    pub(super) fn without(&self, refused: MemoryNeed) -> Self {
         let mut rest = Self {
             group_kind: GroupKind::new(self.group_kind.partition, self.group_kind.versions),
             operations: EncodedOperations::default(),
             others: Vec::new(),
             ..*self
         };
-        for (index, (operation, is_removed)) in
-            self.decoded().zip(self.are_writes(removed)).enumerate()
-        {
-            if !is_removed {
+        for (index, operation) in self.decoded().enumerate() {
+            if MemoryNeed::of(operation) < refused {
                 rest.push(operation, self.kind(index));
             }
         }

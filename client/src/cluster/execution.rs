@@ -1,10 +1,10 @@
 //! A batch that a cluster executes: its parts, and the outcomes of those that have ended.
 
 use super::batch_split::{PartitionBatch, split};
+use super::memory_need::MemoryNeed;
 use crate::api::answers::{AnswerSlot, Answers, RequestOutcomes};
 use crate::api::batch::Batch;
 use crate::error::ConnectionError;
-use crate::wire::operation_kind::OperationKind;
 use batchkv_protocol::{Partitioning, Refusal};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -125,9 +125,9 @@ impl DuePart {
         remainder.unwrap_or_else(|| &self.execution.parts[self.at])
     }
 
-    /// Refuses the part's writes of this kind for lack of memory. Returns whether operations are left to send.
-    pub(super) fn refuse_writes(&mut self, kind: OperationKind) -> bool {
-        let remainder = self.part().without(kind);
+    /// Refuses the part's writes that need `refused` or more. Returns whether operations are left to send.
+    pub(super) fn refuse_writes(&mut self, refused: MemoryNeed) -> bool {
+        let remainder = self.part().without(refused);
         let is_left = remainder.operations.count() > 0;
         if is_left {
             self.remainder = Some(Box::new(remainder));
@@ -145,13 +145,8 @@ impl DuePart {
     /// Ends the part. Returns the next part of its lane, if that must be sent now.
     pub(super) fn end(mut self, mut outcomes: RequestOutcomes) -> Option<Self> {
         if let Some(remainder) = self.remainder.take() {
-            let whole = self.part();
-            let keeps_deletes = remainder.has_write(OperationKind::Delete);
-            let writes = whole
-                .are_writes(OperationKind::Put)
-                .zip(whole.are_writes(OperationKind::Delete));
-            let are_refused =
-                writes.map(|(is_put, is_delete)| is_put || is_delete && !keeps_deletes);
+            let kept = remainder.needs().max();
+            let are_refused = self.part().needs().map(|need| Some(need) > kept);
             outcomes.insert_refused(are_refused, Refusal::OutOfMemory);
         }
         loop {

@@ -18,6 +18,7 @@ mod exactly_once;
 mod execution;
 mod group_request;
 pub mod group_sender;
+mod memory_need;
 mod outbox;
 pub mod partition_group;
 mod partition_session;

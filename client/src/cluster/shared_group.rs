@@ -1,12 +1,13 @@
 //! The groups that the library sends to a cluster. Each carries a part of one batch, or parts of several.
 //!
-//! A full server refuses a whole group because of its puts. The other operations are then sent again, in a new group with a new
+//! A full server refuses a whole group because of its puts. All but the longest puts are then sent again, in a new group with a new
 //! number, before the next parts of their lanes. If several batches have puts in the group, each first tries alone.
 
 use super::batch_split::{GroupKind, fits};
 use super::execution::DuePart;
 use super::group_request::GroupRequest;
 use super::group_sender::{GroupSender, SenderTask};
+use super::memory_need::MemoryNeed;
 use super::partition_group::{GroupRequirements, PartitionGroup};
 use crate::api::answers::RequestOutcomes;
 use crate::api::options::{Options, Reads};
@@ -128,15 +129,16 @@ impl SharedGroup {
         (member, index)
     }
 
-    /// Ends a group that was refused for lack of memory: its puts fail, and the rest is sent again. Full servers of earlier
-    /// releases also refuse a group without puts; its deletes fail then.
+    /// Ends a group that was refused for lack of memory: the writes that need the most fail, and the rest is sent again.
     #[cold]
     fn resend_remainders(self) {
-        let has_puts = |member: &GroupMember| member.due.part().has_write(OperationKind::Put);
-        if self
+        let needs = self
             .members
             .iter()
-            .filter(|member| has_puts(member))
+            .filter_map(|member| member.due.part().needs().max());
+        if needs
+            .clone()
+            .filter(|need| *need > MemoryNeed::Delete)
             .count()
             > 1
         {
@@ -145,10 +147,7 @@ impl SharedGroup {
             }
             return;
         }
-        let refused = match self.members.iter().any(has_puts) {
-            true => OperationKind::Put,
-            false => OperationKind::Delete,
-        };
+        let refused = needs.fold(MemoryNeed::Delete, Ord::max);
         let (mut remainders, mut next) = (Vec::new(), Vec::new());
         for mut member in self.members {
             match member.due.refuse_writes(refused) {

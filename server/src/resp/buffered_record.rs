@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use batchkv_protocol::Refusal;
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{
     Change, Effect, Expiry, Meta, Record, Returns, Update, UpdateStatus, When, decide,
 };
@@ -49,6 +51,8 @@ pub(super) struct BufferedRecord {
     /// `None` until a command changes the record. A time to live stays relative: only the leader's clock may set deadlines.
     expiry: Option<Expiry>,
     has_new_value: bool,
+    /// Whether a command has failed at the limit on values.
+    pub(super) has_met_limit: bool,
 }
 
 impl BufferedRecord {
@@ -64,14 +68,25 @@ impl BufferedRecord {
             now = meta.deadline;
         }
         Ok(Self {
-            value: value.map(Arc::from),
             deadline: meta.deadline,
             version: meta.version,
-            clock,
             now,
+            ..Self::without_deadline(value, clock)
+        })
+    }
+
+    /// A record for jobs that store nothing and ask for no deadline. They need no time, so they also run on a member that has none.
+    pub(super) fn without_deadline(value: Option<&[u8]>, clock: RecordClock) -> Self {
+        Self {
+            value: value.map(Arc::from),
+            deadline: 0,
+            version: 0,
+            clock,
+            now: 0,
             expiry: None,
             has_new_value: false,
-        })
+            has_met_limit: false,
+        }
     }
 
     pub(super) fn is_unchanged_since(&self, version: u64) -> bool {
@@ -104,6 +119,7 @@ impl BufferedRecord {
         replies: &mut Replies<'_>,
     ) -> Result<(), Error> {
         let arguments: Vec<_> = arguments.iter().map(AsRef::as_ref).collect();
+        self.has_met_limit |= arguments.iter().any(|it| it.len() > VALUE_BYTES_MAX);
         let old = self.value.as_deref().unwrap_or_default();
         match strings::plan(command, &arguments, rights, &|| self.clock.now())? {
             Plan::Operation(action, format) => {
@@ -131,6 +147,7 @@ impl BufferedRecord {
             Plan::SetRange(_, []) => replies.integer(old.len() as u64),
             Plan::SetRange(offset, bytes) => {
                 let end = offset + bytes.len();
+                self.has_met_limit |= end > VALUE_BYTES_MAX;
                 Failure::of_value(end).map_or(Ok(()), Err)?;
                 let mut new = old.to_vec();
                 new.resize(end.max(old.len()), 0);
@@ -164,7 +181,9 @@ impl BufferedRecord {
             &mut Vec::new(),
         );
         let stored = self.value.as_deref().map(|value| Record { value, meta });
-        let (effect, answer) = decide(update, stored, self.now, 2, scratch)?;
+        let decided = decide(update, stored, self.now, 2, scratch);
+        self.has_met_limit |= matches!(decided, Err(Refusal::AppendTooLong { .. }));
+        let (effect, answer) = decided?;
         ReplySink {
             replies,
             tally: &mut Tally::default(),

@@ -1,11 +1,16 @@
 //! Databases above 0 are prefixes of keys. Only this protocol hides them.
 
 use batchkv_protocol::limits::KEY_BYTES_MAX;
+use batchkv_store::RESERVED_PREFIX;
 
 use super::answers::Failure;
 
-/// The start of all prefixes. Two digits and a colon follow. It begins with the [reserved prefix](batchkv_store::RESERVED_PREFIX).
+/// The start of all prefixes. Two digits and a colon follow.
 pub(super) const HIDDEN: &[u8] = b"__batchkv_redis_db_";
+const _: () = assert!(matches!(
+    HIDDEN.split_at(RESERVED_PREFIX.len()).0,
+    RESERVED_PREFIX
+));
 const PREFIX_BYTES: usize = HIDDEN.len() + 3;
 const DATABASES: u8 = 16;
 

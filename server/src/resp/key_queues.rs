@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::record::{Meta, Update, UpdateStatus};
+use batchkv_protocol::record::{Update, UpdateStatus};
 use batchkv_protocol::{Answer, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::answer_mutant::{self, AnswerMutant};
@@ -116,10 +116,11 @@ impl KeyQueues {
     }
 
     /// Ends jobs whose read or write has failed. If others may be the cause, it queues them again before all later jobs.
-    fn fail(&self, key: &[u8], jobs: Jobs, failure: Failure) {
+    fn fail(&self, key: &[u8], jobs: Jobs, failure: Failure, keys_in_batch: usize) {
         let may_succeed_alone = match failure {
-            Failure::OutOfMemory
-            | Failure::Disk(_)
+            // A leader admits the writes of a group together.
+            Failure::OutOfMemory => jobs.len() > 1 || keys_in_batch > 1,
+            Failure::Disk(_)
             | Failure::Refused(
                 Refusal::KeyTooLong | Refusal::NoUpdates | Refusal::InvalidTime { .. },
             ) => jobs.len() > 1,
@@ -151,7 +152,7 @@ async fn run_without_key(
     failure: Failure,
     slice: &mut TimeSlice,
 ) -> Result<(), Failure> {
-    let mut record = BufferedRecord::new(None, Meta::default(), RecordClock::new(store, None))?;
+    let mut record = BufferedRecord::without_deadline(None, RecordClock::new(store, None));
     job.run(&mut record, slice).await;
     record.write().map_or(Ok(()), |_| Err(failure))
 }
@@ -178,7 +179,7 @@ impl Runner {
 
     async fn run(mut self) {
         while !self.keys.is_empty() {
-            let count = self.keys.len().min(ROUND_KEYS);
+            let count = self.keys_of_next_round();
             self.round(count).await;
             let mut queues = self.queues.lock();
             for _ in 0..count {
@@ -190,6 +191,18 @@ impl Runner {
                 }
             }
         }
+    }
+
+    /// The number of the first keys whose next jobs may share a batch.
+    fn keys_of_next_round(&self) -> usize {
+        let queues = self.queues.lock();
+        let may_share = |key: &&Vec<u8>| queues[*key].front().is_none_or(|job| !job.runs_alone);
+        self.keys
+            .iter()
+            .take(ROUND_KEYS)
+            .take_while(may_share)
+            .count()
+            .max(1)
     }
 
     /// Runs the next jobs of the first `count` keys.
@@ -224,7 +237,10 @@ impl Runner {
                             open.push((index, jobs));
                         }
                     }
-                    Err(failure) => self.queues.fail(&self.keys[index], jobs, failure),
+                    Err(failure) => {
+                        self.queues
+                            .fail(&self.keys[index], jobs, failure, answers.len())
+                    }
                 }
             }
             read_at.get_or_insert_with(Instant::now);
@@ -240,13 +256,15 @@ impl Runner {
         at: usize,
         read_at: Option<Instant>,
     ) -> Result<Option<BufferedRecord>, Failure> {
-        let (value, meta) = match (answers.update(at), answers.to_answer(at)) {
+        let clock = || RecordClock::new(&self.store, Some(&self.keys[index]));
+        let plain = |value| Ok(Some(BufferedRecord::without_deadline(value, clock())));
+        let found = match (answers.update(at), answers.to_answer(at)) {
             (Some(written), _) if read_at.is_some() && written.status != UpdateStatus::Unmet => {
                 return Ok(None);
             }
-            (Some(found), _) => (found.value, found.meta),
-            (None, Answer::Value(value)) => (Some(value), Meta::default()),
-            (None, Answer::Missing) => (None, Meta::default()),
+            (Some(found), _) => found,
+            (None, Answer::Value(value)) => return plain(Some(value)),
+            (None, Answer::Missing) => return plain(None),
             (None, _) => return Err(Failure::at(answers, at)),
         };
         if let Some(read_at) = read_at {
@@ -257,8 +275,7 @@ impl Runner {
                 self.queues.contended.fetch_add(1, Relaxed);
             }
         }
-        let clock = RecordClock::new(&self.store, Some(&self.keys[index]));
-        BufferedRecord::new(value, meta, clock).map(Some)
+        BufferedRecord::new(found.value, found.meta, clock()).map(Some)
     }
 
     /// Runs the jobs in order. Those before the first change end at once, and the others stay in `jobs`.

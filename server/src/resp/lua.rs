@@ -77,7 +77,7 @@ struct Execution {
     rights: Rights,
     is_read_only: bool,
     time: ScriptTime,
-    /// Whether a function has refused its arguments for their size.
+    /// Whether a function has refused its arguments for their size, or a command is one that only Redis has.
     has_met_limit: bool,
     /// An error that the script cannot catch.
     fatal: Option<String>,
@@ -116,6 +116,7 @@ pub(super) fn run(
         };
         let (keys, arguments) = invocation.arguments.split_at(invocation.keys);
         let arguments = (script, table(keys)?, table(arguments)?);
+        record.has_met_limit = false;
         running.execution.replace(Some(Execution {
             key: invocation.key().to_vec(),
             record: record.clone(),
@@ -143,7 +144,7 @@ pub(super) fn run(
             "{text:.1000} script: {}, on @user_script:{line}.",
             invocation.script.sha
         );
-        if ended.has_met_limit {
+        if ended.has_met_limit || ended.record.has_met_limit {
             return fail(format!("{text} {NO_EFFECT}"));
         }
         *record = ended.record;
@@ -311,7 +312,10 @@ impl Execution {
         let (name, arguments) = words
             .split_first()
             .ok_or("ERR Please specify at least one argument for this redis lib call")?;
-        let command = Command::named(name).ok_or("ERR Unknown Redis command called from script")?;
+        let Some(command) = Command::named(name) else {
+            self.has_met_limit = true;
+            return Err("ERR Unknown Redis command called from script".into());
+        };
         if !command.takes(words.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
@@ -326,6 +330,7 @@ impl Execution {
                 &|| self.record.clock.now(),
                 replies,
             );
+            self.has_met_limit |= !is_known;
             return Ok(is_known
                 .then_some(())
                 .ok_or("ERR This Redis command is not allowed from script")?);

@@ -1,0 +1,68 @@
+"""At a limit, each command has its own outcome, and a refused one has no effect."""
+
+from __future__ import annotations
+
+import pytest
+from logged_servers import LONE_MEMBER, Server, Servers, wait_until
+
+OK = b"+OK\r\n"
+SETTING_SCRIPT = "EVAL return(redis.call('set',KEYS[1],ARGV[1])) 1"
+
+
+def used_bytes(server: Server) -> int:
+    return int(server.ask("INFO", "memory").partition(b"used_memory:")[2].split()[0])
+
+
+def nearly_full_member(servers: Servers) -> Server:
+    """It has room for one value of 3,000 bytes, but not for two."""
+    member = servers.start(*LONE_MEMBER, "--max-memory=4MiB")
+    assert member.ask("SET", "spare", "v" * 4000) == OK
+    for value_bytes in (100_000, 10_000, 1000):
+        keys = 0
+        while member.ask("SET", f"{value_bytes}-{keys}", "v" * value_bytes) == OK:
+            keys += 1
+    member.ask("DEL", "spare")
+    return member
+
+
+@pytest.mark.parametrize("command", ["SET", SETTING_SCRIPT])
+def test_a_long_put_does_not_take_a_short_one_with_it(servers: Servers, command: str) -> None:
+    member = nearly_full_member(servers)
+    replies = member.pipeline([f"{command} long {'v' * 9000}", f"{command} short 1", "GET long", "GET short"])
+    assert replies[0].startswith(b"-OOM") and replies[1:] == [OK, b"$-1\r\n", b"$1\r\n1\r\n"]
+
+
+def test_scripts_on_two_keys_are_admitted_one_by_one(servers: Servers) -> None:
+    replies = nearly_full_member(servers).pipeline(f"{SETTING_SCRIPT} {key} {'v' * 3000}" for key in "ab")
+    assert replies[0] == OK and replies[1].startswith(b"-OOM")
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "'set', KEYS[1], ('x'):rep(2e6)",
+        "'append', KEYS[1], ('x'):rep(2^20)",
+        "'setrange', KEYS[1], 2e6, 'x'",
+        "'publish', 'channel', 'x'",
+        "'dbsize'",
+    ],
+)
+def test_a_script_that_only_redis_could_finish_has_no_effect(servers: Servers, call: str) -> None:
+    server = servers.start()
+    first_half = "redis.call('set', KEYS[1], 'half')"
+    assert b"had no effect" in server.ask("EVAL", f"{first_half} redis.call({call})", 1, "key")
+    assert server.ask("EXISTS", "key") == b":0\r\n"
+    assert server.ask("EVAL", f"{first_half} redis.pcall({call}) return 1", 1, "key") == b":1\r\n"
+    assert server.ask("EXISTS", "key") == b":1\r\n"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("flags", [(), ("--max-memory=16MiB", "--when-full=evict"), LONE_MEMBER])
+def test_a_flush_returns_its_memory_and_spares_other_databases(servers: Servers, flags: tuple) -> None:
+    server = servers.start(*flags)
+    for start in range(0, 100_000, 1000):
+        puts = [f"SET {key} {'v' * 64}" for key in range(start, start + 1000)]
+        assert set(server.pipeline([*puts, "SELECT 1", *puts[:10]])) == {OK}
+    full_bytes = used_bytes(server)
+    assert server.pipeline(["FLUSHDB", "DBSIZE", "SELECT 1", "DBSIZE"]) == [OK, b":0\r\n", OK, b":1000\r\n"]
+    wait_until("the memory", lambda: used_bytes(server) < full_bytes / 10)
