@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use batchkv_journal::{Disk, Replay, open};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
-use batchkv_store::{Dashmap, WindowOperation};
+use batchkv_store::{Dashmap, Engine as _, WindowOperation};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -34,6 +34,8 @@ impl Replay for Writes {
 struct SlowReader {
     answers: Vec<Vec<u8>>,
     count_max: usize,
+    /// An engine, and its number of records at the last answer.
+    watched: Option<(Arc<Dashmap>, u64)>,
 }
 
 fn shown(answer: Answer<'_>) -> Vec<u8> {
@@ -55,6 +57,9 @@ impl AnswerSink for SlowReader {
     }
 
     fn answer(&mut self, _position: Position, answer: Answer<'_>) -> bool {
+        if let Some((engine, records)) = &mut self.watched {
+            *records = engine.usage().records;
+        }
         let has_room = self.answers.len() < self.count_max;
         self.answers.extend(has_room.then(|| shown(answer)));
         has_room
@@ -68,11 +73,7 @@ impl AnswerSink for SlowReader {
     fn refer(&mut self, _record: u64) {}
 }
 
-/// The answers and the log of a window whose client takes `step` answers at a time.
-fn execute(engine: Dashmap, operations: &[Operation<'_>], step: usize) -> (Vec<Vec<u8>>, Writes) {
-    let path = tempfile::tempdir().unwrap();
-    let disk = Arc::new(Disk::take(path.path()).unwrap());
-    let shared = start_on(Arc::clone(&disk), SyncPolicy::None, engine);
+fn window_of<'a>(operations: &[Operation<'a>]) -> Vec<WindowOperation<'a>> {
     let place = |(number, operation): (u32, &_)| WindowOperation {
         position: Position {
             group: 0,
@@ -81,7 +82,15 @@ fn execute(engine: Dashmap, operations: &[Operation<'_>], step: usize) -> (Vec<V
         partition: 0,
         operation: *operation,
     };
-    let window: Vec<_> = (0..).zip(operations).map(place).collect();
+    (0..).zip(operations).map(place).collect()
+}
+
+/// The answers and the log of a window whose client takes `step` answers at a time.
+fn execute(engine: Dashmap, operations: &[Operation<'_>], step: usize) -> (Vec<Vec<u8>>, Writes) {
+    let path = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Disk::take(path.path()).unwrap());
+    let shared = start_on(Arc::clone(&disk), SyncPolicy::None, engine);
+    let window = window_of(operations);
     let mut reader = SlowReader::default();
     let mut counters = Counters::default();
     let mut done = 0;
@@ -137,4 +146,45 @@ fn a_logged_put_that_the_engine_refuses_is_undone_in_the_log() {
         [Answer::Stored, Answer::Refused(Refusal::OutOfMemory)].map(shown)
     );
     assert_eq!(logged.0.last().unwrap().1, Some(b"old".into()));
+}
+
+#[test]
+fn no_get_shows_a_put_that_the_engine_refuses() {
+    let key = Key::from("key");
+    let value = &[0; 2000];
+    let operations = [
+        Operation::Put { key, value },
+        Operation::Get { key },
+        Operation::Delete { key },
+    ];
+    let (answers, _) = execute(Dashmap::new(1, Some(1000)), &operations, 3);
+    let refused = Answer::Refused(Refusal::OutOfMemory);
+    assert_eq!(
+        answers,
+        [refused, refused, Answer::Deleted { existed: false }].map(shown)
+    );
+}
+
+#[test]
+fn a_get_of_a_pipeline_follows_the_put_of_another_key() {
+    let path = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Disk::take(path.path()).unwrap());
+    let shared = start_on(disk, SyncPolicy::None, Dashmap::new(1, None));
+    let window = window_of(&[
+        Operation::Put {
+            key: "a".into(),
+            value: b"1",
+        },
+        Operation::Get { key: "b".into() },
+    ]);
+    let mut reader = SlowReader {
+        answers: Vec::new(),
+        count_max: 2,
+        watched: Some((Arc::clone(&shared.engine), 0)),
+    };
+    assert_eq!(
+        shared.apply_in_order(&window, &mut reader, &mut Counters::default()),
+        2
+    );
+    assert_eq!(reader.watched.unwrap().1, 1);
 }

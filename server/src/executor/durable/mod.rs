@@ -96,6 +96,39 @@ fn is_plain_write(placed: &WindowOperation<'_>) -> bool {
     )
 }
 
+/// Applies the parts of a window until one ends early. Returns the number of applied operations, as `apply` does.
+#[inline]
+fn apply_parts<'a>(
+    parts: impl Iterator<Item = &'a [WindowOperation<'a>]>,
+    mut apply: impl FnMut(&[WindowOperation<'_>]) -> usize,
+) -> usize {
+    let mut done = 0;
+    for part in parts {
+        let applied = apply(part);
+        done += applied;
+        if applied < part.len() {
+            break;
+        }
+    }
+    done
+}
+
+impl<E: Exportable, D: Directory> DurableExecutor<E, D> {
+    /// Evicts for the puts of a window, if this server is a cache.
+    #[inline]
+    fn make_room(&self, window: &[WindowOperation<'_>]) {
+        let shared = &self.shared;
+        if shared.eviction.evictor.get().is_some() && shared.log.refusal().is_none() {
+            let partitions = self.map.live().partitioning().partitions();
+            shared
+                .eviction
+                .prepare(window, &*shared.engine, partitions, |removals, results| {
+                    shared.apply(removals, results, &mut Counters::default());
+                });
+        }
+    }
+}
+
 impl<E, D> Executor for DurableExecutor<E, D>
 where
     E: Exportable,
@@ -118,16 +151,19 @@ where
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let shared = &self.shared;
-        if shared.eviction.evictor.get().is_some() && shared.log.refusal().is_none() {
-            let partitions = self.map.live().partitioning().partitions();
-            shared
-                .eviction
-                .prepare(window, &*shared.engine, partitions, |removals, results| {
-                    shared.apply(removals, results, &mut Counters::default());
-                });
-        }
-        shared.apply(window, answers, counters)
+        self.make_room(window);
+        self.shared.apply(window, answers, counters)
+    }
+
+    #[inline]
+    fn apply_ungrouped(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        self.make_room(window);
+        self.shared.apply_in_order(window, answers, counters)
     }
 
     fn disk_refusal(&self) -> Option<Refusal> {
@@ -154,7 +190,9 @@ where
         if self.shared.log.refusal() == Some(Refusal::DiskFailed) {
             return Err(Refusal::DiskFailed);
         }
-        let (mut updater, now, mut removed) = (self.shared.updater(), now_millis(), Ok(true));
+        let mut updater = self.shared.updater();
+        let now = now_millis();
+        let mut removed = Ok(true);
         let mut take = |key: &[u8], record: Record<'_>| {
             if !record.meta.is_expired(now) {
                 return found.push(key, record.value);
@@ -265,6 +303,17 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         }
     }
 
+    /// Unlike the groups of a batch, a pipeline keeps its order across keys. So each get after a write begins a new window.
+    fn apply_in_order(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        let parts = window.chunk_by(|one, next| !is_plain_write(one) || is_plain_write(next));
+        apply_parts(parts, |part| self.apply(part, answers, counters))
+    }
+
     /// The reason to refuse an operation before it is logged, apart from memory.
     fn refusal(&self, operation: &Operation<'_>) -> Option<Refusal> {
         let of_log = self.log.refusal();
@@ -285,18 +334,15 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let (mut updater, mut done) = (self.updater(), 0);
-        for run in window.chunk_by(|one, next| is_plain_write(one) == is_plain_write(next)) {
-            let applied = match is_plain_write(&run[0]) {
-                true => self.apply_logged(WindowSubset::writes(run), answers, counters),
-                false => self.engine.apply_with(run, answers, counters, &mut updater),
-            };
-            done += applied;
-            if applied < run.len() {
-                break;
+        let mut updater = self.updater();
+        let runs = window.chunk_by(|one, next| is_plain_write(one) == is_plain_write(next));
+        apply_parts(runs, |run| {
+            if is_plain_write(&run[0]) {
+                self.apply_logged(WindowSubset::writes(run), answers, counters)
+            } else {
+                self.engine.apply_with(run, answers, counters, &mut updater)
             }
-        }
-        done
+        })
     }
 
     /// Applies a window's operations one by one, so that each has its own refusal.

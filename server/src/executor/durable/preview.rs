@@ -3,6 +3,8 @@
 //! Only the answers show how much of a window has room in the connection's output, and only that part may enter the log.
 //! But a write must be in the log before others can read it. So the engine executes the gets alone. This file answers the writes,
 //! and the gets that follow a write of their key. The caller holds the locks of the written keys.
+//!
+//! A get therefore takes effect before earlier writes of other keys. A caller that promises their order cuts the window there.
 
 use batchkv_protocol::record::Effect;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Refusal};
@@ -31,15 +33,17 @@ pub(super) fn answer<'a>(
     answers: &mut impl AnswerSink,
     counters: &mut Counters,
 ) -> Preview<'a> {
+    let after_writes = with_written_stripes(writes);
     let mut delegate = WrittenKeys {
         engine,
+        after_writes,
         delegated: WindowSubset::empty(writes.window),
         acknowledged: WindowSubset::empty(writes.window),
         now: None,
         is_at_expiry: false,
     };
     scratch.extend_from_slice(writes.window);
-    let mut candidates = with_written_stripes(writes);
+    let mut candidates = after_writes.union(writes);
     while let Some(place) = candidates.next_place() {
         let key = scratch[place].operation.key();
         if writes.has(place) || writes.last_before(place, key).is_some() {
@@ -56,10 +60,10 @@ pub(super) fn answer<'a>(
     }
 }
 
-/// The writes, and the gets whose keys share a lock with an earlier write.
+/// The operations whose keys share a lock with an earlier write.
 #[inline]
 fn with_written_stripes(writes: WindowSubset<'_>) -> WindowSubset<'_> {
-    let mut found = writes;
+    let mut found = WindowSubset::empty(writes.window);
     let mut are_written = [false; STRIPES];
     for (place, placed) in writes.window.iter().enumerate() {
         let is_written = &mut are_written[usize::from(stripe(&placed.operation.key()))];
@@ -72,6 +76,8 @@ fn with_written_stripes(writes: WindowSubset<'_>) -> WindowSubset<'_> {
 /// Answers the operations on keys that the window has written so far.
 struct WrittenKeys<'a, 'e, E> {
     engine: &'e E,
+    /// Only these can follow a write of their key.
+    after_writes: WindowSubset<'a>,
     /// Those that are still to come.
     delegated: WindowSubset<'a>,
     acknowledged: WindowSubset<'a>,
@@ -90,7 +96,10 @@ impl<'a, E: Engine> WrittenKeys<'a, '_, E> {
         if let Operation::Put { .. } = placed.operation {
             return Answer::Stored;
         }
-        let earlier = self.acknowledged.last_before(place, placed.operation.key());
+        let mut earlier = None;
+        if self.after_writes.has(place) {
+            earlier = self.acknowledged.last_before(place, placed.operation.key());
+        }
         match (placed.operation, earlier) {
             (Operation::Get { .. }, Some(Operation::Put { value, .. })) => Answer::Value(value),
             (Operation::Get { .. }, Some(_delete)) => Answer::Missing,

@@ -45,6 +45,12 @@ impl<'a> WindowSubset<'a> {
         self.places |= u64::from(is_added) << place;
     }
 
+    #[inline]
+    pub(super) fn union(mut self, other: Self) -> Self {
+        self.places |= other.places;
+        self
+    }
+
     /// Removes the first operation, and returns its place in the window.
     #[inline]
     pub(super) fn next_place(&mut self) -> Option<usize> {
