@@ -17,10 +17,10 @@ def request(connection: HTTPConnection, method: str, path: str, headers: dict[st
     return response
 
 
-def store(server: Server, keys: range) -> int:
+def store(server: Server, keys: range, value_bytes: int = 1024) -> int:
     """The number of records that the server takes."""
     with closing(server.connect()) as peer:
-        return [peer.ask("SET", key, "v" * 1024) for key in keys].count(b"+OK\r\n")
+        return [peer.ask("SET", key, "v" * value_bytes) for key in keys].count(b"+OK\r\n")
 
 
 @pytest.mark.full
@@ -45,6 +45,18 @@ def test_reads_take_no_room_and_their_etags_last(servers: Servers, tmp_path: Pat
         assert {request(connection, "GET", f"/{key}").status for key in range(2000, capacity)} == {200}
         assert request(connection, "GET", "/7", {"If-None-Match": etags[7]}).status == 304
         assert [request(connection, "DELETE", "/7", {"If-Match": etag}).status for etag in ('"1"', etags[7])] == [412, 204]
+
+
+@pytest.mark.full
+def test_the_holes_of_a_few_reads_take_no_room_from_other_sizes(servers: Servers) -> None:
+    def puts_after_reading(keys: range) -> int:
+        server = servers.start("--max-memory=4MiB", "--threads=1")
+        store(server, range(3200))
+        with closing(server.http()) as connection:
+            assert all(request(connection, "GET", f"/{key}").status == 200 for key in keys)
+        return store(server, range(3200, 7000), 300)
+
+    assert 3800 > puts_after_reading(range(0, 3200, 40)) >= puts_after_reading(range(0))
 
 
 def test_no_response_may_be_reused_and_listings_obey_conditions(servers: Servers) -> None:

@@ -70,19 +70,24 @@ impl<X: Executor> Dispatcher<X> {
             _ => Ok(()),
         };
         let mass_delete = prefix.is_empty().then(|| MassDelete::begin(&self.executor));
-        for partition in 0..self.partitioning.partitions() {
-            let mut cursor = Some(ExportCursor::default());
-            while let Some(from) = cursor {
-                cursor = self.delete_page(engine, partition, &from, prefix, is_chosen)?;
-                if log.is_some_and(|(log, _)| !log.has_room()) {
-                    wait_for_log().await?;
+        let delete_all = async {
+            for partition in 0..self.partitioning.partitions() {
+                let mut cursor = Some(ExportCursor::default());
+                while let Some(from) = cursor {
+                    cursor = self.delete_page(engine, partition, &from, prefix, is_chosen)?;
+                    if log.is_some_and(|(log, _)| !log.has_room()) {
+                        wait_for_log().await?;
+                    }
+                    tokio::task::yield_now().await;
                 }
-                tokio::task::yield_now().await;
             }
-        }
+            Ok(())
+        };
+        let deleted: Result<(), Refusal> = delete_all.await;
         if let Some(mass_delete) = mass_delete {
             mass_delete.finish().await;
         }
+        deleted?;
         wait_for_log().await
     }
 

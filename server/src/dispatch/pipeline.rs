@@ -9,7 +9,7 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use tokio::sync::Notify;
 
 use super::Dispatcher;
-use super::plan::{self, Source, Unanswered};
+use super::plan::{self, MissingAnswer, Source};
 use crate::executor::Executor;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
@@ -155,7 +155,7 @@ impl<X: Executor> Pipeline<X> {
             };
             let fits = match answer {
                 Ok(answer) => answers.answer(position, answer),
-                Err(Unanswered {
+                Err(MissingAnswer {
                     may_be_applied,
                     cause,
                 }) => answers.unanswered(position, may_be_applied, cause),

@@ -94,7 +94,7 @@ pub(super) fn forward(batch: &mut Batch, operation: &Operation<'_>) -> u32 {
 
 /// A forwarded operation that has got no answer.
 #[derive(Debug)]
-pub(super) struct Unanswered<'a> {
+pub(super) struct MissingAnswer<'a> {
     pub(super) may_be_applied: bool,
     pub(super) cause: &'a Arc<ConnectionError>,
 }
@@ -104,11 +104,11 @@ pub(super) fn leaders_answer<'a>(
     operation: &Operation<'_>,
     answers: &'a Answers,
     index: u32,
-) -> Result<Answer<'a>, Unanswered<'a>> {
+) -> Result<Answer<'a>, MissingAnswer<'a>> {
     let answer = answers.to_answer(index as usize);
     if let Some(cause) = answers.unanswered_because(index as usize) {
         let may_be_applied = operation.is_write() && answer == Answer::Refused(Refusal::Unsettled);
-        return Err(Unanswered {
+        return Err(MissingAnswer {
             may_be_applied,
             cause,
         });
@@ -125,13 +125,13 @@ pub(super) fn answer_after<'a>(
     batch: &'a Batch,
     sources: &[Source],
     answers: &'a Answers,
-) -> Result<Answer<'a>, Unanswered<'a>> {
+) -> Result<Answer<'a>, MissingAnswer<'a>> {
     loop {
         let Source::Leader { index, before } = sources[at as usize] else {
             unreachable!("only forwarded operations tell a value");
         };
         let operation = batch.operation(at as usize);
-        let for_a_get = |unanswered| Unanswered {
+        let for_a_get = |unanswered| MissingAnswer {
             may_be_applied: false,
             ..unanswered
         };

@@ -200,7 +200,7 @@ fn record_bytes(key: &[u8], record: Record<'_>) -> u64 {
 
 #[inline]
 fn read_version_bytes(record: Record<'_>) -> u64 {
-    u64::from(read_versions::is_all(record.meta)) * META_BYTES
+    u64::from(read_versions::is_only_read_version(record.meta)) * META_BYTES
 }
 
 impl Engine for Dashmap {

@@ -23,7 +23,7 @@ pub fn is_marked(version: u64) -> bool {
 
 /// Whether a record would be plain if it had never been read.
 #[inline]
-pub(crate) fn is_all(meta: Meta) -> bool {
+pub(crate) fn is_only_read_version(meta: Meta) -> bool {
     is_marked(meta.version) && meta.deadline == 0
 }
 

@@ -19,6 +19,7 @@ pub(crate) mod connection_order;
 mod eviction;
 mod expiry;
 mod host_load;
+mod mass_deletes;
 mod read_index;
 mod replica_reads;
 mod service;
@@ -152,6 +153,9 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             runtime: Handle::current(),
         });
         tokio::spawn(Arc::clone(&shared).sweep_all(partitions));
+        tokio::spawn(ReplicatedShared::watch_for_mass_deletes(Arc::downgrade(
+            &shared,
+        )));
         let wake = Arc::clone(&shared.eviction.wake);
         tokio::spawn(ReplicatedShared::evict_all(
             Arc::downgrade(&shared),

@@ -7,14 +7,14 @@
 //! split has moved its record, waits for the next pass.
 
 use super::Partitioned;
-use super::slab::Block;
+use super::slab::{Block, UNCOMPACTED_SHARE};
 use super::table::Table;
 use crate::system::Mutex;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// A pass begins when the free blocks exceed this share of the live bytes, and ends before as much again is freed.
-const FREE_SHARE: u64 = 32;
+const FREE_SHARE: u64 = 2 * UNCOMPACTED_SHARE as u64;
 /// Fewer free bytes are not worth a pass.
 const FREE_BYTES_MIN: u64 = 512;
 /// The most buckets that one put or delete sweeps.

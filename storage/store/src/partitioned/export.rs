@@ -15,15 +15,19 @@ use super::bucket::{self, Content, Guard};
 use super::key::{Secrets, long_key_words};
 use super::slab::Slab;
 use super::table::Table;
-use super::words::{Line, copy_out};
+use super::words::{LINE_BYTES, Line, copy_out};
 use super::{DISTURBED_MAX, Partitioned};
 use crate::engine::KeyPage;
+use crate::system::prefetch;
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_protocol::record::{Meta, Record};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The most buckets that one call reads, so that a call that finds only empty buckets also ends.
 const BUCKETS_PER_CALL_MAX: usize = 4096;
+
+/// A listing prefetches the first line of the bucket this far ahead, and the overflow line at half the distance.
+const PREFETCH_BUCKETS: u64 = 16;
 
 /// Copied keys and values, one after the other.
 #[derive(Debug)]
@@ -92,6 +96,7 @@ impl Partitioned {
             copies.bytes.clear();
             copies.records.clear();
             let table = self.table(partition, from.reverse_bits());
+            self.prefetch_after(table, from);
             let (reached, _) = self.copy_bucket(table, from, &mut copies);
             for (reversed_hash, key, record) in copies.iter() {
                 if page.is_full() && last != Some(reversed_hash) {
@@ -103,6 +108,21 @@ impl Partitioned {
             from = self.next_cursor(from, reached)?;
         }
         Some(from)
+    }
+
+    /// Prefetches buckets that follow the reversed hash `from`. Neighbours in this order lie far apart in memory.
+    fn prefetch_after(&self, table: &Table, from: u64) {
+        let bucket_hashes = 1 << (table.buckets() - 1).leading_zeros();
+        let head = |buckets: u64| {
+            let reversed = from.wrapping_add(buckets.wrapping_mul(bucket_hashes));
+            table.head_of(&self.slab, reversed.reverse_bits())
+        };
+        // A bucket that is not split yet has the hashes of two.
+        for half in 0..2 {
+            prefetch(head(PREFETCH_BUCKETS + half), 0, LINE_BYTES);
+            let overflow = bucket::overflow(head(PREFETCH_BUCKETS / 2 + half));
+            self.slab.prefetch(overflow, LINE_BYTES);
+        }
     }
 
     /// The cursor after a read from `from` on that has `reached` a reversed hash, or the end of its table. With their bits

@@ -128,7 +128,7 @@ impl Locator {
             _ => 0,
         };
         let (meta, _) = self.record(slab, key_words);
-        if !read_versions::is_all(meta) {
+        if !read_versions::is_only_read_version(meta) {
             return 0;
         }
         block.bytes_beyond(key_words * WORD_BYTES + self.value_bytes()) as u64

@@ -158,7 +158,7 @@ impl Partitioned {
     /// Counts the version of a record that was just written to `locator`, if a read has assigned it.
     #[inline(always)]
     fn count_read_version(&self, record: Record<'_>, locator: Locator) {
-        if read_versions::is_all(record.meta) {
+        if read_versions::is_only_read_version(record.meta) {
             let bytes = locator.read_version_bytes(&self.slab);
             self.slab.read_version_bytes().exchange(0, bytes);
         }

@@ -29,6 +29,9 @@ const LINE_CLASS: usize = class_of(LINE_BYTES);
 const IDLE_SHARE: usize = 32;
 const IDLE_BYTES_MAX: usize = 32 << 20;
 
+/// Compaction keeps the free blocks below this share of the memory.
+pub(super) const UNCOMPACTED_SHARE: usize = 16;
+
 const _: () = {
     use batchkv_protocol::limits::{KEY_BYTES_MAX, VERSIONED_VALUE_BYTES_MAX};
     let block_bytes_max =
@@ -238,12 +241,26 @@ impl Slab {
 
     /// Frees a block that no lookup can accept any more, because the caller has locked its bucket. Returns the block's bytes.
     pub(super) fn free(&self, block: Block) -> usize {
-        self.bytes.live.fetch_sub(block.bytes(), Relaxed);
-        // An interrupted change may have damaged the class, so the block is not used again.
-        if let Ok(mut spans) = self.classes[usize::from(block.class)].0.lock() {
-            self.give_units(spans.give(block.unit as usize));
-        }
+        self.free_all(&[block]);
         block.bytes()
+    }
+
+    /// As [`free`](Self::free) for each block. It is fastest if they are sorted by their addresses.
+    #[inline]
+    pub(super) fn free_all(&self, blocks: &[Block]) {
+        for run in blocks.chunk_by(|one, next| one.class == next.class) {
+            self.bytes
+                .live
+                .fetch_sub(run.len() * run[0].bytes(), Relaxed);
+            let class = &self.classes[usize::from(run[0].class)];
+            let mut units = run.iter().map(|block| block.unit as usize).peekable();
+            // An interrupted change may have damaged the class, so its blocks are not used again.
+            while units.peek().is_some()
+                && let Ok(mut spans) = class.0.lock()
+            {
+                self.give_units(spans.give(&mut units));
+            }
+        }
     }
 
     /// Sets the boundary of each class for a pass of compaction.
@@ -313,11 +330,23 @@ impl Slab {
         let memory_bytes = self.bytes.memory.load(Relaxed);
         let bytes_max = self
             .memory_bytes_max
-            .saturating_add(self.bytes.read_versions.get() as usize);
+            .saturating_add(self.bytes_lost_to_reads(memory_bytes));
         match limit {
             Limit::Enforced => bytes_max.saturating_sub(memory_bytes),
             Limit::Ignored => usize::MAX,
         }
+    }
+
+    /// The versions that reads have assigned, and the free blocks that their records may have left when they moved.
+    fn bytes_lost_to_reads(&self, memory_bytes: usize) -> usize {
+        let version_bytes = self.bytes.read_versions.get() as usize;
+        // Each moved record counts with at least this share of its block, see `Block::bytes_beyond`.
+        let moved_bytes = version_bytes.saturating_mul(GROWTH_SHARE);
+        let free_bytes = memory_bytes.saturating_sub(self.bytes.live.load(Relaxed));
+        version_bytes
+            + free_bytes
+                .min(moved_bytes)
+                .min(memory_bytes / UNCOMPACTED_SHARE)
     }
 
     /// Calls `take` for `units` of the address space, if the limit allows them.

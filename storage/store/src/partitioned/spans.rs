@@ -5,6 +5,7 @@
 
 use super::words::{LINE_UNITS, UNIT_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Peekable;
 use std::ops::Range;
 
 /// A new span has this share of the blocks that its class has in use, within the bounds below and at least one block. So a small
@@ -97,15 +98,23 @@ impl Spans {
         self.blocks += blocks;
     }
 
-    /// Frees a block. Returns the units that the class no longer needs, often none.
-    pub(super) fn give(&mut self, unit: usize) -> Range<usize> {
-        let span = self.spans.range_mut(..=unit).next_back();
+    /// Frees the first of the blocks at `units`, and those that follow it in the same span.
+    /// Returns the units that the class no longer needs, often none.
+    pub(super) fn give(
+        &mut self,
+        units: &mut Peekable<impl Iterator<Item = usize>>,
+    ) -> Range<usize> {
+        let span = units
+            .peek()
+            .and_then(|unit| self.spans.range_mut(..=unit).next_back());
         let (&first, span) = span.expect("a block lies in a span of its class");
         if span.is_full() {
             self.open.insert(first);
         }
-        span.used &= !(1 << ((unit - first) / self.block_units));
-        self.used_blocks -= 1;
+        while let Some(unit) = units.next_if(|unit| (first..first + span.units).contains(unit)) {
+            span.used &= !(1 << ((unit - first) / self.block_units));
+            self.used_blocks -= 1;
+        }
         let span = *span;
         self.trim(first, span, 0)
     }
