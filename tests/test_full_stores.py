@@ -33,7 +33,8 @@ def test_a_long_put_does_not_take_a_short_one_with_it(servers: Servers, command:
 
 
 def test_scripts_on_two_keys_are_admitted_one_by_one(servers: Servers) -> None:
-    replies = nearly_full_member(servers).pipeline(f"{SETTING_SCRIPT} {key} {'v' * 3000}" for key in "ab")
+    script = SETTING_SCRIPT.replace("ARGV[1]", "('v'):rep(3000)")
+    replies = nearly_full_member(servers).pipeline(f"{script} {key}" for key in "ab")
     assert replies[0] == OK and replies[1].startswith(b"-OOM")
 
 

@@ -461,8 +461,7 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
     }
 
     fn room_bytes(&self, max_bytes: u64) -> u64 {
-        let max_bytes = max_bytes.saturating_add(self.engine.read_version_bytes());
-        max_bytes.saturating_sub(self.usage().memory_bytes)
+        batchkv_store::memory_limit::free_bytes(&self.engine, max_bytes)
     }
 
     fn records(&self) -> Option<&dyn Exportable> {

@@ -23,6 +23,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use batchkv_cli::stop_signals::StopSignals;
@@ -41,6 +42,7 @@ use nix::sys::resource::{Resource, setrlimit};
 use report::{Rates, Report, ReportThread};
 use settings_list::settings_list;
 use tokio::runtime::Builder;
+use tokio::time::timeout;
 
 /// The exit code of a server that lost its membership and can join again after a restart: `EX_TEMPFAIL` of
 /// `sysexits.h`.
@@ -131,7 +133,17 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         listeners.has_single_key_transactions = settings.has_single_key_transactions;
         let totals = match (membership, durability) {
             (Some(membership), _) => {
-                member::run_member(config, membership, listeners, started, stopping).await?
+                let served = member::run_member(config, membership, listeners, started, stopping);
+                match served.await.map_err(anyhow::Error::from) {
+                    // A server that was told to stop must not start itself again.
+                    Err(error)
+                        if member::was_dropped_while_joining(&error)
+                            && probed.is_told_to_stop(&mut stop).await =>
+                    {
+                        None
+                    }
+                    ended => ended?,
+                }
             }
             (None, Some(durability)) => {
                 run_durable(config, durability, listeners, started, stopping).await?
@@ -325,6 +337,11 @@ struct ProbeState {
 }
 
 impl ProbeState {
+    async fn is_told_to_stop(&self, stop: &mut StopSignals) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+            || timeout(Duration::ZERO, stop.next()).await.is_ok()
+    }
+
     fn is_ready(&self) -> bool {
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
         !is_stopping && self.observer.get().is_some_and(Observer::is_ready)

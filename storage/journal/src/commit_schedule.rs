@@ -83,17 +83,13 @@ impl CommitSchedule {
             notice!(
                 WARN,
                 self.notice,
-                format!("an old segment of the log could not be removed: {error}")
+                "an old segment of the log could not be removed: {error}"
             );
         }
         if let Some(fault) = log.fault()
             && !std::mem::replace(&mut self.has_failed, true)
         {
-            notice!(
-                ERROR,
-                self.notice,
-                format!("{fault}; {}", self.notices.failed)
-            );
+            notice!(ERROR, self.notice, "{fault}; {}", self.notices.failed);
         }
         if self.room_due.is_some_and(|due| now < due) {
             return;
@@ -102,21 +98,13 @@ impl CommitSchedule {
         let is_full = log.is_full() && log.fault().is_none();
         self.room_due = (is_full || prepared.is_err()).then(|| now + ROOM_PAUSE);
         if let Err(error) = prepared {
-            notice!(
-                ERROR,
-                self.notice,
-                format!("the next segment is not ready: {error}")
-            );
+            notice!(ERROR, self.notice, "the next segment is not ready: {error}");
         }
         if std::mem::replace(&mut self.is_full, is_full) != is_full && !self.has_failed {
             if is_full {
-                notice!(ERROR, self.notice, self.notices.full.to_owned());
+                notice!(ERROR, self.notice, "{}", self.notices.full);
             } else {
-                notice!(
-                    INFO,
-                    self.notice,
-                    "there is room on the disk again".to_owned()
-                );
+                notice!(INFO, self.notice, "there is room on the disk again");
             }
         }
     }

@@ -5,8 +5,8 @@
 #[doc(hidden)]
 #[macro_export]
 macro_rules! notice {
-    ($level:ident, $notice:expr, $message:expr $(,)?) => {{
-        let message: String = $message;
+    ($level:ident, $notice:expr, $($format:tt)+) => {{
+        let message = format!($($format)+);
         tracing::event!(tracing::Level::$level, "{message}");
         ($notice)(message)
     }};

@@ -49,11 +49,9 @@ impl Progress {
         notice!(
             INFO,
             self.notice,
-            format!(
-                "reading the data directory: {} of {} MiB, about {secs_left:.0} s left",
-                self.bytes_done >> 20,
-                self.bytes >> 20,
-            )
+            "reading the data directory: {} of {} MiB, about {secs_left:.0} s left",
+            self.bytes_done >> 20,
+            self.bytes >> 20,
         );
     }
 }

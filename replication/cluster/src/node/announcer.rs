@@ -72,7 +72,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         let wall = Duration::from_nanos(shared.wall_clock.unix_nanos());
         let now = shared.clock.elapsed();
         if let Some(message) = self.clocks.choose((wall, now), &others, commits_alone) {
-            notice!(WARN, shared.notice, message);
+            notice!(WARN, shared.notice, "{message}");
         }
         if let Some(origin) = self.clocks.origin {
             shared.clock.set_origin(origin);
@@ -84,7 +84,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         let shared = &self.shared;
         if directory.has_updates() && shared.clock.enable_updates() {
             let message = "all members have deadlines, counters and conditions: the cluster accepts them, and refuses older servers";
-            notice!(INFO, shared.notice, message.to_owned());
+            notice!(INFO, shared.notice, "{message}");
         }
         self.upgrade
             .receive(shared.id, self.features(), shared.started.elapsed());
@@ -92,7 +92,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
             .upgrade
             .step(shared.id, directory, shared.started.elapsed())?
         {
-            UpgradeStep::Report(message) => notice!(WARN, shared.notice, message),
+            UpgradeStep::Report(message) => notice!(WARN, shared.notice, "{message}"),
             UpgradeStep::PreventRollback => self.prevent_rollback(),
             UpgradeStep::Propose(command) => return Some(command),
         }

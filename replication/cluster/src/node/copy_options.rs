@@ -11,7 +11,7 @@ pub(super) fn rules(bytes_per_second: Option<u64>, notice: &Notice) -> SnapshotR
     let notice = Arc::clone(notice);
     SnapshotRules {
         bytes_per_second,
-        on_failure: Arc::new(move |failure| notice!(WARN, notice, failure_notice(&failure))),
+        on_failure: Arc::new(move |failure| notice!(WARN, notice, "{}", failure_notice(&failure))),
     }
 }
 

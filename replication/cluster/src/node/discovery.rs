@@ -88,11 +88,9 @@ async fn run<E: Exportable, P: ProposalContext>(
                 notice!(
                     ERROR,
                     local.notice,
-                    format!(
-                        "two clusters: {name} belongs to cluster {cluster:032x}, and this server to {:032x}. Stop the unwanted \
+                    "two clusters: {name} belongs to cluster {cluster:032x}, and this server to {:032x}. Stop the unwanted \
                      cluster, and start its servers with --join and addresses of the other",
-                        id.0
-                    )
+                    id.0
                 );
             }
         }

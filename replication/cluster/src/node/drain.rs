@@ -88,9 +88,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         notice!(
             WARN,
             self.shared.notice,
-            format!(
-                "this server ends and is not drained, so each of its partitions loses a replica: {reason}"
-            )
+            "this server ends and is not drained, so each of its partitions loses a replica: {reason}"
         );
         let server = self.shared.id;
         let stay = self.order(OperatorRequest::Undrain { server });
@@ -120,10 +118,8 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
                 notice!(
                     WARN,
                     shared.notice,
-                    format!(
-                        "this server waits for up to {time:.0} s before it ends: {what} would lose its majority, and another \
+                    "this server waits for up to {time:.0} s before it ends: {what} would lose its majority, and another \
                      server is down or still receives a snapshot"
-                    )
                 );
             }
             sleep(POLL_TIME).await;

@@ -166,9 +166,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
                     notice!(
                         ERROR,
                         shared.notice,
-                        format!(
-                            "the directory was recreated, but this server cannot follow it: {error}"
-                        )
+                        "the directory was recreated, but this server cannot follow it: {error}"
                     );
                 }
                 drop(busy);
@@ -243,9 +241,9 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         drop(peers);
         for event in events {
             if event.is_fault {
-                notice!(WARN, shared.notice, event.text);
+                notice!(WARN, shared.notice, "{}", event.text);
             } else {
-                notice!(INFO, shared.notice, event.text);
+                notice!(INFO, shared.notice, "{}", event.text);
             }
         }
         self.publish_ownership(&directory, &owners, may_serve);
@@ -478,7 +476,7 @@ fn report<E: Exportable, P: ProposalContext>(
         notice!(
             WARN,
             shared.notice,
-            format!("a change of a group's members is not allowed: {reason}")
+            "a change of a group's members is not allowed: {reason}"
         );
     }
 }
@@ -496,7 +494,7 @@ async fn stop<E: Exportable, P: ProposalContext>(shared: &Arc<NodeShared<E, P>>,
         return notice!(
             ERROR,
             shared.notice,
-            format!("partition {partition} stays on the disk: {error}")
+            "partition {partition} stays on the disk: {error}"
         );
     }
     let group = incarnation::group(partition, incarnation);
@@ -521,7 +519,7 @@ async fn propose<E: Exportable, P: ProposalContext>(
         notice!(
             WARN,
             shared.notice,
-            format!("the directory refuses {command:?}: {refusal}")
+            "the directory refuses {command:?}: {refusal}"
         );
     }
 }

@@ -71,7 +71,7 @@ pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
         return notice!(
             ERROR,
             shared.notice,
-            format!("partition {partition} was not recreated: its worker has ended")
+            "partition {partition} was not recreated: its worker has ended"
         );
     };
     let forced = ForcedGroup {
@@ -176,7 +176,7 @@ async fn start_with<E: Exportable, P: ProposalContext>(
         Err(error) => notice!(
             ERROR,
             shared.notice,
-            format!("partition {partition} does not start: {error}")
+            "partition {partition} does not start: {error}"
         ),
     }
 }

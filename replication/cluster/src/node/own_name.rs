@@ -52,10 +52,8 @@ pub(super) fn start<E: Exportable, P: ProposalContext>(
             notice!(
                 WARN,
                 shared.notice,
-                format!(
-                    "this server has not reached itself at {} in {TIME_LIMIT:?}: correct --advertise, if clients cannot reach it either",
-                    me.address
-                )
+                "this server has not reached itself at {} in {TIME_LIMIT:?}: correct --advertise, if clients cannot reach it either",
+                me.address
             );
         }
     });

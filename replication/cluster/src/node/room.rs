@@ -112,7 +112,7 @@ impl<E: Engine> Room<E> {
 
     fn room_of_other(&self, ceiling: u64, announced_bytes: u64) -> u64 {
         let estimate = ceiling.saturating_sub(self.engine.live_bytes());
-        if self.is_importing() {
+        if self.is_catching_up() {
             announced_bytes
         } else {
             estimate
@@ -128,8 +128,8 @@ impl<E: Engine> Room<E> {
 
     /// Whether this server receives snapshots. Its own puts and deletes then change the others' room only with their announcements.
     #[must_use]
-    pub fn is_importing(&self) -> bool {
-        self.imports.is_importing()
+    pub fn is_catching_up(&self) -> bool {
+        self.imports.is_catching_up()
     }
 
     /// Admits the puts among `operations`, which this server is about to propose. The caller keeps the reservation until they
@@ -184,7 +184,7 @@ impl<E: Engine> Room<E> {
             return;
         }
         let mut others = self.others.lock();
-        let known = others.remove(&from).filter(|_| !self.is_importing());
+        let known = others.remove(&from).filter(|_| !self.is_catching_up());
         if let Some(memory) = announcement.memory {
             others.insert(
                 from,
@@ -218,5 +218,61 @@ impl<E: Engine> Room<E> {
                 .ceiling
                 .store(lowest(|it| it.ceiling), Ordering::Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use batchkv_store::{Dashmap, Exportable as _};
+
+    use super::*;
+
+    const MAX_BYTES: u64 = 1 << 20;
+
+    fn announcement(room_bytes: u64) -> Announcement {
+        Announcement {
+            memory: Some(MemoryRoom {
+                max_bytes: MAX_BYTES,
+                room_bytes,
+            }),
+            features: 0,
+            unix_nanos: None,
+        }
+    }
+
+    #[test]
+    fn a_second_copy_of_a_partition_makes_no_server_full() {
+        let engine = Arc::new(Dashmap::new(1, None));
+        let room = Room::new(Arc::clone(&engine), 1);
+        room.limit(MAX_BYTES);
+        room.receive(2, announcement(MAX_BYTES / 2));
+        let import = room.imports.begin(true);
+        engine
+            .import(0, b"key", &vec![0; MAX_BYTES as usize])
+            .unwrap();
+        assert_eq!((room.full_servers(1), room.room_bytes(0)), (vec![], None));
+        drop(import);
+        for seconds in 0..2 {
+            room.imports.settle(Duration::from_secs(seconds));
+        }
+        assert_eq!(room.full_servers(1), [1, 2]);
+    }
+
+    #[test]
+    fn a_server_with_a_second_copy_keeps_its_earlier_room() {
+        let room = Room::new(Arc::new(Dashmap::new(1, None)), 1);
+        room.receive(2, announcement(MAX_BYTES / 2));
+        room.receive(
+            2,
+            Announcement {
+                features: HAS_DUPLICATES,
+                ..announcement(0)
+            },
+        );
+        assert!(room.full_servers(1).is_empty());
+        room.receive(2, announcement(0));
+        assert_eq!(room.full_servers(1), [2]);
     }
 }

@@ -33,6 +33,7 @@ const REPLACED: &str = "the cluster took this server for dead while it was silen
                                    start it again, and it joins as a new server";
 
 /// The reason of a server that has lost its membership, but no data. It may join again at once.
+/// Callers compare this text, because [`EndReason`] is exhaustive and can get no variant.
 pub const DROPPED_WHILE_JOINING: &str =
     "the cluster has dropped this server, which was silent before it had a replica";
 

@@ -139,7 +139,7 @@ pub(super) fn start_consensus(
                 notice!(
                     WARN,
                     notice,
-                    format!("the peer connection with {address} was closed: {reason}")
+                    "the peer connection with {address} was closed: {reason}"
                 );
             }
         }),

@@ -210,3 +210,25 @@ impl<E: Exportable> Replica<E> {
         self.snapshots.snapshots.remove(&id);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use batchkv_store::Dashmap;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_is_the_same_with_and_without_a_committed_time() {
+        let bytes = |time, begin: fn(&mut Replica<Dashmap>) -> SnapshotId| {
+            let mut replica = Replica::new(Arc::new(Dashmap::new(1, None)), 0);
+            replica.state.time = time;
+            let id = begin(&mut replica);
+            replica.next_chunk(id).unwrap()
+        };
+        let without_time = bytes(0, Replica::begin_snapshot);
+        assert_eq!(bytes(7, Replica::begin_backup), without_time);
+        assert_ne!(bytes(7, Replica::begin_snapshot), without_time);
+    }
+}

@@ -22,7 +22,7 @@ pub(crate) struct ImportMemory {
     pub(crate) max_bytes: OnceLock<u64>,
     /// Its lock guards the changes of the two flags.
     activity: Mutex<ImportActivity>,
-    is_importing: AtomicBool,
+    is_catching_up: AtomicBool,
     has_duplicates: AtomicBool,
 }
 
@@ -34,21 +34,21 @@ struct ImportActivity {
 
 /// Counts an import until it is dropped.
 #[derive(Debug)]
-pub(super) struct RunningImport(Arc<ImportMemory>);
+pub(crate) struct RunningImport(Arc<ImportMemory>);
 
 impl ImportMemory {
-    pub(super) fn begin(self: &Arc<Self>, replaces_records: bool) -> RunningImport {
+    pub(crate) fn begin(self: &Arc<Self>, replaces_records: bool) -> RunningImport {
         let mut activity = self.activity.lock();
         activity.running += 1;
         activity.idle_since = None;
-        self.is_importing.store(true, SeqCst);
+        self.is_catching_up.store(true, SeqCst);
         self.has_duplicates.fetch_or(replaces_records, SeqCst);
         RunningImport(Arc::clone(self))
     }
 
     /// Whether the server has lately gained records that the other servers had before.
-    pub(crate) fn is_importing(&self) -> bool {
-        self.is_importing.load(SeqCst)
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.is_catching_up.load(SeqCst)
     }
 
     /// Whether it has lately held a partition twice.
@@ -60,7 +60,7 @@ impl ImportMemory {
     pub(crate) fn settle(&self, now: Duration) {
         let mut activity = self.activity.lock();
         if activity.running == 0 && now >= *activity.idle_since.get_or_insert(now) + SETTLE_TIME {
-            self.is_importing.store(false, SeqCst);
+            self.is_catching_up.store(false, SeqCst);
             self.has_duplicates.store(false, SeqCst);
         }
     }

@@ -93,6 +93,7 @@ impl Checkpoints {
                     notice!(
                         ERROR,
                         self.durability.notice,
+                        "{}",
                         CheckpointTrigger::failure_notice(&reason)
                     );
                     drop(source);

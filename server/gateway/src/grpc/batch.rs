@@ -29,6 +29,7 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
         |index: &usize| matches!(operations.operation(*index), Operation::Update { .. });
     let updates = (0..operations.len()).filter(is_update).count();
     let mut results = Results {
+        has_writes: operations.has_writes(),
         value_bytes_max: VALUE_BYTES_MAX.saturating_sub(updates * UPDATE_RESULT_BYTES),
         ..Results::default()
     };
@@ -82,6 +83,8 @@ fn no_room() -> Fault {
 #[derive(Default)]
 struct Results {
     response: BatchResponse,
+    /// Whether the request writes. Otherwise an operation without an answer has certainly had no effect.
+    has_writes: bool,
     operations: usize,
     /// Bytes of all values that were read.
     value_bytes: usize,
@@ -116,7 +119,7 @@ impl Results {
         let not_found = match outcome {
             Outcome::Missing | Outcome::Deleted { existed: false } => true,
             Outcome::Stored | Outcome::Deleted { existed: true } => false,
-            _ => return self.fail(&Fault::at(answers, index, true)),
+            _ => return self.fail(&Fault::at(answers, index, self.has_writes)),
         };
         self.response.add(&OperationResult {
             not_found,

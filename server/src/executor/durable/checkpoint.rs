@@ -151,6 +151,7 @@ impl<E: Exportable> Checkpointer<E> {
             notice!(
                 ERROR,
                 self.notice,
+                "{}",
                 CheckpointTrigger::failure_notice(reason)
             );
         }

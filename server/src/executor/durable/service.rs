@@ -255,16 +255,14 @@ pub(super) fn restore<E: Exportable, D: Directory>(
         notice!(
             INFO,
             notice,
-            format!(
-                "{} records read from {} ({} MiB) in {:.1} s",
-                match engine.on_disk() {
-                    Some(_) => recovered.records,
-                    None => engine.usage().records,
-                },
-                directory.display(),
-                recovered.bytes >> 20,
-                began.elapsed().as_secs_f64()
-            )
+            "{} records read from {} ({} MiB) in {:.1} s",
+            match engine.on_disk() {
+                Some(_) => recovered.records,
+                None => engine.usage().records,
+            },
+            directory.display(),
+            recovered.bytes >> 20,
+            began.elapsed().as_secs_f64()
         );
     }
     let id = journal.store();

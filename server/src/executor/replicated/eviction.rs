@@ -2,6 +2,7 @@
 //!
 //! It keeps a reserve free, so that puts seldom wait. A put that finds no room is refused as busy, and its client resends it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
@@ -80,13 +81,17 @@ impl<E: Exportable> ReplicatedShared<E> {
 
     /// Evicts when it is due, as long as the executor lives.
     pub(super) async fn evict_all(shared: Weak<Self>, wake: Arc<Notify>, partitions: u32) {
+        let mut last_rooms = BTreeMap::new();
         loop {
             let _elapsed = timeout(Sweep::INTERVAL, wake.notified()).await;
             let Some(shared) = shared.upgrade() else {
                 return;
             };
             let waiting_bytes = shared.eviction.waiting_bytes.swap(0, Relaxed);
-            if let Err(error) = shared.evict(partitions, waiting_bytes).await {
+            if let Err(error) = shared
+                .evict(partitions, waiting_bytes, &mut last_rooms)
+                .await
+            {
                 error.log("eviction");
             }
         }
@@ -99,7 +104,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         let mut local: Vec<_> = (0..partitions).filter(is_local).collect();
         let mean = local.iter().copied().map(records).sum::<u64>() / local.len().max(1) as u64;
         let is_due = |partition| {
-            if records(partition) >= mean - mean / 16 && !self.room.is_importing() {
+            if records(partition) >= mean - mean / 16 && !self.room.is_catching_up() {
                 return self.lacks_room(partition, waiting_bytes);
             }
             // Small partitions give only what a waiting put needs. A quick leader would otherwise empty its own for the others.
@@ -112,15 +117,27 @@ impl<E: Exportable> ReplicatedShared<E> {
     }
 
     /// Evicts until nothing is due, or no victim is found.
+    ///
+    /// While this server catches up, only announcements show the room that it makes, and a silent voter sends none.
+    /// So `last_rooms` has the room of each partition at its last round, and the next one waits until that changes.
     async fn evict(
         self: &Arc<Self>,
         partitions: u32,
         waiting_bytes: u64,
+        last_rooms: &mut BTreeMap<u32, Option<u64>>,
     ) -> Result<(), UpkeepError> {
         while let Some(evictor) = self.eviction.evictor.get()
             && let Ok(now) = self.clock.now()
         {
-            let due = self.due_partitions(partitions, waiting_bytes);
+            let mut due = self.due_partitions(partitions, waiting_bytes);
+            if self.room.is_catching_up() {
+                due.retain(|&partition| {
+                    let room = self.room.room_bytes(partition);
+                    last_rooms.insert(partition, room) != Some(room)
+                });
+            } else {
+                last_rooms.clear();
+            }
             let Some(replica) = due.first().and_then(|first| self.led_replica(*first)) else {
                 break;
             };
@@ -144,10 +161,6 @@ impl<E: Exportable> ReplicatedShared<E> {
             let partition = self.slots.partition_at(slot);
             self.commit_updates(partition, now, &keys, &evictor.removal())
                 .await?;
-            if self.room.is_importing() {
-                // Only the next announcements show the room that this round has made.
-                break;
-            }
         }
         Ok(())
     }

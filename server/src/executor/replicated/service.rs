@@ -219,7 +219,7 @@ async fn become_member<E: Exportable>(
                 notice!(
                     WARN,
                     membership.notice,
-                    format!("{error}. This server starts again as a new one")
+                    "{error}. This server starts again as a new one"
                 );
             }
             member => return Ok(member?),
@@ -249,11 +249,9 @@ fn check_expected(membership: &Membership, status: &ClusterStatus) {
         notice!(
             WARN,
             membership.notice,
-            format!(
-                "--replicas {expected} changes nothing: the cluster keeps {} replicas of each partition; `batchkv-admin set \
+            "--replicas {expected} changes nothing: the cluster keeps {} replicas of each partition; `batchkv-admin set \
              replicas {expected}` changes that",
-                status.replicas
-            )
+            status.replicas
         );
     }
     if let Some(expected) = membership.expected_partitions
@@ -262,9 +260,7 @@ fn check_expected(membership: &Membership, status: &ClusterStatus) {
         notice!(
             WARN,
             membership.notice,
-            format!(
-                "--partitions {expected} changes nothing: the cluster was founded with {partitions}, and that number is fixed"
-            )
+            "--partitions {expected} changes nothing: the cluster was founded with {partitions}, and that number is fixed"
         );
     }
 }

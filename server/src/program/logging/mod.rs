@@ -149,7 +149,7 @@ impl<S: Subscriber> Layer<S> for LogLines {
         if *metadata.level() <= Level::WARN {
             // A library's message often has a counter, so its place in the source identifies it.
             let kind = if is_own(metadata.target()) {
-                message.clone()
+                format!("{}: {message}", metadata.target())
             } else {
                 format!("{}:{:?}", metadata.target(), metadata.line())
             };
@@ -158,6 +158,9 @@ impl<S: Subscriber> Layer<S> for LogLines {
                 return;
             };
             message += &remark;
+        } else if is_own(metadata.target()) {
+            let mut repeats = self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
+            repeats.note_news_from(metadata.target());
         }
         self.format
             .write(*metadata.level(), metadata.target(), &message);

@@ -18,9 +18,18 @@ struct RecentLines {
     written: u32,
     last_written: Instant,
     omitted: u64,
+    /// Whether a later line may have reported the fault's end.
+    is_outdated: bool,
 }
 
 impl Repeats {
+    /// Admits the next line of each kind that begins with `source`. So a fault that returns after its reported end is logged.
+    pub(super) fn note_news_from(&mut self, source: &str) {
+        for (kind, recent) in &mut self.0 {
+            recent.is_outdated |= kind.starts_with(source);
+        }
+    }
+
     /// A remark for the end of the line, which is mostly empty; `None` if the line is omitted.
     pub(super) fn admit(&mut self, kind: String, now: Instant) -> Option<String> {
         if self.0.len() > KINDS_MAX {
@@ -30,9 +39,11 @@ impl Repeats {
             written: 0,
             last_written: now,
             omitted: 0,
+            is_outdated: false,
         };
         let recent = self.0.entry(kind).or_insert(first);
-        let has_paused = now >= recent.last_written + PAUSE;
+        let has_paused =
+            std::mem::take(&mut recent.is_outdated) || now >= recent.last_written + PAUSE;
         if recent.written == BURST && !has_paused {
             recent.omitted += 1;
             return None;
@@ -55,6 +66,20 @@ impl Repeats {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fault_that_returns_after_its_reported_end_is_logged() {
+        let mut repeats = Repeats::default();
+        let now = Instant::now();
+        for round in 0..20 {
+            assert!(repeats.admit("store: full".to_owned(), now).is_some());
+            assert_eq!(
+                repeats.admit("disk: full".to_owned(), now).is_some(),
+                round < BURST
+            );
+            repeats.note_news_from("store");
+        }
+    }
 
     #[test]
     fn a_flood_is_counted_hides_no_other_kind_and_is_forgotten_after_a_pause() {

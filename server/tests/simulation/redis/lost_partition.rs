@@ -64,7 +64,13 @@ fn requests_for_a_lost_partition_delay_no_others() {
         assert_eq!(reply, Some(Reply::Nil));
         assert!(began.elapsed() < Duration::from_secs(1));
         for reply in join_all(waiting).await? {
-            assert!(matches!(reply, Some(Reply::Error(_))), "{reply:?}");
+            let Some(Reply::Error(text)) = reply else {
+                panic!("{reply:?} is no error")
+            };
+            assert!(
+                text.contains("connection refused") || text.contains("the partition is busy"),
+                "{text}"
+            );
         }
         Ok(())
     });

@@ -98,10 +98,9 @@ impl Joiner {
                 notice!(
                     WARN,
                     settings.notice,
-                    format!(
-                        "server {} of cluster {:032x} was replaced while it was down: it joins as a new server",
-                        replaced.server, replaced.cluster
-                    )
+                    "server {} of cluster {:032x} was replaced while it was down: it joins as a new server",
+                    replaced.server,
+                    replaced.cluster
                 );
                 joiner.seeds.extend(replaced.others);
                 None
@@ -145,9 +144,7 @@ impl Joiner {
             notice!(
                 INFO,
                 self.notice,
-                format!(
-                    "--bootstrap is ignored: --data-dir belongs to server {server} of cluster {cluster:032x}, which rejoins"
-                )
+                "--bootstrap is ignored: --data-dir belongs to server {server} of cluster {cluster:032x}, which rejoins"
             );
         }
         self.peers = survey.peers;
@@ -166,7 +163,7 @@ impl Joiner {
                 Decision::Ask(intent) => intent,
                 Decision::Retry(messages) => {
                     for message in messages {
-                        notice!(WARN, self.notice, message);
+                        notice!(WARN, self.notice, "{message}");
                     }
                     sleep(ROUND_TIME).await;
                     Intent::Join
@@ -237,7 +234,7 @@ impl Joiner {
                     notice!(
                         INFO,
                         self.notice,
-                        format!("founded cluster {cluster:032x}: {advice}")
+                        "founded cluster {cluster:032x}: {advice}"
                     );
                     return Ok(());
                 }
