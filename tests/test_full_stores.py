@@ -67,3 +67,4 @@ def test_a_flush_returns_its_memory_and_spares_other_databases(servers: Servers,
     full_bytes = used_bytes(server)
     assert server.pipeline(["FLUSHDB", "DBSIZE", "SELECT 1", "DBSIZE"]) == [OK, b":0\r\n", OK, b":1000\r\n"]
     wait_until("the memory", lambda: used_bytes(server) < full_bytes / 10)
+    assert server.pipeline(["SET a 1", "FLUSHALL", "GET a", "SELECT 1", "DBSIZE"]) == [OK, OK, b"$-1\r\n", OK, b":0\r\n"]

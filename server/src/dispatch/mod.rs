@@ -50,12 +50,12 @@ pub trait Store: Send + Sync {
         is_chosen: &'a (dyn Fn(&[u8]) -> bool + Sync),
     ) -> SendFuture<'a, Result<(), String>>;
 
-    /// Deletes the chosen keys among those with `prefix`. `None` if this server does not have all records.
+    /// Deletes the keys with `prefix`, or the chosen ones among them. `None` if this server does not have all records.
     /// After an error some of them may be deleted.
     fn delete_own<'a>(
         &'a self,
         prefix: &'a [u8],
-        is_chosen: KeyChoice<'a>,
+        is_chosen: Option<KeyChoice<'a>>,
     ) -> Option<SendFuture<'a, Result<(), Refusal>>> {
         let _ = (prefix, is_chosen);
         None
@@ -229,7 +229,7 @@ impl<X: Executor> Store for Dispatcher<X> {
     fn delete_own<'a>(
         &'a self,
         prefix: &'a [u8],
-        is_chosen: KeyChoice<'a>,
+        is_chosen: Option<KeyChoice<'a>>,
     ) -> Option<SendFuture<'a, Result<(), Refusal>>> {
         let engine = self.executor.records()?;
         Some(Box::pin(self.delete_from(engine, prefix, is_chosen)))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use batchkv_protocol::{Counters, Operation, Refusal};
-use batchkv_store::{ExportCursor, Exportable, KeyPage};
+use batchkv_store::{ExportCursor, Exportable, PackedKeys};
 
 use super::{Dispatcher, KeyChoice, is_durable};
 use crate::executor::{Executor, own_operations};
@@ -56,8 +56,12 @@ impl<X: Executor> Dispatcher<X> {
         &self,
         engine: &dyn Exportable,
         prefix: &[u8],
-        is_chosen: KeyChoice<'_>,
+        is_chosen: Option<KeyChoice<'_>>,
     ) -> Result<(), Refusal> {
+        if prefix.is_empty() && is_chosen.is_none() && self.executor.allows_clearing() {
+            return self.clear().await;
+        }
+        let is_chosen = is_chosen.unwrap_or(&|_| true);
         if self.executor.disk_refusal() == Some(Refusal::DiskFailed) {
             // The log may have lost deletes, so the engine's keys may not be all.
             return Err(Refusal::DiskFailed);
@@ -91,6 +95,27 @@ impl<X: Executor> Dispatcher<X> {
         wait_for_log().await
     }
 
+    /// Deletes all records on another thread, without reading their keys.
+    async fn clear(&self) -> Result<(), Refusal> {
+        let counters = Counters {
+            deletes: self.executor.usage().records,
+            ..Counters::default()
+        };
+        let executor = Arc::clone(&self.executor);
+        let partitions = self.partitioning.partitions();
+        let cleared = tokio::task::spawn_blocking(move || {
+            let _mass_delete = MassDelete::begin(&executor);
+            if let Some(engine) = executor.records() {
+                (0..partitions).for_each(|partition| engine.clear(partition));
+            }
+        });
+        (self.count)(counters, 0);
+        cleared.await.map_err(|error| {
+            tracing::error!("not all records were deleted: {error}");
+            Refusal::Unsettled
+        })
+    }
+
     /// Returns the cursor of the next page.
     fn delete_page(
         &self,
@@ -100,10 +125,8 @@ impl<X: Executor> Dispatcher<X> {
         prefix: &[u8],
         is_chosen: KeyChoice<'_>,
     ) -> Result<Option<ExportCursor>, Refusal> {
-        let mut all = |_| true;
-        let mut page = KeyPage::new(prefix, PAGE_KEYS, &mut all);
-        let next = engine.keys(partition, cursor, &mut page)?;
-        let chosen = page.keys.iter().filter(|(key, _)| is_chosen(key));
+        let (keys, next) = PackedKeys::read(engine, partition, cursor, prefix, PAGE_KEYS)?;
+        let chosen = keys.iter().filter(|(key, _)| is_chosen(key));
         let deletes = chosen.map(|(key, _)| Operation::Delete { key: key.into() });
         let mut counters = Counters::default();
         let deleted = own_operations::apply_all(partition, deletes, |window, results| {

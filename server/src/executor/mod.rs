@@ -276,6 +276,11 @@ pub trait Executor: Send + Sync + 'static {
         None
     }
 
+    /// Whether [records](Self::records) may be deleted in the engine directly, because no log or replica must learn of it.
+    fn allows_clearing(&self) -> bool {
+        false
+    }
+
     /// The place for an evictor, if this executor can evict.
     fn evictor(&self) -> Option<&EvictorSlot> {
         None
@@ -462,6 +467,10 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
 
     fn room_bytes(&self, max_bytes: u64) -> u64 {
         batchkv_store::memory_limit::free_bytes(&self.engine, max_bytes)
+    }
+
+    fn allows_clearing(&self) -> bool {
+        true
     }
 
     fn records(&self) -> Option<&dyn Exportable> {

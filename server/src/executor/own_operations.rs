@@ -18,6 +18,11 @@ impl WriteResults {
         self.refused.first().map(|(_, reason)| *reason)
     }
 
+    /// The number of deletes that have found a record.
+    pub(crate) fn found_deletes(&self) -> u64 {
+        self.existed.count_ones().into()
+    }
+
     /// The answer to `write`, which had this number in the window.
     pub(crate) fn answer_to(&self, number: usize, write: Operation<'_>) -> Answer<'static> {
         match (

@@ -21,7 +21,7 @@ use super::glob;
 use super::replies::{Error, Replies, SYNTAX};
 use super::strings::integer;
 use super::task::TimeSlice;
-use crate::dispatch::Store;
+use crate::dispatch::{KeyChoice, Store};
 
 const PAGE_KEYS: usize = 1000;
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -59,6 +59,12 @@ impl Walk {
     }
 
     async fn page(&mut self, keys: usize) -> Result<Vec<Vec<u8>>, Failure> {
+        let mut page = Vec::new();
+        self.visit_page(keys, |key| page.push(key.to_vec())).await?;
+        Ok(page)
+    }
+
+    async fn visit_page(&mut self, keys: usize, visit: impl FnMut(&[u8])) -> Result<(), Failure> {
         self.slice.check().await;
         let (mut batch, listing) = (Batch::new(), &mut Vec::new());
         Listing {
@@ -85,7 +91,8 @@ impl Walk {
         } else {
             page.cursor.to_vec()
         };
-        Ok(page.keys.into_iter().map(Vec::from).collect())
+        page.keys.into_iter().for_each(visit);
+        Ok(())
     }
 }
 
@@ -122,24 +129,25 @@ pub(super) async fn flush(
 ) -> Result<Vec<u8>, Error> {
     let mut walk = Walk::new(store, database.unwrap_or_default().prefix());
     let is_flushed = |key: &[u8]| database.is_none_or(|it| it.shown(key).is_some());
-    if let Some(deleted) = walk.store.delete_own(&walk.prefix, &is_flushed) {
+    let choice = database.map(|_| &is_flushed as KeyChoice<'_>);
+    if let Some(deleted) = walk.store.delete_own(&walk.prefix, choice) {
         deleted.await.map_err(Failure::from)?;
         return Ok("+OK\r\n".into());
     }
     while walk.has_more() {
         let mut batch = Batch::new();
-        let page = match walk.page(PAGE_KEYS).await {
+        let delete = |key: &[u8]| {
+            if is_flushed(key) {
+                batch.delete(key).expect("the store has this key");
+            }
+        };
+        match walk.visit_page(PAGE_KEYS, delete).await {
             Err(Failure::Refused(Refusal::NoUpdates)) => {
                 let deleted = walk.store.delete_unlisted(&is_flushed).await;
                 deleted.map_err(|reason| format!("ERR {reason}"))?;
                 break;
             }
-            page => page?,
-        };
-        for key in page {
-            if is_flushed(&key) {
-                batch.delete(&key).expect("the store has this key");
-            }
+            visited => visited?,
         }
         let answers = Arc::clone(&walk.store).execute(batch).await;
         if let Some(failed) = answers

@@ -164,6 +164,8 @@ pub struct KeyPage<'a> {
     pub(crate) keys_max: usize,
     is_wanted: &'a mut dyn FnMut(Meta) -> bool,
     bytes: usize,
+    /// If present, it takes the keys in place of `keys`.
+    packed: Option<PackedKeys>,
     /// The keys so far.
     pub keys: Vec<(Box<[u8]>, Meta)>,
 }
@@ -183,6 +185,7 @@ impl<'a> KeyPage<'a> {
             keys_max,
             is_wanted,
             bytes: 0,
+            packed: None,
             keys: Vec::new(),
         }
     }
@@ -197,12 +200,65 @@ impl<'a> KeyPage<'a> {
     pub(crate) fn offer(&mut self, key: &[u8], meta: Meta) {
         if self.wants(key, meta) {
             self.bytes += key.len();
-            self.keys.push((key.into(), meta));
+            match &mut self.packed {
+                Some(packed) => packed.push(key, meta),
+                None => self.keys.push((key.into(), meta)),
+            }
         }
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.keys.len() >= self.keys_max || self.bytes >= Self::FULL_BYTES
+        let keys = self
+            .packed
+            .as_ref()
+            .map_or(self.keys.len(), |packed| packed.ends.len());
+        keys >= self.keys_max || self.bytes >= Self::FULL_BYTES
+    }
+}
+
+/// The keys of a page in one buffer, for walks over so many that an allocation for each would show.
+#[derive(Debug, Default)]
+pub struct PackedKeys {
+    bytes: Vec<u8>,
+    /// For each key, its end in `bytes`.
+    ends: Vec<(usize, Meta)>,
+}
+
+impl PackedKeys {
+    /// Up to `keys_max` keys with `prefix` from `cursor` on, and the cursor to continue from.
+    ///
+    /// # Errors
+    /// As [`Exportable::keys`].
+    pub fn read(
+        engine: &dyn Exportable,
+        partition: u32,
+        cursor: &ExportCursor,
+        prefix: &[u8],
+        keys_max: usize,
+    ) -> Result<(Self, Option<ExportCursor>), Refusal> {
+        let mut all = |_| true;
+        let mut page = KeyPage::new(prefix, keys_max, &mut all);
+        page.packed = Some(Self::default());
+        let next = engine.keys(partition, cursor, &mut page)?;
+        let mut keys = page.packed.unwrap_or_default();
+        // The engine of another crate can only fill the public field.
+        for (key, meta) in &page.keys {
+            keys.push(key, *meta);
+        }
+        Ok((keys, next))
+    }
+
+    fn push(&mut self, key: &[u8], meta: Meta) {
+        self.bytes.extend_from_slice(key);
+        self.ends.push((self.bytes.len(), meta));
+    }
+
+    /// The keys in the order in which they were found.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Meta)> {
+        let mut start = 0;
+        self.ends
+            .iter()
+            .map(move |&(end, meta)| (&self.bytes[std::mem::replace(&mut start, end)..end], meta))
     }
 }
 

@@ -13,7 +13,7 @@ use batchkv_protocol::listing::{ListedKeys, Listing};
 use batchkv_protocol::record::Meta;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Position, Refusal, key_placement};
 
-use crate::engine::{ExportCursor, Exportable, KeyPage, answer_refused};
+use crate::engine::{ExportCursor, Exportable, PackedKeys, answer_refused};
 
 /// In place of an order: the partition has no more keys.
 const ENDED: u64 = 0;
@@ -49,17 +49,22 @@ impl KeyLister {
     ) -> Result<Vec<u8>, Refusal> {
         let listing = Listing::decode(listing).map_err(|_| Refusal::InvalidCursor)?;
         let order = engine.on_disk().map_or(self.order, |_| SORTED);
-        let mut all = |_| true;
-        let mut page = KeyPage::new(listing.prefix, listing.keys_max as usize, &mut all);
-        let next = match self
+        let read = |cursor| {
+            PackedKeys::read(
+                engine,
+                slot,
+                &cursor,
+                listing.prefix,
+                listing.keys_max as usize,
+            )
+        };
+        let (keys, next) = match self
             .position(&listing, partition)
             .ok_or(Refusal::InvalidCursor)?
         {
-            (ENDED, _) => None,
-            (found, place) if found == order => {
-                engine.keys(slot, &ExportCursor::at(place), &mut page)?
-            }
-            _ => engine.keys(slot, &ExportCursor::default(), &mut page)?,
+            (ENDED, _) => (PackedKeys::default(), None),
+            (found, place) if found == order => read(ExportCursor::at(place))?,
+            _ => read(ExportCursor::default())?,
         };
         let position = next
             .as_ref()
@@ -69,8 +74,8 @@ impl KeyLister {
             cursor: &self.cursor(listing.prefix, partition, position),
             keys: Vec::new(),
         };
-        for (key, meta) in &page.keys {
-            if is_alive(key, *meta)? {
+        for (key, meta) in keys.iter() {
+            if is_alive(key, meta)? {
                 listed.keys.push(key);
             }
         }

@@ -29,8 +29,8 @@ mod use_scores;
 pub use self::dashmap::Dashmap;
 pub use self::earliest_deadline::EarliestDeadline;
 pub use self::engine::{
-    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
-    WINDOW_OPERATIONS, WindowOperation, answer_refused,
+    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PackedKeys,
+    PlainOnly, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
 };
 pub use self::eviction::{EvictionPolicy, Evictor};
 pub use self::key_listing::KeyLister;

@@ -113,13 +113,14 @@ proptest! {
     fn each_write_is_logged_once_and_the_answers_are_those_of_a_map(
         drawn in vec((0..3, "[a-c]", "[0-9]{0,3}"), 1..32),
         step in 1..20_usize,
+        has_gets: bool,
     ) {
         let mut map = BTreeMap::new();
         let (mut operations, mut answers, mut writes) = (Vec::new(), Vec::new(), Writes::default());
         for (kind, name, value) in &drawn {
             let (key, value) = (Key::from(name.as_str()), value.as_bytes());
             let (operation, answer) = match kind {
-                0 => (Operation::Get { key }, map.get(name).copied().map_or(Answer::Missing, Answer::Value)),
+                0 if has_gets => (Operation::Get { key }, map.get(name).copied().map_or(Answer::Missing, Answer::Value)),
                 1 => (Operation::Delete { key }, Answer::Deleted { existed: map.remove(name).is_some() }),
                 _ => {
                     map.insert(name, value);

@@ -60,7 +60,13 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         }
         let mark = answers.mark();
         let counted = *counters;
-        let preview = preview::answer(&*self.engine, writes, scratch, answers, counters);
+        // A delete whose record cannot be read from its file must be refused before it is logged.
+        let is_assumed = writes.is_whole_window() && self.engine.on_disk().is_none();
+        let preview = if is_assumed {
+            preview::assume(writes, answers)
+        } else {
+            preview::answer(&*self.engine, writes, scratch, answers, counters)
+        };
         if preview.writes.is_empty() {
             return Some(preview);
         }
@@ -82,6 +88,11 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             answers.rewind(mark);
             *counters = counted;
             answer_again(&preview, &results, reason, answers, counters);
+        } else if is_assumed && counters.deletes - counted.deletes > results.found_deletes() {
+            answers.rewind(mark);
+            for (number, write) in preview.writes.enumerate() {
+                answers.answer_again(write.position, results.answer_to(number, write.operation));
+            }
         }
         Some(preview)
     }

@@ -25,6 +25,25 @@ pub(super) struct Preview<'a> {
     pub(super) now: u64,
 }
 
+/// Answers a window without gets as if each delete found a record. The caller corrects those answers when it knows better.
+pub(super) fn assume<'a>(writes: WindowSubset<'a>, answers: &mut impl AnswerSink) -> Preview<'a> {
+    let mut has_deletes = false;
+    let answered = writes.take_while(|write| {
+        if let Operation::Put { .. } = write.operation {
+            return answers.answer(write.position, Answer::Stored);
+        }
+        has_deletes = true;
+        answers.answer(write.position, Answer::Deleted { existed: true })
+    });
+    let answered = answered.count();
+    Preview {
+        answered,
+        writes: WindowSubset::writes(&writes.window[..answered]),
+        is_at_expiry: false,
+        now: if has_deletes { now_millis() } else { 0 },
+    }
+}
+
 /// `scratch` is empty.
 pub(super) fn answer<'a>(
     engine: &impl Engine,

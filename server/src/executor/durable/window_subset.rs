@@ -36,6 +36,11 @@ impl<'a> WindowSubset<'a> {
     }
 
     #[inline]
+    pub(super) fn is_whole_window(&self) -> bool {
+        self.places.count_ones() as usize == self.window.len()
+    }
+
+    #[inline]
     pub(super) fn has(&self, place: usize) -> bool {
         self.places >> place & 1 == 1
     }

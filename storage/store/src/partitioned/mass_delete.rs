@@ -50,12 +50,21 @@ impl MassDeletes {
         }
     }
 
-    /// Returns the bytes that were freed without compaction.
+    /// Counts bytes that the caller has freed itself.
+    pub(super) fn count_freed(&self, bytes: usize) {
+        self.lock().freed_bytes += bytes;
+    }
+
+    /// Returns the bytes for which compaction is due now: none while another mass delete runs.
     pub(super) fn end(&self, slab: &Slab) -> usize {
-        self.running.fetch_sub(1, Relaxed);
-        let mut batch = std::mem::take(&mut *self.lock());
+        let is_last = self.running.fetch_sub(1, Relaxed) == 1;
+        let mut batch = self.lock();
         batch.free(slab);
-        batch.freed_bytes
+        if is_last {
+            std::mem::take(&mut *batch).freed_bytes
+        } else {
+            0
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BlockBatch> {

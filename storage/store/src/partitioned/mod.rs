@@ -261,8 +261,12 @@ impl Exportable for Partitioned {
     }
 
     fn clear(&self, partition: u32) {
-        let tables = self.tables_of(partition).iter();
-        self.compact(tables.map(|table| table.clear(&self.slab)).sum(), u64::MAX);
+        let free = |block| self.mass_deletes.free(&self.slab, block);
+        self.begin_mass_delete();
+        for table in self.tables_of(partition) {
+            self.mass_deletes.count_freed(table.clear(&self.slab, free));
+        }
+        self.end_mass_delete();
     }
 }
 

@@ -126,9 +126,9 @@ impl Table {
         self.buckets() > self.records().max(SEGMENT_BUCKETS as u64)
     }
 
-    /// Removes the records of every bucket, and then the buckets. Returns the bytes of the freed blocks. No split or merge moves a
-    /// record meanwhile.
-    pub(super) fn clear(&self, slab: &Slab) -> usize {
+    /// Removes the records of every bucket, and then the buckets. No split or merge moves a record meanwhile.
+    /// `free` gets their blocks. Returns the bytes of the freed overflow lines.
+    pub(super) fn clear(&self, slab: &Slab, free: impl Fn(Block)) -> usize {
         let scratch = self.resizing.lock();
         let scratch = &mut *scratch.expect("a panic interrupted a change of this table");
         let mut freed_bytes = 0;
@@ -144,7 +144,7 @@ impl Table {
                 .map(|(_, locator)| locator.read_version_bytes(slab));
             slab.read_version_bytes().exchange(version_bytes.sum(), 0);
             let blocks = contents.iter().filter_map(|(_, locator)| locator.block());
-            freed_bytes += blocks.map(|block| slab.free(block)).sum::<usize>();
+            blocks.for_each(&free);
             freed_bytes += scratch.finish(slab);
         }
         self.merge_buckets(slab, scratch, usize::MAX);
