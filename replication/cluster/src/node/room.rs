@@ -6,6 +6,7 @@
 //!
 //! A server that receives snapshots gains records that the others already have. It then takes their announced room as it is.
 //! While it holds a partition twice, its own room counts for nobody, and the others keep its earlier ceiling.
+//! Both states outlast the snapshot briefly. A put that only they would admit is then refused as busy, and resent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,6 +111,15 @@ impl<E: Engine> Room<E> {
         self.own_room_bytes().into_iter().chain(others).min()
     }
 
+    /// The least room among the voters, if no snapshot has distorted this server's live bytes.
+    fn estimated_room_bytes(&self, partition: u32) -> u64 {
+        let ceiling = self.voters[partition as usize]
+            .ceiling
+            .load(Ordering::Relaxed);
+        let others = ceiling.saturating_sub(self.engine.live_bytes());
+        self.own().map_or(others, |own| own.room_bytes.min(others))
+    }
+
     fn room_of_other(&self, ceiling: u64, announced_bytes: u64) -> u64 {
         let estimate = ceiling.saturating_sub(self.engine.live_bytes());
         if self.is_catching_up() {
@@ -142,13 +152,23 @@ impl<E: Engine> Room<E> {
         partition: u32,
         operations: impl Iterator<Item = Operation<'a>>,
     ) -> Result<Option<Reservation>, Refusal> {
-        let Some(room_bytes) = self.room_bytes(partition) else {
+        let is_settling = self.imports.is_settling();
+        let Some(mut room_bytes) = self
+            .room_bytes(partition)
+            .or(is_settling.then_some(u64::MAX))
+        else {
             return Ok(None);
         };
         let bytes = memory_limit::put_bytes(operations);
         #[cfg(feature = "simulation")]
         if mutant::is(Mutant::PutsInFlightIgnored) && bytes <= room_bytes {
             return Ok(None);
+        }
+        if is_settling && bytes <= room_bytes {
+            room_bytes = room_bytes.min(self.estimated_room_bytes(partition));
+            if bytes > room_bytes {
+                return Err(Refusal::Busy);
+            }
         }
         let servers = self.servers.load(Ordering::Relaxed);
         let reserve = || self.reservations.reserve(bytes, room_bytes, servers);
@@ -184,7 +204,8 @@ impl<E: Engine> Room<E> {
             return;
         }
         let mut others = self.others.lock();
-        let known = others.remove(&from).filter(|_| !self.is_catching_up());
+        let is_receiving = self.is_catching_up() && !self.imports.is_settling();
+        let known = others.remove(&from).filter(|_| !is_receiving);
         if let Some(memory) = announcement.memory {
             others.insert(
                 from,
@@ -240,6 +261,32 @@ mod tests {
             features: 0,
             unix_nanos: None,
         }
+    }
+
+    #[test]
+    fn puts_right_after_a_snapshot_count_against_the_announced_room() {
+        let engine = Arc::new(Dashmap::new(1, None));
+        let room = Room::new(Arc::clone(&engine), 1);
+        room.voters[0].ceiling.store(MAX_BYTES, Ordering::Relaxed);
+        room.voters[0]
+            .announced_bytes
+            .store(MAX_BYTES, Ordering::Relaxed);
+        drop(room.imports.begin(false));
+        let value = &vec![0; MAX_BYTES as usize / 2];
+        let refusal = || {
+            room.admit(
+                0,
+                [Operation::Put {
+                    key: "key".into(),
+                    value,
+                }]
+                .into_iter(),
+            )
+            .err()
+        };
+        assert_eq!(refusal(), None);
+        engine.import(0, b"key", value).unwrap();
+        assert_eq!(refusal(), Some(Refusal::Busy));
     }
 
     #[test]

@@ -51,6 +51,11 @@ impl ImportMemory {
         self.is_catching_up.load(SeqCst)
     }
 
+    /// Whether it still counts as catching up, although all imports have ended.
+    pub(crate) fn is_settling(&self) -> bool {
+        self.is_catching_up() && self.activity.lock().running == 0
+    }
+
     /// Whether it has lately held a partition twice.
     pub(crate) fn has_duplicates(&self) -> bool {
         self.has_duplicates.load(SeqCst)
