@@ -46,6 +46,7 @@ def test_scripts_on_two_keys_are_admitted_one_by_one(servers: Servers) -> None:
         "'setrange', KEYS[1], 2e6, 'x'",
         "'publish', 'channel', 'x'",
         "'dbsize'",
+        "'set', KEYS[1], cjson.encode({})",
     ],
 )
 def test_a_script_that_only_redis_could_finish_has_no_effect(servers: Servers, call: str) -> None:
@@ -53,7 +54,7 @@ def test_a_script_that_only_redis_could_finish_has_no_effect(servers: Servers, c
     first_half = "redis.call('set', KEYS[1], 'half')"
     assert b"had no effect" in server.ask("EVAL", f"{first_half} redis.call({call})", 1, "key")
     assert server.ask("EXISTS", "key") == b":0\r\n"
-    assert server.ask("EVAL", f"{first_half} redis.pcall({call}) return 1", 1, "key") == b":1\r\n"
+    assert server.ask("EVAL", f"{first_half} pcall(function() redis.call({call}) end) return 1", 1, "key") == b":1\r\n"
     assert server.ask("EXISTS", "key") == b":1\r\n"
 
 

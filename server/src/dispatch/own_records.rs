@@ -16,17 +16,10 @@ struct MassDelete<X: Executor>(Arc<X>);
 
 impl<X: Executor> MassDelete<X> {
     fn begin(executor: &Arc<X>) -> Self {
-        let mass_delete = Self(Arc::clone(executor));
-        if let Some(engine) = mass_delete.engine() {
+        if let Some(engine) = executor.records() {
             engine.begin_mass_delete();
         }
-        mass_delete
-    }
-
-    /// `None` for a cache, which would evict until the engine has freed memory.
-    fn engine(&self) -> Option<&dyn Exportable> {
-        let is_cache = self.0.evictor().is_some_and(|slot| slot.get().is_some());
-        self.0.records().filter(|_| !is_cache)
+        Self(Arc::clone(executor))
     }
 
     /// Ends it, and corrects the count of an engine on disk. Both may read all remaining records, so another thread does them.
@@ -44,7 +37,7 @@ impl<X: Executor> MassDelete<X> {
 
 impl<X: Executor> Drop for MassDelete<X> {
     fn drop(&mut self) {
-        if let Some(engine) = self.engine() {
+        if let Some(engine) = self.0.records() {
             engine.end_mass_delete();
         }
     }
@@ -61,6 +54,12 @@ impl<X: Executor> Dispatcher<X> {
         if prefix.is_empty() && is_chosen.is_none() && self.executor.allows_clearing() {
             return self.clear().await;
         }
+        // A cache evicts until the engine has freed memory. That must not hit records that are meant to stay.
+        let is_cache = self
+            .executor
+            .evictor()
+            .is_some_and(|slot| slot.get().is_some());
+        let is_mass_delete = prefix.is_empty() && (is_chosen.is_none() || !is_cache);
         let is_chosen = is_chosen.unwrap_or(&|_| true);
         if self.executor.disk_refusal() == Some(Refusal::DiskFailed) {
             // The log may have lost deletes, so the engine's keys may not be all.
@@ -73,7 +72,7 @@ impl<X: Executor> Dispatcher<X> {
             }
             _ => Ok(()),
         };
-        let mass_delete = prefix.is_empty().then(|| MassDelete::begin(&self.executor));
+        let mass_delete = is_mass_delete.then(|| MassDelete::begin(&self.executor));
         let delete_all = async {
             for partition in 0..self.partitioning.partitions() {
                 let mut cursor = Some(ExportCursor::default());

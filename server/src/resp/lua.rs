@@ -77,7 +77,7 @@ struct Execution {
     rights: Rights,
     is_read_only: bool,
     time: ScriptTime,
-    /// Whether a function has refused its arguments for their size, or a command is one that only Redis has.
+    /// Whether a function has refused its arguments for their size, or the script has used a command or library that is missing here.
     has_met_limit: bool,
     /// An error that the script cannot catch.
     fatal: Option<String>,

@@ -107,8 +107,13 @@ end
 function globals.pcall(...) return caught(nil, pcall(...)) end
 function globals.xpcall(body, handler) return caught(handler, pcall(body)) end
 
+local ONLY_IN_REDIS = { bit = true, cjson = true, cmsgpack = true, struct = true }
+
 setmetatable(globals, {
-  __index = function(_, name) error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2) end,
+  __index = function(_, name)
+    if ONLY_IN_REDIS[name] then note_limit() end
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+  end,
 })
 
 local line

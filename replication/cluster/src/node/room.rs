@@ -6,7 +6,7 @@
 //!
 //! A server that receives snapshots gains records that the others already have. It then takes their announced room as it is.
 //! While it holds a partition twice, its own room counts for nobody, and the others keep its earlier ceiling.
-//! Both states outlast the snapshot briefly. A put that only they would admit is then refused as busy, and resent.
+//! Both states outlast the snapshot briefly. In that time a put must also fit the ceilings, or it is refused as busy and resent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,13 +33,15 @@ struct LimitedServer {
     max_bytes: u64,
     announced_bytes: u64,
     ceiling: u64,
+    /// The number of its last announcement among all that this server has received.
+    announcement: u64,
     /// This server's live bytes at the other's last announcements.
     live_bytes: [u64; 2],
 }
 
 impl LimitedServer {
     /// The other server may not have applied this one's latest gains yet, so they do not raise the ceiling.
-    fn after(known: Option<&Self>, memory: MemoryRoom, live_bytes: u64) -> Self {
+    fn after(known: Option<&Self>, memory: MemoryRoom, live_bytes: u64, announcement: u64) -> Self {
         let (ceiling, [older, old]) =
             known.map_or((0, [live_bytes; 2]), |it| (it.ceiling, it.live_bytes));
         let at = |live_bytes| memory.room_bytes.saturating_add(live_bytes);
@@ -47,6 +49,7 @@ impl LimitedServer {
             max_bytes: memory.max_bytes,
             announced_bytes: memory.room_bytes,
             ceiling: ceiling.max(at(older.min(old))).min(at(live_bytes)),
+            announcement,
             live_bytes: [old, live_bytes],
         }
     }
@@ -57,6 +60,7 @@ impl LimitedServer {
 struct VotersRoom {
     ceiling: AtomicU64,
     announced_bytes: AtomicU64,
+    oldest_announcement: AtomicU64,
 }
 
 /// A member's knowledge of its own memory and of the others'.
@@ -76,6 +80,7 @@ impl<E: Engine> Room<E> {
         let unlimited = |_| VotersRoom {
             ceiling: NO_CEILING.into(),
             announced_bytes: NO_CEILING.into(),
+            oldest_announcement: 0.into(),
         };
         Self {
             engine,
@@ -142,6 +147,14 @@ impl<E: Engine> Room<E> {
         self.imports.is_catching_up()
     }
 
+    /// A number that changes whenever all other voters of a partition have announced their room anew.
+    #[must_use]
+    pub fn oldest_announcement(&self, partition: u32) -> u64 {
+        self.voters[partition as usize]
+            .oldest_announcement
+            .load(Ordering::Relaxed)
+    }
+
     /// Admits the puts among `operations`, which this server is about to propose. The caller keeps the reservation until they
     /// are applied or refused. Other operations need none.
     ///
@@ -152,12 +165,11 @@ impl<E: Engine> Room<E> {
         partition: u32,
         operations: impl Iterator<Item = Operation<'a>>,
     ) -> Result<Option<Reservation>, Refusal> {
-        let is_settling = self.imports.is_settling();
-        let Some(mut room_bytes) = self
-            .room_bytes(partition)
-            .or(is_settling.then_some(u64::MAX))
-        else {
-            return Ok(None);
+        let is_settling = self.is_catching_up() && !self.imports.is_receiving();
+        let mut room_bytes = match self.room_bytes(partition) {
+            Some(room_bytes) => room_bytes,
+            None if is_settling => NO_CEILING,
+            None => return Ok(None),
         };
         let bytes = memory_limit::put_bytes(operations);
         #[cfg(feature = "simulation")]
@@ -204,12 +216,18 @@ impl<E: Engine> Room<E> {
             return;
         }
         let mut others = self.others.lock();
-        let is_receiving = self.is_catching_up() && !self.imports.is_settling();
-        let known = others.remove(&from).filter(|_| !is_receiving);
+        let number = others
+            .values()
+            .map(|it| it.announcement + 1)
+            .max()
+            .unwrap_or(0);
+        let known = others
+            .remove(&from)
+            .filter(|_| !self.imports.is_receiving());
         if let Some(memory) = announcement.memory {
             others.insert(
                 from,
-                LimitedServer::after(known.as_ref(), memory, self.engine.live_bytes()),
+                LimitedServer::after(known.as_ref(), memory, self.engine.live_bytes(), number),
             );
         }
     }
@@ -235,6 +253,9 @@ impl<E: Engine> Room<E> {
             voters
                 .announced_bytes
                 .store(lowest(|it| it.announced_bytes), Ordering::Relaxed);
+            voters
+                .oldest_announcement
+                .store(lowest(|it| it.announcement), Ordering::Relaxed);
             voters
                 .ceiling
                 .store(lowest(|it| it.ceiling), Ordering::Relaxed);

@@ -51,9 +51,9 @@ impl ImportMemory {
         self.is_catching_up.load(SeqCst)
     }
 
-    /// Whether it still counts as catching up, although all imports have ended.
-    pub(crate) fn is_settling(&self) -> bool {
-        self.is_catching_up() && self.activity.lock().running == 0
+    /// Whether an import is running.
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.activity.lock().running > 0
     }
 
     /// Whether it has lately held a partition twice.

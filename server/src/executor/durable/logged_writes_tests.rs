@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use batchkv_journal::{Disk, Replay, open};
-use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
+use batchkv_protocol::{
+    Answer, AnswerSink, Counters, Key, Operation, PartitionMap, Position, Refusal,
+};
 use batchkv_store::{Dashmap, Engine as _, WindowOperation};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::tests::{OPTIONS, start_on};
-use super::{SyncPolicy, log_record};
+use super::{DurableExecutor, SyncPolicy, log_record};
+use crate::executor::Executor as _;
+use crate::executor::shared_map::SharedMap;
 
 /// Keys, each with the value of a put.
 #[derive(Debug, Default, PartialEq)]
@@ -183,8 +187,16 @@ fn a_get_of_a_pipeline_follows_the_put_of_another_key() {
         count_max: 2,
         watched: Some((Arc::clone(&shared.engine), 0)),
     };
+    let executor = DurableExecutor {
+        shared: Arc::new(shared),
+        map: Arc::new(SharedMap::new(
+            &PartitionMap::fixed(1, 1).unwrap(),
+            Vec::new(),
+        )),
+        server_index: 0,
+    };
     assert_eq!(
-        shared.apply_in_order(&window, &mut reader, &mut Counters::default()),
+        executor.apply_ungrouped(&window, &mut reader, &mut Counters::default()),
         2
     );
     assert_eq!(reader.watched.unwrap().1, 1);

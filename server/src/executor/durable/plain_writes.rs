@@ -87,7 +87,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             }
             answers.rewind(mark);
             *counters = counted;
-            answer_again(&preview, &results, reason, answers, counters);
+            replace_answers(&preview, &results, reason, answers, counters);
         } else if is_assumed && counters.deletes - counted.deletes > results.found_deletes() {
             answers.rewind(mark);
             for (number, write) in preview.writes.enumerate() {
@@ -101,7 +101,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
 /// Replaces the answers of a preview after the engine has refused a write for `reason`.
 /// The gets are refused too, because they may have shown that write.
 #[cold]
-fn answer_again(
+fn replace_answers(
     preview: &Preview<'_>,
     results: &WriteResults,
     reason: Refusal,

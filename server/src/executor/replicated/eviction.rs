@@ -119,12 +119,12 @@ impl<E: Exportable> ReplicatedShared<E> {
     /// Evicts until nothing is due, or no victim is found.
     ///
     /// While this server catches up, only announcements show the room that it makes, and a silent voter sends none.
-    /// So `last_rooms` has the room of each partition at its last round, and the next one waits until that changes.
+    /// So `last_rooms` has each partition's room and oldest announcement at its last round. The next round waits until one changes.
     async fn evict(
         self: &Arc<Self>,
         partitions: u32,
         waiting_bytes: u64,
-        last_rooms: &mut BTreeMap<u32, Option<u64>>,
+        last_rooms: &mut BTreeMap<u32, (Option<u64>, u64)>,
     ) -> Result<(), UpkeepError> {
         while let Some(evictor) = self.eviction.evictor.get()
             && let Ok(now) = self.clock.now()
@@ -132,7 +132,10 @@ impl<E: Exportable> ReplicatedShared<E> {
             let mut due = self.due_partitions(partitions, waiting_bytes);
             if self.room.is_catching_up() {
                 due.retain(|&partition| {
-                    let room = self.room.room_bytes(partition);
+                    let room = (
+                        self.room.room_bytes(partition),
+                        self.room.oldest_announcement(partition),
+                    );
                     last_rooms.insert(partition, room) != Some(room)
                 });
             } else {

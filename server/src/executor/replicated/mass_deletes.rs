@@ -13,8 +13,10 @@ use super::ReplicatedShared;
 /// A mass delete lasts while each interval ends with this many fewer records.
 const INTERVAL: Duration = Duration::from_millis(200);
 const DELETED_RECORDS_MIN: u64 = 10_000;
-/// A member whose room is below one part in this many of its live bytes needs freed memory at once.
-const ROOM_PART: u64 = 16;
+/// A member needs freed memory at once if its room is below one part in this many of its live bytes, or below the minimum.
+/// Both lie well above the room at which a cache evicts.
+const ROOM_PART: u64 = 12;
+const ROOM_BYTES_MIN: u64 = 16 << 20;
 
 impl<E: Exportable> ReplicatedShared<E> {
     /// Runs as long as the executor lives.
@@ -43,13 +45,10 @@ impl<E: Exportable> ReplicatedShared<E> {
         }
     }
 
-    /// A cache cannot: it would evict until the engine has freed memory.
     fn can_wait_for_memory(&self) -> bool {
-        let wanted_bytes = self.engine.live_bytes() / ROOM_PART;
-        let has_room = self
-            .room
+        let wanted_bytes = (self.engine.live_bytes() / ROOM_PART).max(ROOM_BYTES_MIN);
+        self.room
             .own()
-            .is_none_or(|own| own.room_bytes >= wanted_bytes);
-        has_room && self.eviction.evictor.get().is_none()
+            .is_none_or(|own| own.room_bytes >= wanted_bytes)
     }
 }

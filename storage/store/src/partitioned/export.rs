@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The most buckets that one call reads, so that a call that finds only empty buckets also ends.
 const BUCKETS_PER_CALL_MAX: usize = 4096;
 
-/// A listing prefetches the first line of the bucket this far ahead, and the overflow line at half the distance.
+/// A walk prefetches the first line of the bucket this far ahead, and the overflow line at half the distance.
 const PREFETCH_BUCKETS: u64 = 16;
 
 /// Copied keys and values, one after the other.
@@ -74,6 +74,7 @@ impl Partitioned {
             let Some(from) = next else {
                 break;
             };
+            self.prefetch_after(table, from);
             let (reached, is_full) = self.copy_bucket(table, from, &mut copies);
             next = reached;
             if is_full {
