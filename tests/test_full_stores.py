@@ -32,6 +32,14 @@ def test_a_long_put_does_not_take_a_short_one_with_it(servers: Servers, command:
     assert replies[0].startswith(b"-OOM") and replies[1:] == [OK, b"$-1\r\n", b"$1\r\n1\r\n"]
 
 
+def test_the_error_of_an_mset_tells_whether_other_keys_were_written(servers: Servers) -> None:
+    member = nearly_full_member(servers)
+    long = f"long {'v' * 9000}"
+    replies = member.pipeline([f"MSET {long} {long}", f"MSET {long} a 1", f"MSET b 1 {long}", "MULTI", f"MSET c 1 {long}", "EXEC"])
+    assert [b"for some keys" in reply for reply in replies if b"-OOM" in reply] == [False, True, True, True]
+    assert member.ask("EXISTS", "a", "b", "c", "long") == b":3\r\n"
+
+
 def test_scripts_on_two_keys_are_admitted_one_by_one(servers: Servers) -> None:
     script = SETTING_SCRIPT.replace("ARGV[1]", "('v'):rep(3000)")
     replies = nearly_full_member(servers).pipeline(f"{script} {key}" for key in "ab")

@@ -46,3 +46,13 @@ def test_a_server_that_is_dropped_before_it_has_a_replica_joins_again(servers: S
     joining.process.send_signal(signal.SIGCONT)
     until(first.host, "its return", lambda seen: len(seen["servers"]) == 4 or joining.process.poll() is not None)
     assert joining.process.poll() is None and "joins again" in joining.log.read_text()
+
+
+def test_a_flush_empties_the_healthy_partitions_and_names_the_lost_server(servers: Servers) -> None:
+    first, _, lost = servers.three("--dead-secs", 600, replicas=1)
+    until(first.host, "even shares", lambda seen: all(server["leads"] >= 5 for server in seen["servers"]))
+    assert set(first.pipeline(f"SET {key} 1" for key in range(60))) == {b"+OK\r\n"}
+    lost.process.send_signal(signal.SIGSTOP)
+    reply = first.ask("FLUSHALL")
+    assert b"for some keys" in reply and lost.host.encode() in reply
+    assert {reply for reply in first.pipeline(f"GETDEL {key}" for key in range(60)) if not reply.startswith(b"-")} == {b"$-1\r\n"}

@@ -542,8 +542,9 @@ impl<G: PartitionGroup> GroupSender<G> {
         {
             return failure;
         }
+        let address = self.pool.routes().addresses(leader).into_iter().next();
         Arc::new(ConnectionError {
-            address: format!("server {leader}"),
+            address: address.unwrap_or_else(|| format!("the leader of partition {partition}")),
             loss: match self.pool.is_closed() {
                 true => Loss::ClosedHere,
                 false => Loss::Unsettled(deadline),

@@ -21,7 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::{Answer, AnswerSink as _, Counters, Found, Partitioning, Position, Refusal};
+use batchkv_protocol::{
+    Answer, AnswerSink as _, Counters, Found, Operation, Partitioning, Position, Refusal,
+};
 use batchkv_security::AccessControl;
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
@@ -118,7 +120,14 @@ impl<X: Executor> Dispatcher<X> {
         }
         let log = self.executor.commit_wait();
         let entered = log.map_or(LogPosition::default(), CommitWait::enter);
-        let (batch, mut answers) = (batch.versions_as_updates(), Answers::default());
+        let batch = batch.versions_as_updates();
+        if let Some(forwarder) = &self.forwarder
+            && (0..batch.len()).all(|at| matches!(batch.operation(at), Operation::Delete { .. }))
+        {
+            // A flush needs no plan, and no copy of its keys and answers.
+            return forwarder.execute(0, batch).await;
+        }
+        let mut answers = Answers::default();
         let mut pipeline = Pipeline::new(Arc::clone(&self));
         let (mut window, mut next) = (Vec::new(), 0);
         while next < batch.len() {

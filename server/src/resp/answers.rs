@@ -8,7 +8,7 @@ use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
 
-use super::replies::{Error, NO_INTEGER, Replies};
+use super::replies::{Error, IN_PART, NO_INTEGER, Replies};
 
 /// Space for any reply besides a value: an error is the longest.
 const STATUS_BYTES_MAX: usize = 256;
@@ -172,6 +172,28 @@ pub(super) struct Tally {
     pub(super) ruled_out: u64,
 }
 
+impl Tally {
+    /// Values of `records` after a failure: no other operation has had an effect, or one may have.
+    const FAILED: i64 = -1;
+    const FAILED_IN_PART: i64 = -2;
+
+    fn add(&mut self, found: Result<Option<usize>, Failure>) {
+        match (self.records, found) {
+            (..0, Ok(Some(_)) | Err(Failure::Unknown(_))) => self.records = Self::FAILED_IN_PART,
+            (..0, _) => {}
+            (_, Ok(found)) => self.records += i64::from(found.is_some()),
+            (records, Err(failure)) => {
+                self.records = if records == 0 {
+                    Self::FAILED
+                } else {
+                    Self::FAILED_IN_PART
+                };
+                self.failure = Some(failure);
+            }
+        }
+    }
+}
+
 /// Receives answers, and writes their replies.
 pub(super) struct ReplySink<'r, 'o> {
     pub(super) replies: &'r mut Replies<'o>,
@@ -226,14 +248,13 @@ impl ReplySink<'_, '_> {
     }
 
     fn count(&mut self, format: Format, found: Result<Option<usize>, Failure>) {
-        match found {
-            _ if self.tally.records < 0 => {}
-            Ok(found) => self.tally.records += i64::from(found.is_some()),
-            Err(failure) => (self.tally.records, self.tally.failure) = (-1, Some(failure)),
-        }
+        self.tally.add(found);
         if format != Format::Counted {
             match (std::mem::take(&mut self.tally.records), &self.tally.failure) {
-                (..0, Some(failure)) => self.replies.error(failure.to_string()),
+                (Tally::FAILED, Some(failure)) => self.replies.error(failure.to_string()),
+                (Tally::FAILED_IN_PART, Some(failure)) => {
+                    self.replies.error(format!("{failure}{IN_PART}"))
+                }
                 _ if format == Format::LastStored => self.replies.ok(),
                 (records, _) => self.replies.integer(records as u64),
             }

@@ -7,7 +7,7 @@ use super::answers::Format::{
     self, DeadlineMillis, DeadlineSecs, Length, Plain, TtlMillis, TtlSecs, Type,
 };
 use super::parse::{self, Fault};
-use super::replies::Error;
+use super::replies::{Error, IN_PART};
 
 /// Most arguments of a command that is executed as a whole. An error names no more either.
 const ARGUMENTS_MAX: usize = 48;
@@ -242,7 +242,20 @@ impl Command {
             .collect();
         match self.job {
             Job::MultiGet => [format!("*{}\r\n", parts.len()).into(), parts.concat()].concat(),
-            _ if !errors.is_empty() => [b"-", &errors.join(&b"; "[..])[..], b"\r\n"].concat(),
+            _ if !errors.is_empty() => {
+                let remark = if errors.len() < parts.len() {
+                    IN_PART
+                } else {
+                    ""
+                };
+                [
+                    b"-",
+                    &errors.join(&b"; "[..])[..],
+                    remark.as_bytes(),
+                    b"\r\n",
+                ]
+                .concat()
+            }
             Job::Delete | Job::Exists => format!(
                 ":{}\r\n",
                 parts.iter().filter(|part| *part == b":1\r\n").count()

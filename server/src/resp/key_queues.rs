@@ -116,10 +116,10 @@ impl KeyQueues {
     }
 
     /// Ends jobs whose read or write has failed. If others may be the cause, it queues them again before all later jobs.
-    fn fail(&self, key: &[u8], jobs: Jobs, failure: Failure, keys_in_batch: usize) {
+    fn fail(&self, key: &[u8], jobs: Jobs, failure: Failure, puts_in_batch: usize) {
         let may_succeed_alone = match failure {
-            // A leader admits the writes of a group together.
-            Failure::OutOfMemory => jobs.len() > 1 || keys_in_batch > 1,
+            // A leader admits the puts of a group together.
+            Failure::OutOfMemory => jobs.len() > 1 || puts_in_batch > 1,
             Failure::Disk(_)
             | Failure::Refused(
                 Refusal::KeyTooLong | Refusal::NoUpdates | Refusal::InvalidTime { .. },
@@ -221,7 +221,9 @@ impl Runner {
             open.push((index, jobs));
         }
         let mut read_at = None;
+        let mut puts = 0;
         while !open.is_empty() {
+            let sent_puts = std::mem::take(&mut puts);
             let answers = Arc::clone(&self.store)
                 .execute(std::mem::take(&mut batch))
                 .await;
@@ -231,16 +233,16 @@ impl Runner {
                     Ok(Some(mut record)) => {
                         self.attempt(&mut jobs, &mut record).await;
                         if let Some(write) = record.write() {
+                            puts += usize::from(write.added_bytes().is_some());
                             batch
                                 .update(&self.keys[index], write)
                                 .expect("the value was checked");
                             open.push((index, jobs));
                         }
                     }
-                    Err(failure) => {
-                        self.queues
-                            .fail(&self.keys[index], jobs, failure, answers.len())
-                    }
+                    Err(failure) => self
+                        .queues
+                        .fail(&self.keys[index], jobs, failure, sent_puts),
                 }
             }
             read_at.get_or_insert_with(Instant::now);

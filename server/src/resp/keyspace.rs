@@ -13,17 +13,19 @@ use batchkv_client::{Batch, Outcome};
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_protocol::listing::{ListedKeys, Listing};
 use batchkv_protocol::{Answer, Operation, Refusal};
+use tokio::task::JoinSet;
 
 use super::answers::Failure;
 use super::bounded_map::BoundedMap;
 use super::database::{Database, HIDDEN};
 use super::glob;
-use super::replies::{Error, Replies, SYNTAX};
+use super::replies::{Error, IN_PART, Replies, SYNTAX};
 use super::strings::integer;
 use super::task::TimeSlice;
 use crate::dispatch::{KeyChoice, Store};
 
 const PAGE_KEYS: usize = 1000;
+const FLUSHING_PARTITIONS_MAX: usize = 16;
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Most keys that one command compares with its pattern, and most bytes of those that match.
 const COMPARED_KEYS_MAX: usize = 1_000_000;
@@ -127,37 +129,75 @@ pub(super) async fn flush(
     store: Arc<dyn Store>,
     database: Option<Database>,
 ) -> Result<Vec<u8>, Error> {
-    let mut walk = Walk::new(store, database.unwrap_or_default().prefix());
-    let is_flushed = |key: &[u8]| database.is_none_or(|it| it.shown(key).is_some());
-    let choice = database.map(|_| &is_flushed as KeyChoice<'_>);
-    if let Some(deleted) = walk.store.delete_own(&walk.prefix, choice) {
-        deleted.await.map_err(Failure::from)?;
-        return Ok("+OK\r\n".into());
+    let is_chosen = |key: &[u8]| is_in(database, key);
+    let choice = database.map(|_| &is_chosen as KeyChoice<'_>);
+    let flushed = match store.delete_own(database.unwrap_or_default().prefix(), choice) {
+        Some(deleted) => deleted.await.map_err(Failure::from),
+        None => flush_partitions(&store, database).await,
+    };
+    match flushed {
+        Ok(()) => {}
+        Err(Failure::Refused(Refusal::NoUpdates)) => {
+            let deleted = store.delete_unlisted(&is_chosen).await;
+            deleted.map_err(|reason| format!("ERR {reason}{IN_PART}"))?;
+        }
+        Err(failure) => return Err(format!("{failure}{IN_PART}").into()),
     }
-    while walk.has_more() {
+    Ok("+OK\r\n".into())
+}
+
+/// `None` stands for all databases.
+fn is_in(database: Option<Database>, key: &[u8]) -> bool {
+    database.is_none_or(|it| it.shown(key).is_some())
+}
+
+/// Flushes partitions side by side, so that an unavailable one keeps no records in the others. Returns the first failure.
+async fn flush_partitions(
+    store: &Arc<dyn Store>,
+    database: Option<Database>,
+) -> Result<(), Failure> {
+    let mut waiting = 0..store.partitioning().partitions();
+    let mut running = JoinSet::new();
+    let mut flushed = Ok(());
+    loop {
+        for partition in waiting
+            .by_ref()
+            .take(FLUSHING_PARTITIONS_MAX - running.len())
+        {
+            running.spawn(flush_partition(Arc::clone(store), database, partition));
+        }
+        let Some(ended) = running.join_next().await else {
+            return flushed;
+        };
+        flushed = flushed
+            .and(ended.unwrap_or_else(|error| Err(Failure::Unknown(error.to_string().into()))));
+    }
+}
+
+async fn flush_partition(
+    store: Arc<dyn Store>,
+    database: Option<Database>,
+    partition: u32,
+) -> Result<(), Failure> {
+    let mut walk = Walk::new(store, database.unwrap_or_default().prefix());
+    walk.partition = partition;
+    while walk.partition == partition {
         let mut batch = Batch::new();
         let delete = |key: &[u8]| {
-            if is_flushed(key) {
+            if is_in(database, key) {
                 batch.delete(key).expect("the store has this key");
             }
         };
-        match walk.visit_page(PAGE_KEYS, delete).await {
-            Err(Failure::Refused(Refusal::NoUpdates)) => {
-                let deleted = walk.store.delete_unlisted(&is_flushed).await;
-                deleted.map_err(|reason| format!("ERR {reason}"))?;
-                break;
-            }
-            visited => visited?,
-        }
+        walk.visit_page(PAGE_KEYS, delete).await?;
         let answers = Arc::clone(&walk.store).execute(batch).await;
         if let Some(failed) = answers
             .iter()
             .position(|it| !matches!(it, Outcome::Deleted { .. }))
         {
-            return Err(Failure::at(&answers, failed).into());
+            return Err(Failure::at(&answers, failed));
         }
     }
-    Ok("+OK\r\n".into())
+    Ok(())
 }
 
 /// One `KEYS` or `SCAN`.

@@ -8,6 +8,9 @@ use super::bytes::Bytes;
 pub(super) type Error = Vec<u8>;
 
 pub(super) const SYNTAX: &str = "ERR syntax error";
+/// Follows the error of a command on many keys, unless it has certainly had no effect.
+pub(super) const IN_PART: &str =
+    " (for some keys; the command may have been executed for the others)";
 pub(super) const NO_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// The line with a value's length, and more: it is copied as a whole.
