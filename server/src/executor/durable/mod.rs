@@ -3,8 +3,8 @@
 //! ```text
 //!  rule     as without a disk
 //!  apply    a window that only reads                          a window that writes
-//!             |                                                | the locks of its keys are taken
 //!             |                                                | it is answered, as far as there is room    (preview)
+//!             |                                                | the locks of its keys are taken; earlier, for deletes
 //!             |                                                | the answered writes become one log record  (log)
 //!           executed                                         they are applied, and the locks released
 //!             |                                                |

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use batchkv_journal::Directory;
-use batchkv_protocol::{Answer, AnswerSink, Counters, Refusal};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::answer_mutant::{self, AnswerMutant};
 use batchkv_store::{Exportable, PlainOnly, WindowOperation};
@@ -29,10 +29,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         counters: &mut Counters,
     ) -> usize {
         let mut scratch = SCRATCH.with_borrow_mut(WindowBuffer::take);
-        let mut applied = None;
-        self.key_locks.within(&WindowLocks::of(writes), &mut || {
-            applied = self.apply_locked(writes, &mut scratch, answers, counters);
-        });
+        let applied = self.answer_and_write(writes, &mut scratch, answers, counters);
         SCRATCH.with_borrow_mut(|buffer| buffer.give_back(scratch));
         match applied {
             Some(Preview {
@@ -46,45 +43,52 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     }
 
     /// `None` if the log has failed. Nothing is answered or applied then.
-    fn apply_locked<'a>(
+    fn answer_and_write<'a>(
         &self,
         writes: WindowSubset<'a>,
         scratch: &mut Vec<WindowOperation<'a>>,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> Option<Preview<'a>> {
-        let row = |placed: &WindowOperation<'a>| log_record::row_of(placed.operation);
-        #[cfg(feature = "simulation")]
-        if answer_mutant::is(AnswerMutant::UnexecutedWriteLogged) {
-            self.log.append(writes.map(row)).ok()?;
-        }
         let mark = answers.mark();
         let counted = *counters;
         // A delete whose record cannot be read from its file must be refused before it is logged.
         let is_assumed = writes.is_whole_window() && self.engine.on_disk().is_none();
-        let preview = if is_assumed {
-            preview::assume(writes, answers)
+        let is_put = |write: &WindowOperation<'_>| matches!(write.operation, Operation::Put { .. });
+        // Only the answer to a delete must stay true until it is applied. Other answers keep no thread waiting for the locks.
+        let mut early = if is_assumed {
+            Some(preview::assume(writes, answers))
+        } else if { writes }.all(is_put) {
+            Some(preview::answer(
+                &*self.engine,
+                writes,
+                scratch,
+                answers,
+                counters,
+            ))
         } else {
-            preview::answer(&*self.engine, writes, scratch, answers, counters)
+            None
         };
-        if preview.writes.is_empty() {
-            return Some(preview);
-        }
-        if self.log.append(preview.writes.map(row)).is_err() {
+        let mut written = None;
+        self.key_locks.within(&WindowLocks::of(writes), &mut || {
+            #[cfg(feature = "simulation")]
+            if answer_mutant::is(AnswerMutant::UnexecutedWriteLogged)
+                && self.log_writes(writes).is_err()
+            {
+                return;
+            }
+            let answer = || preview::answer(&*self.engine, writes, scratch, answers, counters);
+            let preview = early.take().unwrap_or_else(answer);
+            written = self
+                .write_locked(&preview, scratch, counters)
+                .map(|results| (preview, results));
+        });
+        let Some((preview, results)) = written else {
             answers.rewind(mark);
             *counters = counted;
             return None;
-        }
-        scratch.clear();
-        scratch.extend(preview.writes);
-        let mut results = WriteResults::default();
-        let clock = &mut PlainOnly { now: preview.now };
-        self.engine
-            .apply_with(scratch, &mut results, counters, clock);
+        };
         if let Some(reason) = results.first_refusal() {
-            for write in preview.writes {
-                self.correct(write.partition, write.operation.key());
-            }
             answers.rewind(mark);
             *counters = counted;
             replace_answers(&preview, &results, reason, answers, counters);
@@ -95,6 +99,38 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             }
         }
         Some(preview)
+    }
+
+    /// Logs and applies the answered writes, whose locks the caller holds. `None` if the log has failed.
+    fn write_locked<'a>(
+        &self,
+        preview: &Preview<'a>,
+        scratch: &mut Vec<WindowOperation<'a>>,
+        counters: &mut Counters,
+    ) -> Option<WriteResults> {
+        let mut results = WriteResults::default();
+        if preview.writes.is_empty() {
+            return Some(results);
+        }
+        if self.log_writes(preview.writes).is_err() {
+            return None;
+        }
+        scratch.clear();
+        scratch.extend(preview.writes);
+        let clock = &mut PlainOnly { now: preview.now };
+        self.engine
+            .apply_with(scratch, &mut results, counters, clock);
+        if results.first_refusal().is_some() {
+            for write in preview.writes {
+                self.correct(write.partition, write.operation.key());
+            }
+        }
+        Some(results)
+    }
+
+    fn log_writes(&self, writes: WindowSubset<'_>) -> Result<(), Refusal> {
+        self.log
+            .append(writes.map(|write| log_record::row_of(write.operation)))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Only the answers show how much of a window has room in the connection's output, and only that part may enter the log.
 //! But a write must be in the log before others can read it. So the engine executes the gets alone. This file answers the writes,
-//! and the gets that follow a write of their key. The caller holds the locks of the written keys.
+//! and the gets that follow a write of their key. For a window with deletes the caller holds the locks of the written keys.
 //!
 //! A get therefore takes effect before earlier writes of other keys. A caller that promises their order cuts the window there.
 
