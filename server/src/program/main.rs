@@ -134,16 +134,8 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         let totals = match (membership, durability) {
             (Some(membership), _) => {
                 let served = member::run_member(config, membership, listeners, started, stopping);
-                match served.await.map_err(anyhow::Error::from) {
-                    // A server that was told to stop must not start itself again.
-                    Err(error)
-                        if member::was_dropped_while_joining(&error)
-                            && probed.is_told_to_stop(&mut stop).await =>
-                    {
-                        None
-                    }
-                    ended => ended?,
-                }
+                let ended = served.await.map_err(anyhow::Error::from);
+                cancel_rejoin_if_stopped(ended, &probed, &mut stop).await?
             }
             (None, Some(durability)) => {
                 run_durable(config, durability, listeners, started, stopping).await?
@@ -155,6 +147,20 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             _ => Ok(()),
         }
     })
+}
+
+/// A member that was told to stop must not start itself again.
+async fn cancel_rejoin_if_stopped(
+    ended: anyhow::Result<Option<Snapshot>>,
+    probed: &ProbeState,
+    stop: &mut StopSignals,
+) -> anyhow::Result<Option<Snapshot>> {
+    if !ended.as_ref().is_err_and(member::was_dropped_while_joining) {
+        return ended;
+    }
+    let is_stopped = probed.is_stopping.load(Ordering::Relaxed)
+        || timeout(Duration::ZERO, stop.next()).await.is_ok();
+    if is_stopped { Ok(None) } else { ended }
 }
 
 /// Finds the paths at which a start could create nothing. It tests no permissions, because the server may run as another user.
@@ -337,11 +343,6 @@ struct ProbeState {
 }
 
 impl ProbeState {
-    async fn is_told_to_stop(&self, stop: &mut StopSignals) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
-            || timeout(Duration::ZERO, stop.next()).await.is_ok()
-    }
-
     fn is_ready(&self) -> bool {
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
         !is_stopping && self.observer.get().is_some_and(Observer::is_ready)

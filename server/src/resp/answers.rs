@@ -319,7 +319,6 @@ impl AnswerSink for ReplySink<'_, '_> {
     #[inline]
     fn answer_again(&mut self, tag: Position, answer: Answer<'_>) {
         match answer {
-            Answer::Stored if tag.operation == Format::Plain as u32 => self.replies.ok(),
             Answer::Stored | Answer::Deleted { existed: true } => self.status(tag, Ok(Some(0))),
             Answer::Refused(reason) => {
                 self.tally.ruled_out += u64::from(reason != Refusal::OutOfMemory);

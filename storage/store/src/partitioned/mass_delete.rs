@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::slab::{Block, Slab};
 
-/// A batch ends at this share of the live bytes, or with this many blocks. Its last delete then takes about 20 ms.
+/// A batch ends at this share of the live bytes, or with this many blocks. Its last delete frees them all.
 const BATCH_SHARE: u64 = 16;
 const BATCH_BLOCKS_MAX: usize = 1 << 18;
 

@@ -43,6 +43,7 @@
 //! 7. A reader that was disturbed often locks the bucket itself, so that reads of large hot values make progress.
 //! 8. Locks are taken in this order: resizing of a table, buckets (lower index first), one size class, the address space. The
 //!    cursor of compaction comes before a size class, and is never held together with a table or a bucket.
+//!    The batch of a mass delete comes after resizing and before a size class, and is never held together with a bucket.
 //! 9. A bucket or a size class whose change was interrupted by a panic is not used again. The version of such a bucket stays even,
 //!    and every thread that waits for it panics too. Such a class refuses puts, and memory that is freed into it is lost.
 //!
