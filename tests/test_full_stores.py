@@ -55,6 +55,8 @@ def test_scripts_on_two_keys_are_admitted_one_by_one(servers: Servers) -> None:
         "'publish', 'channel', 'x'",
         "'dbsize'",
         "'set', KEYS[1], cjson.encode({})",
+        "'set', KEYS[1], os.clock()",
+        "'set', KEYS[1], redis.setresp(3)",
     ],
 )
 def test_a_script_that_only_redis_could_finish_has_no_effect(servers: Servers, call: str) -> None:

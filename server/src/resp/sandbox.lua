@@ -107,7 +107,12 @@ end
 function globals.pcall(...) return caught(nil, pcall(...)) end
 function globals.xpcall(body, handler) return caught(handler, pcall(body)) end
 
-local ONLY_IN_REDIS = { bit = true, cjson = true, cmsgpack = true, struct = true }
+local ONLY_IN_REDIS = {
+  bit = true, cjson = true, cmsgpack = true, struct = true,
+  collectgarbage = true, coroutine = true, gcinfo = true, load = true, loadstring = true, os = true,
+}
+
+setmetatable(redis, { __index = function() note_limit() end })
 
 setmetatable(globals, {
   __index = function(_, name)

@@ -78,6 +78,8 @@ pub struct Lsm {
     blocks: Arc<Cache>,
     /// See [`Usage::records`].
     records: AtomicI64,
+    /// The records that were deleted since the start.
+    deletes: AtomicI64,
     /// Whether that number was corrected since the last flush. No log has the correction.
     is_recounted: AtomicBool,
     /// Two counts at once would make the same correction twice.
@@ -135,6 +137,7 @@ impl Lsm {
                 .and_then(|mark| mark.records)
                 .map_or(tree.approximate_len() as i64, |it| it as i64)
                 .into(),
+            deletes: AtomicI64::new(0),
             is_recounted: AtomicBool::new(false),
             counting: Mutex::default(),
             compactor: Compactor::start(tree.clone())?,
@@ -216,6 +219,7 @@ impl Lsm {
 
     fn insert_tombstone(&self, key: Slice) {
         self.records.fetch_sub(1, Relaxed);
+        self.deletes.fetch_add(1, Relaxed);
         self.recent.remove(&key);
         let (bytes, _) = self.tree.remove(key, self.numbers.next());
         self.unflushed_bytes.fetch_add(bytes, Relaxed);
@@ -548,6 +552,7 @@ impl DiskEngine for Lsm {
 
     fn recount(&self) -> io::Result<()> {
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier_deletes = self.deletes.load(Relaxed);
         let mut surplus = self.records.load(Relaxed);
         if surplus == 0 {
             return Ok(());
@@ -558,6 +563,9 @@ impl DiskEngine for Lsm {
                 true
             })?;
         }
+        // The scan may have missed records that were deleted meanwhile. Their deletes have subtracted them already.
+        let deletes = self.deletes.load(Relaxed) - earlier_deletes;
+        surplus -= deletes.min(surplus.max(0));
         self.records.fetch_sub(surplus, Relaxed);
         self.is_recounted.fetch_or(surplus != 0, Relaxed);
         Ok(())
