@@ -17,9 +17,8 @@ if [ ! -x "$directory/batchkv-server" ]; then
     fi
     mkdir -p "$directory/source"
     git archive "$commit" | tar -x -C "$directory/source"
-    # Today's lints do not apply to it, and its files must not mix with those of today's build.
-    env -u RUSTC_WORKSPACE_WRAPPER RUSTFLAGS='-C lto=off' CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
-        cargo build --quiet --locked --manifest-path "$directory/source/Cargo.toml" --target-dir "$directory/source/target" \
+    tests/side-build.sh "$commit" "$directory/source/target" \
+        cargo build --quiet --locked --manifest-path "$directory/source/Cargo.toml" \
         --package batchkv-server --no-default-features --features cluster
     mv "$directory/source/target/debug/batchkv-server" "$directory"
     rm -rf "$directory/source"

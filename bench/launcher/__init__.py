@@ -3,6 +3,7 @@
     arguments   the command line -> Config, or a UsageError
     usage       the texts of -h and --help
     flags       finds the program that takes a flag: pure, except that it asks the programs
+    installation  a checkout or the installed package: places and names
     tools       missing tools, the build, the virtual environment
     nodes       the machines: hosts file, CloudLab, this machine
     testbeds    the experiments that --testbed rehearses on this machine
@@ -34,6 +35,7 @@
     launch      one run, from Config to exit code
     kubernetes  one run on the servers of deploy/kubernetes, which are the pods of stateful_set
     command     a command line, from its words to its exit code
+    subcommands the installed command `batchkv`
     study/      many runs, behind run-study.sh
 
 The launcher uses only the standard library, because it runs before anything is installed.

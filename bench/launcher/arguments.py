@@ -12,6 +12,7 @@ from pathlib import Path
 from bench.launcher import config_file, events, properties, usage
 from bench.launcher.errors import UsageError
 from bench.launcher.events import Event
+from bench.launcher.installation import IS_INSTALLED, RUN_NAME, STUDY_NAME
 from bench.launcher.testbeds import TESTBEDS, Testbed
 
 USAGE = usage.FULL
@@ -97,7 +98,8 @@ def parse(argv: list[str]) -> Config:
     for flag, *_ in passed_on:
         _refuse("", (flag,), RESERVED_FLAGS)
         if flag in ("--version", "-V"):
-            raise UsageError(f"{flag} is no flag of a run: use target/release/batchkv-server --version")
+            program = "batchkv" if IS_INSTALLED else "target/release/batchkv-server"
+            raise UsageError(f"{flag} is no flag of a run: use {program} --version")
     return Config(
         servers=_count("--servers", values),
         clients=_count("--clients", values),
@@ -291,5 +293,5 @@ def _refuse(flag: str, words: tuple[str, ...], reserved: tuple[str, ...]) -> Non
         if long_form.partition("=")[0] in reserved:
             where = f" in {flag}" if flag else ""
             if long_form.partition("=")[0] == "--target":
-                raise UsageError(f"--target{where}: run-cluster.sh starts batchkv's servers; use batchkv-client or run-study.sh stores")
-            raise UsageError(f"{word!r}{where} is set by run-cluster.sh itself: leave it out")
+                raise UsageError(f"--target{where}: {RUN_NAME} starts batchkv's servers; use batchkv-client or {STUDY_NAME} stores")
+            raise UsageError(f"{word!r}{where} is set by {RUN_NAME} itself: leave it out")

@@ -11,7 +11,7 @@ import subprocess
 from dataclasses import asdict
 from pathlib import Path
 
-from bench.launcher import projection, results, tools
+from bench.launcher import installation, projection, results
 from bench.launcher.arguments import Config
 from bench.launcher.plan import flag_value
 from bench.launcher.projection import Projection, Summary
@@ -58,7 +58,7 @@ def threads_max(config: Config, run: Summary, testbed: Testbed) -> dict[str, int
 
 def calibrate(config: Config, run: Summary, programs: Path, run_dir: Path) -> Summary | None:
     """The summary of the same job on loopback; None if it failed."""
-    command = [str(tools.CHECKOUT / "run-cluster.sh"), *_job(config, run), "--local", "--no-plots"]
+    command = [*installation.launcher_command(), *_job(config, run), "--local", "--no-plots"]
     command += ["--bin-dir", str(programs), "--logs", str(run_dir / DIRECTORY)]
     with (run_dir / LOG).open("wb") as log, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as launcher:
         try:

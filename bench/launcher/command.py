@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from bench.launcher import kubernetes, launch, properties, usage
+from bench.launcher import installation, kubernetes, launch, properties, usage
 from bench.launcher.arguments import USAGE, Config, parse
 from bench.launcher.errors import LaunchError, reason
 from bench.launcher.passwords import hidden
@@ -14,7 +14,7 @@ from bench.launcher.terminal import say, warn
 def repeatable(argv: list[str], config: Config) -> str:
     """The command with YCSB's properties in place of their files, which may change."""
     _, _, others = properties.split(argv)
-    return shlex.join(["./run-cluster.sh", *others, *config.properties])
+    return shlex.join([*installation.RUN.split(), *others, *config.properties])
 
 
 def execute(argv: list[str]) -> int:

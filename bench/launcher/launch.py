@@ -238,12 +238,11 @@ def prepare_programs(config: Config, servers: int, minimal: bool) -> tuple[Confi
 
 
 def find_programs(config: Config, minimal: bool) -> Programs:
-    """The programs of this checkout, after building them, or those of --bin-dir. `minimal`: see `tools.build`."""
+    """The launcher's own programs, or those of --bin-dir. `minimal`: see `tools.build`."""
     is_cluster = config.replicas is not None
     needed = (SERVER_BINARY, CLIENT_BINARY, *([ADMIN_BINARY] if is_cluster or config.tls else []))
     if not config.bin_dir:
-        tools.check_tools()
-        return Programs(tools.build(needed, minimal), is_cluster)
+        return Programs(tools.own_programs(needed, minimal), is_cluster)
     directory = config.bin_dir.resolve()
     for name in needed:
         if not (directory / name).is_file():
@@ -273,7 +272,7 @@ def find_python(config: Config) -> Path | None:
     if not config.plots:
         return None
     try:
-        return tools.ensure_venv(tools.PLOT_REQUIREMENTS)
+        return tools.plot_python()
     except LaunchError as error:
         warn(f"there will be no plots: {error}")
         return None

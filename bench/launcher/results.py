@@ -11,14 +11,16 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 
-from bench.launcher import scripts
+from bench.launcher import installation, scripts
 from bench.launcher.errors import LaunchError, UsageError, reason
 from bench.launcher.run_record import write_whole
 from bench.launcher.shell import COPY_SECS, Shell
-from bench.launcher.terminal import run_shown
+from bench.launcher.terminal import note, run_shown
 
 # No run is started with less free space than this: its files need far less.
 FREE_MIB_MIN = 64
@@ -143,9 +145,22 @@ def draw(python: Path, checkout: Path, run_dir: Path) -> bool:
     """Draws the figures and creates report.html. Returns whether that worked; errors have been printed."""
     command = [str(python), "-m", "plots.report", str(run_dir)]
     try:
-        return run_shown(command, sys.stderr, cwd=checkout) == 0
-    except OSError:
+        with _plot_environment(run_dir) as environment:
+            return run_shown(command, sys.stderr, cwd=checkout, env=environment) == 0
+    except OSError as error:
+        note(f"cannot draw into {run_dir}: {reason(error)}")
         return False
+
+
+@contextmanager
+def _plot_environment(run_dir: Path) -> Iterator[dict[str, str]]:
+    """The installed package keeps the font caches of matplotlib and fontconfig out of the home directory."""
+    if not installation.IS_INSTALLED:
+        yield dict(os.environ)
+        return
+    with tempfile.TemporaryDirectory(prefix=".fonts-", dir=run_dir) as cache:
+        # The charts use matplotlib's own font, so a search for others would only take time.
+        yield {"MPLCONFIGDIR": cache, "MPL_IGNORE_SYSTEM_FONTS": "1"} | os.environ | {"XDG_CACHE_HOME": cache}
 
 
 def closing_lines(summary_file: Path) -> list[str]:

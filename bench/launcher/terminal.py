@@ -11,7 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TextIO
 
-NAME = "run-cluster.sh"
+from bench.launcher import installation
+
+NAME = installation.RUN_NAME
 
 _log: Path | None = None
 

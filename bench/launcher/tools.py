@@ -12,15 +12,16 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from bench.launcher import installation
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.plan import SERVER_BINARY
 from bench.launcher.sudo_user import as_owner_of
 from bench.launcher.terminal import note, run_shown
 
-CHECKOUT = Path(__file__).resolve().parents[2]
+CHECKOUT = installation.SOURCES
 VENV = CHECKOUT / ".venv"
 PLOT_REQUIREMENTS = CHECKOUT / "plots" / "requirements.txt"
 # The packages whose name differs from their program's.
@@ -98,6 +99,15 @@ class PartMissing(UsageError):
     """The flags need a part of the server that it was built without."""
 
 
+def own_programs(programs: Sequence[str], minimal: bool = False) -> Path:
+    """The directory of these programs. A checkout builds them first; see `build`."""
+    if installation.IS_INSTALLED:
+        paths = [installation.installed_program(name) for name in programs]
+        return paths[0].parent
+    check_tools()
+    return build(programs, minimal)
+
+
 def build(programs: Iterable[str], minimal: bool = False) -> Path:
     """Builds these programs with the settings of all published measurements, and returns their directory.
 
@@ -170,6 +180,11 @@ def _complaint(program: Path, flags: tuple[str, ...]) -> str | None:
         return None
     # Some messages already begin with the program's name.
     return done.stderr.strip().removeprefix(f"{program.name}: ")
+
+
+def plot_python() -> Path:
+    """A Python with the packages of plots/. A checkout installs them first."""
+    return Path(sys.executable) if installation.IS_INSTALLED else ensure_venv(PLOT_REQUIREMENTS)
 
 
 def ensure_venv(requirements: Path, venv: Path = VENV) -> Path:

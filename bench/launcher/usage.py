@@ -1,9 +1,11 @@
 """The texts of run-cluster.sh's -h and --help."""
 
-SHORT = """\
-Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
+from bench.launcher.installation import RUN
 
-Builds batchkv, runs its benchmark, and writes logs/latest/report.html.
+SHORT = f"""\
+Usage: {RUN} [servers] [clients] [server_args] [client_args] [flags]
+
+Runs batchkv's benchmark, and writes logs/latest/report.html.
 On CloudLab it uses the experiment's nodes, elsewhere this machine.
 
 Main flags:
@@ -21,12 +23,12 @@ Other flags go to batchkv-client, or to batchkv-server if only it has them.
 --help has all flags and examples.
 """
 
-FULL = """\
-Usage: ./run-cluster.sh [servers] [clients] [server_args] [client_args] [flags]
+FULL = f"""\
+Usage: {RUN} [servers] [clients] [server_args] [client_args] [flags]
 
-Builds batchkv, starts its servers and clients, and writes results, plots and report.html to
+Starts batchkv's servers and clients, and writes results, plots and report.html to
 logs/latest/. Without flags: the nodes of this CloudLab experiment, half of them servers; elsewhere
-one server and one client on this machine.
+one server and one client on this machine. A checkout builds the programs first.
 
 Servers and clients:
   --servers N          servers to start; they run on the first nodes
@@ -85,9 +87,9 @@ Input and output:
   -h, --help           a summary, or this text
 
 Examples:
-  ./run-cluster.sh --workload A --secs 60 --theta 0.9
-  ./run-cluster.sh 4 4 "" "-numClients 128 -batchSize 8192"
-  ./run-cluster.sh --replicas 3 --event '10s kill leader' --event '15s restart'
+  {RUN} --workload A --secs 60 --theta 0.9
+  {RUN} 4 4 "" "-numClients 128 -batchSize 8192"
+  {RUN} --replicas 3 --event '10s kill leader' --event '15s restart'
 
 Exit codes: 0 the run's verdict is VALID or QUALIFIED, 1 INVALID or failed, 2 wrong usage,
 3 QUALIFIED with --strict.

@@ -39,6 +39,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+#[doc(hidden)]
 pub mod backoff;
 pub mod cluster;
 pub mod error;
@@ -48,10 +49,17 @@ mod old_names;
 mod routing;
 mod wire;
 
-pub use api::{answers, batch, client, key_pages, operation_error};
-pub use net::{connect, connection, connection_pool, dial, io_task, system_limits};
-pub use routing::{grouping, host_checks, routing_table};
+pub use net::{connect, connection, connection_pool, io_task};
+pub use routing::routing_table;
 pub use wire::{operation_kind, pipelined_request, session};
+
+// Second paths to the types below, and helpers of the load driver.
+#[doc(hidden)]
+pub use {
+    api::{answers, batch, client, key_pages, operation_error},
+    net::{dial, system_limits},
+    routing::{grouping, host_checks},
+};
 
 pub use api::answers::{Answers, Outcome};
 pub use api::batch::{Batch, BatchError};

@@ -13,10 +13,10 @@
 //!
 //! Start at [`run`]. The folders:
 //!
-//! - `net`: sockets and threads; the [`listeners`], and the [`budget`] that bounds the memory of connections.
-//! - `native`: the [`session`] of the native protocol, without sockets.
-//! - [`resp`]: the session of Redis' clients.
-//! - [`dispatch`]: the way in for all protocols but the native one, whose clients route their operations themselves.
+//! - `net`: sockets and threads; the [`listeners`], and the `budget` that bounds the memory of connections.
+//! - `native`: the `session` of the native protocol, without sockets.
+//! - `resp`: the session of Redis' clients.
+//! - `dispatch`: the way in for all protocols but the native one, whose clients route their operations themselves.
 //! - [`executor`]: executes operations in memory, with a data directory ([`durable`]), or in a cluster ([`replicated`]).
 //! - `program`: the binary `batchkv-server`: flags, output and metrics.
 //!
@@ -25,6 +25,7 @@
 pub mod config;
 mod cpu_time;
 #[cfg(feature = "dispatch")]
+#[doc(hidden)]
 pub mod dispatch;
 pub mod executor;
 pub mod handle;
@@ -33,16 +34,24 @@ mod net;
 #[doc(hidden)]
 mod old_names;
 #[cfg(feature = "resp")]
+#[doc(hidden)]
 pub mod resp;
 mod service;
 mod startup;
 pub mod stats;
 
+pub use executor::durable;
 #[cfg(feature = "cluster")]
 pub use executor::replicated;
-pub use executor::{admin_api, commit_wait, durable, pending, shared_map};
-pub use native::session;
-pub use net::{budget, listeners};
+pub use net::listeners;
+
+// Second paths into `executor`, and parts that only tests and measurements use.
+#[doc(hidden)]
+pub use {
+    executor::{admin_api, commit_wait, pending, shared_map},
+    native::session,
+    net::budget,
+};
 
 pub use handle::{Handle, Observer};
 pub use service::{run, serve, serve_with};

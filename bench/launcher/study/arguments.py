@@ -17,7 +17,7 @@ from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
-from bench.launcher import config_file, tools
+from bench.launcher import config_file, installation
 from bench.launcher.errors import UsageError
 from bench.launcher.study import usage
 from bench.launcher.study.axes import Axes, Value, checked, parse_axes, parse_value, parse_values
@@ -81,7 +81,7 @@ class Arguments:
     dry_run: bool = False
     no_report: bool = False
     launcher: Path | None = None
-    studies: Path = tools.CHECKOUT / "studies"
+    studies: Path = installation.WORKING_DIRECTORY / "studies"
 
 
 def _fields(flags: dict[str, Setting]) -> dict[str, Any]:
@@ -135,7 +135,7 @@ def _split(argv: list[str]) -> tuple[dict[str, Setting], list[str]]:
         elif config_file.opposite(flag) in SWITCHES and not equals:
             flags.pop(config_file.opposite(flag), None)
         else:
-            raise UsageError(f"{word!r} is no flag of a study: see --help, or put a flag of run-cluster.sh after `--`")
+            raise UsageError(f"{word!r} is no flag of a study: see --help, or put a flag of {installation.RUN_NAME} after `--`")
     return flags, positionals
 
 

@@ -2,10 +2,10 @@
 
 A and B are each one of these, in one quoted text:
   redis://HOST:PORT     a running store, with more flags of batchkv-client if it needs them
-  '--engine dashmap'    flags of run-cluster.sh
-  main~3, v1.0, 3f2a1c  a commit, which is built in a directory of its own, with flags of its run-cluster.sh after it
+  '--engine dashmap'    flags of a run
+  main~3, v1.0, 3f2a1c  a commit, and flags of its runs; it needs a checkout, and is built in a directory of its own
 
-Words after -- are flags of each run: those of batchkv-client, and of run-cluster.sh if no side is a store.
+Words after -- are flags of each run: those of batchkv-client, and of the launcher if no side is a store.
 
 Exit codes: 0 done, and no threshold is exceeded; 1 B is certainly worse than a threshold allows, or a run failed; 2 wrong usage, or
 the sides do not differ as labelled; 3 the runs vary too much to decide whether a threshold is exceeded.
@@ -23,7 +23,7 @@ from functools import cache, partial
 from pathlib import Path
 from statistics import median
 
-from bench.launcher import tools
+from bench.launcher import installation, tools
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.passwords import hidden
 from bench.launcher.study import default_load, description, measurement, turns_page
@@ -99,13 +99,14 @@ def side(text: str, programs: Callable[[], Path], studies: Path) -> Side:
 
     def run(flags: list[str], files: Path) -> Summary:
         own = [] if "bin-dir" in description.label_of(flags) else ["--bin-dir", str(programs())]
-        return measurement.run_cluster(tools.CHECKOUT / "run-cluster.sh", [*flags, *own], files)
+        return measurement.run_cluster(installation.LAUNCHER, [*flags, *own], files)
 
     return Side(words, run)
 
 
 def checkout(revision: str, studies: Path) -> Path:
     """A directory with the sources of a commit."""
+    installation.require_checkout(f"{revision!r} is no store and no flag, and comparing commits")
     git = ["git", "-C", str(tools.CHECKOUT)]
     found = subprocess.run(
         [*git, "rev-parse", "--verify", "--quiet", f"{revision}^{{commit}}"], capture_output=True, text=True, check=False

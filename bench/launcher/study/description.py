@@ -22,7 +22,7 @@ NAMES = {
     "engine": "server engine", "sync": "server sync",
 }  # fmt: skip
 # Fields that differ between honest repetitions, or repeat other fields.
-IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader"}
+IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version"}
 # The values of settings that a summary omits.
 DEFAULTS = {"server-time": "false", "rate": "none", "in-flight": "none", "arrivals": "unused", "linger": "unused"}
 # A summary spells these otherwise than their flags do, so only their effect is checked.

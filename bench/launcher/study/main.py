@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 
-from bench.launcher import isolation, launch, sudo_user, tools
+from bench.launcher import installation, isolation, launch, sudo_user, tools
 from bench.launcher.arguments import Config
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import LaunchError, UsageError, reason
@@ -38,7 +38,7 @@ from bench.launcher.study.study_dir import LOG, Row, StudyDir, default_placement
 from bench.launcher.study.turns_commands import OWN_FLAGS
 from bench.launcher.terminal import copied_to, run_shown, say
 
-LAUNCHER = tools.CHECKOUT / "run-cluster.sh"
+LAUNCHER = installation.LAUNCHER
 # The flags of the study `record` where it has no nodes.
 RECORD_TESTBED = ("--testbed", "m510")
 # The most points that a notice names.
@@ -56,7 +56,7 @@ def main(argv: list[str]) -> int:
             if hidden(word) != word:
                 raise UsageError(f"{word!r} has a password, which the study's files would show: use REDISCLI_AUTH")
         # The launcher looks for its input files in the caller's directory, and then here.
-        os.chdir(tools.CHECKOUT)
+        os.chdir(installation.WORKING_DIRECTORY)
         commands = {"help": show_help, "short-help": show_help, "report": report_again, "durability": durability}
         return commands.get(typed.command, study)(typed)
     except LaunchError as error:
@@ -175,7 +175,7 @@ def conclude(typed: Arguments, folder: StudyDir, ended: str | None) -> int:
 
 
 def kept(folder: StudyDir) -> str:
-    return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; the same run-study.sh command resumes the study"
+    return f"{len(folder.rows)} of {folder.definition.runs_total} runs are kept; the same {installation.STUDY_NAME} command resumes the study"
 
 
 def left_out_notice(definition: Definition, nodes: int) -> str:
@@ -231,8 +231,7 @@ def executor(typed: Arguments, definition: Definition, earlier: list[Row]) -> ru
     config = parse_launcher_args(definition.launcher_args)
     directory = config.bin_dir
     if not (directory or config.kubernetes):
-        tools.check_tools()
-        directory = tools.build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
+        directory = tools.own_programs((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
         words += ["--bin-dir", str(directory)]
     labels.check_programs(programs.digests(directory), earlier)
     program = typed.launcher or LAUNCHER
@@ -266,6 +265,7 @@ def durability(typed: Arguments) -> int:
     """Unlike other studies this one measures no load over time, but the duration of a number of operations, and a single program
     does that.
     """
+    installation.require_checkout("the study durability builds batchkv-bench, so it")
     quick = ["--quick"] if typed.quick else []
     directory = typed.studies / ("durability-quick" if quick else "durability")
     directory.mkdir(parents=True, exist_ok=True)

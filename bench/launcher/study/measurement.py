@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from bench.launcher import results, tools
+from bench.launcher import installation, results, tools
 from bench.launcher.errors import LaunchError, SshFailed
 from bench.launcher.passwords import hidden
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag_value
@@ -32,7 +32,7 @@ def parser(name: str, text: str, *aliases: str) -> argparse.ArgumentParser:
     """The flags that all these commands have; `aliases` are other names of --bin-dir."""
     made = TurnsParser(name, text)
     made.add_argument("--bin-dir", *aliases, type=Path, help="runs the programs in this directory and builds nothing")
-    made.add_argument("--studies", type=Path, default=tools.CHECKOUT / "studies", help="the directory for the runs' files")
+    made.add_argument("--studies", type=Path, default=installation.WORKING_DIRECTORY / "studies", help="the directory for the runs' files")
     return made
 
 
@@ -47,8 +47,7 @@ def programs(typed: argparse.Namespace) -> Path:
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     if typed.bin_dir:
         return Path(typed.bin_dir).absolute()
-    tools.check_tools()
-    return tools.build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
+    return tools.own_programs((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
 
 
 def in_turns(
@@ -81,7 +80,7 @@ def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
     """The summary of a run of a run-cluster.sh, with the identity of the programs of --bin-dir."""
     # As flags, which the launcher of any commit understands.
     shared = [word for option in shared_connection_options() for word in ("--ssh-option", option)]
-    command = [str(launcher), "--no-plots", *words, *shared, "--logs", str(files)]
+    command = [*installation.launcher_command(launcher), "--no-plots", *words, *shared, "--logs", str(files)]
     directory = flag_value(words, "--bin-dir")
     identity = digests(Path(directory) if directory else None)
     # Checkouts that share cargo's directory would run each other's programs.

@@ -79,7 +79,7 @@ def complaint(text: str) -> str | None:
 
 def ssh_failure(text: str) -> str | None:
     """The first of a launcher's error messages that reports a failure of ssh."""
-    messages = re.split(rf"^{re.escape(NAME)}: (?:FAILED: )?", text, flags=re.MULTILINE)
+    messages = re.split(rf"^(?:run-cluster\.sh|{re.escape(NAME)}): (?:FAILED: )?", text, flags=re.MULTILINE)
     return next((message.strip() for message in messages if SSH_FAILURE in message), None)
 
 

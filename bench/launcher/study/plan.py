@@ -12,6 +12,7 @@ from itertools import count
 from math import prod
 from typing import Any
 
+from bench.launcher import installation
 from bench.launcher.errors import UsageError
 from bench.launcher.study.axes import AXES, SWITCHES, Axes, Point, Value, points, text_of
 
@@ -82,7 +83,7 @@ class Definition:
             raise UsageError("the axis split sets servers and clients: leave them out, and write pairs like split=1+1,2+6")
         for axis in (axis for axes in self.parts.values() for axis in axes if axis in names):
             raise UsageError(
-                f"--{axis} among the flags of run-cluster.sh would replace the values of the axis {axis} in every run; leave "
+                f"--{axis} among the flags of {installation.RUN_NAME} would replace the values of the axis {axis} in every run; leave "
                 "one of them out"
             )
         if not 1 <= self.runs_total <= RUNS_MAX:
@@ -156,8 +157,8 @@ class Definition:
         return bare.words(run)
 
     def command(self, run: Run) -> str:
-        """The command that repeats a run, typed in the checkout."""
-        return shlex.join(["./run-cluster.sh", *self.words(run)])
+        """The command that repeats a run."""
+        return shlex.join([*installation.RUN.split(), *self.words(run)])
 
     def to_json(self) -> dict[str, Any]:
         parts = [{"name": name, "axes": axes_to_json(axes)} for name, axes in self.parts.items()]

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from bench.launcher import tools
+from bench.launcher import installation
 from bench.launcher.errors import LaunchError
 from bench.launcher.study import idle, logout, measurement, progress, servers, time_estimate
 from bench.launcher.study.measurement import Summary
@@ -67,7 +67,7 @@ def main(argv: list[str]) -> int:
 
 def run(programs: Path, store: str | None, flags: str, files: Path) -> Summary:
     if store is None:
-        return measurement.run_cluster(tools.CHECKOUT / "run-cluster.sh", ["--local", "--bin-dir", str(programs), *flags.split()], files)
+        return measurement.run_cluster(installation.LAUNCHER, ["--local", "--bin-dir", str(programs), *flags.split()], files)
     with servers.running(store, programs) as server:
         return measurement.run_client(programs, [*server.words, *flags.split()], files)
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.launcher import results, tools
+from bench.launcher import installation, results, tools
 from bench.launcher.errors import LaunchError
 from bench.launcher.passwords import hidden
 from bench.launcher.terminal import say, warn
 
-NAME = "run-study.sh"
+NAME = installation.STUDY_NAME
 
 
 def complain(text: str) -> None:
@@ -19,7 +19,7 @@ def complain(text: str) -> None:
 def report(directory: Path) -> bool:
     """Makes a study's report.html. Returns whether that worked."""
     try:
-        is_made = results.draw(tools.ensure_venv(tools.PLOT_REQUIREMENTS), tools.CHECKOUT, directory)
+        is_made = results.draw(tools.plot_python(), tools.CHECKOUT, directory)
         said = "" if is_made else "the report could not be drawn: see above"
     except LaunchError as error:
         is_made, said = False, f"there is no report: {error}"

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import preflight, properties, tools
+from bench.launcher import installation, preflight, properties, tools
 from bench.launcher.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.nodes import parse_hosts_file
 from bench.launcher.passwords import hidden
@@ -51,7 +51,7 @@ def parse(words: list[str]) -> argparse.Namespace:
     parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}; default: all installed")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
     parser.add_argument("--no-trials", action="store_true", help="takes each store's first form: single commands, advised threads")
-    parser.add_argument("--hosts-file", type=Path, help="as for run-cluster.sh; members run on the first hosts, the client on the last")
+    parser.add_argument("--hosts-file", type=Path, help="as for a run; members run on the first hosts, the client on the last")
     parser.add_argument("--ssh-option", action="append", default=[], metavar="OPTION", help="one more -o OPTION for ssh")
     parser.add_argument("--event", type=parse_event, action="extend", default=[], help="see above")
     parser.add_argument("--down-after-ms", type=int, default=DOWN_AFTER_MILLIS, help="timeout after which sentinels fail over (5000)")
@@ -77,7 +77,7 @@ def main(argv: list[str]) -> int:
         series = Series(job, turns_page.new_directory(typed.studies.absolute(), "stores"), rows)
         series.run(max(1, typed.rounds), has_trials=not (typed.event or typed.no_trials))
     if any(row.runs for row in rows):
-        write(series, shlex.join(["./run-study.sh", "stores", *map(hidden, argv)]))
+        write(series, shlex.join([*installation.STUDY.split(), "stores", *map(hidden, argv)]))
     return int(any(len(row.runs) < typed.rounds for row in rows))
 
 

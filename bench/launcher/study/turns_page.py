@@ -8,6 +8,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from bench.launcher import installation
 from bench.launcher.passwords import hidden
 from bench.launcher.run_record import write_whole
 from bench.launcher.study.course import Table
@@ -59,7 +60,7 @@ def write(
     ]
     content = {
         "title": title or f"Result of {argv[0]}",
-        "command": shlex.join(["./run-study.sh", *map(hidden, argv)]),
+        "command": shlex.join([*installation.STUDY.split(), *map(hidden, argv)]),
         "sentences": sentences,
         "notices": notices,
         **(chart or {}),

@@ -8,6 +8,7 @@ import textwrap
 from functools import partial
 from typing import NoReturn
 
+from bench.launcher import installation
 from bench.launcher.passwords import hidden
 from bench.launcher.terminal import say
 
@@ -25,7 +26,7 @@ EXAMPLES = {
 class TurnsParser(argparse.ArgumentParser):
     def __init__(self, name: str, text: str) -> None:
         """The first paragraph of `text` is the summary."""
-        program = f"./run-study.sh {name}"
+        program = f"{installation.STUDY} {name}"
         super().__init__(
             prog=program,
             description=_wrapped(text),

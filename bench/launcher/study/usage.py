@@ -1,7 +1,11 @@
 """The help of run-study.sh: one screen for -h, and everything for --help."""
 
-SHORT = """\
-Usage: ./run-study.sh STUDY [AXIS=VALUES...] [flags] [-- run-cluster.sh flags]
+from bench.launcher.installation import IS_INSTALLED, RUN_NAME, STUDY
+
+_PLACE = "the current directory" if IS_INSTALLED else "the checkout"
+
+SHORT = f"""\
+Usage: {STUDY} STUDY [AXIS=VALUES...] [flags] [-- {RUN_NAME} flags]
 
 Runs the benchmark over a grid of flags, and writes studies/NAME/report.html.
 A study goes on if you log out. Its command resumes it after an interruption.
@@ -20,12 +24,12 @@ Main flags:
   --help               all studies and flags
 
 Examples:
-  ./run-study.sh course --quick
-  ./run-study.sh sweep 'batch-size=64..16384*2' tasks=1,8,128
+  {STUDY} course --quick
+  {STUDY} sweep 'batch-size=64..16384*2' tasks=1,8,128
 """
 
-FULL = """\
-Usage: ./run-study.sh STUDY [AXIS=VALUES...] [flags] [-- flags of run-cluster.sh]
+FULL = f"""\
+Usage: {STUDY} STUDY [AXIS=VALUES...] [flags] [-- flags of {RUN_NAME}]
 
 Runs the benchmark over a grid of flags with repetitions, and writes studies/NAME/report.html.
 A study goes on if you log out. To resume an interrupted study, type the same command again.
@@ -43,7 +47,7 @@ Studies of speed:
   knobs                  throughput of the standard job with one setting changed at a time
   data-sizes             throughput and memory by record count and value size
   durability             seconds for 100 to 1,000,000 puts, gets and deletes on this machine's
-                         disk, by engine, sync and batch size
+                         disk, by engine, sync and batch size; needs a checkout
   sweep                  Any grid: sweep 'batch-size=64..16384*2' tasks=1,8,128
 
 Studies of clusters and faults:
@@ -99,14 +103,14 @@ Execution:
 Output:
   --name NAME            the study's name, below --studies; a new name measures anew
                          [default: the study's, followed by -quick with that flag]
-  --studies DIR          the directory for studies [default: studies, in the checkout]
+  --studies DIR          the directory for studies [default: studies, in {_PLACE}]
   --no-report            makes no report at the end
   -h, --help             a summary, or this text
 
 Examples:
-  ./run-study.sh course --quick
-  ./run-study.sh course split=2+2,4+4 --name two-splits
-  ./run-study.sh sweep theta=0.5,0.99 --secs 30 -- --servers 2
+  {STUDY} course --quick
+  {STUDY} course split=2+2,4+4 --name two-splits
+  {STUDY} sweep theta=0.5,0.99 --secs 30 -- --servers 2
 
 Exit codes:
   0                      every run is VALID or QUALIFIED

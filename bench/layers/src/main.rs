@@ -51,7 +51,7 @@ Examples:
 
 /// Measures the layers of batchkv one by one.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-bench", version, after_help = SUMMARY, after_long_help = EXAMPLES)]
+#[command(name = "batchkv-bench", version = batchkv_version::WITH_COMMIT, after_help = SUMMARY, after_long_help = EXAMPLES)]
 enum Command {
     /// Every layer of the standard job, compared with only moving its bytes
     Ceilings {

@@ -186,6 +186,7 @@ impl Batch {
     ///
     /// # Errors
     /// As [`put`](Self::put).
+    #[doc(hidden)]
     pub fn restore(
         &mut self,
         key: &[u8],
@@ -254,6 +255,7 @@ impl Batch {
 
     /// The same batch for a server outside a cluster, which has no groups with versions.
     #[must_use]
+    #[doc(hidden)]
     pub fn versions_as_updates(self) -> Self {
         if !self.has_versions() {
             return self;
@@ -310,6 +312,7 @@ impl Batch {
     ///
     /// # Errors
     /// As [`put`](Self::put).
+    #[doc(hidden)]
     pub fn add(&mut self, operation: &Operation<'_>) -> Result<&mut Self, BatchError> {
         match operation {
             Operation::Get { key } => self.get(key),
@@ -401,6 +404,7 @@ impl Batch {
     /// When there is no such operation.
     #[inline]
     #[must_use]
+    #[doc(hidden)]
     pub fn operation(&self, index: usize) -> Operation<'_> {
         let (entry, key) = (&self.entries[index], self.key(index));
         let value = || &self.bytes[entry.at + key.len()..][..entry.value_bytes as usize];
@@ -438,6 +442,7 @@ impl Batch {
 
     /// Whether any operation is a write.
     #[must_use]
+    #[doc(hidden)]
     pub fn has_writes(&self) -> bool {
         self.contents.has_writes
     }

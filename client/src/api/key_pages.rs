@@ -28,6 +28,7 @@ pub struct KeyPage {
 impl Client {
     /// How the store divides its keys, for a [`KeyPager`].
     #[must_use]
+    #[doc(hidden)]
     pub fn partitioning(&self) -> Partitioning {
         self.shared.routes().live().partitioning()
     }

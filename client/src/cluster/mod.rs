@@ -13,6 +13,7 @@
 //! [`GroupSender`] sends over a [`ConnectionPool`](crate::connection_pool::ConnectionPool). The load driver does so.
 
 mod batch_split;
+#[doc(hidden)]
 pub mod client_session;
 mod exactly_once;
 mod execution;

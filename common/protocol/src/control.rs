@@ -165,7 +165,7 @@ pub struct DetailedStatus {
     pub full: FullStatus,
     /// The operations of all clients since the server's start.
     pub counters: Counters,
-    /// The server's settings, each with its name: `engine`, `sync`, `file_system`, `commit`.
+    /// The server's settings, each with its name: `engine`, `sync`, `file_system`, `version`, `commit`.
     pub settings: Vec<(String, String)>,
     /// The state of the server's cluster, if it is in one.
     pub cluster: Option<ClusterStatus>,

@@ -24,7 +24,8 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
@@ -79,6 +80,9 @@ pub struct Durations {
 /// Computes a program's metrics.
 pub type Figures = Arc<dyn Fn() -> Vec<Metric> + Send + Sync>;
 
+/// Makes the text of `/metrics`.
+type Render = Arc<dyn Fn() -> Result<String, fmt::Error> + Send + Sync>;
+
 /// Whether a program can take clients.
 pub type IsReady = Arc<dyn Fn() -> bool + Send + Sync>;
 
@@ -101,12 +105,38 @@ pub fn serve_guarded(
     is_ready: Option<IsReady>,
     access: AccessControl,
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    Box::pin(accept(listener, figures, is_ready, access))
+    let render = move || text(figures());
+    Box::pin(accept(listener, Arc::new(render), is_ready, access))
+}
+
+/// [`serve_guarded`] with the metric `batchkv_build_info`, whose labels are the program's version and commit.
+pub fn serve_with_version(
+    listener: TcpListener,
+    figures: Figures,
+    is_ready: Option<IsReady>,
+    access: AccessControl,
+    version: &'static str,
+    commit: &'static str,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    let render = move || {
+        // A gauge, because parsers of Prometheus' own text format refuse the type `info`.
+        let build = Family::<_, Gauge>::default();
+        let labels = [("version", version), ("commit", commit)];
+        build.get_or_create(&labels).set(1);
+        let mut registry = Registry::default();
+        registry.register(
+            "batchkv_build_info",
+            "The program's version and commit",
+            build,
+        );
+        text_with(registry, figures())
+    };
+    Box::pin(accept(listener, Arc::new(render), is_ready, access))
 }
 
 async fn accept(
     listener: TcpListener,
-    figures: Figures,
+    render: Render,
     is_ready: Option<IsReady>,
     access: AccessControl,
 ) {
@@ -123,8 +153,12 @@ async fn accept(
         }
         match accepted {
             Ok((stream, _)) => {
-                let (figures, is_ready) = (Arc::clone(&figures), is_ready.clone());
-                let served = serve_one(stream, figures, is_ready, access.clone());
+                let served = serve_one(
+                    stream,
+                    Arc::clone(&render),
+                    is_ready.clone(),
+                    access.clone(),
+                );
                 // Errors of a slow or vanished peer concern only that peer.
                 open.push_back(tokio::spawn(async {
                     let _ = timeout(REQUEST_TIME_MAX, served).await;
@@ -137,7 +171,7 @@ async fn accept(
 
 async fn serve_one(
     stream: TcpStream,
-    figures: Figures,
+    render: Render,
     is_ready: Option<IsReady>,
     access: AccessControl,
 ) {
@@ -146,7 +180,7 @@ async fn serve_one(
     };
     let service = service_fn(move |request| {
         let refused = refused(&request, peer.clone());
-        let answer = refused.unwrap_or_else(|| answer(&request, &figures, is_ready.as_ref()));
+        let answer = refused.unwrap_or_else(|| answer(&request, &render, is_ready.as_ref()));
         async {
             if answer.status() == StatusCode::UNAUTHORIZED {
                 sleep(FAILED_LOGIN_TIME).await;
@@ -181,11 +215,11 @@ fn refused(request: &Request<Incoming>, mut peer: PeerAccess) -> Option<Response
 
 fn answer(
     request: &Request<Incoming>,
-    figures: &Figures,
+    render: &Render,
     is_ready: Option<&IsReady>,
 ) -> Response<Full<Bytes>> {
     let (status, text) = match (request.method(), request.uri().path(), is_ready) {
-        (&Method::GET, "/metrics", _) => match text(figures()) {
+        (&Method::GET, "/metrics", _) => match render() {
             Ok(text) => (StatusCode::OK, text),
             Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         },
@@ -214,7 +248,10 @@ fn answer(
 /// # Errors
 /// When the encoder fails, which cannot happen with names of letters and underscores.
 pub fn text(metrics: Vec<Metric>) -> Result<String, fmt::Error> {
-    let mut registry = Registry::default();
+    text_with(Registry::default(), metrics)
+}
+
+fn text_with(mut registry: Registry, metrics: Vec<Metric>) -> Result<String, fmt::Error> {
     registry.register_collector(Box::new(Page(metrics)));
     let mut text = String::new();
     encode(&mut text, &registry)?;

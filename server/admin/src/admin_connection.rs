@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use batchkv_cli::credentials::credentials;
-use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_UPDATES};
+use batchkv_protocol::control::{
+    FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_STATUS, FEATURE_UPDATES,
+};
 use batchkv_protocol::{
     Control, Hello, Login, OperatorAnswer, OperatorRequest, ReceiveBuffer, Role, SendBuffer,
 };
@@ -16,6 +18,11 @@ use batchkv_security::BlockingStream;
 const CONNECT_TIME: Duration = Duration::from_secs(4);
 /// The time limit for each answer: the transfer of a leadership takes a few elections at worst.
 const ANSWER_TIME: Duration = Duration::from_secs(15);
+const FEATURES: u64 = FEATURE_CLUSTER
+    | FEATURE_UPDATES
+    | FEATURE_STATUS
+    | FEATURE_FULL_STATUS
+    | FEATURE_DETAILED_STATUS;
 
 /// An open connection after its handshake.
 pub(crate) struct AdminConnection {
@@ -53,9 +60,12 @@ pub(crate) fn to(address: &str) -> anyhow::Result<AdminConnection> {
     Ok(link)
 }
 
-/// Whether a server outside a cluster serves clients at `address`.
-pub(crate) fn is_single_server(address: &str) -> bool {
-    greet(address).is_ok_and(|(_, is_member)| !is_member)
+/// A connection to `address`, if a server outside a cluster serves clients there.
+pub(crate) fn to_single_server(address: &str) -> Option<AdminConnection> {
+    match greet(address) {
+        Ok((link, false)) => Some(link),
+        _ => None,
+    }
 }
 
 /// Connects to any server, and returns whether it is a member of a cluster.
@@ -75,7 +85,7 @@ fn greet(address: &str) -> anyhow::Result<(AdminConnection, bool)> {
         let token = token.to_owned();
         link.send(&Control::Login(Login { token }))?;
     }
-    match link.exchange(&Hello::new(Role::Operator, FEATURE_CLUSTER | FEATURE_UPDATES).into())? {
+    match link.exchange(&Hello::new(Role::Operator, FEATURES).into())? {
         Control::ServerHello(hello) => Ok((link, hello.features & FEATURE_CLUSTER != 0)),
         _ => bail!("no batchkv server at {address}: its answer is not a hello"),
     }
@@ -109,6 +119,17 @@ impl AdminConnection {
                 "{} sent a frame that is not an answer to an operator's request",
                 self.address
             ),
+        }
+    }
+
+    /// The server's settings, each with its name. The oldest servers tell none.
+    ///
+    /// # Errors
+    /// When no answer comes.
+    pub(crate) fn settings(&mut self) -> anyhow::Result<Vec<(String, String)>> {
+        match self.exchange(&Control::StatusRequest)? {
+            Control::DetailedStatus(status) => Ok(status.settings),
+            _ => Ok(Vec::new()),
         }
     }
 

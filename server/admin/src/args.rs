@@ -48,7 +48,7 @@ Examples:
 
 /// Shows and controls a batchkv cluster, and checks a server's data on disk.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-admin", version, after_help = SUMMARY, after_long_help = EXAMPLES)]
+#[command(name = "batchkv-admin", version = batchkv_version::WITH_COMMIT, after_help = SUMMARY, after_long_help = EXAMPLES)]
 pub(crate) struct Args {
     /// Servers of the cluster; the program asks the first that answers
     #[arg(

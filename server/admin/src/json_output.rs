@@ -7,6 +7,7 @@ use batchkv_protocol::operator::{
 };
 use serde_json::{Value, json};
 
+use crate::server_versions::{ServerVersion, ServerVersions};
 use crate::text_output::{cluster_id, state};
 
 /// The status as indented JSON. Node ids stay numbers; an unknown number is null.
@@ -14,11 +15,16 @@ pub(crate) fn status(
     status: &ClusterStatus,
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
+    versions: &ServerVersions,
 ) -> String {
     let others = other_clusters.iter();
     let other =
         |it: &OtherCluster| json!({"address": it.address, "cluster": cluster_id(it.cluster)});
-    let servers: Vec<_> = status.servers.iter().map(server).collect();
+    let servers: Vec<_> = status
+        .servers
+        .iter()
+        .map(|it| server(it, versions.get(&it.id)))
+        .collect();
     let partitions = (0_u32..).zip(&status.partitions);
     let partitions: Vec<_> = partitions.map(partition).collect();
     let whole = json!({
@@ -49,7 +55,7 @@ fn health(health: &Health) -> Value {
     })
 }
 
-fn server(server: &ServerStatus) -> Value {
+fn server(server: &ServerStatus, version: Option<&ServerVersion>) -> Value {
     json!({
         "id": server.id,
         "index": server.index,
@@ -57,6 +63,8 @@ fn server(server: &ServerStatus) -> Value {
         "peer_address": server.peer_address,
         "machine": format!("{:016x}", server.machine),
         "state": state(server.state),
+        "version": version.map(|it| &it.version),
+        "commit": version.map(|it| &it.commit),
         "heard_millis": server.heard_millis,
         "ops_per_sec": server.ops_per_sec,
         "refused_per_sec": server.refused_per_sec,

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! args (the command line) -> admin_connection (to a server that answers) -> text_output, json_output (the status)
+//!                         -> server_versions (asks each member, for the status)
 //!                         -> wait (until any server may be stopped)
 //!                         -> drain (shows a server's progress until it is empty)
 //!                         -> autoscale (starts and drains servers as the load changes)
@@ -24,6 +25,7 @@ mod file_replacement;
 mod json_output;
 mod replica_comparison;
 mod restore;
+mod server_versions;
 mod snapshot_file;
 mod target;
 mod text_output;
@@ -157,12 +159,17 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
     };
     let status = match status {
         Ok(status) => status,
+        // Programs that read JSON expect a cluster's.
+        Err(error) if json => return Err(error),
         Err(error) => {
-            // Programs that read JSON expect a cluster's.
-            let is_single = |host: &&String| !json && admin_connection::is_single_server(host);
-            let host = hosts.iter().find(is_single).ok_or(error)?;
+            let single = hosts
+                .iter()
+                .find_map(|host| admin_connection::to_single_server(host));
+            let mut link = single.ok_or(error)?;
+            let version = server_versions::of_server(&mut link)?;
+            let host = link.address();
             return Ok(format!(
-                "the server at {host} serves clients; it is in no cluster"
+                "the server at {host} serves clients; it is in no cluster\nversion: {version}"
             ));
         }
     };
@@ -174,9 +181,10 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
         Ok(OperatorAnswer::FullServers(full)) => full,
         _ => Vec::new(),
     };
+    let versions = server_versions::of_members(&status);
     Ok(match json {
-        true => json_output::status(&status, &others, &full),
-        false => text_output::status(&status, &others, &full),
+        true => json_output::status(&status, &others, &full, &versions),
+        false => text_output::status(&status, &others, &full, &versions),
     })
 }
 

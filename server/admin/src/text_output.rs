@@ -1,16 +1,21 @@
 //! Prints the cluster's status as text, for people.
 
+use std::collections::BTreeMap;
+
 use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::health::{Health, SILENT_MILLIS};
 use batchkv_protocol::operator::{
     GroupStatus, MemberRole, MemberStatus, OtherCluster, PartitionStatus, ServerState, ServerStatus,
 };
 
+use crate::server_versions::ServerVersions;
+
 /// The status as lines.
 pub(crate) fn status(
     status: &ClusterStatus,
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
+    versions: &ServerVersions,
 ) -> String {
     let other = |it: &OtherCluster| {
         format!(
@@ -38,8 +43,9 @@ pub(crate) fn status(
             other_clusters.iter().map(other).collect::<String>(),
         ),
         format!(
-            "directory: leader {leader}, term {}, members {members}",
-            directory.term
+            "directory: leader {leader}, term {}, members {members}\nversion: {}",
+            directory.term,
+            servers_by_version(status, versions)
         ),
         table(SERVER_HEAD, servers.collect()),
         table(PARTITION_HEAD, partitions.collect()),
@@ -120,6 +126,26 @@ fn full(servers: &[u64]) -> String {
             ids.join(", ")
         ),
     }
+}
+
+/// Names each version once, with its servers.
+fn servers_by_version(status: &ClusterStatus, versions: &ServerVersions) -> String {
+    let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for server in &status.servers {
+        let heading = match versions.get(&server.id) {
+            Some(version) => format!("{version} on"),
+            None if server.state == ServerState::Gone => continue,
+            None => "no answer from".into(),
+        };
+        groups
+            .entry(heading)
+            .or_default()
+            .push(server.id.to_string());
+    }
+    let phrase =
+        |(heading, ids): (String, Vec<String>)| format!("{heading} server {}", ids.join(", "));
+    let phrases: Vec<_> = groups.into_iter().map(phrase).collect();
+    phrases.join("; ")
 }
 
 /// Describes the background work of the cluster.

@@ -7,9 +7,12 @@
 
 pub mod admin_api;
 pub(crate) mod clock;
+#[doc(hidden)]
 pub mod commit_wait;
+#[doc(hidden)]
 pub mod confirmed_replicas;
 pub mod durable;
+#[doc(hidden)]
 pub mod eviction;
 pub(crate) mod own_operations;
 pub mod pending;

@@ -28,7 +28,7 @@ use clap::{CommandFactory, Parser, ValueEnum};
 
 /// A key-value store that is driven by batches.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-server", version = features::VERSION, after_help = help::SUMMARY, after_long_help = help::EXAMPLES)]
+#[command(name = "batchkv-server", version = features::VERSION.as_str(), after_help = help::SUMMARY, after_long_help = help::EXAMPLES)]
 pub(crate) struct Args {
     /// Address and port to listen on; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080", help_heading = help::LISTENERS)]

@@ -1,17 +1,21 @@
 //! The parts of the server that a program may lack. Each is a feature of the crate. The first build of run-cluster.sh leaves
 //! them all out, because they take half of its time.
 
-/// The version, from which run-cluster.sh knows such a program.
-pub(crate) const VERSION: &str = match cfg!(any(
+use std::sync::LazyLock;
+
+const IS_MINIMAL: bool = cfg!(not(any(
     feature = "cluster",
     feature = "gateway",
     feature = "lsm",
     feature = "resp",
     feature = "tls"
-)) {
-    true => env!("CARGO_PKG_VERSION"),
-    false => concat!(env!("CARGO_PKG_VERSION"), " (minimal)"),
-};
+)));
+
+/// The version, from which run-cluster.sh knows such a program.
+pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let suffix = if IS_MINIMAL { " (minimal)" } else { "" };
+    format!("{}{suffix}", batchkv_version::WITH_COMMIT)
+});
 
 /// Checks that the program has the part that a given flag needs.
 pub(crate) fn check(flag: &str, is_given: bool, has_part: bool) -> Result<(), String> {

@@ -367,11 +367,13 @@ fn serve_metrics(
         .ok()?;
     let (metrics, is_ready) = (Arc::clone(probed), Arc::clone(probed));
     let shown = access.clone();
-    tokio::spawn(batchkv_telemetry::metrics::serve_guarded(
+    tokio::spawn(batchkv_telemetry::metrics::serve_with_version(
         listener,
         Arc::new(move || metrics.metrics(&shown)),
         Some(Arc::new(move || is_ready.is_ready())),
         access.clone(),
+        batchkv_version::VERSION,
+        batchkv_version::COMMIT,
     ));
     Some(address)
 }

@@ -16,7 +16,8 @@ pub(crate) fn settings_list(settings: &ServerSettings) -> Vec<(String, String)> 
     };
     let mut list = vec![
         ("engine", engine.to_owned()),
-        ("commit", env!("BATCHKV_COMMIT").to_owned()),
+        ("version", batchkv_version::VERSION.to_owned()),
+        ("commit", batchkv_version::COMMIT.to_owned()),
     ];
     if let Some(data) = &settings.data {
         let sync = match data.sync {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use batchkv_security::{LoginFailed, PeerAccess, Rights};
 use batchkv_store::Usage;
 use batchkv_telemetry::kernel_counters::process_memory_bytes;
+use batchkv_version::{COMMIT, VERSION};
 
 use super::answers::Failure;
 use super::commands::{self, COMMANDS, Command, Job, printed};
@@ -351,14 +352,13 @@ fn config(subcommand: &[u8], names: &[&[u8]], facts: &ServerFacts<'_>, replies: 
 fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
     let now = facts.stats.snapshot();
     let usage = (facts.usage)();
-    let version = env!("CARGO_PKG_VERSION");
     let resident = process_memory_bytes().unwrap_or(0);
     let (gets, hits, records) = (now.counters.gets, now.counters.hits, (facts.records)());
     let sections = [
         (
             "Server",
             format!(
-                "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nbatchkv_version:{version}\r\n"
+                "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nbatchkv_version:{VERSION}\r\nbatchkv_commit:{COMMIT}\r\n"
             ),
         ),
         (

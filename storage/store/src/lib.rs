@@ -19,6 +19,7 @@ mod key_listing;
 mod lsm;
 pub mod memory_limit;
 mod partitioned;
+#[doc(hidden)]
 pub mod read_versions;
 mod reserved_keys;
 mod sweep;
@@ -27,17 +28,20 @@ mod system;
 mod use_scores;
 
 pub use self::dashmap::Dashmap;
+#[doc(hidden)]
 pub use self::earliest_deadline::EarliestDeadline;
 pub use self::engine::{
     Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PackedKeys,
     PlainOnly, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
 };
 pub use self::eviction::{EvictionPolicy, Evictor};
+#[doc(hidden)]
 pub use self::key_listing::KeyLister;
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;
 pub use self::reserved_keys::RESERVED_PREFIX;
+#[doc(hidden)]
 pub use self::sweep::Sweep;
 
 /// Earlier name of [`Exportable`].

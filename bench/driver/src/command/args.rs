@@ -39,7 +39,7 @@ const LINGER_MAX: Duration = Duration::from_secs(60);
 
 /// Loads a batchkv cluster, runs a YCSB workload on it and measures.
 #[derive(Debug, Parser)]
-#[command(name = "batchkv-client", version, after_help = help::SUMMARY, after_long_help = help::EXAMPLES)]
+#[command(name = "batchkv-client", version = batchkv_version::WITH_COMMIT, after_help = help::SUMMARY, after_long_help = help::EXAMPLES)]
 pub(crate) struct Args {
     #[command(subcommand)]
     pub(crate) command: Option<Command>,

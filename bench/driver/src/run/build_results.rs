@@ -325,7 +325,7 @@ fn summary(
         workload: workload(config)?,
         flags: named(config.flags()),
         host: Host::here(),
-        commit: env!("BATCHKV_COMMIT").into(),
+        commit: batchkv_version::COMMIT.into(),
         ..Summary::default()
     })
 }

@@ -18,6 +18,7 @@ use batchkv_report::files::Results;
 use batchkv_report::files::counted_window::end_client_after;
 use batchkv_report::verdict::MISSES_A_CLIENT;
 use batchkv_telemetry::metrics;
+use batchkv_version::{COMMIT, VERSION};
 use batchkv_workload::{Kind, Presence};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -87,7 +88,8 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
         let exposition = Arc::clone(&run.exposition);
         let figures = move || figures(&exposition);
         let access = config.access.clone();
-        let served = metrics::serve_guarded(listener, Arc::new(figures), None, access);
+        let served =
+            metrics::serve_with_version(listener, Arc::new(figures), None, access, VERSION, COMMIT);
         tokio::spawn(served);
     }
     run.connect().await?;

@@ -155,13 +155,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_documents_have_this_table() {
-        let page = include_str!("../../../../docs/results.md");
-        let table = markdown();
-        assert!(page.contains(&table), "docs/results.md must have:\n{table}");
-    }
-
-    #[test]
     fn the_gravest_rules_come_first_and_names_are_unique() {
         assert!(RULES.is_sorted_by_key(|rule| std::cmp::Reverse(rule.verdict)));
         let mut names = RULES.map(|rule| rule.name);

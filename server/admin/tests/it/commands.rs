@@ -97,7 +97,7 @@ fn status() -> ClusterStatus {
         moves_paused: false,
         directory: group(Some(1), None),
         servers: vec![
-            server(1, "127.0.0.1:8081", ServerState::Up, Some(12)),
+            server(1, NOBODY, ServerState::Up, Some(12)),
             server(12, "127.0.0.1:18082", ServerState::Joining, Some(3400)),
         ],
         partitions: vec![partition(Some(1), Some(120)), partition(None, None)],
@@ -126,9 +126,10 @@ missing, 1 server silent
 now: 1 partition being copied, 2 elections in the last minute
 
 directory: leader 1, term 7, members 1, 12 learner
+version: no answer from server 1, 12
 
 server  address          state    heard        ops/s  records  MiB  leads  holds
-     1  127.0.0.1:8081   up       now        5000000    10000  3.0      2      2
+     1  127.0.0.1:1      up       now        5000000    10000  3.0      2      2
     12  127.0.0.1:18082  joining  3.4 s ago  5000000    10000  3.0      2      2
 
 partition  leader  term  MiB  members (entries behind)
@@ -181,10 +182,10 @@ fn whoever_waits_for_a_whole_cluster_is_told_what_it_lacks() {
     gone.servers[2].heard_millis = None;
     type Case = (&'static str, fn(&mut ClusterStatus));
     let cases: [Case; 7] = [
-        ("server 2 at 127.0.0.1:8081 is silent", |it| {
+        ("server 2 at 127.0.0.1:1 is silent", |it| {
             it.servers[1].heard_millis = Some(2000);
         }),
-        ("server 3 at 127.0.0.1:8081 is joining", |it| {
+        ("server 3 at 127.0.0.1:1 is joining", |it| {
             it.servers[2].state = ServerState::Joining;
         }),
         ("the directory has 1 of 3 voters", |it| {

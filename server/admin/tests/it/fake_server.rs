@@ -66,6 +66,10 @@ fn converse(mut stream: TcpStream, features: u64, answer: &impl Fn(OperatorReque
     assert_eq!(said.role, Role::Operator);
     say(&mut stream, &hello(features & said.features));
     while let Some(control) = frame(&mut stream, &mut receive) {
+        if control == Control::StatusRequest {
+            say(&mut stream, &Control::Status(Default::default()));
+            continue;
+        }
         let Control::OperatorRequest(request) = control else {
             panic!("{control:?}");
         };

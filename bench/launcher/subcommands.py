@@ -1,0 +1,113 @@
+"""The command line of `batchkv`: hands its words to the code of run-cluster.sh, run-study.sh or plots/."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+from bench.launcher import installation, launch, results, tools
+from bench.launcher.__main__ import main as run
+from bench.launcher.errors import LaunchError, UsageError, reason
+from bench.launcher.passwords import hidden
+from bench.launcher.plan import CLIENT_BINARY
+from bench.launcher.study.main import main as study
+from bench.launcher.terminal import note, say, warn
+
+USAGE = """\
+Usage: batchkv COMMAND [arguments]
+
+Runs batchkv's benchmark, and writes its results below the current directory.
+
+Commands, each with its own --help:
+  run      one run on this machine, on CloudLab or over ssh, with a report
+  study    many runs over a grid of settings, with a report
+  report   draws the report of a run or of a study again
+
+Flags:
+  -h, --help     this text
+  -V, --version  the version and the commit
+
+Examples:
+  batchkv run
+  batchkv run 4 4 --hosts-file nodes
+  batchkv study course
+  batchkv report logs/latest
+
+The store's own programs are batchkv-server, batchkv-client and batchkv-admin."""
+REPORT_USAGE = """\
+Usage: batchkv report [DIRECTORY]
+
+Writes report.html and its figures into the directory of a run or of a study.
+The default is logs/latest.
+
+Examples:
+  batchkv report logs/latest
+  batchkv report studies/course"""
+# Only after these flags can # be a value; the two scripts have the same list.
+TAKES_ANY_TEXT = re.compile(r"-(key-prefix|name|logs|studies|data-dir)$")
+
+
+def main(argv: list[str]) -> int:
+    os.environ["BATCHKV_CALLED_FROM"] = os.getcwd()
+    try:
+        return execute(without_comment(argv))
+    except LaunchError as error:
+        warn(hidden(str(error)), "batchkv")
+        return error.exit_code
+    except OSError as error:
+        warn(reason(error), "batchkv")
+        return 1
+    except KeyboardInterrupt:
+        warn("interrupted", "batchkv")
+        return launch.INTERRUPTED
+
+
+def without_comment(argv: list[str]) -> list[str]:
+    """An interactive tcsh passes the comment of a pasted line on as arguments."""
+    for at, (before, word) in enumerate(zip(["", *argv], argv)):
+        if word == "#" and not TAKES_ANY_TEXT.search(before):
+            return argv[:at]
+    return argv
+
+
+def execute(argv: list[str]) -> int:
+    if not argv:
+        note(USAGE)
+        return UsageError.exit_code
+    name, *words = argv
+    if name in ("-h", "--help", "help"):
+        say(USAGE)
+        return 0
+    if name in ("-V", "--version"):
+        say(f"batchkv {version()}")
+        return 0
+    commands = {"run": run, "study": study, "report": report}
+    if name not in commands:
+        raise UsageError(f"{name!r} is no command: use run, study or report, or see batchkv --help")
+    return commands[name](words)
+
+
+def version() -> str:
+    """The version and the commit, which the package shares with its programs."""
+    client = tools.own_programs([CLIENT_BINARY]) / CLIENT_BINARY
+    done = subprocess.run([client, "--version"], capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise LaunchError(f"{client} does not run: {done.stderr.strip()}")
+    return done.stdout.removeprefix(CLIENT_BINARY).strip()
+
+
+def report(argv: list[str]) -> int:
+    if "-h" in argv or "--help" in argv:
+        say(REPORT_USAGE)
+        return 0
+    if len(argv) > 1:
+        raise UsageError(f"report takes one directory, but got {len(argv)} arguments")
+    directory = Path(argv[0] if argv else "logs/latest").absolute()
+    if not directory.is_dir():
+        raise UsageError(f"{directory} is no directory: name that of a run, like logs/latest, or of a study, like studies/course")
+    if not results.draw(tools.plot_python(), installation.SOURCES, directory):
+        return 1
+    say(f"report: {directory / 'report.html'}")
+    return 0

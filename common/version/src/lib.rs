@@ -1,0 +1,15 @@
+//! The version and the commit that all programs of batchkv show.
+//!
+//! Only the crates of programs depend on this one, because each commit compiles its dependants again.
+#![forbid(unsafe_code)]
+
+/// The version of all crates and of the Python package.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The first 12 digits of the commit, with `-dirty` if tracked files differed from it; or `unknown`.
+///
+/// An unoptimised build of a checkout has `debug` instead. That of an archive appends `-debug`.
+pub const COMMIT: &str = env!("BATCHKV_COMMIT");
+
+/// Both, as `--version` prints them.
+pub const WITH_COMMIT: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BATCHKV_COMMIT"), ")");

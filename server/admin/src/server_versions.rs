@@ -1,0 +1,73 @@
+//! Asks servers for their versions. A cluster's status does not have them, so each member is asked itself.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+use std::{fmt, thread};
+
+use batchkv_protocol::ClusterStatus;
+use batchkv_protocol::health::SILENT_MILLIS;
+use batchkv_protocol::operator::ServerState;
+
+use crate::admin_connection::{self, AdminConnection};
+
+/// The time limit for all members together. It is short, because the operator's machine may not reach their own addresses.
+const ANSWERS_TIME: Duration = Duration::from_millis(500);
+/// The version of every server that names none.
+const FIRST_VERSION: &str = "0.1.0";
+
+/// The versions of a cluster's members, by their ids.
+pub(crate) type ServerVersions = BTreeMap<u64, ServerVersion>;
+
+/// The program that a server runs.
+pub(crate) struct ServerVersion {
+    pub(crate) version: String,
+    pub(crate) commit: String,
+}
+
+impl fmt::Display for ServerVersion {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} ({})", self.version, self.commit)
+    }
+}
+
+/// The version of the server at the other end.
+///
+/// # Errors
+/// When no answer comes.
+pub(crate) fn of_server(link: &mut AdminConnection) -> anyhow::Result<ServerVersion> {
+    let mut settings: BTreeMap<_, _> = link.settings()?.into_iter().collect();
+    Ok(ServerVersion {
+        version: settings.remove("version").unwrap_or(FIRST_VERSION.into()),
+        commit: settings.remove("commit").unwrap_or("unknown".into()),
+    })
+}
+
+/// The versions of the members that answer in time.
+pub(crate) fn of_members(status: &ClusterStatus) -> ServerVersions {
+    let (sender, answers) = mpsc::channel();
+    for server in &status.servers {
+        let is_silent = server.heard_millis.is_none_or(|it| it >= SILENT_MILLIS);
+        if is_silent || server.state == ServerState::Gone {
+            continue;
+        }
+        let sender = sender.clone();
+        let server = server.clone();
+        // A thread that still waits ends with the program.
+        thread::spawn(move || {
+            let link = admin_connection::to(&server.address);
+            sender.send((server.id, link.and_then(|mut link| of_server(&mut link))))
+        });
+    }
+    drop(sender);
+    let end = Instant::now() + ANSWERS_TIME;
+    let mut versions = ServerVersions::new();
+    while let Ok((id, answer)) = answers.recv_timeout(end.saturating_duration_since(Instant::now()))
+    {
+        // The output names each member without an answer.
+        if let Ok(version) = answer {
+            versions.insert(id, version);
+        }
+    }
+    versions
+}

@@ -1,1 +1,0 @@
-../bench/driver/build.rs

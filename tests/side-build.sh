@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Runs a command that compiles other sources of batchkv, such as a released commit. It shares the checkout's compiled dependencies.
+set -euo pipefail
+checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+: "${3:?Usage: tests/side-build.sh NAME OUTPUT_DIRECTORY COMMAND...}"
+
+# Cargo hashes this path into the file names of workspace members, so the members of different NAMEs stay apart.
+export RUSTC_WORKSPACE_WRAPPER=$checkout/.cache/compilers/$1
+mkdir -p "$checkout/.cache/compilers"
+# Today's lints do not apply to these sources.
+# shellcheck disable=SC2016
+printf '#!/bin/sh\nexec "$@" --cap-lints allow\n' >"$RUSTC_WORKSPACE_WRAPPER.$$"
+chmod +x "$RUSTC_WORKSPACE_WRAPPER.$$"
+mv "$RUSTC_WORKSPACE_WRAPPER.$$" "$RUSTC_WORKSPACE_WRAPPER"
+
+# The programs in target/debug stay as they are. Cargo 1.90 lacks this setting, and compiles the dependencies again.
+export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:-$checkout/target}
+export CARGO_TARGET_DIR=$2 CARGO_INCREMENTAL=0
+exec "${@:3}"

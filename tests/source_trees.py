@@ -1,0 +1,51 @@
+"""Copies of the checkout and of the released commit, and builds of them."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from support import CHECKOUT
+
+RELEASE = "33a2a93"
+
+
+def output_of(*words: object, cwd: Path = CHECKOUT, code: int = 0, env: dict[str, str] | None = None) -> str:
+    """Both outputs of a command that ends with this exit code."""
+    command = [str(word) for word in words]
+    done = subprocess.run(command, cwd=cwd, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    assert done.returncode == code, f"{command}\n{done.stdout}"
+    return done.stdout
+
+
+def side_build(name: str, tree: Path, *words: object, code: int = 0, **variables: str) -> str:
+    """Runs a command in a copy, with the checkout's compiled dependencies. The results go to the copy's target/."""
+    script = CHECKOUT / "tests/side-build.sh"
+    return output_of(script, name, tree / "target", *words, cwd=tree, code=code, env=os.environ | variables)
+
+
+def copy_checkout(tree: Path) -> Path:
+    """With uncommitted changes. The copies are new files, so cargo never takes an earlier build for theirs."""
+    for name in output_of("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0"):
+        if (CHECKOUT / name).is_file():
+            (tree / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(CHECKOUT / name, tree / name, follow_symlinks=False)
+    return tree
+
+
+def copy_release(tree: Path) -> Path:
+    archive = subprocess.run(["git", "archive", RELEASE], cwd=CHECKOUT, capture_output=True, check=False)
+    assert archive.returncode == 0, f"this checkout lacks commit {RELEASE}: git fetch --unshallow"
+    tree.mkdir(exist_ok=True)
+    subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+    return tree
+
+
+def commit_all(tree: Path) -> str:
+    """Makes the tree a repository with one commit, and returns the digits of it that programs show."""
+    git = ("git", "-c", "user.name=test", "-c", "user.email=test@example.invalid", "-c", "commit.gpgsign=false")
+    for words in (("init",), ("add", "--all"), ("commit", "--no-verify", "--message", "test")):
+        output_of(*git, *words, cwd=tree)
+    return output_of("git", "rev-parse", "HEAD", cwd=tree)[:12]
