@@ -10,14 +10,14 @@ of the simulation. It needs no root and no other server.
 
 Tiers:
   --full                      also the slow tests: real clusters with faults, the upgrade, 40 seeds,
-                              mutants, loom, rustdoc. A test that lacks root or a program is
-                              skipped, and named at the end
+                              mutants, loom, rustdoc, the packages and the released interfaces. A
+                              test that lacks root or a program is skipped, and named at the end
   --all-seeds                 --full with 200 seeds of the simulation
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
                               npm, tcsh, sudo, pgrep, faketime, systemd, containerd, and Prometheus
                               with its services masked. With micromamba, into .cache/: podman,
-                              Kubernetes and geni-lib. A skipped test then counts as a failure
+                              Kubernetes, geni-lib and actionlint. A skipped test then fails
 
 Instead of the tests:
   --audit                     checks licences, sources and known faults of all crates with
@@ -118,6 +118,18 @@ install_geni_lib() {
     [ -d .cache/geni/lib/python2.7/site-packages/geni ] && return
     micromamba create --yes --quiet --prefix "$PWD/.cache/geni" --channel conda-forge python=2.7 lxml six pip ipaddress
     .cache/geni/bin/python -m pip install --quiet --no-deps geni-lib==0.9.9.4
+}
+
+install_actionlint() {
+    [ -x .cache/actionlint/bin/actionlint ] && return
+    micromamba create --yes --quiet --prefix "$PWD/.cache/actionlint" --channel conda-forge actionlint=1.7
+}
+
+# It compares all crates in seconds, so optimising it would take longer than it saves. Raise its version if it refuses the
+# format of a newer rustdoc.
+install_semver_checks() {
+    env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER -u CARGO_TARGET_DIR CARGO_INCREMENTAL=0 \
+        cargo install --quiet --locked --debug --root .cache/semver-checks cargo-semver-checks@0.51.0
 }
 
 # Clients of --resp-listen for Node.js.
@@ -228,23 +240,29 @@ full_tier() {
     if [ "$install" = yes ]; then
         pytest_flags=(-p tests.no_skips)
         step install_geni_lib
+        step install_actionlint
         beside 'podman and Kubernetes' install_containers
     fi
     install_node_clients
     simulation=$(build_simulation)
     loom=$(executable cargo test --workspace --features batchkv-store/loom --test loom --no-run)
-    export -f untimed_checks run_seeds
+    export -f untimed_checks run_seeds install_semver_checks
     export simulation loom seeds
     beside 'simulation, models, documentation' nice -n 19 bash -euo pipefail -c untimed_checks
+    beside cargo-semver-checks nice -n 19 bash -c install_semver_checks
     build
     if [ "$install" = yes ]; then joined 'podman and Kubernetes'; fi
-    # The test of the upgrade would build it, too, but beside tests that have time limits.
-    step tests/released-server.sh b2cc451 || failed+=('the released server')
+    # The test of the upgrade would build them, too, but beside tests that have time limits.
+    for commit in b2cc451 33a2a93; do
+        step tests/released-server.sh "$commit" || failed+=("the server of $commit")
+    done
     step cargo test --workspace --no-fail-fast --lib --bins --tests -- --include-ignored || failed+=('cargo test')
     step cargo test --workspace --no-fail-fast --doc || failed+=('cargo test --doc')
-    beside 'Python tests' python_tests "${pytest_flags[@]}"
+    beside 'Python tests' python_tests "${pytest_flags[@]}" -m 'not compiles'
     joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
     joined 'Python tests' || failed+=('Python tests')
+    joined cargo-semver-checks || failed+=('the installation of cargo-semver-checks, which needs Rust 1.93')
+    step python_tests "${pytest_flags[@]}" -m compiles -n 0 || failed+=('packages and released interfaces')
 }
 
 if [ "$tier" = audit ]; then

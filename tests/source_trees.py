@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -10,6 +12,7 @@ from pathlib import Path
 from support import CHECKOUT
 
 RELEASE = "33a2a93"
+(VERSION,) = re.findall(r'^version = "(.+)"$', (CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"), re.MULTILINE)
 
 
 def output_of(*words: object, cwd: Path = CHECKOUT, code: int = 0, env: dict[str, str] | None = None) -> str:
@@ -18,6 +21,11 @@ def output_of(*words: object, cwd: Path = CHECKOUT, code: int = 0, env: dict[str
     done = subprocess.run(command, cwd=cwd, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     assert done.returncode == code, f"{command}\n{done.stdout}"
     return done.stdout
+
+
+def packages(tree: Path) -> dict[str, dict]:
+    metadata = json.loads(output_of("cargo", "metadata", "--quiet", "--no-deps", "--format-version=1", cwd=tree))
+    return {package["name"]: package for package in metadata["packages"]}
 
 
 def side_build(name: str, tree: Path, *words: object, code: int = 0, **variables: str) -> str:

@@ -14,10 +14,10 @@ import pytest
 from support import CHECKOUT
 
 PAGES = sorted((CHECKOUT / "docs").glob("*.md"))
-DOCUMENTS = (*(CHECKOUT / name for name in ("README.md", "ARCHITECTURE.md", "bench/RESULTS.md")), *PAGES)
+DOCUMENTS = (*(CHECKOUT / name for name in ("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "bench/RESULTS.md")), *PAGES)
 LINE_CHARACTERS_MAX = 140
 # Directories that programs create.
-MADE = (".cache", ".venv", "logs", "studies", "target")
+MADE = (".cache", ".venv", "build", "dist", "logs", "studies", "target")
 SOURCE_PATH = re.compile(r"/(src|tests)/|\.(rs|py|sh)$")
 UNIT = CHECKOUT / "docs" / "batchkv-server.service"
 

@@ -17,6 +17,7 @@ from threading import Timer
 
 import pytest
 from documents import BY_HAND, DOCUMENTS, commands, readme_runs
+from source_trees import packages
 from support import CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
 from bench.launcher import events
@@ -129,11 +130,14 @@ def measurement(command: str, _tmp_path: Path) -> None:
     assert [word for word in words if word.startswith("--") and word not in text] == []
 
 
-def packages(command: str, tmp_path: Path) -> None:
-    """The crate is there; and all crates can be packaged, which is tried once."""
-    assert shlex.split(command)[2] in {"batchkv-client", "batchkv-driver"}
-    if command.startswith("cargo add"):
-        run("cargo", "package", "--workspace", "--no-verify", "--allow-dirty", "--target-dir", tmp_path)
+def crate(command: str, _tmp_path: Path) -> None:
+    """The crate is there; tests/test_crates.py packages it."""
+    assert shlex.split(command)[2] in packages(CHECKOUT)
+
+
+def installed_run(command: str, _tmp_path: Path) -> None:
+    """The launcher has these flags; tests/test_package.py makes the runs."""
+    assert parse(shlex.split(command)[2:]).passed_on == ()
 
 
 def ignored(_command: str, _tmp_path: Path) -> None:
@@ -142,8 +146,11 @@ def ignored(_command: str, _tmp_path: Path) -> None:
 
 # The function that executes each command: the longest matching prefix decides.
 KNOWN = {
-    "cargo add": packages,
-    "cargo install": packages,
+    "cargo add": crate,
+    "cargo install --locked": ignored,  # tests/test_crates.py
+    **dict.fromkeys(("pip install git+URL", "batchkv --version", "batchkv report logs/latest"), ignored),  # tests/test_package.py
+    "batchkv run": installed_run,
+    "batchkv study": lambda command, tmp_path: study(command.removeprefix("batchkv "), tmp_path),
     "./run-cluster.sh": cluster,
     "sudo ./run-cluster.sh": cluster_as_root,
     "./run-study.sh": study,
@@ -187,9 +194,8 @@ KNOWN = {
 
 
 def is_slow(command: str) -> bool:
-    """Whether the test of a command makes a real run, or packages all crates."""
-    is_run = command.startswith("./run-cluster.sh") and not {"--event", "--help", "--hosts-file"} & set(command.split())
-    return is_run or command.startswith("cargo add")
+    """Whether the test of a command makes a real run."""
+    return command.startswith("./run-cluster.sh") and not {"--event", "--help", "--hosts-file"} & set(command.split())
 
 
 @pytest.mark.parametrize(
@@ -199,6 +205,10 @@ def test_a_command_of_the_documents_works(command: str, tmp_path: Path) -> None:
     known = [start for start in KNOWN if command.startswith(start)]
     assert known, f"no test runs {command!r}: add it to KNOWN"
     KNOWN[max(known, key=len)](command, tmp_path)
+
+
+def test_the_manual_has_the_table_of_rules() -> None:
+    assert run(PROGRAMS / "batchkv-client", "rules").strip() in (CHECKOUT / "docs/results.md").read_text(encoding="utf-8")
 
 
 def test_the_documents_have_commands() -> None:

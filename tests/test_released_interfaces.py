@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from source_trees import copy_checkout, copy_release, output_of, side_build
+from source_trees import copy_checkout, copy_release, output_of, packages, side_build
 from support import CHECKOUT
 from user_shell import write_script
 
@@ -27,11 +27,6 @@ PROGRAMS = ("bench/driver/src", "bench/layers/src", "server/admin/src", "server/
 
 pytestmark = [pytest.mark.full, pytest.mark.compiles]
 needs_semver_checks = pytest.mark.skipif(not SEMVER_CHECKS.exists(), reason="./test.sh --full installs cargo-semver-checks")
-
-
-def packages(tree: Path) -> dict[str, dict]:
-    metadata = json.loads(output_of("cargo", "metadata", "--quiet", "--no-deps", "--format-version=1", cwd=tree))
-    return {package["name"]: package for package in metadata["packages"]}
 
 
 def describe(name: str, tree: Path, *selection: str) -> Path:
@@ -74,7 +69,7 @@ def test_no_library_breaks_its_interface(interfaces: dict[str, Path], tmp_path: 
 def test_a_new_variant_a_new_field_and_a_lost_hidden_item_are_breaks(interfaces: dict[str, Path], tmp_path: Path) -> None:
     sources = copy_checkout(tmp_path) / "common/protocol/src"
     for name, old, new in (
-        ("answer/refusal.rs", "pub enum Refusal {", 'pub enum Refusal { #[error("new")] Mutant = 200,'),
+        ("answer/refusal.rs", "pub enum Refusal {", 'pub enum Refusal { #[error("new")] Mutant,'),
         ("control.rs", "pub struct Counters {", "pub struct Counters { pub mutant: u64,"),
         ("old_names.rs", "pub const StreamExpired", "const StreamExpired"),
     ):
@@ -124,6 +119,5 @@ def test_the_releases_examples_programs_tests_and_paths_compile(release: Path, i
         (tree / crates[name] / "tests").mkdir(exist_ok=True)
         (tree / crates[name] / "tests/released_paths.rs").write_text(import_all(interface))
     assert "use batchkv_client::Refusal as _;" in import_all(interfaces["batchkv_client"])
-    targets = ("--bins", "--examples", "--test", "*")
-    check = ("cargo", "check", "--quiet", "--locked", "--keep-going", "--workspace", *targets)
+    check = ("cargo", "check", "--quiet", "--locked", "--keep-going", "--workspace", "--all-targets")
     side_build("today", tree, *check, BATCHKV_COMMIT="released")

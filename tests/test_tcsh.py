@@ -49,4 +49,4 @@ def test_a_pasted_comment_is_ignored(words: tuple[str, ...]) -> None:
 @pytest.mark.parametrize("document", DOCUMENTS)
 def test_the_comment_of_a_run_has_no_character_that_stops_tcsh(document: str) -> None:
     text = (CHECKOUT / document).read_text(encoding="utf-8")
-    assert re.findall(r"""^ {4,}(?:sudo )?\./(?:run-|test).* (# .*[;'"`()<>|&*?!$\[].*)""", text, re.MULTILINE) == []
+    assert re.findall(r"""^ {4,}(?:sudo )?(?:\./run-|\./test|batchkv ).* (# .*[;'"`()<>|&*?!$\[].*)""", text, re.MULTILINE) == []

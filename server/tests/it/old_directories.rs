@@ -6,18 +6,23 @@
 //! 1. `key 0` to `key 29` were put as `first N`, and `large` repeatedly until a checkpoint was written.
 //! 2. Every third key was put again as `second N`, and `key 1`, `key 8`, `key 15`, `key 22` and `key 29` were deleted.
 //! 3. The server was killed; or it was stopped and started again, and `key 30` was put as `third 30`.
+//!
+//! 33a2a93 also wrote these records, with the prefix `early ` in step 1 and `late ` in step 2: `lasting` expires in the year 2100,
+//! `version` holds the version of `lasting`, `expired` lived for five minutes, and `counter` was incremented by 5.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
 use batchkv_client::{Batch, Client, Expiry, Outcome, Update, UpdateOutcome, When};
 
 use crate::common::cluster::{patient, update_when_upgraded};
 use crate::common::running::runtime;
-use crate::common::{Server, admin, directory, exclusive_address};
+use crate::common::{Server, TIMEOUT, admin, directory, exclusive_address};
 
 /// Length of the value of `large`, which consists of the letter `a`.
 const LARGE_BYTES: usize = 120_000;
+const YEAR_2100_SECS: u64 = 4_102_444_800;
 
 /// The last value of `key N`.
 fn expected(number: u32, was_killed: bool) -> Option<String> {
@@ -30,7 +35,10 @@ fn expected(number: u32, was_killed: bool) -> Option<String> {
 }
 
 fn unpack(name: &str) -> PathBuf {
-    let path = directory(&format!("old-{name}"));
+    unpack_to(name, directory(&format!("old-{name}")))
+}
+
+fn unpack_to(name: &str, path: PathBuf) -> PathBuf {
     std::fs::create_dir_all(&path).unwrap();
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
     let archive = data.join(format!("{name}.tar.gz"));
@@ -68,6 +76,25 @@ async fn check(client: &Client, was_killed: bool) {
     assert!(matches!(answers.get(31), Some(Outcome::Value(value)) if is_whole(value)));
 }
 
+/// Checks the records that only 33a2a93 wrote.
+async fn check_updated_records(client: &Client, keeps_versions: bool) {
+    for step in ["early", "late"] {
+        let get = async |name| client.get(format!("{step} {name}")).await.unwrap();
+        assert_eq!(get("expired").await, None);
+        assert_eq!(get("counter").await.unwrap(), "5");
+        assert_eq!(get("lasting").await.unwrap(), "until 2100");
+        let key = format!("{step} lasting");
+        let lasting = update_when_upgraded(client, key.as_bytes(), Update::get()).await;
+        assert_eq!(
+            lasting.deadline,
+            Some(UNIX_EPOCH + Duration::from_secs(YEAR_2100_SECS))
+        );
+        if keeps_versions {
+            assert_eq!(get("version").await.unwrap(), lasting.version.to_string());
+        }
+    }
+}
+
 /// Counts this start, and gives an old record a deadline at the first one. Returns that record.
 async fn update(client: &Client, start: i64) -> UpdateOutcome {
     let version = client.update("key 2", Update::get()).await.unwrap().version;
@@ -83,16 +110,21 @@ async fn update(client: &Client, start: i64) -> UpdateOutcome {
 
 /// Opens the directory twice: the first start may rewrite it and takes updates, and the result must be as good.
 fn open(name: &str, flags: &[&str]) {
-    open_twice(&unpack(name), name.ends_with("-killed"), flags);
+    open_twice(&unpack(name), name, true, flags);
 }
 
-fn open_twice(directory: &Path, was_killed: bool, flags: &[&str]) {
+fn open_twice(directory: &Path, name: &str, keeps_versions: bool, flags: &[&str]) {
+    // Backups were made just before the server was killed.
+    let was_killed = name.ends_with("-killed") || name.ends_with("-backup");
     let [first, second] = [1, 2].map(|start| {
         let arguments = [&["--data-dir", directory.to_str().unwrap()], flags].concat();
         let server = Server::start(&arguments);
         let record = runtime().block_on(async {
             let client = patient(server.address).await;
             check(&client, was_killed).await;
+            if name.starts_with("33a2a93") {
+                check_updated_records(&client, keeps_versions).await;
+            }
             let record = update(&client, start).await;
             client.close().await.unwrap();
             record
@@ -109,6 +141,34 @@ fn a_servers_directory_of_an_earlier_program_is_whole() {
     open("f114f96-static", &[]);
     open("f114f96-static-killed", &[]);
     open("b2cc451-static-killed", &[]);
+    open("33a2a93-static-killed", &[]);
+    open("33a2a93-static-backup", &[]);
+}
+
+/// These two directories have no checkpoint.
+#[test]
+fn directories_with_an_assignment_of_an_earlier_program_are_whole() {
+    let root = unpack("33a2a93-assigned-killed");
+    let servers = ["0", "1"].map(|index| {
+        let data = format!("--data-dir={}", root.join(index).display());
+        Server::start(&[
+            &data,
+            "--servers=2",
+            "--assignment=1,0,0,1",
+            "--server-index",
+            index,
+        ])
+    });
+    let hosts = servers.each_ref().map(|it| it.address.to_string());
+    runtime().block_on(async {
+        let builder = Client::builder()
+            .deadline(TIMEOUT)
+            .connect_time(TIMEOUT)
+            .silence_time(TIMEOUT);
+        let client = builder.connect(&hosts).await.unwrap();
+        check(&client, true).await;
+        check_updated_records(&client, true).await;
+    });
 }
 
 #[test]
@@ -132,21 +192,31 @@ fn a_members_directory_of_an_earlier_program_is_whole() {
             "127.83.71.7:8383",
         ],
     );
+    open(
+        "33a2a93-member-killed",
+        &["--cluster", "--listen", "127.83.71.8:8383"],
+    );
 }
 
 #[cfg(feature = "lsm")]
 #[test]
 fn an_engines_files_of_an_earlier_program_are_whole() {
-    for name in ["f114f96-lsm", "b2cc451-lsm"] {
+    for name in ["f114f96-lsm", "b2cc451-lsm", "33a2a93-lsm-killed"] {
         open(name, &["--engine", "lsm", "--cache-bytes", "64MiB"]);
     }
 }
 
-/// The backup was made just before the member was killed.
 #[test]
 #[ignore = "full tier"]
-fn a_clusters_backup_of_an_earlier_program_is_whole() {
-    let (backup, data) = (unpack("b2cc451-cluster-backup"), directory("old-restored"));
+fn a_backup_of_an_earlier_program_is_restored_into_a_cluster() {
+    restore("b2cc451-cluster-backup");
+    restore("33a2a93-cluster-backup");
+    restore("33a2a93-static-backup");
+}
+
+fn restore(name: &str) {
+    let backup = unpack_to(name, directory("old-backup"));
+    let data = directory("old-restored");
     let address = exclusive_address();
     let flags = [
         "--cluster",
@@ -161,5 +231,11 @@ fn a_clusters_backup_of_an_earlier_program_is_whole() {
     let server = Server::start(&flags);
     admin(&["--hosts", &address, "restore", backup.to_str().unwrap()]);
     server.stop();
-    open_twice(&data, true, &["--cluster", "--listen", &address]);
+    let keeps_versions = name.contains("cluster");
+    open_twice(
+        &data,
+        name,
+        keeps_versions,
+        &["--cluster", "--listen", &address],
+    );
 }

@@ -5,8 +5,8 @@ use crate::common::cluster::{
     KEYS, check_all, is_whole, key, patient, until, update_when_upgraded, write_until,
 };
 use crate::common::running::runtime;
-use crate::common::{Server, TIMEOUT, directory, exclusive_address};
-use batchkv_client::{Batch, Client, Outcome, Update};
+use crate::common::{Server, TIMEOUT, admin, directory, exclusive_address};
+use batchkv_client::{Batch, Client, Expiry, Outcome, Update};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -16,12 +16,14 @@ use tokio::task::spawn_blocking;
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_batchkv-server");
 /// The oldest commit from which a cluster is upgraded one server after the other.
-const RELEASED_COMMIT: &str = "b2cc451";
+const WITHOUT_UPDATES: &str = "b2cc451";
+/// The first release with deadlines, counters and conditions.
+const WITH_UPDATES: &str = "33a2a93";
 
-/// The server of [`RELEASED_COMMIT`]; the first call builds it.
-fn released() -> PathBuf {
+/// The server of a released commit; the first call builds it.
+fn released(commit: &str) -> PathBuf {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released-server.sh");
-    let built = Command::new(script).arg(RELEASED_COMMIT).output().unwrap();
+    let built = Command::new(script).arg(commit).output().unwrap();
     let errors = String::from_utf8_lossy(&built.stderr);
     assert!(built.status.success(), "{errors}");
     String::from_utf8(built.stdout).unwrap().trim_end().into()
@@ -184,14 +186,14 @@ fn five_servers_with_disks_are_restarted_by_their_readiness_and_no_operation_fai
 #[ignore = "full tier"]
 fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails() {
     for root in [None, Some(directory("upgraded"))] {
-        let mut members = cluster(&released(), 3, "3", root);
+        let mut members = cluster(&released(WITHOUT_UPDATES), 3, "3", root);
         let (seed, first) = (
             members[0].listen.clone(),
             members[0].listen.parse().unwrap(),
         );
         until(first, "a whole released cluster", is_whole);
         // A member can be rolled back as long as another one is old.
-        for program in [CURRENT.into(), released()] {
+        for program in [CURRENT.into(), released(WITHOUT_UPDATES)] {
             members[1].stop("-TERM");
             let resp = (program == Path::new(CURRENT)).then(exclusive_address);
             let mut flags = vec!["--join", &seed];
@@ -224,6 +226,54 @@ fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails()
     }
 }
 
+#[test]
+#[ignore = "full tier"]
+fn a_cluster_with_deadlines_and_counters_is_upgraded_and_each_increment_counts_once() {
+    for root in [None, Some(directory("upgraded-with-updates"))] {
+        let members = cluster(&released(WITH_UPDATES), 3, "3", root);
+        let seed = members[0].listen.clone();
+        let first = seed.parse().unwrap();
+        until(first, "a whole released cluster", is_whole);
+        await_version(&seed, "0.1.0");
+        runtime().block_on(async {
+            let client = patient(first).await;
+            let expiring = Update::increment(1).expiry(Expiry::KeepOrIn(86_400_000));
+            let mut deadlines = Vec::new();
+            for key in counters() {
+                let counted = update_when_upgraded(&client, &key, expiring).await;
+                deadlines.push(counted.deadline.unwrap());
+            }
+            let rolled = spawn_blocking(|| roll(members));
+            for round in 2.. {
+                let is_last = rolled.is_finished();
+                for (key, deadline) in counters().zip(&deadlines) {
+                    let counted = client.update(&key, expiring).await.unwrap();
+                    assert_eq!(counted.deadline, Some(*deadline));
+                    assert_eq!(counted.value.unwrap(), round.to_string());
+                }
+                if is_last {
+                    break;
+                }
+            }
+            let _members = rolled.await.unwrap();
+            await_version(&seed, batchkv_version::VERSION);
+        });
+    }
+}
+
+/// Waits until the status shows this version for all three members.
+fn await_version(host: &str, version: &str) {
+    let end = Instant::now() + TIMEOUT;
+    let entry = format!(r#""version": "{version}""#);
+    loop {
+        let status = admin(&["--hosts", host, "status", "--json"]);
+        if status.matches(&entry).count() == 3 {
+            return;
+        }
+        assert!(Instant::now() < end, "{status}");
+    }
+}
+
 /// Keys of all partitions that the load does not use.
 fn counters() -> impl Iterator<Item = Vec<u8>> {
     (KEYS..KEYS + 100).map(key)
@@ -253,7 +303,8 @@ fn check_released_commands(address: &str) {
 /// Checks that the released server ends with these words instead of becoming ready.
 fn check_released_fails(flags: &[&str], words: &str) {
     let mut old = Command::new("timeout");
-    old.arg(TIMEOUT.as_secs().to_string()).arg(released());
+    old.arg(TIMEOUT.as_secs().to_string())
+        .arg(released(WITHOUT_UPDATES));
     let ended = old
         .args(flags)
         .args(["--listen", "127.0.0.1:0"])

@@ -9,6 +9,7 @@ use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
 use std::error::Error;
 use std::sync::Arc;
 
+#[doc(hidden)]
 impl Answers {
     /// The same refusal for each of a batch's operations.
     #[must_use]

@@ -56,13 +56,14 @@ pub fn exclusive_address() -> String {
 }
 
 /// Runs `batchkv-admin`, which a build of the workspace puts beside the server.
-pub fn admin(words: &[&str]) {
+pub fn admin(words: &[&str]) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_batchkv-server")).with_file_name("batchkv-admin");
     let output = Command::new(program)
         .args(words)
         .output()
         .expect("cargo build --workspace");
     assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// A running server program; killed when dropped.

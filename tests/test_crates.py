@@ -1,0 +1,54 @@
+"""The packaged crates, and the names that `cargo install` takes."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import tarfile
+from pathlib import Path
+
+import pytest
+from documents import readme_commands
+from source_trees import VERSION, copy_checkout, output_of, packages, side_build
+from support import CHECKOUT
+
+pytestmark = [pytest.mark.full, pytest.mark.compiles]
+
+
+def test_packaged_crates_have_their_texts_and_compile(tmp_path: Path) -> None:
+    tree = copy_checkout(tmp_path / "sources")
+    side_build("crates", tree, "cargo", "package", "--workspace", "--locked", "--no-verify")
+    unpacked = tmp_path / "unpacked"
+    for path in tree.glob("target/package/*.crate"):
+        with tarfile.open(path) as archive:
+            archive.extractall(unpacked, filter="data")
+    crates = sorted(unpacked.iterdir())
+    assert unpacked / f"batchkv-server-{VERSION}" in crates
+    for crate in crates:
+        for name in ("LICENSE-MIT", "LICENSE-APACHE", "README.md"):
+            assert (crate / name).read_bytes() == (CHECKOUT / name).read_bytes()
+    # Archives have a fixed date, so cargo would take an earlier build for theirs.
+    for path in unpacked.rglob("*"):
+        path.touch()
+    # As one workspace they share their dependencies, which cargo's own verification compiles for each set of features.
+    patches = "".join(f'{crate.name.removesuffix(f"-{VERSION}")}.path = "{crate.name}"\n' for crate in crates)
+    profiles = "".join((tree / "Cargo.toml").read_text(encoding="utf-8").partition("[profile.dev]")[1:])
+    (unpacked / "Cargo.toml").write_text(f'[workspace]\nresolver = "3"\nmembers = ["batchkv-*"]\n[patch.crates-io]\n{patches}{profiles}')
+    (tree / "Cargo.lock").rename(unpacked / "Cargo.lock")
+    side_build("crates", unpacked, "cargo", "check", "--quiet", "--workspace", "--all-targets")
+
+
+def test_readme_names_the_packages_of_the_three_programs() -> None:
+    (line,) = [command for command in readme_commands() if command.startswith("cargo install")]
+    start, _, names = line.partition(" URL ")
+    assert start == "cargo install --locked --git"
+    found = packages(CHECKOUT)
+    programs = [target["name"] for name in shlex.split(names) for target in found[name]["targets"] if target["kind"] == ["bin"]]
+    assert programs == ["batchkv-server", "batchkv-client", "batchkv-admin"]
+
+
+@pytest.mark.parametrize("place", ["git/checkouts/batchkv-0/0/client", "registry/src/index-0/batchkv-client"])
+def test_an_installation_of_the_library_fails_and_names_the_driver(place: str, tmp_path: Path) -> None:
+    environment = os.environ | {"CARGO_HOME": str(tmp_path), "CARGO_MANIFEST_DIR": str(tmp_path / place)}
+    source = CHECKOUT / "client/src/bin/install-batchkv-driver-instead.rs"
+    assert "install the package batchkv-driver" in output_of("rustc", "--edition=2024", source, cwd=tmp_path, code=1, env=environment)

@@ -1,0 +1,80 @@
+"""The commands and flags of the last release still parse."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
+
+from bench.launcher import arguments
+from bench.launcher.study import arguments as study_arguments
+
+LINES = (CHECKOUT / "tests/data/released-flags.txt").read_text(encoding="utf-8").replace("\n    ", " ").splitlines()
+OF_PROGRAMS = dict(line.split(":", 1) for line in LINES if not line.startswith("#"))
+OF_RUNS = (
+    "4 4 '-port 9000' '-numClients 128 -batchSize 8192' --hosts-file nodes --ssh-option Port=22 --colocate --placement modulo",
+    "--servers 2 --clients 1 --assignment 0,1 --server-args '--threads 1' --client-args '--tasks 1' --local --tls",
+    "--replicas 3 --isolate --event '10s kill leader and 15s restart' --event '1s cut 0|rest 2s'",
+    "--testbed m510 --placement load --bin-dir bin --logs out --no-plots --details --strict --list-nodes -p recordcount=10",
+    "--kubernetes kubectl --tools-image busybox --config /dev/null",
+)
+STUDIES = "course record scaling load skew knobs data-sizes durability replication faults elastic kills large-cluster kubernetes honest-runs"
+OF_STUDIES = (
+    *STUDIES.split(),
+    "report course --studies out",
+    "sweep theta=0..1.2+0.2 'tasks=1..256*2' split=1+1,2+6 --repetitions 2 --secs 1 --warmup-secs 0 --order-seed 2 --pause 0.5",
+    "sweep tasks=1 --run-limit 60 --launcher other.sh --name mine --on-failure stop --file /dev/null",
+    "course --server-args '--threads 1' --client-args '--window 1' --quick --retry-failed --dry-run --no-report -- --local",
+)
+OF_STUDIES_IN_TURNS = {
+    "compare": "--rounds=5 --fail-on-regression=3% --fail-on-latency=0.25",
+    "idle": "--servers=3 --replicas=3 --partitions=16",
+    "knee": "--p99=5ms",
+    "replication-cost": "--rounds=1 --secs=1 --programs=bin",
+    "stores": "--rounds=1 --no-trials --hosts-file=nodes --ssh-option=Port=22 '--event=3s kill leader' --down-after-ms=500",
+}
+
+needs_programs = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+
+
+def help_after(program: Path, *words: str) -> str | None:
+    """None if the program refuses one of the words, which it parses before it reaches --help."""
+    done = subprocess.run([program, *words, "--help"], capture_output=True, text=True, check=False)
+    return done.stdout if done.returncode == 0 else None
+
+
+@needs_programs
+@pytest.mark.full
+@pytest.mark.parametrize("command", OF_PROGRAMS)
+def test_a_program_takes_each_flag(command: str) -> None:
+    name, *words = command.split()
+    assert help_after(PROGRAMS / name, *words)
+    assert not help_after(PROGRAMS / name, *words, "--never-released", "--never-released")
+    assert [flag for flag in OF_PROGRAMS[command].split() if not help_after(PROGRAMS / name, *words, flag)] == []
+
+
+@needs_programs
+@pytest.mark.parametrize("flag", ["--engine=other", "--threads=many", "--cluster=3", "--gone"])
+def test_a_lost_flag_or_value_is_noticed(flag: str) -> None:
+    assert not help_after(PROGRAMS / "batchkv-server", flag)
+
+
+@pytest.mark.parametrize("line", OF_RUNS)
+def test_the_launcher_takes_its_flags_itself(line: str) -> None:
+    assert arguments.parse(shlex.split(line)).passed_on == ()
+
+
+@pytest.mark.parametrize("line", OF_STUDIES)
+def test_a_study_takes_its_flags(line: str) -> None:
+    assert study_arguments.parse(shlex.split(line)).command == line.split()[0]
+
+
+@pytest.mark.parametrize("name", OF_STUDIES_IN_TURNS)
+def test_a_study_in_turns_takes_its_flags(name: str) -> None:
+    flags = [*shlex.split(OF_STUDIES_IN_TURNS[name]), "--bin-dir=bin", "--studies=out"]
+    text = help_after(CHECKOUT / "run-study.sh", name, *flags)
+    # argparse checks the values before --help, but not the names.
+    assert text and {flag.partition("=")[0] for flag in flags} <= set(text.split())
