@@ -7,9 +7,9 @@ checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # Cargo hashes this path into the file names of workspace members, so the members of different NAMEs stay apart.
 export RUSTC_WORKSPACE_WRAPPER=$checkout/.cache/compilers/$1
 mkdir -p "$checkout/.cache/compilers"
-# Today's lints do not apply to these sources.
+# Today's lints do not apply to these sources. sh would drop cargo's variables that have a hyphen in their names.
 # shellcheck disable=SC2016
-printf '#!/bin/sh\nexec "$@" --cap-lints allow\n' >"$RUSTC_WORKSPACE_WRAPPER.$$"
+printf '#!/usr/bin/env bash\nexec "$@" --cap-lints allow\n' >"$RUSTC_WORKSPACE_WRAPPER.$$"
 chmod +x "$RUSTC_WORKSPACE_WRAPPER.$$"
 mv "$RUSTC_WORKSPACE_WRAPPER.$$" "$RUSTC_WORKSPACE_WRAPPER"
 

@@ -71,7 +71,7 @@ def test_a_new_variant_a_new_field_and_a_lost_hidden_item_are_breaks(interfaces:
     for name, old, new in (
         ("answer/refusal.rs", "pub enum Refusal {", 'pub enum Refusal { #[error("new")] Mutant,'),
         ("control.rs", "pub struct Counters {", "pub struct Counters { pub mutant: u64,"),
-        ("old_names.rs", "pub const StreamExpired", "const StreamExpired"),
+        ("old_names.rs", "pub const StreamExpired", "pub const Renamed"),
     ):
         (sources / name).write_text((sources / name).read_text(encoding="utf-8").replace(old, new), encoding="utf-8")
     said = compare(interfaces["batchkv_protocol"], describe("today", tmp_path, "--package=batchkv-protocol"), BROKEN)
