@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import tarfile
 from pathlib import Path
 
 import pytest
 from documents import readme_commands
-from source_trees import VERSION, copy_checkout, output_of, packages, side_build
+from source_trees import VERSION, commit_all, copy_checkout, output_of, packages, side_build
 from support import CHECKOUT
 
 pytestmark = [pytest.mark.full, pytest.mark.compiles]
@@ -47,8 +48,13 @@ def test_readme_names_the_packages_of_the_three_programs() -> None:
     assert programs == ["batchkv-server", "batchkv-client", "batchkv-admin"]
 
 
-@pytest.mark.parametrize("place", ["git/checkouts/batchkv-0/0/client", "registry/src/index-0/batchkv-client"])
-def test_an_installation_of_the_library_fails_and_names_the_driver(place: str, tmp_path: Path) -> None:
-    environment = os.environ | {"CARGO_HOME": str(tmp_path), "CARGO_MANIFEST_DIR": str(tmp_path / place)}
-    source = CHECKOUT / "client/src/bin/install-batchkv-driver-instead.rs"
-    assert "install the package batchkv-driver" in output_of("rustc", "--edition=2024", source, cwd=tmp_path, code=1, env=environment)
+def test_an_installation_of_the_library_fails_and_names_the_driver(tmp_path: Path) -> None:
+    """The library's program alone, in a clone whose path resembles that of a download."""
+    tree = tmp_path / "git/checkouts/batchkv"
+    shutil.copytree(CHECKOUT / "client/src/bin", tree / "client/src/bin")
+    (tree / "client/Cargo.toml").write_text('[package]\nname = "batchkv-client"\nedition = "2024"\n')
+    commit_all(tree)
+    environment = os.environ | {"CARGO_HOME": str(tmp_path / "home"), "CARGO_TARGET_DIR": str(tmp_path / "target")}
+    install = ("cargo", "install", "--root", tmp_path, "--git", tree.as_uri(), "batchkv-client")
+    assert "install the package batchkv-driver" in output_of(*install, cwd=tmp_path, code=101, env=environment)
+    output_of("cargo", "build", cwd=tree / "client", env=environment)

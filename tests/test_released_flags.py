@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from source_trees import output_of
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 from bench.launcher import arguments
@@ -14,6 +15,24 @@ from bench.launcher.study import arguments as study_arguments
 
 LINES = (CHECKOUT / "tests/data/released-flags.txt").read_text(encoding="utf-8").replace("\n    ", " ").splitlines()
 OF_PROGRAMS = dict(line.split(":", 1) for line in LINES if not line.startswith("#"))
+# Whole lines, which also pass the checks of values and of combinations.
+CHECKED = (
+    "server --config /dev/null --no-cluster -port 9000 --servers 2 --server-index 1 --partitions 4 --assignment 0,1,1,0",
+    "server --max-memory 64MiB --when-full evict --resp-listen 127.0.0.1:0 --grpc-listen 127.0.0.1:0 --grpc-reflection",
+    "server --engine lsm --data-dir data --cache-bytes 64MiB --sync interval:1s",
+    "server --cluster --bootstrap --replicas 3 --partitions 16 --reads lease --data-dir data --dead-secs 30",
+    "server --cluster --join 127.0.0.1:1 --advertise 127.0.0.1:2 --listen 127.0.0.1:2 --drain-on-exit --drain-secs 60",
+    "client --config /dev/null --verify --no-strict --no-scatter -theta 0.99 -workload YCSB-B -numClients 128 -batchSize 8192",
+    "client --mix read=0.5,incr=0.5 --ttl 30s --rate 50000 --arrivals poisson --linger 1ms --ack leader --reads any",
+    "client --target redis://127.0.0.1:1 --target-options multi,wait=1 --in-flight 1024 -p recordcount=1000",
+    "client --cache --workload C --client 0/2 --barrier 127.0.0.1:1 --keys user --value-bytes 100..156",
+)
+# Lines with positional arguments. They fail only because nothing listens and no file exists.
+ATTEMPTED = {
+    "client": "get k; put k v --ttl 1s; delete k; incr k; incr k -5; append k v; expire k --no-ttl; keys; scan k",
+    "admin": "--config /dev/null status; transfer 0 1; drain 1; undrain 1; remove 1; reset-partition 0 1 --from 1; recover-directory;"
+    "set replicas 3; pause-moves; resume-moves; rebalance; verify; check-data a; backup b; backup a b; restore a; user remove a --file a",
+}
 OF_RUNS = (
     "4 4 '-port 9000' '-numClients 128 -batchSize 8192' --hosts-file nodes --ssh-option Port=22 --colocate --placement modulo",
     "--servers 2 --clients 1 --assignment 0,1 --server-args '--threads 1' --client-args '--tasks 1' --local --tls",
@@ -52,7 +71,7 @@ def help_after(program: Path, *words: str) -> str | None:
 def test_a_program_takes_each_flag(command: str) -> None:
     name, *words = command.split()
     assert help_after(PROGRAMS / name, *words)
-    assert not help_after(PROGRAMS / name, *words, "--never-released", "--never-released")
+    assert not help_after(PROGRAMS / name, *words, "--never-released")
     assert [flag for flag in OF_PROGRAMS[command].split() if not help_after(PROGRAMS / name, *words, flag)] == []
 
 
@@ -60,6 +79,21 @@ def test_a_program_takes_each_flag(command: str) -> None:
 @pytest.mark.parametrize("flag", ["--engine=other", "--threads=many", "--cluster=3", "--gone"])
 def test_a_lost_flag_or_value_is_noticed(flag: str) -> None:
     assert not help_after(PROGRAMS / "batchkv-server", flag)
+
+
+@needs_programs
+@pytest.mark.parametrize("line", CHECKED)
+def test_a_whole_line_is_valid(line: str, tmp_path: Path) -> None:
+    name, *words = line.split()
+    output_of(PROGRAMS / f"batchkv-{name}", *words, "--check", cwd=tmp_path)
+
+
+@needs_programs
+@pytest.mark.full
+@pytest.mark.parametrize("name", ATTEMPTED)
+def test_commands_take_their_arguments(name: str, tmp_path: Path) -> None:
+    for line in ATTEMPTED[name].split(";"):
+        output_of(PROGRAMS / f"batchkv-{name}", *line.split(), "--hosts=127.0.0.1:1", cwd=tmp_path, code=1)
 
 
 @pytest.mark.parametrize("line", OF_RUNS)

@@ -10,10 +10,18 @@ from pathlib import Path
 import pytest
 from logged_servers import Servers, wait_until
 from source_trees import VERSION, commit_all, output_of
-from support import CHECKOUT, NAMES, run
+from support import CHECKOUT, NAMES, PROGRAMS, run
 from test_metrics import fetch
 
-SHOWN = f"{VERSION} (debug)"
+from bench.launcher.cluster import Cluster
+from bench.launcher.nodes import Node
+from bench.launcher.shell import shell_for
+
+PLACEHOLDER = "$Format:%H$\n"
+# A download of the sources has its commit there.
+RECORDED = (CHECKOUT / "common/version/commit.txt").read_text(encoding="utf-8")
+COMMIT = "debug" if RECORDED == PLACEHOLDER else f"{RECORDED[:12]}-debug"
+SHOWN = f"{VERSION} ({COMMIT})"
 
 
 def test_programs_status_info_and_metrics_show_one_version(servers: Servers) -> None:
@@ -21,8 +29,8 @@ def test_programs_status_info_and_metrics_show_one_version(servers: Servers) -> 
         assert run(f"batchkv-{name}", "--version") == f"batchkv-{name} {SHOWN}\n"
     server = servers.start("--metrics-listen=127.0.0.1:0")
     assert run("batchkv-admin", "--hosts", server.host, "status").endswith(f"\nversion: {SHOWN}\n")
-    assert f"batchkv_version:{VERSION}\r\nbatchkv_commit:debug\r\n".encode() in server.ask("INFO", "server")
-    assert fetch(server.addresses["metrics"])["batchkv_build_info", VERSION, "debug"] == 1
+    assert f"batchkv_version:{VERSION}\r\nbatchkv_commit:{COMMIT}\r\n".encode() in server.ask("INFO", "server")
+    assert fetch(server.addresses["metrics"])["batchkv_build_info", VERSION, COMMIT] == 1
 
 
 def test_the_changelog_has_this_version() -> None:
@@ -34,9 +42,11 @@ def test_the_status_has_the_version_of_each_member_that_answers(servers: Servers
     first, _, last = servers.three("--dead-secs=1000")
     status = ("batchkv-admin", "--hosts", first.host, "status")
     wait_until("all versions", lambda: f"\nversion: {SHOWN} on server 1, 2, 3\n" in run(*status))
+    launcher = Cluster(shell_for(Node(0, "server", None), ()), str(PROGRAMS / "batchkv-admin"), (first.host,), 3, 3, ())
+    assert [it["version"] for it in launcher.status()["servers"]] == [None] * 3, "the launcher must wait for no member"
     last.kill()
     wait_until("two versions", lambda: f"\nversion: {SHOWN} on server 1, 2; no answer from server 3\n" in run(*status))
-    wait_until("two commits", lambda: [it["commit"] for it in json.loads(run(*status, "--json"))["servers"]] == ["debug", "debug", None])
+    wait_until("two commits", lambda: [it["commit"] for it in json.loads(run(*status, "--json"))["servers"]] == [COMMIT, COMMIT, None])
 
 
 @pytest.mark.full
@@ -48,6 +58,7 @@ def test_a_release_build_names_the_commit_of_its_own_sources(tmp_path: Path) -> 
     tree = tmp_path / "tree"
     crate = shutil.copytree(CHECKOUT / "common/version", tree / "version")
     (crate / "Cargo.toml").write_text('[package]\nname = "version"\nedition = "2024"\n')
+    (crate / "commit.txt").write_text(PLACEHOLDER)
     (crate / "src/main.rs").write_text('fn main() { print!("{}", version::COMMIT) }')
     (tree / "Cargo.toml").write_text('[workspace]\nresolver = "3"\nmembers = ["version"]\n')
     other = tree / "other/src/lib.rs"
@@ -58,7 +69,7 @@ def test_a_release_build_names_the_commit_of_its_own_sources(tmp_path: Path) -> 
     assert shown(tree) == commit
     other.write_text("// changed")
     assert shown(tree) == f"{commit}-dirty"
-    output_of("git", "restore", ".", cwd=tree)
+    other.write_text("")
     assert shown(tree) == commit
     assert shown(loose.rename(tree / "loose")) == "unknown"
     output_of("sh", "-c", "git archive --prefix=archive/ HEAD | tar -x -C ..", cwd=tree)

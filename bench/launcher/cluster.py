@@ -72,7 +72,9 @@ class Cluster:
 
     def _ask(self, hosts: list[str]) -> list[dict]:
         """The statuses of all `hosts`."""
-        commands = [(self.admin, *self.access, "--hosts", host, "status", "--json") for host in hosts]
+        # Asking each member for its version would wait for a paused one, and delay the next event.
+        admin = ("sh", "-c", 'export BATCHKV_STATUS_WITHOUT_VERSIONS=1; exec "$@"', "sh", self.admin)
+        commands = [(*admin, *self.access, "--hosts", host, "status", "--json") for host in hosts]
         said = scripts.parse_output(self.shell.run(scripts.ask_programs(commands)))
         try:
             return [json.loads(text) for text in said]

@@ -28,10 +28,10 @@ def launcher_command(launcher: Path = LAUNCHER) -> list[str]:
     return [str(launcher)]
 
 
-def require_checkout(job: str) -> None:
+def require_checkout(reason: str) -> None:
     """Raises a UsageError in the installed package."""
     if IS_INSTALLED:
-        raise UsageError(f"{job} needs a checkout: clone batchkv's repository, and use ./run-study.sh there")
+        raise UsageError(f"{reason}: clone batchkv's repository, and use ./run-study.sh there")
 
 
 def installed_program(name: str) -> Path:

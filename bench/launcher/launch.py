@@ -21,6 +21,7 @@ from bench.launcher import (
     event_impact,
     events,
     flags,
+    installation,
     isolation,
     node_links,
     placement,
@@ -426,7 +427,7 @@ def present(config: Config, record: Record) -> None:
     summary = run_dir / "summary.json"
     # The figures are final before the packages that draw them are installed.
     if summary.exists() and (python := find_python(config)):
-        if results.draw(python, tools.CHECKOUT, run_dir):
+        if results.draw(python, installation.SOURCES, run_dir):
             say(f"report      {run_dir / 'report.html'}")
         else:
             warn("the report could not be made: see above; the results are not affected")

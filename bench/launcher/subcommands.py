@@ -106,7 +106,7 @@ def report(argv: list[str]) -> int:
         raise UsageError(f"report takes one directory, but got {len(argv)} arguments")
     directory = Path(argv[0] if argv else "logs/latest").absolute()
     if not directory.is_dir():
-        raise UsageError(f"{directory} is no directory: name that of a run, like logs/latest, or of a study, like studies/course")
+        raise UsageError(f"{directory} is no directory: give the directory of a run, like logs/latest, or of a study, like studies/course")
     if not results.draw(tools.plot_python(), installation.SOURCES, directory):
         return 1
     say(f"report: {directory / 'report.html'}")

@@ -63,7 +63,7 @@ pub use {
 
 pub use api::answers::{Answers, Outcome};
 pub use api::batch::{Batch, BatchError};
-pub use api::client::{Client, Options};
+pub use api::client::{Client, DEADLINE, Options};
 pub use api::client_builder::ClientBuilder;
 pub use api::key_pages::KeyPage;
 pub use api::operation_error::{OperationError, ServerFailures};
@@ -71,6 +71,7 @@ pub use api::single_operations::VersionedValue;
 pub use api::updates::UpdateOutcome;
 pub use cluster::{Reads, Retries};
 pub use error::{ConnectError, ConnectionError};
+pub use net::system_limits::SystemLimit;
 
 /// The type of returned values.
 pub use bytes::Bytes;

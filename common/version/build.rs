@@ -35,18 +35,23 @@ fn checked_out() -> Option<String> {
     // A copy of the sources may lie inside another project's repository.
     git(&["ls-files", "--error-unmatch", COMMIT_FILE])?;
     let hash = git(&["rev-parse", "HEAD"])?;
-    let is_dirty = !git(&["status", "--porcelain", "--untracked-files=no"])?.is_empty();
+    let root = git(&["rev-parse", "--show-cdup"])?;
+    let changed = git(&["status", "--porcelain", "--untracked-files=no"])?;
     for name in ["HEAD", "logs/HEAD"] {
         watch(&git(&["rev-parse", "--git-path", name])?);
     }
-    if is_dirty {
-        // Further edits keep the label, so they need not compile every program again. `git restore` writes the index.
-        watch(&git(&["rev-parse", "--git-path", "index"])?);
+    // Each line ends with the name of a file.
+    let names = changed.lines().filter_map(|line| line.rsplit(' ').next());
+    let mut paths = names.map(|name| format!("{root}{name}"));
+    if let Some(path) = paths.find(|path| Path::new(path).exists()) {
+        // The label stays until this file changes, so edits of others need not compile every program again.
+        watch(&path);
     } else {
+        // Not the documents: their edits would change the programs, and a study could not be resumed.
         let sources = git(&["ls-files", ":/*/src/*", ":/*Cargo.toml", ":/Cargo.lock"])?;
         sources.lines().for_each(watch);
     }
-    Some(label(&hash, is_dirty))
+    Some(label(&hash, !changed.is_empty()))
 }
 
 fn label(hash: &str, is_dirty: bool) -> String {

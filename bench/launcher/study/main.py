@@ -265,7 +265,7 @@ def durability(typed: Arguments) -> int:
     """Unlike other studies this one measures no load over time, but the duration of a number of operations, and a single program
     does that.
     """
-    installation.require_checkout("the study durability builds batchkv-bench, so it")
+    installation.require_checkout("the study durability needs a checkout, because it builds batchkv-bench")
     quick = ["--quick"] if typed.quick else []
     directory = typed.studies / ("durability-quick" if quick else "durability")
     directory.mkdir(parents=True, exist_ok=True)

@@ -37,7 +37,7 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// How long an operation may wait and retry; default [`DEADLINE`](crate::client::DEADLINE). See [`Options::deadline`].
+    /// How long an operation may wait and retry; default [`DEADLINE`](crate::DEADLINE). See [`Options::deadline`].
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.options.deadline = deadline;
         self

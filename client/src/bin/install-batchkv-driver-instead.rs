@@ -4,19 +4,41 @@
 use std::process::ExitCode;
 
 const ADVICE: &str = "the package batchkv-client is the library; to get the program batchkv-client, install the package batchkv-driver";
+const HASH_DIGITS: usize = 16;
 
 // Dependants compile only the library. So only `cargo install` compiles a download of this file, and must fail.
 const _: () = assert!(!is_downloaded(), "{}", ADVICE);
 
 const fn is_downloaded() -> bool {
-    let Some(home) = option_env!("CARGO_HOME") else {
+    let mut path = env!("CARGO_MANIFEST_DIR").as_bytes();
+    while let [_, rest @ ..] = path {
+        if begins_with_download(path, b"/git/checkouts/")
+            || begins_with_download(path, b"/registry/src/")
+        {
+            return true;
+        }
+        path = rest;
+    }
+    false
+}
+
+/// Cargo calls a download's folder NAME-HASH, which tells it from a developer's own `~/git/checkouts/batchkv`.
+const fn begins_with_download(path: &[u8], cache: &[u8]) -> bool {
+    let Some(mut folder) = strip_prefix(path, cache) else {
         return false;
     };
-    let Some(rest) = strip_prefix(env!("CARGO_MANIFEST_DIR").as_bytes(), home.as_bytes()) else {
-        return false;
-    };
-    strip_prefix(rest, b"/git/checkouts/").is_some()
-        || strip_prefix(rest, b"/registry/src/").is_some()
+    let mut digits = 0;
+    while let [letter, rest @ ..] = folder
+        && *letter != b'/'
+    {
+        digits = if letter.is_ascii_hexdigit() {
+            digits + 1
+        } else {
+            0
+        };
+        folder = rest;
+    }
+    digits == HASH_DIGITS
 }
 
 /// That of the standard library is not `const`.

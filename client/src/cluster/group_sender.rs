@@ -33,6 +33,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// A pool should have a multiple of this many connections to each server. Groups that write have connections of their own,
 /// because a server keeps the order of a connection's groups: reads would wait for the log.
+#[doc(hidden)]
 pub const CONNECTIONS_PER_TURN: NonZeroUsize = NonZeroUsize::new(2).expect("it is not 0");
 
 /// Time for a former leader to answer groups after the client has heard of another leader, and for any replica to answer reads.

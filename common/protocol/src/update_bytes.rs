@@ -31,6 +31,7 @@ const HAS_VALUE: u8 = 16;
 impl<'a> Update<'a> {
     /// Appends the update's bytes. Its value comes last.
     #[inline]
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut field = |tag: u8, number: Option<u64>| {
             out.push(tag);
@@ -71,6 +72,7 @@ impl<'a> Update<'a> {
     /// # Errors
     /// When the bytes are not exactly one update, or its value is too long.
     #[inline]
+    #[doc(hidden)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let update = read_update(bytes).ok_or_else(|| unknown("update of length", bytes))?;
         let value_bytes = update.added_bytes().unwrap_or(0);
@@ -127,6 +129,7 @@ fn read_update(mut rest: &[u8]) -> Option<Update<'_>> {
 impl<'a> UpdateAnswer<'a> {
     /// Appends the answer's bytes.
     #[inline]
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let has_deadline = self.meta.deadline != 0;
         let flag = |is_set: bool, flag| u8::from(is_set) * flag;
@@ -149,6 +152,7 @@ impl<'a> UpdateAnswer<'a> {
 
     /// The answer for a frame. Its bytes replace the content of `buffer`.
     #[inline]
+    #[doc(hidden)]
     pub fn to_answer<'b>(&self, buffer: &'b mut Vec<u8>) -> Answer<'b> {
         buffer.clear();
         self.encode(buffer);
@@ -160,6 +164,7 @@ impl<'a> UpdateAnswer<'a> {
     /// # Errors
     /// When the bytes are not exactly one answer.
     #[inline]
+    #[doc(hidden)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         read_answer(bytes).ok_or_else(|| unknown("answer to an update, of length", bytes))
     }

@@ -6,7 +6,7 @@
 /// The version of all crates and of the Python package.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The first 12 digits of the commit, with `-dirty` if tracked files differed from it; or `unknown`.
+/// The first 12 digits of the commit, with `-dirty` if tracked files differed from it at the compilation; or `unknown`.
 ///
 /// An unoptimised build of a checkout has `debug` instead. That of an archive appends `-debug`.
 pub const COMMIT: &str = env!("BATCHKV_COMMIT");

@@ -13,7 +13,10 @@ use crate::admin_connection::{self, AdminConnection};
 
 /// The time limit for all members together. It is short, because the operator's machine may not reach their own addresses.
 const ANSWERS_TIME: Duration = Duration::from_millis(500);
-/// The version of every server that names none.
+/// With this variable no member is asked. The launcher sets it, so that a paused member delays no event. It cannot use a flag,
+/// because it also runs older programs.
+const SKIP_VARIABLE: &str = "BATCHKV_STATUS_WITHOUT_VERSIONS";
+/// The version of a server that names only its commit.
 const FIRST_VERSION: &str = "0.1.0";
 
 /// The versions of a cluster's members, by their ids.
@@ -37,14 +40,22 @@ impl fmt::Display for ServerVersion {
 /// When no answer comes.
 pub(crate) fn of_server(link: &mut AdminConnection) -> anyhow::Result<ServerVersion> {
     let mut settings: BTreeMap<_, _> = link.settings()?.into_iter().collect();
+    let unnamed = if settings.contains_key("commit") {
+        FIRST_VERSION
+    } else {
+        "unknown"
+    };
     Ok(ServerVersion {
-        version: settings.remove("version").unwrap_or(FIRST_VERSION.into()),
+        version: settings.remove("version").unwrap_or(unnamed.into()),
         commit: settings.remove("commit").unwrap_or("unknown".into()),
     })
 }
 
 /// The versions of the members that answer in time.
 pub(crate) fn of_members(status: &ClusterStatus) -> ServerVersions {
+    if std::env::var_os(SKIP_VARIABLE).is_some() {
+        return ServerVersions::new();
+    }
     let (sender, answers) = mpsc::channel();
     for server in &status.servers {
         let is_silent = server.heard_millis.is_none_or(|it| it >= SILENT_MILLIS);

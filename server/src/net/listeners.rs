@@ -11,7 +11,7 @@ pub use crate::net::connection_limit::RESERVED_CONNECTIONS;
 pub enum ProtocolKind {
     /// The protocol of batchkv's own library and programs.
     Native,
-    /// The protocol of Redis' clients, see [`resp`](crate::resp).
+    /// The protocol of Redis' clients, see `resp`.
     #[cfg(feature = "resp")]
     Resp,
     /// HTTP/1.1.

@@ -24,6 +24,13 @@ use crate::common::{Server, TIMEOUT, admin, directory, exclusive_address};
 const LARGE_BYTES: usize = 120_000;
 const YEAR_2100_SECS: u64 = 4_102_444_800;
 
+/// A cluster gives new versions to the records of a single server's backup.
+#[derive(Clone, Copy, PartialEq)]
+enum Versions {
+    Kept,
+    New,
+}
+
 /// The last value of `key N`.
 fn expected(number: u32, was_killed: bool) -> Option<String> {
     match number {
@@ -77,7 +84,7 @@ async fn check(client: &Client, was_killed: bool) {
 }
 
 /// Checks the records that only 33a2a93 wrote.
-async fn check_updated_records(client: &Client, keeps_versions: bool) {
+async fn check_updated_records(client: &Client, versions: Versions) {
     for step in ["early", "late"] {
         let get = async |name| client.get(format!("{step} {name}")).await.unwrap();
         assert_eq!(get("expired").await, None);
@@ -89,7 +96,7 @@ async fn check_updated_records(client: &Client, keeps_versions: bool) {
             lasting.deadline,
             Some(UNIX_EPOCH + Duration::from_secs(YEAR_2100_SECS))
         );
-        if keeps_versions {
+        if versions == Versions::Kept {
             assert_eq!(get("version").await.unwrap(), lasting.version.to_string());
         }
     }
@@ -110,10 +117,10 @@ async fn update(client: &Client, start: i64) -> UpdateOutcome {
 
 /// Opens the directory twice: the first start may rewrite it and takes updates, and the result must be as good.
 fn open(name: &str, flags: &[&str]) {
-    open_twice(&unpack(name), name, true, flags);
+    open_twice(&unpack(name), name, Versions::Kept, flags);
 }
 
-fn open_twice(directory: &Path, name: &str, keeps_versions: bool, flags: &[&str]) {
+fn open_twice(directory: &Path, name: &str, versions: Versions, flags: &[&str]) {
     // Backups were made just before the server was killed.
     let was_killed = name.ends_with("-killed") || name.ends_with("-backup");
     let [first, second] = [1, 2].map(|start| {
@@ -123,7 +130,7 @@ fn open_twice(directory: &Path, name: &str, keeps_versions: bool, flags: &[&str]
             let client = patient(server.address).await;
             check(&client, was_killed).await;
             if name.starts_with("33a2a93") {
-                check_updated_records(&client, keeps_versions).await;
+                check_updated_records(&client, versions).await;
             }
             let record = update(&client, start).await;
             client.close().await.unwrap();
@@ -167,7 +174,7 @@ fn directories_with_an_assignment_of_an_earlier_program_are_whole() {
             .silence_time(TIMEOUT);
         let client = builder.connect(&hosts).await.unwrap();
         check(&client, true).await;
-        check_updated_records(&client, true).await;
+        check_updated_records(&client, Versions::Kept).await;
     });
 }
 
@@ -209,12 +216,12 @@ fn an_engines_files_of_an_earlier_program_are_whole() {
 #[test]
 #[ignore = "full tier"]
 fn a_backup_of_an_earlier_program_is_restored_into_a_cluster() {
-    restore("b2cc451-cluster-backup");
-    restore("33a2a93-cluster-backup");
-    restore("33a2a93-static-backup");
+    restore("b2cc451-cluster-backup", Versions::Kept);
+    restore("33a2a93-cluster-backup", Versions::Kept);
+    restore("33a2a93-static-backup", Versions::New);
 }
 
-fn restore(name: &str) {
+fn restore(name: &str, versions: Versions) {
     let backup = unpack_to(name, directory("old-backup"));
     let data = directory("old-restored");
     let address = exclusive_address();
@@ -231,11 +238,5 @@ fn restore(name: &str) {
     let server = Server::start(&flags);
     admin(&["--hosts", &address, "restore", backup.to_str().unwrap()]);
     server.stop();
-    let keeps_versions = name.contains("cluster");
-    open_twice(
-        &data,
-        name,
-        keeps_versions,
-        &["--cluster", "--listen", &address],
-    );
+    open_twice(&data, name, versions, &["--cluster", "--listen", &address]);
 }

@@ -271,6 +271,7 @@ fn await_version(host: &str, version: &str) {
             return;
         }
         assert!(Instant::now() < end, "{status}");
+        std::thread::sleep(Duration::from_millis(50));
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst, fence};
 
 const NONE: u64 = u64::MAX;
 
-/// Writes lower the bound, and only a complete [sweep](crate::Sweep) raises it.
+/// Writes lower the bound, and only a complete sweep raises it.
 #[derive(Debug)]
 pub struct EarliestDeadline {
     /// Covers the records that were written since the last sweep began.

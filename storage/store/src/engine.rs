@@ -104,7 +104,7 @@ pub trait Engine: Send + Sync + 'static {
         self.usage().memory_bytes
     }
 
-    /// The memory of [versions that reads have assigned](crate::read_versions). It raises the memory limit by as much.
+    /// The memory of versions that reads have assigned. It raises the memory limit by as much.
     fn read_version_bytes(&self) -> u64 {
         0
     }

@@ -28,7 +28,6 @@ mod system;
 mod use_scores;
 
 pub use self::dashmap::Dashmap;
-#[doc(hidden)]
 pub use self::earliest_deadline::EarliestDeadline;
 pub use self::engine::{
     Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PackedKeys,

@@ -120,13 +120,13 @@ pub(super) fn missing_replicas(facts: &Facts) -> Checked {
 /// Applies a check to each machine; the machines without samples are named.
 fn of_machines(facts: &RunFacts, problem: fn(&Machine) -> Option<String>) -> Checked {
     if facts.machines.is_empty() {
-        return not_asked("run-cluster.sh collects the samples of all machines");
+        return not_asked("the launcher collects the samples of all machines");
     }
     let problems: Vec<String> = facts.machines.iter().filter_map(problem).collect();
     let unseen = { facts.machines.iter() }.find(|machine| machine.usage.is_none());
     if let (true, Some(machine)) = (problems.is_empty(), unseen) {
         return not_made(format!(
-            "The resources that {} used in the window are not known; start the servers with run-cluster.sh, which \
+            "The resources that {} used in the window are not known; start the servers with `batchkv run` or run-cluster.sh, which \
              collects them.",
             machine.name
         ));

@@ -9,10 +9,10 @@ use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
 use std::error::Error;
 use std::sync::Arc;
 
-#[doc(hidden)]
 impl Answers {
     /// The same refusal for each of a batch's operations.
     #[must_use]
+    #[doc(hidden)]
     pub fn refused(operations: usize, reason: Refusal) -> Self {
         let mut answers = Self::default();
         (0..operations).for_each(|_| answers.push(Answer::Refused(reason)));
@@ -21,6 +21,7 @@ impl Answers {
 
     /// The outcomes of a batch that was not sent.
     #[must_use]
+    #[doc(hidden)]
     pub fn not_sent(operations: usize, cause: Arc<ConnectionError>) -> Self {
         let mut answers = Self::with_operations(operations);
         answers.add(
@@ -35,6 +36,7 @@ impl Answers {
     /// # Panics
     /// When the parts together do not name each operation once.
     #[must_use]
+    #[doc(hidden)]
     pub fn joined(parts: Vec<(Vec<usize>, Self)>) -> Self {
         let mut whole = Self::with_operations(parts.iter().map(|(_, part)| part.len()).sum());
         for (indexes, part) in parts {
@@ -59,6 +61,7 @@ impl Answers {
     /// # Panics
     /// When there is no such operation.
     #[must_use]
+    #[doc(hidden)]
     pub fn to_answer(&self, index: usize) -> Answer<'_> {
         let slot = self.slots[index];
         let (reply, index) = (&self.replies[slot.reply as usize], slot.index as usize);
@@ -81,6 +84,7 @@ impl Answers {
 
     /// About how much memory the returned values take.
     #[must_use]
+    #[doc(hidden)]
     pub fn value_bytes(&self) -> usize {
         self.replies.iter().map(|reply| reply.values.len()).sum()
     }
@@ -110,6 +114,7 @@ impl Answers {
 }
 
 /// Appends each answer as the next outcome, whatever its position.
+#[doc(hidden)]
 impl AnswerSink for Answers {
     type Mark = usize;
 
