@@ -45,7 +45,7 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
     """Draws a run's figures and writes its page. Returns the number of figures that could not be drawn."""
     summary = plot.read_summary(directory)
     if not summary:
-        raise RunError(f"{directory / 'summary.json'} holds no summary of a run")
+        raise RunError(f"{directory / 'summary.json'} holds no summary of a run: give a directory like logs/latest")
     problems = plot.draw_run(directory)
     layers = [study_figures.draw_layers(ceilings, directory)] if ceilings else []
     verdict = summary["verdict"]

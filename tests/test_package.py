@@ -110,6 +110,7 @@ def test_a_run_and_its_report(user: User, installed: Installation) -> None:
     assert (files / "command.txt").read_text().startswith("batchkv run --local")
     check_report(files)
     (files / "report.html").unlink()
+    user.environment |= {"PYTHONSAFEPATH": "1", "MPLBACKEND": "module://matplotlib_inline.backend_inline"}
     assert str(files / "report.html") in user.batchkv("report", "logs/latest")
     check_report(files)
 
@@ -156,7 +157,8 @@ def test_a_rehearsal_measures_its_cpu_time_in_a_further_run(user: User) -> None:
         ("study durability", "needs a checkout"),
         ("report", "logs/latest is no directory"),
         ("run --servers 0", "batchkv run: --servers"),
-        ("serve", "use run, study or report"),
+        ("report --all", "no flags"),
+        ("put a b", "batchkv-client"),
     ],
 )
 def test_a_refusal_says_why_and_writes_nothing(line: str, message: str, user: User) -> None:

@@ -92,13 +92,22 @@ def gather(shell: Shell, scratch: str, run_dir: Path) -> None:
         for name, sha256 in wanted.items():
             if hashlib.sha256((incoming / name).read_bytes()).hexdigest() != sha256:
                 raise LaunchError(f"{name} has a wrong checksum")
-        for path in incoming.iterdir():
-            os.replace(path, run_dir / path.name)
+        _move_content(incoming, run_dir)
     except (LaunchError, OSError) as error:
         said = reason(error) if isinstance(error, OSError) else str(error)
         raise LaunchError(f"{shell.node.label}: its result files were damaged in transfer: {said}") from None
     finally:
         shutil.rmtree(incoming, ignore_errors=True)
+
+
+def _move_content(source: Path, target: Path) -> None:
+    """Merges directories of the same name: with a relative --data-dir, each server brings its part of one."""
+    for path in source.iterdir():
+        if path.is_dir() and not path.is_symlink():
+            (target / path.name).mkdir(mode=path.stat().st_mode, exist_ok=True)
+            _move_content(path, target / path.name)
+        else:
+            os.replace(path, target / path.name)
 
 
 def unpack(archive: bytes, target: Path) -> None:
@@ -145,7 +154,7 @@ def draw(python: Path, checkout: Path, run_dir: Path) -> bool:
     """Draws the figures and creates report.html. Returns whether that worked; errors have been printed."""
     command = [str(python), "-m", "plots.report", str(run_dir)]
     try:
-        with _plot_environment(run_dir) as environment:
+        with _plot_environment(checkout, run_dir) as environment:
             return run_shown(command, sys.stderr, cwd=checkout, env=environment) == 0
     except OSError as error:
         note(f"cannot draw into {run_dir}: {reason(error)}")
@@ -153,14 +162,18 @@ def draw(python: Path, checkout: Path, run_dir: Path) -> bool:
 
 
 @contextmanager
-def _plot_environment(run_dir: Path) -> Iterator[dict[str, str]]:
+def _plot_environment(sources: Path, run_dir: Path) -> Iterator[dict[str, str]]:
     """The installed package keeps the font caches of matplotlib and fontconfig out of the home directory."""
+    # The drawing process starts in another directory.
+    inherited = [os.path.abspath(path) for path in os.environ.get("PYTHONPATH", "").split(os.pathsep) if path]
+    # Jupyter names a backend that only its own Python has.
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(sources), *inherited]), "MPLBACKEND": "agg"}
     if not installation.IS_INSTALLED:
-        yield dict(os.environ)
+        yield environment
         return
     with tempfile.TemporaryDirectory(prefix=".fonts-", dir=run_dir) as cache:
         # The charts use matplotlib's own font, so a search for others would only take time.
-        yield {"MPLCONFIGDIR": cache, "MPL_IGNORE_SYSTEM_FONTS": "1"} | os.environ | {"XDG_CACHE_HOME": cache}
+        yield {"MPLCONFIGDIR": cache, "MPL_IGNORE_SYSTEM_FONTS": "1"} | environment | {"XDG_CACHE_HOME": cache}
 
 
 def closing_lines(summary_file: Path) -> list[str]:

@@ -6,6 +6,7 @@ anything, and the script itself can read the rest of standard input.
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable, Sequence
 
@@ -191,7 +192,8 @@ def send_results(scratch: str) -> str:
 def parse_results(sent: bytes) -> tuple[dict[str, str], bytes]:
     """Splits the output of `send_results` into the SHA-256 of each file by its name, and the archive."""
     head, _, archive = sent.partition(f"\n{ARCHIVE}\n".encode())
-    return answers(head.decode(errors="replace")), archive
+    # A name may have spaces.
+    return dict(re.findall(rf"^{re.escape(ANSWER)} (.+) (\S+)$", head.decode(errors="replace"), re.MULTILINE)), archive
 
 
 def answers(output: str) -> dict[str, str]:

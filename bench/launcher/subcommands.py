@@ -85,7 +85,7 @@ def execute(argv: list[str]) -> int:
         return 0
     commands = {"run": run, "study": study, "report": report}
     if name not in commands:
-        raise UsageError(f"{name!r} is no command: use run, study or report, or see batchkv --help")
+        raise UsageError(f"{name!r} is no command: use run, study or report; batchkv-client puts and gets records")
     return commands[name](words)
 
 
@@ -102,8 +102,8 @@ def report(argv: list[str]) -> int:
     if "-h" in argv or "--help" in argv:
         say(REPORT_USAGE)
         return 0
-    if len(argv) > 1:
-        raise UsageError(f"report takes one directory, but got {len(argv)} arguments")
+    if len(argv) > 1 or any(word.startswith("-") for word in argv):
+        raise UsageError(f"report takes one directory and no flags, but got {' '.join(argv)!r}")
     directory = Path(argv[0] if argv else "logs/latest").absolute()
     if not directory.is_dir():
         raise UsageError(f"{directory} is no directory: give the directory of a run, like logs/latest, or of a study, like studies/course")

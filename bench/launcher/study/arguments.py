@@ -97,7 +97,7 @@ def parse(argv: list[str]) -> Arguments:
     command, *rest = positionals or [""]
     if command not in COMMANDS:
         named = f"{command!r} is no study" if command else "no study is named"
-        raise UsageError(f"{named}; allowed are {', '.join(COMMANDS)}: see --help")
+        raise UsageError(f"{named}; allowed are {', '.join(COMMANDS)}, and commands such as compare: see --help")
     for flag in flags.keys() - FEW_FLAGS.get(command, flags.keys()):
         raise UsageError(f"{command} takes no {flag}")
     if command == "report":

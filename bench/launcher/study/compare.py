@@ -106,7 +106,6 @@ def side(text: str, programs: Callable[[], Path], studies: Path) -> Side:
 
 def checkout(revision: str, studies: Path) -> Path:
     """A directory with the sources of a commit."""
-    installation.require_checkout(f"{revision!r} is no store and no flag, and comparing commits needs a checkout")
     git = ["git", "-C", str(tools.CHECKOUT)]
     found = subprocess.run(
         [*git, "rev-parse", "--verify", "--quiet", f"{revision}^{{commit}}"], capture_output=True, text=True, check=False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.launcher import ssh_masters
+from bench.launcher import installation, ssh_masters
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.nodes import Node, parse_hosts_file
 from bench.launcher.study import (
@@ -29,6 +29,7 @@ def start_compare(argv: list[str]) -> int:
         if words[0].startswith("-"):
             launched.append([*words, *flags])
         elif "://" not in words[0]:  # a commit
+            installation.require_checkout(f"{words[0]!r} is no store and no flag, and comparing commits needs a checkout")
             launched.append([*words[1:], *flags])
     # Each side has one more run, which does not count.
     runs_per_side = 1 + typed.rounds * ORDER.count("A")

@@ -11,6 +11,8 @@ import pytest
 
 from bench.launcher import results
 from bench.launcher.errors import LaunchError
+from bench.launcher.nodes import Node
+from bench.launcher.shell import shell_for
 
 NOW = datetime(2026, 11, 21, 3, 4, 5)
 
@@ -32,6 +34,16 @@ def test_a_disk_with_little_room_is_told_before_the_run(
     with pytest.raises(LaunchError, match=r"only 5 MiB are free at .*, and a run needs"):
         results.check_logs(tmp_path / "logs")
     assert list(tmp_path.iterdir()) == []
+
+
+def test_the_servers_parts_of_a_relative_data_directory_are_all_copied_back(tmp_path: Path) -> None:
+    run_dir = results.make_run_dir(tmp_path, NOW)
+    for index in range(2):
+        data = tmp_path / f"{index}/results/my data/node{index}"
+        data.mkdir(parents=True)
+        (data / "journal").write_text(str(index))
+        results.gather(shell_for(Node(index, "server", None), ()), str(tmp_path / str(index)), run_dir)
+    assert [path.read_text() for path in sorted(run_dir.glob("my data/*/journal"))] == ["0", "1"]
 
 
 def test_latest_that_is_no_link_is_left_alone(tmp_path: Path) -> None:
