@@ -10,7 +10,7 @@
 mod common;
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::time::Instant;
@@ -36,7 +36,7 @@ fn reason(stream: &mut TcpStream) -> String {
                 other => panic!("{other:?}"),
             };
         }
-        let count = stream.read(input.spare()).unwrap();
+        let count = common::read_some(stream, input.spare()).unwrap();
         assert!(count > 0, "closed without a reason");
         input.filled(count);
     }

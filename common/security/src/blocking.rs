@@ -56,15 +56,25 @@ fn receive(
     plain: &mut ReadBuf<'_>,
 ) -> io::Result<usize> {
     let mut sealed = [0; READ_BYTES];
-    let bytes = socket.read(&mut sealed)?;
+    let bytes = uninterrupted(|| socket.read(&mut sealed))?;
     session.receive(&sealed[..bytes], plain)?;
     Ok(bytes)
+}
+
+/// Linux does not restart a call on a socket with a timeout, even after Ctrl-Z and `fg`.
+fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
 }
 
 impl Read for BlockingStream {
     fn read(&mut self, plain: &mut [u8]) -> io::Result<usize> {
         let Some(session) = &mut self.session else {
-            return self.socket.read(plain);
+            return uninterrupted(|| self.socket.read(plain));
         };
         let mut plain = ReadBuf::new(plain);
         while !session.take(&mut plain)? && plain.filled().is_empty() && plain.remaining() > 0 {
@@ -90,7 +100,7 @@ impl Write for BlockingStream {
     fn flush(&mut self) -> io::Result<()> {
         if let Some(session) = &mut self.session {
             while session.has_unsent() {
-                session.send(&mut self.socket)?;
+                uninterrupted(|| session.send(&mut self.socket))?;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Broken, hostile and unlucky peers against the real server. Each gets an error or a closed connection, memory stays
 //! bounded, and nothing panics. A well-behaved client that is connected meanwhile loses no operation.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ fn one_byte_at_a_time_does_not_stretch_the_limit() {
                 ended = true;
                 break;
             }
-            match peer.stream.read(&mut [0; 256]) {
+            match crate::common::read_some(&mut peer.stream, &mut [0; 256]) {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
                 _ => {

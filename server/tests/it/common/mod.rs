@@ -66,6 +66,16 @@ pub fn admin(words: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Reads once. Linux does not restart a read with a timeout after a signal or a suspension.
+pub fn read_some(stream: &mut TcpStream, buffer: &mut [u8]) -> std::io::Result<usize> {
+    loop {
+        match stream.read(buffer) {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
 /// A running server program; killed when dropped.
 pub struct Server {
     child: Child,
@@ -213,7 +223,7 @@ impl Peer {
                 self.input.consume();
                 return Some(body);
             }
-            match self.stream.read(self.input.spare()).unwrap() {
+            match read_some(&mut self.stream, self.input.spare()).unwrap() {
                 0 => return None,
                 count => self.input.filled(count),
             }
