@@ -208,7 +208,9 @@ def test_a_command_of_the_documents_works(command: str, tmp_path: Path) -> None:
 
 
 def test_the_manual_has_the_table_of_rules() -> None:
-    assert run(PROGRAMS / "batchkv-client", "rules").strip() in (CHECKOUT / "docs/results.md").read_text(encoding="utf-8")
+    table = run(PROGRAMS / "batchkv-client", "rules").strip()
+    assert "`link-full`" in table
+    assert table in (CHECKOUT / "docs/results.md").read_text(encoding="utf-8")
 
 
 def test_the_documents_have_commands() -> None:

@@ -127,9 +127,9 @@ def test_a_run_copies_the_programs_to_its_nodes(user: User, nodes: Callable[[int
 
 
 def test_a_study_and_its_report(user: User) -> None:
-    user.batchkv("study", "course", *shortened("course", "--repetitions", "1"), "--local")
+    user.batchkv("study", "course", *shortened("course"), "--local")
     study = user.directory / "studies/course"
-    check_grid(study, repetitions=1)
+    check_grid(study, repetitions=3)
     program, *words = shlex.split(read_rows(study)[0]["command"])
     assert program == "batchkv"
     user.batchkv(*words, "--no-plots")
