@@ -111,6 +111,52 @@ fn counter_word(record: u64) -> Option<NonZeroU64> {
         .then(|| NonZeroU64::new(decimal(counter) << 8 | u64::from(KEY_LETTER)))?
 }
 
+/// Writes the key of `record`, without a prefix, and returns its length. A key of less than eight bytes is padded with zeros.
+#[inline(always)]
+pub(crate) fn write_key(style: KeyStyle, record: u64, room: &mut [u8; KEY_BYTES_MAX]) -> usize {
+    if let Some(word) = counter_word(record) {
+        return write_word(word.get(), room);
+    }
+    match style {
+        KeyStyle::Decimal => write_number(record, room),
+        KeyStyle::User => {
+            let (user, number) = room.split_at_mut(4);
+            user.copy_from_slice(b"user");
+            user.len() + write_number(hash::ycsb(record), number)
+        }
+    }
+}
+
+/// Writes a number in decimal into at least 20 bytes, and returns its length.
+#[inline(always)]
+fn write_number(number: u64, room: &mut [u8]) -> usize {
+    if number < EIGHT_DIGITS {
+        return write_word(decimal(number), room);
+    }
+    let upper = number / EIGHT_DIGITS;
+    let at = if upper < EIGHT_DIGITS {
+        write_word(decimal(upper), room)
+    } else {
+        let at = write_word(decimal(upper / EIGHT_DIGITS), room);
+        write_eight_digits(upper % EIGHT_DIGITS, room, at)
+    };
+    write_eight_digits(number % EIGHT_DIGITS, room, at)
+}
+
+/// Writes a number with its leading zeros at `at`, and returns the offset after it.
+#[inline(always)]
+fn write_eight_digits(number: u64, room: &mut [u8], at: usize) -> usize {
+    room[at..at + 8].copy_from_slice(&(digits(number) + ASCII_ZEROS).to_le_bytes());
+    at + 8
+}
+
+/// Writes a word, and returns its length without the zeros at its end.
+#[inline(always)]
+fn write_word(word: u64, room: &mut [u8]) -> usize {
+    room[..8].copy_from_slice(&word.to_le_bytes());
+    8 - word.leading_zeros() as usize / 8
+}
+
 /// A reusable buffer for one key without a prefix.
 ///
 /// A key of up to eight digits is written by one store, and the processor can forward it to every shorter read. Copying a key
@@ -135,18 +181,7 @@ impl KeyBuf {
     /// Makes this the key of `record`.
     #[inline(always)]
     pub fn set(&mut self, style: KeyStyle, record: u64) {
-        if let Some(word) = counter_word(record) {
-            return self.set_short(word);
-        }
-        self.key_bytes = 0;
-        match style {
-            KeyStyle::Decimal => self.append(record),
-            KeyStyle::User => {
-                self.bytes[..4].copy_from_slice(b"user");
-                self.key_bytes = 4;
-                self.append(hash::ycsb(record));
-            }
-        }
+        self.key_bytes = write_key(style, record, &mut self.bytes);
     }
 
     /// The key as one word, padded with zeros, if it has at most eight bytes.
@@ -159,8 +194,7 @@ impl KeyBuf {
     /// Sets the key from a result of [`short_word`](Self::short_word), which is faster than from its record.
     #[inline(always)]
     pub fn set_short(&mut self, word: NonZeroU64) {
-        self.key_bytes = 0;
-        self.store(word.get());
+        self.key_bytes = write_word(word.get(), &mut self.bytes);
     }
 
     /// The key; 1 to [`KEY_BYTES_MAX`] bytes.
@@ -184,36 +218,12 @@ impl KeyBuf {
             None => hash(self.as_bytes()),
         }
     }
-
-    /// Appends a number in decimal.
-    #[inline(always)]
-    fn append(&mut self, number: u64) {
-        if number < EIGHT_DIGITS {
-            self.store(decimal(number));
-        } else {
-            self.append_long(number);
-        }
-    }
-
-    #[inline(never)]
-    fn append_long(&mut self, number: u64) {
-        self.append(number / EIGHT_DIGITS);
-        self.store(digits(number % EIGHT_DIGITS) + ASCII_ZEROS);
-    }
-
-    /// Appends the bytes of `word` up to the last one that is not zero. `word` is not 0.
-    #[inline(always)]
-    fn store(&mut self, word: u64) {
-        let at = self.key_bytes;
-        self.bytes[at..at + 8].copy_from_slice(&word.to_le_bytes());
-        self.key_bytes = at + 8 - word.leading_zeros() as usize / 8;
-    }
 }
 
 /// The keys of a workload: an optional prefix, then the record in a [`KeyStyle`].
 #[derive(Clone, Debug)]
 pub struct KeyFormat {
-    style: KeyStyle,
+    pub(crate) style: KeyStyle,
     prefix: Option<KeyPrefix>,
     /// The records below this one have a [`short_word`]. One comparison covers style, prefix and length.
     short_records: u64,

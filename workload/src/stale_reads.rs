@@ -18,6 +18,7 @@
 //! it never ends, times out, or has a write that was refused. This can miss stale reads, but never reports false ones.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::hint::select_unpredictable;
 
 use crate::hash;
 use crate::values::Stamp;
@@ -51,8 +52,11 @@ impl Floor {
     /// Whether a read with this floor must not return a value with this stamp. `writer` in `run` is the worker itself.
     #[inline]
     pub fn forbids(self, run: u16, writer: u16, stamp: Stamp) -> bool {
-        let mine = || stamp.writer == writer && stamp.sequence < u64::from(self.0);
-        self.is_known() && (stamp.run != run || stamp.sequence == 0 || mine())
+        // Neither the writer nor the floor can be predicted, so they select a number and not a branch. Loaded values have the
+        // sequence 0.
+        let sequence_min = select_unpredictable(stamp.writer == writer, self.0, self.0.min(1));
+        let sequence = select_unpredictable(stamp.run == run, stamp.sequence, 0);
+        sequence < u64::from(sequence_min)
     }
 }
 

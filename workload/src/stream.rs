@@ -79,15 +79,24 @@ impl Stream {
     }
 
     /// Fills `operations` with the next operations, which is faster than one call for each.
+    #[inline(always)]
     pub fn draw(&mut self, operations: &mut [Operation], inserts: &mut Inserts) {
-        let chooser = Arc::clone(&self.chooser);
-        match chooser.plain_zipf() {
+        let chooser = &*self.chooser;
+        self.random = match chooser.plain_zipf() {
             // The most common chooser has its own loop, which does not test the chooser for each operation.
-            Some(zipf) => self.draw_by(operations, inserts, |random, _| zipf.draw(random)),
-            None => self.draw_by(operations, inserts, |random, inserts| {
-                chooser.record(chooser.ranks().draw(random), inserts)
-            }),
-        }
+            Some(zipf) => self.draw_by(
+                operations,
+                inserts,
+                #[inline(always)]
+                |random, _| zipf.draw(random),
+            ),
+            None => self.draw_by(
+                operations,
+                inserts,
+                #[inline(always)]
+                |random, inserts| chooser.record(chooser.ranks().draw(random), inserts),
+            ),
+        };
         // A pass of its own, which workloads without increments do not pay for.
         if self.counters > 0 {
             for increment in operations
@@ -99,13 +108,14 @@ impl Stream {
         }
     }
 
+    /// Returns the next state of the generator.
     #[inline(always)]
     fn draw_by(
-        &mut self,
+        &self,
         operations: &mut [Operation],
         inserts: &mut Inserts,
         record: impl Fn(&mut Random, &Inserts) -> u64,
-    ) {
+    ) -> Random {
         // A local copy stays in registers from one operation to the next.
         let mut random = self.random.clone();
         for operation in operations {
@@ -116,7 +126,7 @@ impl Stream {
             };
             *operation = Operation { kind, record };
         }
-        self.random = random;
+        random
     }
 
     /// The next operation's kind and its rank; an insert has no rank.

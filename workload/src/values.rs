@@ -18,6 +18,8 @@
 //! The payload consists of 16-byte blocks i = 1, 2, ... Each has both halves of the product s (s xor constant) with s = seed +
 //! constant * i (after wyrand). The seed follows from key and stamp.
 
+use std::hint::select_unpredictable;
+
 use thiserror::Error;
 
 use crate::hash::{self, GOLDEN, fold};
@@ -201,11 +203,11 @@ fn fold_all(key_hash: u64, marks: u64, sequence: u64, value_bytes: usize, payloa
         lane_a = fold(lane_a ^ word(0), word(1) ^ LANE_A);
         lane_b = fold(lane_b ^ word(2), word(3) ^ LANE_B);
     }
-    let (low, high) = hash::short(&rest[..rest.len().min(16)]);
+    // Lane A takes up to 16 of the remaining bytes, and lane B the others. No branch, because lengths may be mixed.
+    let b_bytes = rest.len().saturating_sub(16);
+    let (low, high) = hash::short_end(&payload[..payload.len() - b_bytes], rest.len() - b_bytes);
     lane_a = fold(lane_a ^ low, high ^ LANE_A);
-    if rest.len() > 16 {
-        let (low, high) = hash::short(&rest[16..]);
-        lane_b = fold(lane_b ^ low, high ^ LANE_B);
-    }
+    let (low, high) = hash::short_end(payload, b_bytes);
+    lane_b = select_unpredictable(b_bytes > 0, fold(lane_b ^ low, high ^ LANE_B), lane_b);
     fold(lane_a ^ value_bytes as u64, lane_b ^ GOLDEN) & SEQUENCE_MASK
 }

@@ -25,6 +25,9 @@ const HEAD_RANKS: u64 = 1024;
 /// A segment is one 64th of its first rank wide: 44 segments an octave.
 const SEGMENT_FRACTION: u64 = 64;
 
+/// Far above the rounding error of a ratio of probabilities. A test by bounds thus decides as the exact test does.
+const ROUNDING_MAX: f64 = 1e-9;
+
 /// Ranks `first..first + width`.
 #[derive(Clone, Copy, Debug)]
 struct Bin {
@@ -99,6 +102,16 @@ impl Zipf {
     /// The exact test, for random numbers above the squeeze.
     #[cold]
     fn keeps(&self, first: u64, rank: u64, coin: u64) -> bool {
+        if let RankDistribution::Exact { theta, .. } = self.law {
+            // p(rank) / p(first) is (1 + x)^-theta, which lies between the first two partial sums of its series.
+            let x = (rank - first) as f64 / (first + 1) as f64;
+            let lower = 1.0 - theta * x;
+            let upper = lower + theta * (theta + 1.0) / 2.0 * x * x;
+            let coin = coin as f64 / TWO_64;
+            if !(lower - ROUNDING_MAX..=upper + ROUNDING_MAX).contains(&coin) {
+                return coin < lower;
+            }
+        }
         let kept = self.law.probability(rank) / self.law.probability(first);
         (coin as f64) < kept * TWO_64
     }

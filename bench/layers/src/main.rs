@@ -5,6 +5,7 @@
 //! - `... -- counts`: instructions and simulated cache misses of every layer, by valgrind. Needs that build too.
 //! - `... -- durability`: seconds for up to a million puts, gets and deletes on disk, by engine, sync and batch size;
 //!   `./run-study.sh durability` keeps its rows. Needs that build too.
+//! - `... -- locks`: acquisitions of shared locks per operation, with 16 threads.
 //! - `... -- mover serve ADDRESS` and `... -- mover ask ADDRESS`: the ceilings' mover over any link.
 //! - `... -- rounds`: the cost of a consensus round, with 1, 16 and 32 groups of three members.
 //! - `... -- single-gets`: gets that many tasks ask for one by one, beside batches of library and driver. Needs that build too.
@@ -23,6 +24,7 @@ mod programs;
 mod request_encoding;
 mod sample;
 mod session_cost;
+mod shared_locks;
 mod single_gets;
 mod timing;
 
@@ -39,7 +41,7 @@ use crate::mover::Side;
 const SUMMARY: &str = "\
 Commands:
   All layers  ceilings, counts
-  One layer   serving, rounds, durability, single-gets, mover
+  One layer   serving, locks, rounds, durability, single-gets, mover
   Shell       completions, man
 
 --help explains them and has examples. COMMAND --help has a command's options.";
@@ -70,6 +72,12 @@ enum Command {
     /// The process that `counts` starts under valgrind
     #[command(hide = true)]
     CountsLayer { layer: Layer, requests: usize },
+    /// Acquisitions of locks that all threads share, per operation of a server in memory
+    Locks {
+        /// Threads that execute operations; they need no core each
+        #[arg(long, default_value_t = 16, value_parser = count(1_u16, 256))]
+        threads: u16,
+    },
     /// Moves the bytes of the standard job between two processes, and does nothing else
     #[command(subcommand)]
     Mover(Side),
@@ -106,6 +114,10 @@ fn run(command: Command) -> io::Result<()> {
         Command::Durability(args) => durability::run(&args),
         Command::CountsLayer { layer, requests } => {
             counts::run_layer(layer, requests);
+            Ok(())
+        }
+        Command::Locks { threads } => {
+            shared_locks::run(threads.into());
             Ok(())
         }
         Command::Mover(side) => side.run(session_cost::standard_weights()),

@@ -7,6 +7,7 @@ use batchkv_protocol::limits::{KEY_BYTES_MAX, SCAN_RECORDS_MAX, VALUE_BYTES_MAX}
 use batchkv_protocol::record::{Change, Expiry, Update, When};
 use batchkv_protocol::{Key, Operation};
 use std::fmt;
+use std::ops::Range;
 
 /// Gets, puts, deletes, updates and scans, in any order. The batch copies keys and values.
 ///
@@ -430,8 +431,19 @@ impl Batch {
     #[inline]
     pub(crate) fn key(&self, index: usize) -> Key<'_> {
         let entry = &self.entries[index];
-        let key = Key::within(&self.bytes, entry.at, entry.key_bytes.into());
-        key.expect("the arena holds every key")
+        self.key_at(entry.at, entry.key_bytes.into())
+    }
+
+    /// The place of the key of operation `index`, for [`key_at`](Self::key_at).
+    #[inline]
+    pub(crate) fn key_range(&self, index: usize) -> Range<usize> {
+        let entry = &self.entries[index];
+        entry.at..entry.at + usize::from(entry.key_bytes)
+    }
+
+    #[inline(always)]
+    pub(crate) fn key_at(&self, at: usize, key_bytes: usize) -> Key<'_> {
+        Key::within(&self.bytes, at, key_bytes).expect("the arena holds every key")
     }
 
     /// The maximum number of records of operation `index`, if it is a scan.

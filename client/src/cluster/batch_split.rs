@@ -77,7 +77,7 @@ pub(super) fn split(
         let last = &mut last_parts[lane];
         let is_plain_get = batch.kind(index) == OperationKind::Get && !batch.has_versions();
         let part = parts.get_mut(*last as usize).filter(|_| is_plain_get);
-        if !part.is_some_and(|part| part.operations.try_push_short_get(key)) {
+        if !part.is_some_and(|part| part.operations.try_push_get(key)) {
             *last = push(&mut parts, *last as usize, (batch, index), partition, room);
         }
         *slot = AnswerSlot {

@@ -1,7 +1,7 @@
 //! Operations in the order in which requests send them.
 //!
-//! A request reads its operations one after the other. What it needs of most of them is here, so it does not jump about in the
-//! memory of the batch.
+//! A request reads its operations one after the other. Each says where its key is, so a get needs only one read in the memory of
+//! the batch.
 
 use crate::api::batch::Batch;
 use crate::wire::operation_kind::OperationKind;
@@ -11,14 +11,14 @@ use batchkv_protocol::limits::PARTITIONS_MAX;
 /// An operation of a batch that has its place in a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RoutedOperation {
-    /// The key of a get, padded with zeros, if it has at most eight bytes.
-    short_key: u64,
+    /// The offset of its key in the batch's bytes.
+    key_at: u64,
     /// Its place in the batch.
     pub(crate) index: u32,
     partition: u16,
     pub(crate) kind: OperationKind,
-    /// The length of `short_key`; 0 if there is none.
-    short_key_bytes: u8,
+    /// The length of a get's key; 0 for a key that is too long for this field, and for other operations.
+    get_key_bytes: u8,
 }
 
 const _: () = assert!(PARTITIONS_MAX <= u16::MAX as u32 && size_of::<RoutedOperation>() == 16);
@@ -27,11 +27,11 @@ const _: () = assert!(PARTITIONS_MAX <= u16::MAX as u32 && size_of::<RoutedOpera
 impl Default for RoutedOperation {
     fn default() -> Self {
         Self {
-            short_key: 0,
+            key_at: 0,
             index: 0,
             partition: 0,
             kind: OperationKind::Get,
-            short_key_bytes: 0,
+            get_key_bytes: 0,
         }
     }
 }
@@ -40,14 +40,19 @@ impl RoutedOperation {
     /// Operation `index` of the batch, whose key belongs to `partition`.
     #[inline(always)]
     pub(crate) fn new(batch: &Batch, index: u32, partition: u32) -> Self {
-        let (key, kind) = (batch.key(index as usize), batch.kind(index as usize));
-        let short_key = key.short_word().filter(|_| kind == OperationKind::Get);
+        let key = batch.key_range(index as usize);
+        let key_bytes = u8::try_from(key.len()).unwrap_or(0);
+        let kind = batch.kind(index as usize);
         Self {
-            short_key: short_key.unwrap_or_default(),
+            key_at: key.start as u64,
             index,
             partition: partition as u16,
             kind,
-            short_key_bytes: short_key.map_or(0, |_| key.len() as u8),
+            get_key_bytes: if kind == OperationKind::Get {
+                key_bytes
+            } else {
+                0
+            },
         }
     }
 
@@ -57,10 +62,10 @@ impl RoutedOperation {
     }
 }
 
-/// Writes gets of short keys from the start of `operations`, as many as join the open group and fit the frame. Returns their
-/// number.
+/// Writes gets from the start of `operations`, as many as join the open group and fit the frame. Returns their number.
 #[inline]
-pub(crate) fn write_short_gets(
+pub(crate) fn write_gets(
+    batch: &Batch,
     operations: &[RoutedOperation],
     frame: &mut RequestWriter<'_>,
 ) -> usize {
@@ -68,9 +73,9 @@ pub(crate) fn write_short_gets(
         return 0;
     };
     let keys = operations.iter().map_while(|it| {
-        let joins = it.partition == first.partition && it.short_key_bytes > 0;
-        joins.then_some((it.short_key, it.short_key_bytes))
+        let joins = it.partition == first.partition && it.get_key_bytes > 0;
+        joins.then(|| batch.key_at(it.key_at as usize, it.get_key_bytes.into()))
     });
-    let (gets, _) = frame.padded_gets(first.partition(), keys);
+    let (gets, _) = frame.gets(first.partition(), keys);
     gets
 }

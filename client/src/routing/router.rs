@@ -3,7 +3,7 @@
 use crate::api::answers::RequestOutcomes;
 use crate::api::batch::Batch;
 use crate::routing::grouping::Grouping;
-use crate::routing::routed_operation::{RoutedOperation, write_short_gets};
+use crate::routing::routed_operation::{RoutedOperation, write_gets};
 use crate::wire::operation_kind::AnswerMismatch;
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::limits::OPERATIONS_PER_REQUEST_MAX;
@@ -181,7 +181,7 @@ impl PipelinedRequest for BatchRequest {
 
     #[inline]
     fn write_some(&mut self, index: usize, frame: &mut RequestWriter<'_>) -> usize {
-        match write_short_gets(self.operations_from(index), frame) {
+        match write_gets(&self.routed.batch, self.operations_from(index), frame) {
             0 => usize::from(self.write(index, frame)),
             gets => gets,
         }

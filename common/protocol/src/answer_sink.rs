@@ -49,6 +49,21 @@ pub trait AnswerSink {
     /// `None` if it does not fit. If the space is shorter than the value, the caller fills it with the start of the value.
     fn value(&mut self, position: Position, value_bytes: usize) -> Option<&mut [u8]>;
 
+    /// Answers a get with a value that may change while it is copied. `fill` fills the space as for [`value`](Self::value), and
+    /// returns whether the copy is valid. Returns `false`, and adds nothing, if it is not or does not fit.
+    #[inline(always)]
+    fn try_value(
+        &mut self,
+        position: Position,
+        value_bytes: usize,
+        fill: impl FnOnce(&mut [u8]) -> bool,
+    ) -> bool
+    where
+        Self: Sized,
+    {
+        value_or_rewind(self, position, value_bytes, fill)
+    }
+
     /// Names the record of the last answer's value, so that a repeated value is sent only once. `record` is any number that is
     /// always the same for one record and seldom for others.
     fn refer(&mut self, record: u64);
@@ -68,6 +83,24 @@ pub trait AnswerSink {
     fn repeat(&mut self, _position: Position) -> bool {
         false
     }
+}
+
+#[inline(always)]
+fn value_or_rewind(
+    answers: &mut impl AnswerSink,
+    position: Position,
+    value_bytes: usize,
+    fill: impl FnOnce(&mut [u8]) -> bool,
+) -> bool {
+    let mark = answers.mark();
+    let Some(room) = answers.value(position, value_bytes) else {
+        return false;
+    };
+    let is_valid = fill(room);
+    if !is_valid {
+        answers.rewind(mark);
+    }
+    is_valid
 }
 
 impl AnswerSink for AnswerWriter<'_> {
@@ -91,6 +124,20 @@ impl AnswerSink for AnswerWriter<'_> {
     #[inline(always)]
     fn value(&mut self, position: Position, value_bytes: usize) -> Option<&mut [u8]> {
         self.value(position, value_bytes)
+    }
+
+    #[inline(always)]
+    fn try_value(
+        &mut self,
+        position: Position,
+        value_bytes: usize,
+        fill: impl FnOnce(&mut [u8]) -> bool,
+    ) -> bool {
+        if self.continues_piece(position) {
+            self.append_value(value_bytes, fill)
+        } else {
+            value_or_rewind(self, position, value_bytes, fill)
+        }
     }
 
     #[inline(always)]

@@ -197,11 +197,7 @@ impl SendBuffer {
     /// writes after the key are overwritten by the next write, or never sent.
     #[inline(always)]
     pub(crate) fn put_key(&mut self, key: Key<'_>) {
-        let room = &mut self.bytes[self.filled..];
-        match (key.short_word(), room.first_chunk_mut()) {
-            (Some(word), Some(place)) => *place = word.to_le_bytes(),
-            _ => room[..key.len()].copy_from_slice(&key),
-        }
+        key.copy_to(&mut self.bytes[self.filled..]);
         self.filled += key.len();
     }
 

@@ -56,6 +56,11 @@ pub const FEATURE_FULL_STATUS: u64 = 32;
 /// The server may answer [`Control::StatusRequest`] with [`Control::DetailedStatus`].
 pub const FEATURE_DETAILED_STATUS: u64 = 256;
 
+/// A [`DetailedStatus`] also has the setting [`THREAD_TIMES_SETTING`].
+pub const FEATURE_THREAD_TIMES: u64 = 1024;
+/// One line for each thread of the server's process: its id, its CPU seconds so far and its name, with spaces between them.
+pub const THREAD_TIMES_SETTING: &str = "thread_times";
+
 /// The server accepts groups that [scan](crate::group_options), and a scan covers all its records.
 pub const FEATURE_SCANS: u64 = 64;
 

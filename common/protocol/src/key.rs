@@ -6,6 +6,8 @@
 
 use std::ops::Deref;
 
+use crate::wire::ONE_BYTE_MAX;
+
 /// Length of the word, in bytes.
 const WORD_BYTES: usize = 8;
 
@@ -43,16 +45,32 @@ impl<'a> Key<'a> {
         key
     }
 
-    /// The first `key_bytes` of `buffer` as a key, whatever follows it. `None` if the key is empty or longer than `buffer`.
+    /// The first `key_bytes` of `buffer` as a key, as a frame has it after a length of one byte. `None` if the byte is no such
+    /// length, or `buffer` is shorter than the key or a word.
     #[inline(always)]
-    pub(crate) fn short(buffer: &'a [u8; WORD_BYTES], key_bytes: usize) -> Option<Self> {
-        if !(1..=WORD_BYTES).contains(&key_bytes) {
+    pub(crate) fn after_length(buffer: &'a [u8], key_bytes: u8) -> Option<Self> {
+        if !(1..=ONE_BYTE_MAX).contains(&key_bytes) {
             return None;
         }
+        let key_bytes = usize::from(key_bytes);
         Some(Self {
-            bytes: &buffer[..key_bytes],
-            word: u64::from_le_bytes(*buffer) & mask(key_bytes),
+            word: u64::from_le_bytes(*buffer.first_chunk()?) & mask(key_bytes),
+            bytes: buffer.get(..key_bytes)?,
         })
+    }
+
+    /// Copies the key to the start of `room`. It may also overwrite the rest of the first word.
+    #[inline(always)]
+    pub(crate) fn copy_to(&self, room: &mut [u8]) {
+        match self.bytes.len() {
+            ..=8 if room.len() >= WORD_BYTES => {
+                room[..WORD_BYTES].copy_from_slice(&self.word.to_le_bytes());
+            }
+            9..=16 => copy_ends::<8>(self.bytes, room),
+            17..=32 => copy_ends::<16>(self.bytes, room),
+            33..=64 => copy_ends::<32>(self.bytes, room),
+            key_bytes => room[..key_bytes].copy_from_slice(self.bytes),
+        }
     }
 
     /// The key's bytes.
@@ -101,12 +119,31 @@ impl Deref for Key<'_> {
 /// A mask for the first `count` bytes of a word. `count` is at least 1; from 8 on, the mask covers the whole word.
 #[inline(always)]
 fn mask(count: usize) -> u64 {
-    u64::MAX >> (8 * WORD_BYTES.saturating_sub(count)).min(63)
+    // A table for every length of one byte takes one instruction, a computation six.
+    static MASKS: [u64; 256] = {
+        let mut masks = [u64::MAX; 256];
+        let mut count = 0;
+        while count < WORD_BYTES {
+            masks[count] = (1 << (8 * count)) - 1;
+            count += 1;
+        }
+        masks
+    };
+    MASKS.get(count).copied().unwrap_or(u64::MAX)
+}
+
+/// Copies `N` to `2 * N` bytes as two parts that may overlap.
+#[inline(always)]
+fn copy_ends<const N: usize>(bytes: &[u8], room: &mut [u8]) {
+    let room = &mut room[..bytes.len()];
+    let last = bytes.len() - N;
+    room[..N].copy_from_slice(&bytes[..N]);
+    room[last..].copy_from_slice(&bytes[last..]);
 }
 
 /// Up to eight bytes as a word, padded with zeros. The word is built from overlapping parts.
 #[inline]
-pub(crate) fn padded(bytes: &[u8]) -> u64 {
+fn padded(bytes: &[u8]) -> u64 {
     let n = bytes.len();
     if let (Some(first), Some(last)) = (bytes.first_chunk::<4>(), bytes.last_chunk::<4>()) {
         let last = u64::from(u32::from_le_bytes(*last));

@@ -20,7 +20,9 @@
 //! The hash is public, so an attacker can choose keys that all belong to one partition. Hash tables must therefore not use
 //! it: the server's store has its own keyed hash.
 
-use crate::key::{Key, padded};
+use std::hint::select_unpredictable;
+
+use crate::key::Key;
 
 const P0: u64 = 0x243F_6A88_85A3_08D3;
 const P1: u64 = 0x1319_8A2E_0370_7344;
@@ -32,7 +34,7 @@ const P3: u64 = 0x082E_FA98_EC4E_6C89;
 /// ```
 /// assert_eq!(batchkv_protocol::key_placement(b"1"), 0xFFBC_078D_9C5B_7389);
 /// ```
-#[inline]
+#[inline(always)]
 #[must_use]
 pub fn key_placement<'a>(key: impl Into<Key<'a>>) -> u64 {
     let key = key.into();
@@ -45,17 +47,17 @@ pub fn key_placement<'a>(key: impl Into<Key<'a>>) -> u64 {
 }
 
 /// Folds all of a key of more than 8 bytes into `start`.
+#[inline(always)]
 fn fold_long(start: u64, bytes: &[u8]) -> u64 {
-    let (mut h, mut rest) = (start, bytes);
-    while rest.len() > 16 {
-        let (block, tail) = rest.split_at(16);
-        h = fold(word(&block[..8]) ^ P1, word(&block[8..]) ^ h);
-        rest = tail;
-    }
-    let (a, b) = match rest.len() {
-        ..=8 => (padded(rest), 0),
-        n => (word(&rest[..8]), word(&rest[n - 8..])),
-    };
+    let (blocks, _) = bytes[..bytes.len() - 1].as_chunks::<16>();
+    let h = blocks.iter().fold(start, |h, block| {
+        fold(word(&block[..8]) ^ P1, word(&block[8..]) ^ h)
+    });
+    // No branch, because keys with numbers differ in length. A shift drops the bytes before a short rest.
+    let rest_bytes = bytes.len() - 16 * blocks.len();
+    let read_bytes = rest_bytes.max(8);
+    let a = word(&bytes[bytes.len() - read_bytes..][..8]) >> (8 * (read_bytes - rest_bytes));
+    let b = select_unpredictable(rest_bytes > 8, word(&bytes[bytes.len() - 8..]), 0);
     fold(a ^ P1, b ^ h)
 }
 
@@ -101,6 +103,14 @@ mod tests {
         assert_eq!(key_placement(&long[..32]), 0x102B_F1AF_C095_E0FC);
         assert_eq!(key_placement(long.as_slice()), 0x6856_D638_83F2_F65A);
         assert_eq!(key_placement(&[0xFF; 64]), 0xD1F7_8B87_86B2_4A52);
+    }
+
+    /// The expected value comes from the code of 33a2a93.
+    #[test]
+    fn keys_of_every_length_keep_their_placement() {
+        let text: Vec<u8> = (100..200).collect();
+        let all = (1..=100).fold(0, |all, bytes| all ^ key_placement(&text[..bytes]));
+        assert_eq!(all, 0x1C27_02B7_F308_AC3F);
     }
 
     #[test]

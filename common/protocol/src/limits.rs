@@ -89,7 +89,7 @@ pub const SOCKET_SEND_BYTES: usize = 256 << 10;
 /// memory and latency, not throughput.
 pub const SOCKET_UNSENT_BYTES: u32 = 16 << 10;
 
-/// Size of the receive buffer of a server's socket. It is enough for 15 Gbit/s per connection with a round trip of 100 µs.
+/// Full size of the receive buffer of a server's socket. It is enough for 15 Gbit/s per connection with a round trip of 100 µs.
 /// It also holds three segments of the loopback interface: a segment that does not fit the free space waits for a timer of
 /// 200 ms. The kernel uses up to twice as much memory.
 pub const SOCKET_RECEIVE_BYTES: usize = 192 << 10;

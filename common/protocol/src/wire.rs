@@ -10,6 +10,9 @@ use crate::key::Key;
 /// Longest variable-length integer, in bytes.
 pub(crate) const VARINT_BYTES_MAX: usize = 9;
 
+/// Largest integer that takes one byte.
+pub(crate) const ONE_BYTE_MAX: u8 = 250;
+
 /// Number of bytes that [`put_varint`] writes for `value`.
 #[inline]
 pub(crate) fn varint_bytes(value: u64) -> usize {
@@ -90,13 +93,14 @@ impl<'a> Reader<'a> {
         Ok(key)
     }
 
-    /// Reads a byte and a short key after it in one step, as most operations begin with them. `None` if the key is not short or
-    /// fewer than eight bytes follow its length.
+    /// Reads a byte and a key after it in one step, as most operations begin with them. `None` if the key's length takes more
+    /// than a byte, or fewer than eight bytes follow it.
     #[inline(always)]
-    pub(crate) fn short_key(&mut self) -> Option<(u8, Key<'a>)> {
-        let start = self.bytes[self.at..].first_chunk::<10>()?;
-        let [byte, key_bytes, buffer @ ..] = start;
-        let key = Key::short(buffer, usize::from(*key_bytes))?;
+    pub(crate) fn tag_and_key(&mut self) -> Option<(u8, Key<'a>)> {
+        let [byte, key_bytes, buffer @ ..] = self.bytes.get(self.at..)? else {
+            return None;
+        };
+        let key = Key::after_length(buffer, *key_bytes)?;
         self.at += 2 + key.len();
         Some((*byte, key))
     }

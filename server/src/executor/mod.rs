@@ -22,6 +22,7 @@ pub(crate) mod request_reader;
 pub mod shared_map;
 pub(crate) mod sweeper;
 mod updates;
+mod versions;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -44,7 +45,8 @@ use crate::executor::eviction::{Eviction, EvictorSlot};
 use crate::executor::pending::PendingGroup;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 use crate::executor::shared_map::SharedMap;
-use crate::executor::updates::{NoLog, Updater, Versions};
+use crate::executor::updates::{NoLog, Updater};
+use crate::executor::versions::Versions;
 
 /// A boxed future that any thread can poll.
 pub type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -84,7 +86,7 @@ impl<'a> Group<'a> {
         let bytes = self.bytes;
         let mut cursor = self.cursor();
         // Validated bytes cannot fail to parse.
-        std::iter::from_fn(move || match cursor.next_short_get(bytes) {
+        std::iter::from_fn(move || match cursor.next_get(bytes) {
             Some(key) => Some(Operation::Get { key }),
             None => cursor.next_operation(bytes).ok().flatten(),
         })
@@ -110,7 +112,7 @@ impl<'a> Group<'a> {
     pub fn writes(&self) -> bool {
         let mut cursor = self.cursor();
         loop {
-            while cursor.next_short_get(self.bytes).is_some() {}
+            while cursor.next_get(self.bytes).is_some() {}
             match cursor.next_operation(self.bytes) {
                 Ok(Some(operation)) if !operation.is_write() => {}
                 other => return matches!(other, Ok(Some(_))),

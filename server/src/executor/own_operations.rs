@@ -1,5 +1,6 @@
 //! Operations whose answers go to no client, such as those of sweeps and evictions.
 
+use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerSink, Operation, Position, Refusal};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
@@ -58,8 +59,7 @@ impl AnswerSink for WriteResults {
             self.refused.push((self.answers, reason));
         }
         self.existed &= !(1 << self.answers);
-        self.existed |=
-            u64::from(matches!(answer, Answer::Deleted { existed: true })) << self.answers;
+        self.existed |= u64::from(has_deleted(answer)) << self.answers;
         self.answers += 1;
         true
     }
@@ -73,6 +73,16 @@ impl AnswerSink for WriteResults {
 
     fn shows_versions(&self) -> bool {
         false
+    }
+}
+
+#[inline]
+fn has_deleted(answer: Answer<'_>) -> bool {
+    match answer {
+        Answer::Deleted { existed } => existed,
+        Answer::Updated(bytes) => UpdateAnswer::decode(bytes)
+            .is_ok_and(|it| it.status == UpdateStatus::Deleted && it.existed),
+        _ => false,
     }
 }
 

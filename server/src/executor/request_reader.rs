@@ -164,33 +164,36 @@ impl WindowCursor {
             let Some(operation) = self.cursor.next_operation(body)? else {
                 return Ok(());
             };
-            window.push(self.place(operation));
+            window.push(WindowOperation {
+                position: self.next,
+                partition: self.partition,
+                operation,
+            });
+            self.next.operation += 1;
         }
     }
 
-    /// Reads gets of short keys until another operation comes. It works on a copy of the cursor, which stays in
-    /// registers.
-    #[inline]
+    /// Reads gets until another operation comes. As a function of its own, its loop keeps everything in registers.
+    #[inline(never)]
     fn fill_with_gets<'a>(&mut self, body: &'a [u8], window: &mut Vec<WindowOperation<'a>>) {
-        let mut copy = *self;
-        while window.len() < WINDOW_OPERATIONS
-            && let Some(key) = copy.cursor.next_short_get(body)
-        {
-            window.push(copy.place(Operation::Get { key }));
-        }
-        *self = copy;
-    }
-
-    /// Assigns the next operation its position.
-    #[inline(always)]
-    fn place<'a>(&mut self, operation: Operation<'a>) -> WindowOperation<'a> {
-        let position = self.next;
-        self.next.operation += 1;
-        WindowOperation {
-            position,
-            partition: self.partition,
-            operation,
-        }
+        let mut position = self.next;
+        let partition = self.partition;
+        self.cursor
+            .take_gets(body, WINDOW_OPERATIONS - window.len(), |key| {
+                // The window has its capacity. The check takes the code that would grow it out of the loop.
+                let has_room = window.len() < window.capacity();
+                if has_room {
+                    let operation = Operation::Get { key };
+                    window.push(WindowOperation {
+                        position,
+                        partition,
+                        operation,
+                    });
+                    position.operation += 1;
+                }
+                has_room
+            });
+        self.next = position;
     }
 
     /// Enters the next group and asks the executor for its decision. Returns `false` after the last group.

@@ -3,74 +3,19 @@
 //! An expired record is removed before any answer shows it as missing. So it never returns, whatever the clock does later.
 
 use std::cell::RefCell;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use batchkv_protocol::record::{
-    Effect, Meta, Update, UpdateAnswer, UpdateStatus, decide, unused_versions,
-};
-use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal, key_placement};
+use batchkv_protocol::record::{Change, Effect, Meta, Update, UpdateAnswer, UpdateStatus, decide};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal};
 use batchkv_store::{
     Delegate, Engine, Exportable, KeyLister, WindowOperation, answer_refused, read_versions,
 };
 
-use crate::executor::clock::{self, now_millis};
-
-/// So many version counters that two threads seldom need the same.
-const COUNTERS: usize = 64;
+use crate::executor::clock::now_millis;
+use crate::executor::versions::Versions;
 
 thread_local! {
     /// The old value, a computed value, and an answer.
     static BUFFERS: RefCell<[Vec<u8>; 3]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new()]) };
-}
-
-/// Assigns versions. A key always uses the same counter, so its versions rise.
-#[derive(Debug)]
-pub(crate) struct Versions(Box<[VersionCounter; COUNTERS]>);
-
-#[derive(Debug)]
-#[repr(align(64))]
-struct VersionCounter(AtomicU64);
-
-impl Versions {
-    /// Continues after a start. `known` is the last version in the data directory.
-    pub(crate) fn after(known: u64) -> Self {
-        let last = unused_versions(known, clock::now().as_nanos() as u64);
-        Self(Box::new(std::array::from_fn(|_| {
-            VersionCounter(last.into())
-        })))
-    }
-
-    #[inline]
-    fn counter(&self, key: Key<'_>) -> &AtomicU64 {
-        // The low bits choose the partition, and so the server.
-        &self.0[(key_placement(key) >> 32) as usize % COUNTERS].0
-    }
-
-    /// The version of a write. The caller has locked the key.
-    #[inline]
-    fn next(&self, key: Key<'_>) -> u64 {
-        let counter = self.counter(key);
-        loop {
-            let version = counter.fetch_add(1, Relaxed) + 1;
-            if !read_versions::is_marked(version) {
-                return version;
-            }
-        }
-    }
-
-    /// The first version of a plain record that is read. The caller has locked the key.
-    fn next_of_read(&self, key: Key<'_>) -> u64 {
-        let version = read_versions::after(self.next(key));
-        self.counter(key).fetch_max(version, Relaxed);
-        version
-    }
-
-    /// The highest version so far.
-    pub(crate) fn last(&self) -> u64 {
-        self.0
-            .iter()
-            .fold(0, |last, counter| counter.0.load(Relaxed).max(last))
-    }
 }
 
 /// Receives each effect before the engine applies it.
@@ -151,14 +96,21 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
         answer: impl FnOnce(&UpdateAnswer<'_>, &mut Vec<u8>) -> bool,
     ) -> Result<bool, Refusal> {
         let now = self.now();
+        let versions = self.versions.of(key);
         let _locked = self.log.lock(key);
         let mut outcome = Ok(false);
         let modified = BUFFERS.with_borrow_mut(|[old, new, encoded]| {
             self.engine.modify(partition, key, old, |stored| {
-                let decided = decide(update, stored, now, self.versions.next(key), new);
-                match decided.map(|(effect, decided)| self.with_first_version(key, effect, decided))
-                {
+                if matches!(update.change, Change::Restore { .. }) {
+                    versions.raise_floor();
+                }
+                let version = versions.next(stored.map_or(0, |it| it.meta.version));
+                let decided = decide(update, stored, now, version, new);
+                match decided.map(|(effect, decided)| self.with_first_version(effect, decided)) {
                     Ok((effect, decided)) if answer(&decided, encoded) => {
+                        if let Effect::Write(record) = effect {
+                            versions.cover(record.meta.version);
+                        }
                         outcome = self
                             .log
                             .append(key, effect, is_change(&decided))
@@ -181,7 +133,6 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
     #[inline]
     fn with_first_version<'r>(
         &self,
-        key: Key<'_>,
         effect: Effect<'r>,
         mut decided: UpdateAnswer<'r>,
     ) -> (Effect<'r>, UpdateAnswer<'r>) {
@@ -190,7 +141,7 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
                 if !self.shows_versions {
                     return (Effect::Keep, decided);
                 }
-                record.meta.version = self.versions.next_of_read(key);
+                record.meta.version = read_versions::after(record.meta.version);
                 decided.meta = record.meta;
                 (Effect::Write(record), decided)
             }
@@ -253,5 +204,88 @@ impl<E: Engine, L: EffectLog, A: AnswerSink> Delegate<A> for Updater<'_, E, L> {
             *counters = counted;
         }
         outcome.unwrap_or_else(|reason| answer_refused(position, reason, answers, counters))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use batchkv_protocol::record::When;
+    use batchkv_store::Partitioned;
+
+    use super::*;
+
+    /// The version in the answer to an update of one key.
+    fn apply(engine: &Partitioned, versions: &Versions, update: Update<'_>) -> u64 {
+        let mut updater = Updater {
+            engine,
+            records: None,
+            lister: &KeyLister::new(None),
+            versions,
+            log: &NoLog,
+            now: None,
+            shows_versions: true,
+        };
+        let mut version = 0;
+        let answered = updater.update(0, b"key".into(), update, |answer, _| {
+            version = answer.meta.version;
+            true
+        });
+        assert_eq!(answered, Ok(true));
+        version
+    }
+
+    #[test]
+    fn only_a_few_of_the_changes_of_a_record_write_its_stripe() {
+        let engine = &Partitioned::new(1, None);
+        let versions = &Versions::after(0);
+        let writes_stripe = |update| {
+            let before = versions.last();
+            apply(engine, versions, update);
+            versions.last() != before
+        };
+        let writes = (0..1600).filter(|_| writes_stripe(Update::increment(1)));
+        assert!((1..=100).contains(&writes.count()));
+        for update in [
+            Update::get(),
+            Update::put(b"1").when(When::Absent),
+            Update::delete(),
+            Update::get(),
+        ] {
+            assert!(!(0..100).any(|_| writes_stripe(update)), "{update:?}");
+        }
+    }
+
+    /// Tries all sequences of five steps.
+    #[test]
+    fn versions_rise_across_deletes_plain_puts_restores_and_lost_writes() {
+        let engine = &Partitioned::new(1, None);
+        let mut versions = Versions::after(0);
+        let mut seen = vec![apply(engine, &versions, Update::increment(1))];
+        for step in
+            (0..5_usize.pow(5)).flat_map(|steps| (0..5).map(move |at| steps / 5_usize.pow(at) % 5))
+        {
+            let version = seen[seen.len().saturating_sub(2)];
+            if step > 0 {
+                apply(engine, &versions, Update::delete());
+            }
+            if step == 2 {
+                engine.import(0, b"key", b"1").unwrap();
+                seen.push(apply(engine, &versions, Update::get()));
+            }
+            if step >= 3 {
+                let restore = Update::new(Change::Restore {
+                    value: b"1",
+                    version,
+                });
+                assert_eq!(apply(engine, &versions, restore), version);
+            }
+            if step == 4 {
+                versions = Versions::after(versions.last());
+            }
+            let written = apply(engine, &versions, Update::increment(1));
+            assert!(!read_versions::is_marked(written) && written <= versions.last());
+            seen.push(written);
+        }
+        assert!(seen.is_sorted_by(|before, after| before < after));
     }
 }

@@ -207,12 +207,33 @@ impl<'a> KeyPage<'a> {
         }
     }
 
+    /// As [`new`](Self::new), for a caller of [`into_packed`](Self::into_packed).
+    pub(crate) fn packed(
+        prefix: &'a [u8],
+        keys_max: usize,
+        is_wanted: &'a mut dyn FnMut(Meta) -> bool,
+    ) -> Self {
+        Self {
+            packed: Some(PackedKeys::default()),
+            ..Self::new(prefix, keys_max, is_wanted)
+        }
+    }
+
+    pub(crate) fn into_packed(self) -> PackedKeys {
+        let mut keys = self.packed.unwrap_or_default();
+        // The engine of another crate can only fill the public field.
+        for (key, meta) in &self.keys {
+            keys.push(key, *meta);
+        }
+        keys
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.keys.len() + self.packed.as_ref().map_or(0, PackedKeys::count)
+    }
+
     pub(crate) fn is_full(&self) -> bool {
-        let keys = self
-            .packed
-            .as_ref()
-            .map_or(self.keys.len(), |packed| packed.ends.len());
-        keys >= self.keys_max || self.bytes >= Self::FULL_BYTES
+        self.count() >= self.keys_max || self.bytes >= Self::FULL_BYTES
     }
 }
 
@@ -237,18 +258,29 @@ impl PackedKeys {
         keys_max: usize,
     ) -> Result<(Self, Option<ExportCursor>), Refusal> {
         let mut all = |_| true;
-        let mut page = KeyPage::new(prefix, keys_max, &mut all);
-        page.packed = Some(Self::default());
+        let mut page = KeyPage::packed(prefix, keys_max, &mut all);
         let next = engine.keys(partition, cursor, &mut page)?;
-        let mut keys = page.packed.unwrap_or_default();
-        // The engine of another crate can only fill the public field.
-        for (key, meta) in &page.keys {
-            keys.push(key, *meta);
-        }
-        Ok((keys, next))
+        Ok((page.into_packed(), next))
     }
 
-    fn push(&mut self, key: &[u8], meta: Meta) {
+    /// The number of keys.
+    pub(crate) fn count(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// The key with this number, ready for a hash.
+    #[inline]
+    pub(crate) fn get(&self, number: usize) -> (Key<'_>, Meta) {
+        let start = number
+            .checked_sub(1)
+            .map_or(0, |before| self.ends[before].0);
+        let (end, meta) = self.ends[number];
+        let key = Key::within(&self.bytes, start, end - start);
+        (key.expect("the buffer has each key"), meta)
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, key: &[u8], meta: Meta) {
         self.bytes.extend_from_slice(key);
         self.ends.push((self.bytes.len(), meta));
     }
@@ -290,6 +322,20 @@ pub trait Exportable: Engine {
         cursor: &ExportCursor,
         page: &mut KeyPage<'_>,
     ) -> Result<Option<ExportCursor>, Refusal>;
+
+    /// Passes a part of the keys of `partition` to `sink`. The keys lie evenly on a circle of 2^64 places, and the part has `length`
+    /// places from `start` on. So threads can read different parts without a cursor.
+    ///
+    /// Any key may be left out. An engine that cannot read such a part passes none.
+    fn sample_keys(
+        &self,
+        partition: u32,
+        start: u64,
+        length: u64,
+        sink: &mut dyn FnMut(&[u8], Meta),
+    ) {
+        let _ = (partition, start, length, sink);
+    }
 
     /// A lower bound on the deadlines in `partition`.
     fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline;

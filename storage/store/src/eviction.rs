@@ -1,16 +1,19 @@
 //! Chooses the records that a full cache gives up. The caller deletes them as a client would, through its log if it has one.
 //!
-//! A cursor circles through each partition. Of each page of keys, the quarter with the lowest [scores](crate::use_scores) goes.
+//! The search circles through each partition. Of each page of keys, the quarter with the lowest [scores](crate::use_scores) goes.
+//! Threads [sample](Evictor::sample_victims) pages side by side. Where that finds too little, one [lists](Evictor::list_victims) keys.
 
 use std::collections::BTreeMap;
+use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 
 use batchkv_protocol::Key;
+use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_protocol::record::{Meta, Update, When};
 
-use crate::engine::{ExportCursor, Exportable, KeyPage};
+use crate::engine::{ExportCursor, Exportable, KeyPage, PackedKeys, WindowOperation};
 use crate::memory_limit;
+use crate::shared_mutex::SharedMutex;
 use crate::use_scores::UseScores;
 
 /// The scores take one part in this many of the memory limit. The store keeps more than that free.
@@ -20,6 +23,10 @@ const SCORES_BYTES_MAX: u64 = 1 << 30;
 const PAGE_PART: usize = 128;
 const PAGE_KEYS_MIN: usize = 16;
 const PAGE_KEYS_MAX: usize = 4096;
+/// The bounds for a sampled page. Smaller stores are listed, since threads that evict at once could take much of them. The blocks of
+/// a page's victims fit into the cache of its thread, which uses them for its next puts.
+const SAMPLE_KEYS_MIN: usize = 2 * PAGE_KEYS_MIN;
+const SAMPLE_KEYS_MAX: usize = 512;
 /// One key in this many of a page is evicted.
 const VICTIMS_PART: usize = 4;
 /// A search gives up after this many empty pages. The next one continues from there.
@@ -40,7 +47,16 @@ pub struct Evictor {
     policy: EvictionPolicy,
     max_bytes: u64,
     scores: UseScores,
-    cursors: Mutex<BTreeMap<u32, ExportCursor>>,
+    progress: Box<SearchProgress>,
+}
+
+/// Changes with each page. It has its own lines, because each operation reads the fields of the evictor.
+#[derive(Debug)]
+#[repr(align(128))]
+struct SearchProgress {
+    /// For each partition, the start of the next sample.
+    places: Box<[AtomicU64]>,
+    cursors: SharedMutex<BTreeMap<u32, ExportCursor>>,
     evicted: AtomicU64,
 }
 
@@ -52,8 +68,11 @@ impl Evictor {
             policy,
             max_bytes,
             scores: UseScores::within((max_bytes / SCORES_PART).min(SCORES_BYTES_MAX) as usize),
-            cursors: Mutex::default(),
-            evicted: AtomicU64::new(0),
+            progress: Box::new(SearchProgress {
+                places: (0..PARTITIONS_MAX).map(|_| AtomicU64::new(0)).collect(),
+                cursors: SharedMutex::default(),
+                evicted: AtomicU64::new(0),
+            }),
         }
     }
 
@@ -69,10 +88,20 @@ impl Evictor {
         self.max_bytes
     }
 
-    /// Number of victims so far.
+    /// Number of evicted records so far.
     #[must_use]
     pub fn evicted(&self) -> u64 {
-        self.evicted.load(Relaxed)
+        self.progress.evicted.load(Relaxed)
+    }
+
+    /// Counts victims that the caller has removed.
+    pub fn count_evicted(&self, records: u64) {
+        self.progress.evicted.fetch_add(records, Relaxed);
+    }
+
+    /// As [`count_use`](Self::count_use) for each key of a window. Their cache misses overlap.
+    pub fn count_uses(&self, window: &[WindowOperation<'_>]) {
+        self.scores.count_all(window);
     }
 
     /// Counts a read or a write. Returns `false` if the key is so hot that this changes nothing.
@@ -100,48 +129,123 @@ impl Evictor {
         bytes
     }
 
-    /// The next victims, from the largest of `partitions` that has any, and that partition.
+    /// As [`list_victims`](Self::list_victims), and counts them as evicted.
     pub fn victims(
         &self,
         engine: &dyn Exportable,
         partitions: impl Iterator<Item = u32>,
         now: u64,
     ) -> Option<(u32, Vec<Box<[u8]>>)> {
-        let is_any = self.policy == EvictionPolicy::Any;
-        let sizes = partitions.map(|partition| (engine.records(partition) as usize, partition));
-        let mut sizes: Vec<_> = sizes
-            .filter(|(records, partition)| {
-                *records > 0 && (is_any || engine.earliest_deadline(*partition).get().is_some())
-            })
-            .collect();
+        let (partition, keys) = self.list_victims(engine, partitions, now)?;
+        self.count_evicted(keys.count() as u64);
+        Some((partition, keys.iter().map(|(key, _)| key.into()).collect()))
+    }
+
+    /// The next victims from the largest of `partitions`, and that partition. It takes no lock, and concurrent calls read different
+    /// pages. `None` if the store is small, has few candidates, or its engine takes no samples.
+    pub fn sample_victims(
+        &self,
+        engine: &dyn Exportable,
+        partitions: impl Iterator<Item = u32>,
+        now: u64,
+    ) -> Option<(u32, PackedKeys)> {
+        let sizes = self.sizes(engine, partitions);
+        let records: usize = sizes.iter().map(|(records, _)| records).sum();
+        let &(own_records, partition) = sizes.iter().max()?;
+        let page_keys = (records / PAGE_PART).min(own_records).min(SAMPLE_KEYS_MAX);
+        if page_keys < SAMPLE_KEYS_MIN {
+            return None;
+        }
+        let length = u64::MAX / own_records as u64 * page_keys as u64;
+        let place = self.progress.places.get(partition as usize)?;
+        let mut page = PackedKeys::default();
+        // At most once around the circle, or the page would have keys twice.
+        for _ in 0..EMPTY_PAGES_MAX.min(own_records / page_keys) {
+            let start = place.fetch_add(length, Relaxed);
+            engine.sample_keys(partition, start, length, &mut |key, meta| {
+                if self.is_candidate(meta) {
+                    page.push(key, meta);
+                }
+            });
+            if page.count() >= PAGE_KEYS_MIN {
+                return Some((partition, self.choose(&page, records, now)));
+            }
+        }
+        None
+    }
+
+    /// The next victims from the largest of `partitions` that has any, and that partition. Concurrent calls wait for each other.
+    pub fn list_victims(
+        &self,
+        engine: &dyn Exportable,
+        partitions: impl Iterator<Item = u32>,
+        now: u64,
+    ) -> Option<(u32, PackedKeys)> {
+        let mut sizes = self.sizes(engine, partitions);
         sizes.sort_unstable();
         let records: usize = sizes.iter().map(|(records, _)| records).sum();
         let keys_max = (records / PAGE_PART).clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
-        let mut cursors = self.cursors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cursors = self
+            .progress
+            .cursors
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         for (_, partition) in sizes.into_iter().rev() {
-            let mut is_candidate = |meta: Meta| is_any || meta.deadline != 0;
-            let mut page = KeyPage::new(b"", keys_max, &mut is_candidate);
+            let mut is_candidate = |meta| self.is_candidate(meta);
+            let mut page = KeyPage::packed(b"", keys_max, &mut is_candidate);
             let cursor = cursors.entry(partition).or_default();
             for _ in 0..EMPTY_PAGES_MAX {
                 let next = engine.keys(partition, cursor, &mut page).ok()?;
                 let is_whole = next.is_none() && *cursor == ExportCursor::default();
                 *cursor = next.unwrap_or_default();
                 // The last few keys of a partition may all be hot.
-                if is_whole || page.keys.len() >= PAGE_KEYS_MIN {
+                if is_whole || page.count() >= PAGE_KEYS_MIN {
                     break;
                 }
             }
-            let mut keys = page.keys;
-            keys.sort_by_cached_key(|(key, meta)| {
-                (!meta.is_expired(now), self.scores.score(key.into()))
-            });
-            keys.truncate(keys.len().div_ceil(VICTIMS_PART));
-            if !keys.is_empty() {
-                self.evicted.fetch_add(keys.len() as u64, Relaxed);
-                self.scores.decay(keys.len() as f64 / records as f64);
-                return Some((partition, keys.into_iter().map(|(key, _)| key).collect()));
+            if page.count() > 0 {
+                return Some((partition, self.choose(&page.into_packed(), records, now)));
             }
         }
         None
+    }
+
+    fn is_candidate(&self, meta: Meta) -> bool {
+        self.policy == EvictionPolicy::Any || meta.deadline != 0
+    }
+
+    /// The number of records of each partition that may have candidates, and the partition.
+    fn sizes(
+        &self,
+        engine: &dyn Exportable,
+        partitions: impl Iterator<Item = u32>,
+    ) -> Vec<(usize, u32)> {
+        let is_any = self.policy == EvictionPolicy::Any;
+        partitions
+            .filter(|partition| is_any || engine.earliest_deadline(*partition).get().is_some())
+            .map(|partition| (engine.records(partition) as usize, partition))
+            .filter(|(records, _)| *records > 0)
+            .collect()
+    }
+
+    /// The victims of a page with at least one key: expired records first, then those with the lowest scores. The scores decay by
+    /// the victims' share of all `records`.
+    fn choose(&self, page: &PackedKeys, records: usize, now: u64) -> PackedKeys {
+        let rank = |number: usize| {
+            let (key, meta) = page.get(number);
+            u64::from(!meta.is_expired(now)) << 40
+                | u64::from(self.scores.score(key)) << 32
+                | number as u64
+        };
+        let mut ranks: Vec<u64> = (0..page.count()).map(rank).collect();
+        let count = page.count().div_ceil(VICTIMS_PART);
+        ranks.select_nth_unstable(count - 1);
+        let mut victims = PackedKeys::default();
+        for rank in &ranks[..count] {
+            let (key, meta) = page.get(*rank as u32 as usize);
+            victims.push(&key, meta);
+        }
+        self.scores.decay(count as f64 / records as f64);
+        victims
     }
 }

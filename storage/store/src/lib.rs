@@ -22,6 +22,7 @@ mod partitioned;
 #[doc(hidden)]
 pub mod read_versions;
 mod reserved_keys;
+mod shared_mutex;
 mod sweep;
 #[cfg_attr(feature = "loom", path = "system_loom.rs")]
 mod system;
@@ -40,6 +41,8 @@ pub use self::key_listing::KeyLister;
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;
 pub use self::reserved_keys::RESERVED_PREFIX;
+#[doc(hidden)]
+pub use self::shared_mutex::shared_lock_acquisitions;
 #[doc(hidden)]
 pub use self::sweep::Sweep;
 

@@ -4,14 +4,16 @@
 //! loom does check.
 
 pub(crate) use loom::hint::spin_loop;
-pub(crate) use loom::sync::Mutex;
 pub(crate) use loom::sync::atomic::{AtomicU64, fence};
+pub(crate) use loom::sync::{Mutex, MutexGuard};
 pub(crate) use loom::thread::yield_now;
 
+use loom::thread::ThreadId;
 use std::hash::{BuildHasher, Hasher};
 use std::io;
 use std::ops::{Deref, Range};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 /// The most words in a model: each of loom's words is expensive, and models need few.
 const WORDS_MAX: usize = 768;
@@ -19,7 +21,52 @@ const WORDS_MAX: usize = 768;
 pub(crate) const TABLES_MIN: u32 = 1;
 /// Models return freed memory to the system early, and in small pages.
 pub(crate) const PAGE_BYTES: usize = 64;
+pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 pub(crate) const IDLE_BYTES_MIN: usize = 0;
+/// Each insert may split a bucket, and each delete merge one.
+pub(crate) const RESIZE_INTERVAL_MAX: u64 = 1;
+/// Only models with a large record cache free blocks.
+pub(crate) const CACHE_BYTES_MIN: usize = 0;
+
+/// A value for each of loom's threads, which all run on one thread of the system.
+#[derive(Debug)]
+pub(crate) struct ThreadLocal<T> {
+    slots: [OnceLock<(ThreadId, T)>; loom::MAX_THREADS],
+    /// A bit for each slot whose value other threads may read.
+    published: AtomicU64,
+}
+
+impl<T> ThreadLocal<T> {
+    pub(crate) fn new() -> Self {
+        Self {
+            slots: [const { OnceLock::new() }; _],
+            published: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn get_or(&self, create: impl FnOnce() -> T) -> &T {
+        let thread = loom::thread::current().id();
+        let is_own_or_free =
+            |slot: &OnceLock<(ThreadId, T)>| slot.get().is_none_or(|(owner, _)| *owner == thread);
+        let number = self
+            .slots
+            .iter()
+            .position(is_own_or_free)
+            .expect("each thread has a slot");
+        let is_new = self.slots[number].get().is_none();
+        let (_, value) = self.slots[number].get_or_init(|| (thread, create()));
+        if is_new {
+            self.published.fetch_or(1 << number, Release);
+        }
+        value
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        let published = self.published.load(Acquire);
+        let numbers = (0..self.slots.len()).filter(move |number| published >> number & 1 == 1);
+        numbers.filter_map(|number| Some(&self.slots[number].get()?.1))
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct Words(Box<[AtomicU64]>);
@@ -47,12 +94,10 @@ impl Deref for Words {
     }
 }
 
-pub(crate) fn prefetch(_words: &[AtomicU64], _first: usize, _bytes: usize) {}
+pub(crate) fn prefetch<T>(_items: &[T], _offset_bytes: usize) {}
 
-pub(crate) fn copy_line_out(words: &[AtomicU64; 8], bytes: &mut [u8; 64]) {
-    for (chunk, word) in bytes.as_chunks_mut().0.iter_mut().zip(words) {
-        *chunk = word.load(Relaxed).to_le_bytes();
-    }
+pub(crate) fn try_copy_vectors(_words: &[AtomicU64], _bytes: &mut [u8]) -> bool {
+    false
 }
 
 /// Seeds that are the same in every execution: 1, 0 and 1 for the numbers 0 to 2. With these, a key of one byte is its own hash.

@@ -13,7 +13,9 @@ use batchkv_protocol::record::Record;
 use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, SendBuffer,
 };
-use batchkv_store::{Engine, ExportCursor, Exportable, Partitioned, WindowOperation};
+use batchkv_store::{
+    Engine, ExportCursor, Exportable, Partitioned, WindowOperation, shared_lock_acquisitions,
+};
 use loom::sync::Arc;
 use loom::thread;
 
@@ -418,5 +420,109 @@ fn an_export_beside_a_merge_has_every_record_once() {
         keys.retain(|key| *key != ELSEWHERE);
         keys.into_iter()
             .eq((0..=16).filter(|key| *key != ELSEWHERE))
+    });
+}
+
+/// Stores a record that is so large that each of two threads may cache one small block, and a value under key 0.
+fn prepare_cache(store: &Store) {
+    store.0.import(0, &[2], &[0; 2048]).unwrap();
+    store.0.import(0, &[0], &value(1)).unwrap();
+}
+
+#[test]
+fn a_reader_never_sees_what_a_cached_block_holds_next() {
+    check_reader(
+        2,
+        prepare_cache,
+        |store| {
+            let locks = shared_lock_acquisitions();
+            store.delete(0);
+            store.put(ELSEWHERE, &value(2));
+            assert_eq!(
+                shared_lock_acquisitions(),
+                locks,
+                "the block was not cached"
+            );
+        },
+        0,
+        |answer| answer.is_none() || answer == Some(value(1)),
+    );
+}
+
+#[test]
+fn a_cached_block_that_another_thread_flushes_gets_one_owner() {
+    check(2, || {
+        let store = Arc::new(Store::new());
+        prepare_cache(&store);
+        store.delete(0);
+        let live_bytes = store.0.live_bytes();
+        let flusher = thread::spawn({
+            let store = store.clone();
+            move || {
+                store.0.usage();
+                store.put(ELSEWHERE, &value(2));
+            }
+        });
+        store.put(0, &value(3));
+        flusher.join().unwrap();
+        assert_eq!(
+            [store.get(ELSEWHERE), store.get(0)],
+            [Some(value(2)), Some(value(3))]
+        );
+        assert_eq!(store.0.live_bytes(), live_bytes + 2 * VALUE_BYTES as u64);
+    });
+}
+
+#[test]
+fn the_count_of_records_never_lacks_one_that_stays() {
+    check(2, || {
+        let store = Arc::new(Store::new());
+        store.0.import(0, &[ELSEWHERE], b"").unwrap();
+        let counter = thread::spawn({
+            let store = store.clone();
+            move || assert!((1..=2).contains(&store.0.records(0)))
+        });
+        store.0.import(0, &[0], b"").unwrap();
+        thread::spawn(move || store.delete(0)).join().unwrap();
+        counter.join().unwrap();
+    });
+}
+
+const LONG_KEYS: [&[u8]; 2] = [b"the first key", b"another key.."];
+
+/// Gives the block of the first long key to the second, while another thread runs `read`.
+fn check_long_key(read: fn(&Store)) {
+    check(1, move || {
+        let store = Arc::new(Store::new());
+        store.0.import(0, LONG_KEYS[0], b"first").unwrap();
+        let reader = thread::spawn({
+            let store = store.clone();
+            move || read(&store)
+        });
+        let key = LONG_KEYS[0].into();
+        store.apply(Operation::Delete { key }, |_| {});
+        store.0.import(0, LONG_KEYS[1], b"other").unwrap();
+        reader.join().unwrap();
+    });
+}
+
+#[test]
+fn a_reader_of_a_long_key_never_sees_what_its_block_holds_next() {
+    check_long_key(|store| {
+        let key = LONG_KEYS[0].into();
+        store.apply(Operation::Get { key }, |answer| {
+            assert!([Answer::Missing, Answer::Value(b"first")].contains(&answer));
+        });
+    });
+}
+
+#[test]
+fn a_sample_has_no_torn_key() {
+    check_long_key(|store| {
+        for start in [0, 1 << 63] {
+            store.0.sample_keys(0, start, 1 << 63, &mut |key, _| {
+                assert!(LONG_KEYS.contains(&key))
+            });
+        }
     });
 }

@@ -1,5 +1,7 @@
 use batchkv_workload::key_prefix::{KEY_PREFIX_BYTES_MAX, KeyPrefixError};
-use batchkv_workload::{KeyBuf, KeyFormat, KeyPrefix, KeyStyle, Options, RecordKey, Spec};
+use batchkv_workload::{
+    FormattedKeys, KeyBuf, KeyFormat, KeyPrefix, KeyStyle, Options, RecordKey, Spec,
+};
 use batchkv_workload::{expected_shares, fingerprint, keys};
 
 fn spec(prefix: Option<&str>) -> Spec {
@@ -20,10 +22,16 @@ fn a_key_is_its_prefix_and_the_plain_key_at_every_length() {
         let prefix = "p".repeat(prefix_bytes);
         for style in [KeyStyle::Decimal, KeyStyle::User] {
             let format = KeyFormat::new(style, prefix.parse().ok());
+            let mut formatted = FormattedKeys::new(&format);
             for record in [u64::MAX, 100_000_000, 99_999_999, 17, 0] {
                 let whole = [prefix.as_bytes(), KeyBuf::new(style, record).as_bytes()].concat();
                 key.set(&format, record);
                 assert_eq!((key.as_bytes(), key.hash()), (&*whole, keys::hash(&whole)));
+                let second = formatted.format([5, record].into_iter())[1];
+                assert_eq!(
+                    (second.as_bytes(), second.hash()),
+                    (&*whole, keys::hash(&whole))
+                );
                 assert!(whole.len() <= format.key_bytes_max() && !format.is_foreign(&whole));
                 let word = keys::short_word(style, record).filter(|_| prefix.is_empty());
                 assert_eq!(format.short_word(record), word);

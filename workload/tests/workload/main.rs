@@ -6,6 +6,7 @@ mod history;
 mod key_prefix;
 mod keys;
 mod presence;
+mod released;
 mod simulation;
 mod skew;
 mod specs;

@@ -2,12 +2,10 @@
 
 use std::rc::Rc;
 
-use batchkv_workload::{Kind, Operation};
-
 use crate::load::cluster_stats::destination;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::start_times::StartTimes;
-use crate::load::step::{Step, StepKind};
+use crate::load::step::{Step, StepKind, wire_key};
 use crate::load::worker::Worker;
 
 /// The open buffer for one server, or for what reads or writes one partition of a cluster, in the order in which
@@ -71,7 +69,7 @@ pub(crate) fn ask_all(
     steps: impl Iterator<Item = (StepKind, u64)>,
 ) -> FillOutcome {
     for (kind, record) in steps {
-        let (server, is_full) = push(worker, buffers, full_steps, kind, record);
+        let (server, is_full) = ask_one(worker, buffers, full_steps, kind, record);
         if is_full {
             return FillOutcome::Full(server);
         }
@@ -79,19 +77,40 @@ pub(crate) fn ask_all(
     FillOutcome::Ended
 }
 
-/// Puts an operation's steps into the buffer of its destination; gives that, and whether the buffer is full.
+/// As [`ask`], for an operation whose partition is not known yet.
+pub(crate) fn ask_one(
+    worker: &Worker,
+    buffers: &mut [Buffer],
+    full_steps: usize,
+    kind: StepKind,
+    record: u64,
+) -> (usize, bool) {
+    let mut keys = worker.keys.borrow_mut();
+    let key = wire_key(&keys.format(std::iter::once(record))[0]);
+    let step = Step::new(kind, record, worker.routes.live().partitioning().of(key));
+    ask(worker, buffers, full_steps, step, key.len())
+}
+
+/// Puts the operation that `step` completes into the buffer of its destination; gives that, and whether the buffer is full. Only a
+/// cluster needs `key_bytes`.
 #[inline(always)]
 pub(crate) fn ask(
     worker: &Worker,
     buffers: &mut [Buffer],
     full_steps: usize,
-    operation: Operation,
+    step: Step,
+    key_bytes: usize,
 ) -> (usize, bool) {
-    let record = operation.record;
-    if operation.kind == Kind::ReadModifyWrite {
-        push_first_half(worker, buffers, full_steps, record);
+    if step.is(StepKind::ModifyPut) {
+        push(
+            worker,
+            buffers,
+            full_steps,
+            step.with_kind(StepKind::ModifyGet),
+            key_bytes,
+        );
     }
-    push(worker, buffers, full_steps, operation.kind.into(), record)
+    push(worker, buffers, full_steps, step, key_bytes)
 }
 
 /// As [`ask`] for operations of one step each, outside a cluster. Stops when a buffer is full, and gives the index of the last
@@ -101,12 +120,11 @@ pub(crate) fn ask_plain(
     worker: &Worker,
     buffers: &mut [Buffer],
     full_steps: usize,
-    operations: &[Operation],
+    asked: &[Step],
 ) -> Option<(usize, usize)> {
-    let (table, keys) = (worker.routes.live(), worker.spec.keys());
-    let (partitioning, last) = (table.partitioning(), buffers.len() - 1);
-    for (at, operation) in operations.iter().enumerate() {
-        let step = Step::placed(operation.kind.into(), operation.record, keys, partitioning);
+    let table = worker.routes.live();
+    let last = buffers.len() - 1;
+    for (at, &step) in asked.iter().enumerate() {
         let owner = table.ownership(step.partition()).map_or(0, |it| it.owner);
         let server = last.min(owner as usize);
         let steps = &mut buffers[server].steps;
@@ -118,27 +136,21 @@ pub(crate) fn ask_plain(
     None
 }
 
-#[inline(never)]
-fn push_first_half(worker: &Worker, buffers: &mut [Buffer], full_steps: usize, record: u64) {
-    push(worker, buffers, full_steps, StepKind::ModifyGet, record);
-}
-
 // Into the loop of each source: a call costs every operation 30 instructions.
 #[inline(always)]
 fn push(
     worker: &Worker,
     buffers: &mut [Buffer],
     full_steps: usize,
-    kind: StepKind,
-    record: u64,
+    step: Step,
+    key_bytes: usize,
 ) -> (usize, bool) {
-    let step = worker.step(kind, record);
     let partition = step.partition();
     if let Some(cluster) = &worker.cluster {
-        let destination = destination(partition, kind);
+        let destination = destination(partition, step.kind());
         let buffer = &mut buffers[destination];
         buffer.steps.push(step);
-        buffer.bytes += cluster.step_bytes(kind, step.key_bytes(worker.spec.keys()));
+        buffer.bytes += cluster.step_bytes(step.kind(), key_bytes);
         return (destination, buffer.is_full(worker, full_steps));
     }
     let server = worker.owner(partition);

@@ -37,6 +37,8 @@ pub(crate) struct Frame {
 pub(crate) struct RequestMemory {
     /// In send order: those of one partition stand together, in the order in which they were asked.
     pub(crate) steps: Vec<Step>,
+    /// The hash of each written step's key, which the checksum of its value covers. Later entries mean nothing.
+    pub(crate) key_hashes: Vec<u64>,
     /// Where the request's gets are watched, of each step that was sent what a get of its record may not return.
     pub(crate) floors: Vec<Floor>,
     /// Records whose writes were acknowledged since the last frame's end, and their floors.

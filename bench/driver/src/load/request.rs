@@ -22,7 +22,7 @@ use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::measurement::latency::{FrameTimes, Latencies, LatencyPart};
 use batchkv_workload::values;
-use batchkv_workload::{Certainty, Floor, RecordKey, Stamp, Ticket};
+use batchkv_workload::{Certainty, Floor, Stamp, Ticket};
 
 use crate::history::recorder::{HistoryOperation, SentBatch};
 use crate::load::inflight_window::InflightWindow;
@@ -96,6 +96,8 @@ pub(crate) struct Request {
     is_unsettled: bool,
     /// The partition that was written last, and its epoch: read once a group.
     group: Option<(u32, u64)>,
+    /// Whether the last run of steps has filled its frame, and the connection does not know that yet.
+    is_frame_full: bool,
     /// There until its operations are drawn, where that is put off.
     late: Option<LazyGeneration>,
     /// Whether its puts follow the misses of a cache. Each completes a read.
@@ -134,6 +136,7 @@ impl Request {
             is_watched,
             is_unsettled: false,
             group: None,
+            is_frame_full: false,
             late: None,
             is_fill: false,
             submit: None,
@@ -190,9 +193,7 @@ impl Request {
             return;
         }
         let record = step.record();
-        let mut key = RecordKey::default();
-        step.set_key(self.worker.spec.keys(), &mut key);
-        let fault = match values::check(key.hash(), value) {
+        let fault = match values::check(self.memory.key_hashes[index], value) {
             Ok(stamp) if !self.worker.has_length(record, stamp, value) => {
                 format!("{} bytes are not what --value-bytes asks for", value.len())
             }

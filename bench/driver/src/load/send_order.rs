@@ -77,7 +77,7 @@ mod tests {
             (Get, 5, 7),
             (Get, 2, 3),
         ];
-        let asked = asked.map(|(kind, record, partition)| Step::new(kind, record, None, partition));
+        let asked = asked.map(|(kind, record, partition)| Step::new(kind, record, partition));
         for (parts, expected) in [(2, [3, 0, 2, 4, 1, 5]), (1, [0, 2, 3, 4, 1, 5])] {
             let (mut steps, mut memory) = (asked.to_vec(), RequestMemory::default());
             order.classify(&steps, 8, parts);

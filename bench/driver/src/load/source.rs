@@ -5,18 +5,20 @@ use std::rc::Rc;
 use std::time::Instant;
 use std::vec::IntoIter;
 
+use batchkv_cpu::with_best_instructions;
 use batchkv_workload::random::Random;
-use batchkv_workload::{Identity, Kind, LoadOrder, Operation, Phase, Stream};
+use batchkv_workload::{FormattedKeys, Identity, Kind, LoadOrder, Operation, Phase, Stream};
 
-use crate::load::buffer::{Buffer, FillOutcome, ask, ask_plain};
+use crate::load::buffer::{Buffer, FillOutcome, ask, ask_one, ask_plain};
 use crate::load::pacing::Open;
-use crate::load::step::{Step, StepKind};
+use crate::load::step::{Step, StepKind, wire_key};
 use crate::load::worker::Worker;
 use crate::load::worker_stats::Stage;
 
 /// Operations that a closed loop draws before it asks for them: the steps from a random word to a key's
 /// server wait for each other, and a processor overlaps more of them in two short loops than in a long one.
 const DRAWN_AHEAD: usize = 32;
+const _: () = assert!(DRAWN_AHEAD <= FormattedKeys::KEYS_MAX);
 
 /// The closing part of a run: its tasks a worker, the operations of each, and those in a batch.
 pub(crate) const CLOSING_TASKS: usize = 2;
@@ -59,7 +61,8 @@ impl Source {
         Self::Run(Rc::new(RefCell::new(Run {
             identity,
             stream: Stream::new(&worker.spec, identity),
-            drawn: [Operation::default(); DRAWN_AHEAD],
+            drawn: [Step::default(); DRAWN_AHEAD],
+            key_bytes: [0; DRAWN_AHEAD],
             asked: DRAWN_AHEAD,
         })))
     }
@@ -87,8 +90,10 @@ pub(crate) struct Run {
     stream: Stream,
     /// What a closed loop has drawn, of which so many were asked for. What the warm-up leaves here is asked for in
     /// the run, as what it leaves in the buffers is sent there.
-    drawn: [Operation; DRAWN_AHEAD],
+    drawn: [Step; DRAWN_AHEAD],
     asked: usize,
+    /// For a cluster, the length of each drawn key.
+    key_bytes: [u8; DRAWN_AHEAD],
 }
 
 impl Run {
@@ -108,7 +113,6 @@ impl Run {
         full_steps: usize,
         mut operations_max: usize,
     ) -> FillOutcome {
-        let mut inserts = worker.inserts.borrow_mut();
         let is_plain =
             worker.cluster.is_none() && worker.spec.mix().share(Kind::ReadModifyWrite) == 0.0;
         loop {
@@ -116,8 +120,9 @@ impl Run {
             let ahead = &ahead[..ahead.len().min(operations_max)];
             let full = match is_plain {
                 true => ask_plain(worker, buffers, full_steps, ahead),
-                false => ahead.iter().enumerate().find_map(|(at, &operation)| {
-                    let (server, is_full) = ask(worker, buffers, full_steps, operation);
+                false => ahead.iter().enumerate().find_map(|(at, &step)| {
+                    let key_bytes = self.key_bytes[self.asked + at].into();
+                    let (server, is_full) = ask(worker, buffers, full_steps, step, key_bytes);
                     is_full.then_some((at, server))
                 }),
             };
@@ -130,8 +135,40 @@ impl Run {
                 self.asked += ahead.len();
                 return FillOutcome::Limited;
             }
-            self.stream.draw(&mut self.drawn, &mut inserts);
-            self.asked = 0;
+            self.draw_ahead(worker);
+        }
+    }
+
+    /// Draws the next operations, each as the step that completes it.
+    fn draw_ahead(&mut self, worker: &Worker) {
+        with_best_instructions!({
+            let mut operations = [Operation::default(); DRAWN_AHEAD];
+            self.stream
+                .draw(&mut operations, &mut worker.inserts.borrow_mut());
+            self.place(worker, &operations);
+        });
+        self.asked = 0;
+    }
+
+    #[inline(always)]
+    fn place(&mut self, worker: &Worker, operations: &[Operation; DRAWN_AHEAD]) {
+        let step = |it: Operation, partition| Step::new(it.kind.into(), it.record, partition);
+        let partitioning = worker.routes.live().partitioning();
+        if partitioning.partitions() == 1 && worker.cluster.is_none() {
+            for (drawn, operation) in self.drawn.iter_mut().zip(operations) {
+                *drawn = step(*operation, 0);
+            }
+            return;
+        }
+        let mut keys = worker.keys.borrow_mut();
+        for (at, key) in keys
+            .format(operations.iter().map(|it| it.record))
+            .iter()
+            .enumerate()
+        {
+            let key = wire_key(key);
+            self.drawn[at] = step(operations[at], partitioning.of(key));
+            self.key_bytes[at] = key.len() as u8;
         }
     }
 
@@ -143,32 +180,24 @@ impl Run {
         steps: &mut Vec<Step>,
         full_steps: usize,
     ) -> usize {
-        let mut inserts = worker.inserts.borrow_mut();
         let pairs = worker.spec.mix().share(Kind::ReadModifyWrite) > 0.0;
-        steps.resize(full_steps + usize::from(pairs), Step::default());
-        let (mut drawn, mut operations) = (0, 0);
-        while drawn < full_steps {
+        steps.clear();
+        steps.reserve(full_steps + usize::from(pairs));
+        let mut operations = 0;
+        while steps.len() < full_steps {
             if self.asked == DRAWN_AHEAD {
-                self.stream.draw(&mut self.drawn, &mut inserts);
-                self.asked = 0;
+                self.draw_ahead(worker);
             }
-            let mut ahead = &self.drawn[self.asked..];
-            if pairs {
-                ahead = &ahead[..1];
-                if ahead[0].kind == Kind::ReadModifyWrite {
-                    steps[drawn] = worker.step(StepKind::ModifyGet, ahead[0].record);
-                    drawn += 1;
-                }
+            let ahead = &self.drawn[self.asked..];
+            let wanted = if pairs { 1 } else { full_steps - steps.len() };
+            let count = wanted.min(ahead.len());
+            if ahead[0].is(StepKind::ModifyPut) {
+                steps.push(ahead[0].with_kind(StepKind::ModifyGet));
             }
-            let places = &mut steps[drawn..];
-            let count = places.len().min(ahead.len());
-            for (step, &Operation { kind, record }) in places.iter_mut().zip(ahead) {
-                *step = worker.step(kind.into(), record);
-            }
+            steps.extend_from_slice(&ahead[..count]);
             self.asked += count;
-            (drawn, operations) = (drawn + count, operations + count);
+            operations += count;
         }
-        steps.truncate(drawn);
         operations
     }
 
@@ -187,8 +216,8 @@ impl Run {
             && let Some(intended) = open.take(now)
         {
             operations_max -= 1;
-            let operation = self.stream.next(&mut inserts);
-            let (server, is_full) = ask(worker, buffers, full_steps, operation);
+            let Operation { kind, record } = self.stream.next(&mut inserts);
+            let (server, is_full) = ask_one(worker, buffers, full_steps, kind.into(), record);
             // A read-modify-write is two steps.
             let buffer = &mut buffers[server];
             buffer.intended.resize(buffer.steps.len(), intended);

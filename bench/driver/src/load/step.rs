@@ -1,10 +1,8 @@
 //! One operation of a request, as the wire knows it.
 
-use std::num::NonZeroU64;
-
 use batchkv_client::operation_kind::OperationKind;
-use batchkv_protocol::{Key, Partitioning};
-use batchkv_workload::{KeyFormat, Kind, RecordKey, keys};
+use batchkv_protocol::Key;
+use batchkv_workload::{FormattedKey, Kind};
 
 use batchkv_report::measurement::counts::Kinds;
 
@@ -84,20 +82,18 @@ impl From<Kind> for StepKind {
     }
 }
 
-/// One operation on the wire, in sixteen bytes: record (48 bits), partition (12) and kind (4); and the key,
-/// so that it is formatted once.
+/// One operation on the wire, in eight bytes: record (48 bits), partition (12) and kind (4).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Step {
     packed: u64,
-    /// Its [word](batchkv_workload::keys::short_word), if it is short.
-    key_word: Option<NonZeroU64>,
 }
 
 const RECORD_BITS: u32 = 48;
 const PARTITION_BITS: u32 = 12;
+const KIND_BITS: u32 = 64 - RECORD_BITS - PARTITION_BITS;
 /// By their numbers; only [`Step::new`] makes steps, so those behind the last never occur. A table, because a
 /// match of so many arms becomes a jump that is hard to predict.
-const KINDS: [StepKind; 1 << (64 - RECORD_BITS - PARTITION_BITS)] = {
+const KINDS: [StepKind; 1 << KIND_BITS] = {
     use StepKind::{
         ConditionalPut, CounterGet, Delete, Get, Increment, Insert, Load, ModifyGet, ModifyPut,
         Scan, Update, VersionedGet,
@@ -132,86 +128,34 @@ const _: () = {
 impl Step {
     /// A step on `record`, whose key lies in `partition`.
     #[inline(always)]
-    pub(crate) fn new(
-        kind: StepKind,
-        record: u64,
-        key_word: Option<NonZeroU64>,
-        partition: u32,
-    ) -> Self {
+    pub(crate) fn new(kind: StepKind, record: u64, partition: u32) -> Self {
         debug_assert!(record < 1 << RECORD_BITS);
         Self {
-            packed: record
-                | u64::from(partition) << RECORD_BITS
-                | (kind as u64) << (RECORD_BITS + PARTITION_BITS),
-            key_word,
+            packed: record << (PARTITION_BITS + KIND_BITS)
+                | u64::from(partition) << KIND_BITS
+                | kind as u64,
         }
-    }
-
-    /// A step on `record`, in the partition of its key.
-    #[inline(always)]
-    pub(crate) fn placed(
-        kind: StepKind,
-        record: u64,
-        format: &KeyFormat,
-        partitioning: Partitioning,
-    ) -> Self {
-        let word = format.short_word(record);
-        let partition = match word {
-            Some(word) => {
-                let bytes = word.get().to_le_bytes();
-                partitioning.of(Key::padded(&bytes, keys::short_bytes(word)))
-            }
-            None => partitioning.of(wire_key(&format.key(record))),
-        };
-        Self::new(kind, record, word, partition)
     }
 
     /// Another step on the same record.
     pub(crate) fn with_kind(self, kind: StepKind) -> Self {
-        Self::new(kind, self.record(), self.key_word, self.partition())
+        Self::new(kind, self.record(), self.partition())
     }
 
-    /// Makes `key` the key of the step's record.
+    /// Whether it has this kind. It is faster than [`kind`](Self::kind).
     #[inline(always)]
-    pub(crate) fn set_key(self, format: &KeyFormat, key: &mut RecordKey) {
-        match self.key_word {
-            None => key.set(format, self.record()),
-            Some(word) => key.set_short(word),
-        }
-    }
-
-    /// How long its key is.
-    #[inline(always)]
-    pub(crate) fn key_bytes(self, format: &KeyFormat) -> usize {
-        match self.key_word {
-            None => format.key(self.record()).as_bytes().len(),
-            Some(word) => keys::short_bytes(word),
-        }
-    }
-
-    /// The word of its key, if it is a [get](StepKind::Get) of a short one.
-    #[inline(always)]
-    pub(crate) fn short_get(self) -> Option<NonZeroU64> {
-        const { assert!(StepKind::Get as u64 == 0) };
-        let is_get = self.packed >> (RECORD_BITS + PARTITION_BITS) == 0;
-        self.key_word.filter(|_| is_get)
-    }
-
-    /// The same, if it lies in `partition`.
-    #[inline(always)]
-    pub(crate) fn short_get_in(self, partition: u32) -> Option<NonZeroU64> {
-        let is_get_there = self.packed >> RECORD_BITS == u64::from(partition);
-        self.key_word.filter(|_| is_get_there)
+    pub(crate) fn is(self, kind: StepKind) -> bool {
+        self.packed % (1 << KIND_BITS) == kind as u64
     }
 
     #[inline]
     pub(crate) fn record(self) -> u64 {
-        self.packed & ((1 << RECORD_BITS) - 1)
+        self.packed >> (PARTITION_BITS + KIND_BITS)
     }
 
     #[inline]
     pub(crate) fn partition(self) -> u32 {
-        (self.packed >> RECORD_BITS) as u32 & ((1 << PARTITION_BITS) - 1)
+        (self.packed >> KIND_BITS) as u32 & ((1 << PARTITION_BITS) - 1)
     }
 
     /// Whether an operation is complete with this step; the first half of a pair is none of its own.
@@ -222,13 +166,13 @@ impl Step {
 
     #[inline]
     pub(crate) fn kind(self) -> StepKind {
-        KINDS[(self.packed >> (RECORD_BITS + PARTITION_BITS)) as usize]
+        KINDS[self.packed as usize % KINDS.len()]
     }
 }
 
 /// The key as the wire takes it.
 #[inline(always)]
-pub(crate) fn wire_key(key: &RecordKey) -> Key<'_> {
+pub(crate) fn wire_key(key: &FormattedKey) -> Key<'_> {
     match key.short() {
         Some((short, key_bytes)) => Key::padded(short, key_bytes),
         None => key.as_bytes().into(),
@@ -237,8 +181,6 @@ pub(crate) fn wire_key(key: &RecordKey) -> Key<'_> {
 
 #[cfg(test)]
 mod tests {
-    use batchkv_workload::KeyStyle::{Decimal, User};
-
     use super::*;
 
     #[test]
@@ -265,19 +207,14 @@ mod tests {
                 (batchkv_workload::counters::FIRST_RECORD + 9_999_999, 3),
                 ((1 << 48) - 1, 17),
             ] {
-                for (style, prefix) in
-                    [(Decimal, ""), (User, ""), (Decimal, "a:"), (User, "bench:")]
-                {
-                    let format = &KeyFormat::new(style, prefix.parse().ok());
-                    let (key, word) = (format.key(record), format.short_word(record));
-                    let step = Step::new(kind, record, word, partition);
-                    let parts = (step.kind(), step.record(), step.partition());
-                    assert_eq!(parts, (kind, record, partition));
-                    assert_eq!(step.key_bytes(format), key.as_bytes().len());
-                    let mut again = RecordKey::default();
-                    step.set_key(format, &mut again);
-                    assert_eq!(again.as_bytes(), key.as_bytes());
-                }
+                let step = Step::new(kind, record, partition);
+                let parts = (step.kind(), step.record(), step.partition());
+                assert_eq!(parts, (kind, record, partition));
+                assert!(
+                    kinds
+                        .iter()
+                        .all(|other| step.is(*other) == (*other == kind))
+                );
             }
         }
     }

@@ -16,7 +16,9 @@ use batchkv_report::measurement::cluster::Trouble;
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_targets::Target;
 use batchkv_workload::random::Random;
-use batchkv_workload::{Inserts, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer};
+use batchkv_workload::{
+    FormattedKeys, Inserts, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer,
+};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::command::config::Config;
@@ -30,7 +32,7 @@ use crate::load::memory::RequestMemory;
 use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::Message;
 use crate::load::send_order::SendOrder;
-use crate::load::step::{Step, StepKind};
+use crate::load::step::Step;
 use crate::load::update_state::UpdateState;
 use crate::load::worker_stats::{Stage, WorkerStats};
 use crate::terminal::grouped;
@@ -87,6 +89,8 @@ pub(crate) struct Worker {
     pub(crate) spare: RefCell<Vec<RequestMemory>>,
     /// Room for what is drawn for a request that is about to be written.
     pub(crate) drawn: RefCell<Vec<Step>>,
+    /// Room for the keys that are being placed or written.
+    pub(crate) keys: RefCell<FormattedKeys>,
     /// What became unknown on each connection.
     unknown: RefCell<Vec<Kinds>>,
     /// Whether a server's loss was told: its connections are lost together.
@@ -144,6 +148,7 @@ impl Worker {
             payload: Cell::default(),
             spare: RefCell::default(),
             drawn: RefCell::default(),
+            keys: RefCell::new(FormattedKeys::new(config.spec.keys())),
             last_server: servers - 1,
             order: RefCell::default(),
             takes_references: config.dedup_answers,
@@ -178,17 +183,6 @@ impl Worker {
     #[inline]
     pub(crate) fn epoch(&self, partition: u32) -> u64 {
         self.ownership(partition).epoch
-    }
-
-    /// A step on `record`.
-    #[inline(always)]
-    pub(crate) fn step(&self, kind: StepKind, record: u64) -> Step {
-        Step::placed(
-            kind,
-            record,
-            self.spec.keys(),
-            self.routes.live().partitioning(),
-        )
     }
 
     #[inline]

@@ -13,7 +13,7 @@ use crate::limits::{
 use crate::listing::ListedKeys;
 use crate::partition_map::Ownership;
 use crate::record::UpdateAnswer;
-use crate::wire::Reader;
+use crate::wire::{Reader, varint_bytes};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -155,8 +155,27 @@ impl<'a> AnswerFrame<'a> {
         Ok(Some(answer))
     }
 
-    /// The piece's next answer if it is a value of up to 250 bytes, as most are. This is a fast path: it leaves all other
+    /// Takes the piece's next answer if it is a value of less than 64 KiB, as most are. This is a fast path: it leaves all other
     /// answers and all errors to [`next_answer`](Self::next_answer).
+    #[inline(always)]
+    pub fn next_value(&mut self) -> Option<&'a [u8]> {
+        let (header_bytes, value) = match self.reader.bytes.get(self.reader.at..)? {
+            _ if self.answers_left == 0 => return None,
+            [TAG_VALUE, value_bytes @ ..=250, rest @ ..] => {
+                (2, rest.get(..usize::from(*value_bytes))?)
+            }
+            [TAG_VALUE, 251, low, high, rest @ ..] => (
+                4,
+                rest.get(..usize::from(u16::from_le_bytes([*low, *high])))?,
+            ),
+            _ => return None,
+        };
+        self.answers_left -= 1;
+        self.reader.at += header_bytes + value.len();
+        Some(value)
+    }
+
+    /// The piece's next answer if it is a value of up to 250 bytes. The answer is not taken.
     #[inline(always)]
     pub fn next_short_value(&self) -> Option<&'a [u8]> {
         match self.reader.bytes.get(self.reader.at..) {
@@ -184,11 +203,16 @@ impl<'a> AnswerFrame<'a> {
         }
     }
 
-    /// Whether the piece's next answer is a reference to `value`, which this frame has returned as a short value.
+    /// Whether the piece's next answer is a reference to `value`, which this frame has returned.
     #[inline(always)]
     pub fn next_refers_to(&self, value: &[u8]) -> bool {
         let next = self.reader.bytes.as_ptr().addr() + self.reader.at;
-        self.next_distance() == Some(next.wrapping_sub(value.as_ptr().addr()).wrapping_add(2))
+        let header_bytes = 1 + varint_bytes(value.len() as u64);
+        self.next_distance()
+            == Some(
+                next.wrapping_sub(value.as_ptr().addr())
+                    .wrapping_add(header_bytes),
+            )
     }
 
     /// Takes the reference to `value` that one of the last two functions has found.

@@ -59,7 +59,7 @@ use crate::frame::{LENGTH_BYTES, TAG_ANSWER, TAG_FRESH_ANSWER, TAG_TIMED_ANSWER}
 use crate::limits::{FRAME_BYTES, GROUPS_PER_REQUEST_MAX, VERSIONED_VALUE_BYTES_MAX};
 use crate::partition_map::Ownership;
 use crate::value_dedup::ValueDedup;
-use crate::wire::{VARINT_BYTES_MAX, varint_bytes};
+use crate::wire::{ONE_BYTE_MAX, VARINT_BYTES_MAX, varint_bytes};
 use std::time::Duration;
 
 const TAG_VALUE: u8 = 0;
@@ -305,10 +305,47 @@ impl<'a> AnswerWriter<'a> {
         self.state.value_at = at;
         self.state.filled = at + answer_bytes as u32;
         let answer = &mut self.out.bytes[at as usize..][..answer_bytes];
-        let (header, value) = answer.split_at_mut(header_bytes);
-        header[0] = TAG_VALUE;
-        crate::wire::put_varint(header, 1, value_bytes as u64);
-        Some(value)
+        Some(value_room(answer, value_bytes))
+    }
+
+    #[inline(always)]
+    pub(crate) fn continues_piece(&self, position: Position) -> bool {
+        self.state.next == position
+    }
+
+    /// [`AnswerSink::try_value`](crate::AnswerSink::try_value) for the open piece. The state changes last, so no mark is needed:
+    /// copying a state that was just written stalls the processor.
+    #[inline(always)]
+    pub(crate) fn append_value(
+        &mut self,
+        value_bytes: usize,
+        fill: impl FnOnce(&mut [u8]) -> bool,
+    ) -> bool {
+        let at = self.state.filled as usize;
+        let rest = self
+            .out
+            .bytes
+            .get_mut(at..self.frame_end)
+            .unwrap_or_default();
+        let header_bytes = 1 + varint_bytes(value_bytes as u64);
+        let room = match rest {
+            [tag, length, rest @ ..] if value_bytes <= ONE_BYTE_MAX.into() => {
+                *tag = TAG_VALUE;
+                *length = value_bytes as u8;
+                rest.get_mut(..value_bytes)
+            }
+            _ => rest
+                .get_mut(..header_bytes + value_bytes)
+                .map(|answer| value_room(answer, value_bytes)),
+        };
+        let Some(room) = room else { return false };
+        if !fill(room) {
+            return false;
+        }
+        self.state.value_at = at as u32;
+        self.state.filled = (at + header_bytes + value_bytes) as u32;
+        self.state.next.operation += 1;
+        true
     }
 
     /// Replaces the value that was just written with a reference, if references are enabled and the frame already has the same
@@ -508,6 +545,15 @@ impl<'a> AnswerWriter<'a> {
             self.out.patch(count_at, &answers.to_le_bytes());
         }
     }
+}
+
+/// Writes the header of an answer that ends with a value of `value_bytes`, and returns the space for the value.
+#[inline(always)]
+fn value_room(answer: &mut [u8], value_bytes: usize) -> &mut [u8] {
+    let (header, value) = answer.split_at_mut(answer.len() - value_bytes);
+    header[0] = TAG_VALUE;
+    crate::wire::put_varint(header, 1, value_bytes as u64);
+    value
 }
 
 /// The bytes of a freshness in a frame.

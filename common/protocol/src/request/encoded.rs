@@ -1,12 +1,9 @@
 //! Operations that are encoded before their group is known.
 
-use super::writer::{GROUP_BYTES_MAX, write_key};
-use super::{Operation, TAG_GET};
+use super::Operation;
+use super::writer::{GROUP_BYTES_MAX, SHORT_GET_BYTES_MAX, write_get, write_key};
 use crate::buffer::SendBuffer;
 use crate::key::Key;
-
-/// The tag, the length, and a key of 8 bytes.
-const SHORT_GET_BYTES_MAX: usize = 10;
 
 /// Operations as they stand in a group. [`RequestWriter::encoded`](super::RequestWriter::encoded) copies them into one at once.
 #[derive(Debug, Default)]
@@ -40,19 +37,22 @@ impl EncodedOperations {
         self.count += 1;
     }
 
-    /// Adds a get faster than [`push`](Self::push), if its key has up to 8 bytes and there is spare room. Returns whether it did.
+    /// Adds a get faster than [`push`](Self::push), if its key has up to 250 bytes and there is spare room. Returns whether it did.
     /// Spare room never reaches beyond [`GROUP_BYTES_MAX`], so the operations then still fit one group.
     #[inline(always)]
-    pub fn try_push_short_get(&mut self, key: Key<'_>) -> bool {
-        let room = self.out.bytes.get_mut(self.out.filled..);
-        let room = room.and_then(<[u8]>::first_chunk_mut::<SHORT_GET_BYTES_MAX>);
-        let (Some([tag, length, place @ ..]), Some(word)) = (room, key.short_word()) else {
+    pub fn try_push_get(&mut self, key: Key<'_>) -> bool {
+        let Some(get_bytes) = write_get(&mut self.out.bytes[self.out.filled..], key) else {
             return false;
         };
-        (*tag, *length, *place) = (TAG_GET, key.len() as u8, word.to_le_bytes());
-        self.out.filled += 2 + key.len();
+        self.out.filled += get_bytes;
         self.count += 1;
         true
+    }
+
+    /// As [`try_push_get`](Self::try_push_get), for keys of up to 8 bytes.
+    #[inline(always)]
+    pub fn try_push_short_get(&mut self, key: Key<'_>) -> bool {
+        key.short_word().is_some() && self.try_push_get(key)
     }
 
     /// Number of operations.

@@ -78,23 +78,8 @@ impl<'a> RequestFrame<'a> {
                 cursor.skip_group();
                 continue;
             }
-            loop {
-                // The copy stays in registers.
-                let mut gets = cursor;
-                while let Some(key) = gets.next_short_get(self.body) {
-                    check_partition(partitioning.of(key), group.partition)?;
-                }
-                cursor = gets;
-                let Some(operation) = cursor.next_operation(self.body)? else {
-                    break;
-                };
-                check_partition(partitioning.of(operation.key()), group.partition)?;
-                match operation {
-                    Operation::Update { update, .. } => Update::decode(update).map(drop)?,
-                    Operation::List { listing, .. } => Listing::decode(listing).map(drop)?,
-                    _ => {}
-                }
-            }
+            check_operations(cursor, self.body, partitioning, group.partition)?;
+            cursor.skip_group();
         }
         if self.body.len() + LENGTH_BYTES > REQUEST_FRAME_BYTES {
             within(
@@ -106,6 +91,28 @@ impl<'a> RequestFrame<'a> {
             check_long_value(self.cursor, self.body)?;
         }
         Ok(content)
+    }
+}
+
+/// Checks the remaining operations of the group at `cursor`, whose header names `partition`.
+#[inline]
+fn check_operations(
+    mut cursor: RequestCursor,
+    body: &[u8],
+    partitioning: Partitioning,
+    partition: u32,
+) -> Result<(), Malformed> {
+    loop {
+        cursor.take_gets(body, usize::MAX, |key| partitioning.of(key) == partition);
+        let Some(operation) = cursor.next_operation(body)? else {
+            return Ok(());
+        };
+        check_partition(partitioning.of(operation.key()), partition)?;
+        match operation {
+            Operation::Update { update, .. } => Update::decode(update).map(drop)?,
+            Operation::List { listing, .. } => Listing::decode(listing).map(drop)?,
+            _ => {}
+        }
     }
 }
 
@@ -231,21 +238,54 @@ impl RequestCursor {
         }))
     }
 
-    /// The key of the group's next operation, if that is a get of a short key, as most are. This is a fast path: it leaves all
-    /// other operations and all errors to [`next_operation`](Self::next_operation).
+    /// The key of the group's next operation, if that is a get of a key of up to 250 bytes, as most are. This is a fast path: it
+    /// leaves all other operations and all errors to [`next_operation`](Self::next_operation).
+    #[inline(always)]
+    pub fn next_get<'a>(&mut self, body: &'a [u8]) -> Option<Key<'a>> {
+        let mut found = None;
+        self.take_gets(body, 1, |key| {
+            found = Some(key);
+            true
+        });
+        found
+    }
+
+    /// Takes up to `gets_max` gets, as [`next_get`](Self::next_get) does, while `accepts` returns `true`. Returns their number.
+    #[inline(always)]
+    pub fn take_gets<'a>(
+        &mut self,
+        body: &'a [u8],
+        gets_max: usize,
+        mut accepts: impl FnMut(Key<'a>) -> bool,
+    ) -> usize {
+        let Some(mut rest) = body.get(self.at..) else {
+            return 0;
+        };
+        let after_group_bytes = body.len().saturating_sub(self.group_end);
+        let mut gets = 0;
+        let gets_max = gets_max.min(self.operations_left.into());
+        while gets < gets_max
+            && let [TAG_GET, key_bytes, buffer @ ..] = rest
+            && let Some(key) = Key::after_length(buffer, *key_bytes)
+            && buffer.len() - key.len() >= after_group_bytes
+            && accepts(key)
+        {
+            rest = &buffer[key.len()..];
+            gets += 1;
+        }
+        self.at = body.len() - rest.len();
+        self.operations_left -= gets as u16;
+        gets
+    }
+
+    /// As [`next_get`](Self::next_get), for keys of up to 8 bytes.
     #[inline(always)]
     pub fn next_short_get<'a>(&mut self, body: &'a [u8]) -> Option<Key<'a>> {
-        let start = body.get(self.at..)?.first_chunk::<10>()?;
-        let [TAG_GET, key_bytes, buffer @ ..] = start else {
-            return None;
-        };
-        let key = Key::short(buffer, usize::from(*key_bytes))?;
-        let end = self.at + 2 + key.len();
-        if self.operations_left == 0 || end > self.group_end {
-            return None;
-        }
-        self.at = end;
-        self.operations_left -= 1;
+        let mut ahead = *self;
+        let key = ahead
+            .next_get(body)
+            .filter(|key| key.short_word().is_some())?;
+        *self = ahead;
         Some(key)
     }
 
@@ -253,6 +293,7 @@ impl RequestCursor {
     ///
     /// # Errors
     /// When the operation is not allowed, or bytes of the group follow its last operation.
+    #[inline(always)]
     pub fn next_operation<'a>(
         &mut self,
         body: &'a [u8],
@@ -267,7 +308,7 @@ impl RequestCursor {
                 left => Err(Malformed::Trailing(left)),
             };
         }
-        let (tag, key) = match reader.short_key() {
+        let (tag, key) = match reader.tag_and_key() {
             Some(tag_and_key) => tag_and_key,
             None => (reader.byte("operation tag")?, read_key(&mut reader)?),
         };

@@ -8,9 +8,11 @@ use crate::frame::{LENGTH_BYTES, TAG_REQUEST};
 use crate::group_options::{GroupOptions, OPENING, OPTIONS_BYTES_MAX};
 use crate::key::Key;
 use crate::limits::{FRAME_OVERHEAD_BYTES_MAX, OPERATIONS_PER_GROUP_MAX, REQUEST_FRAME_BYTES};
-use crate::wire::{VARINT_BYTES_MAX, varint_bytes};
+use crate::wire::{ONE_BYTE_MAX, VARINT_BYTES_MAX, varint_bytes};
 use std::num::NonZeroU64;
 
+/// The tag, the length, and a key of 8 bytes.
+pub(super) const SHORT_GET_BYTES_MAX: usize = 10;
 const GROUP_HEADER_BYTES_MAX: usize = 5 + VARINT_BYTES_MAX + 1 + 2 + 3;
 /// The header of a frame of requests: length, tag, request id, the flag "last", and the number of groups.
 const FRAME_HEADER_BYTES_MAX: usize = LENGTH_BYTES + 1 + VARINT_BYTES_MAX + 1 + 2;
@@ -85,9 +87,24 @@ impl<'a> RequestWriter<'a> {
         self.key_only(TAG_GET, partition, epoch, key.into())
     }
 
-    /// Adds gets of short keys to the open group, if that is of `partition`, as many as fit. Returns their number, and the number
-    /// of bytes of their keys. The result is the same as with [`get`](Self::get), but checks common to all gets run only once.
-    /// `words` are the keys' [padded words](Key::short_word); no key may end with a zero byte.
+    /// Adds gets to the open group, if that is of `partition`. Returns their number, and the number of bytes of their keys. The
+    /// result is the same as with [`get`](Self::get), but checks common to all gets run only once.
+    ///
+    /// This is a fast path: it may stop at any key, such as one of more than 250 bytes or one near the frame's end.
+    #[inline(always)]
+    pub fn gets<'k>(
+        &mut self,
+        partition: u32,
+        mut keys: impl Iterator<Item = Key<'k>>,
+    ) -> (usize, usize) {
+        self.add_gets(
+            partition,
+            #[inline(always)]
+            |room| write_get(room, keys.next()?),
+        )
+    }
+
+    /// As [`gets`](Self::gets). `words` are the [padded words](Key::short_word) of short keys; no key may end with a zero byte.
     #[inline(always)]
     pub fn short_gets(
         &mut self,
@@ -107,26 +124,37 @@ impl<'a> RequestWriter<'a> {
         partition: u32,
         mut keys: impl Iterator<Item = (u64, u8)>,
     ) -> (usize, usize) {
+        self.add_gets(partition, |room| {
+            let room = room.get_mut(..SHORT_GET_BYTES_MAX)?;
+            let (word, key_bytes) = keys.next()?;
+            write_get(room, Key::after_length(&word.to_le_bytes(), key_bytes)?)
+        })
+    }
+
+    /// Adds gets to the open group until `write` returns `None`. It writes one into the rest of the frame, and returns its length.
+    #[inline(always)]
+    fn add_gets(
+        &mut self,
+        partition: u32,
+        mut write: impl FnMut(&mut [u8]) -> Option<usize>,
+    ) -> (usize, usize) {
+        const { assert!(REQUEST_FRAME_BYTES / OPERATION_BYTES_MIN <= OPERATIONS_PER_GROUP_MAX) };
         let open = self.open.as_mut();
         let Some(group) = open.filter(|group| group.partition == partition) else {
             return (0, 0);
         };
-        let frame = &mut self.out.bytes[..self.frame_start + REQUEST_FRAME_BYTES];
-        let (start, most) = (self.out.filled, OPERATIONS_PER_GROUP_MAX as u16);
-        let (mut filled, mut operations) = (start, group.operations);
-        while operations < most
-            && let Some(room) = frame.get_mut(filled..)
-            // Tag, length and the longest possible key.
-            && let Some([tag, length, key @ ..]) = room.first_chunk_mut::<10>()
-            && let Some((word, key_bytes)) = keys.next()
-        {
-            (*tag, *length, *key) = (TAG_GET, key_bytes, word.to_le_bytes());
-            filled += 2 + usize::from(key_bytes);
-            operations += 1;
+        let rest = self.out.filled..self.frame_start + REQUEST_FRAME_BYTES;
+        let mut room = self.out.bytes.get_mut(rest).unwrap_or_default();
+        let room_bytes = room.len();
+        let mut gets = 0;
+        while let Some(get_bytes) = write(room) {
+            room = &mut room[get_bytes..];
+            gets += 1;
         }
-        let gets = usize::from(operations - group.operations);
-        (self.out.filled, group.operations) = (filled, operations);
-        (gets, filled - start - 2 * gets)
+        let written_bytes = room_bytes - room.len();
+        self.out.filled += written_bytes;
+        group.operations += gets as u16;
+        (gets, written_bytes - 2 * gets)
     }
 
     /// Adds a delete of `key`.
@@ -357,4 +385,19 @@ pub(super) fn write_key(out: &mut SendBuffer, tag: u8, key: Key<'_>) {
     out.filled += 1;
     out.put_varint(key.len() as u64);
     out.put_key(key);
+}
+
+/// Writes a get at the start of `room`, and returns its length. `None` if the key's length takes more than a byte, or `room` is
+/// shorter than the get or [`SHORT_GET_BYTES_MAX`].
+#[inline(always)]
+pub(super) fn write_get(room: &mut [u8], key: Key<'_>) -> Option<usize> {
+    let get_bytes = 2 + key.len();
+    if key.len() > ONE_BYTE_MAX.into() || room.len() < SHORT_GET_BYTES_MAX || room.len() < get_bytes
+    {
+        return None;
+    }
+    room[0] = TAG_GET;
+    room[1] = key.len() as u8;
+    key.copy_to(&mut room[2..]);
+    Some(get_bytes)
 }

@@ -2,7 +2,8 @@
 
 use batchkv_protocol::request::EncodedOperations;
 use batchkv_protocol::{
-    Answer, AnswerFrame, AnswerWriter, GroupOptions, Operation, Position, RequestWriter, SendBuffer,
+    Answer, AnswerFrame, AnswerSink, AnswerWriter, GroupOptions, Key, Operation, Position,
+    RequestFrame, RequestWriter, SendBuffer,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -51,7 +52,7 @@ proptest! {
 
     #[test]
     fn encoded_operations_are_written_as_one_by_one(
-        parts in vec((0..300_usize, vec((0..4_u8, vec(any::<u8>(), 1..12), 0..300_usize), 1..12)), 1..4),
+        parts in vec((0..300_usize, vec((0..4_u8, vec(any::<u8>(), 1..70), 0..260_usize), 1..12)), 1..4),
     ) {
         let [mut one_by_one, mut together] = [SendBuffer::default(), SendBuffer::default()];
         let mut writers = [&mut one_by_one, &mut together].map(|out| RequestWriter::begin(out, 1));
@@ -67,7 +68,7 @@ proptest! {
                     _ => Operation::Get { key },
                 };
                 prop_assert!(writers[0].operation(7, 1, operation));
-                if *kind < 2 || !encoded.try_push_short_get(key) {
+                if *kind < 2 || !encoded.try_push_short_get(key) && !encoded.try_push_get(key) {
                     encoded.push(operation);
                 }
             }
@@ -163,4 +164,63 @@ fn short_values_are_taken_together() {
     assert_eq!(take(0), values[..0]);
     assert_eq!(take(9), values[3..5]);
     assert_eq!(frame.next_answer().unwrap(), Some(Answer::Value(&long)));
+}
+
+#[test]
+fn gets_of_every_length_are_written_and_read_in_bulk() {
+    let text: Vec<u8> = (0..=255).collect();
+    for key_bytes in 1..=text.len() {
+        let key = Key::from(&text[..key_bytes]);
+        let mut out = SendBuffer::default();
+        let mut writer = RequestWriter::begin(&mut out, 1);
+        assert!(writer.get(0, 1, key));
+        let gets = if key_bytes <= 250 { 3 } else { 0 };
+        assert_eq!(
+            writer.gets(0, [key; 3].into_iter()),
+            (gets, gets * key_bytes)
+        );
+        assert!(writer.get(1, 1, key));
+        writer.finish(true);
+        let body = &out.pending()[4..];
+        let mut cursor = RequestFrame::parse(body).unwrap().cursor();
+        cursor.next_group(body).unwrap();
+        assert_eq!(
+            cursor.next_operation(body),
+            Ok(Some(Operation::Get { key }))
+        );
+        assert_eq!(cursor.take_gets(body, usize::MAX, |read| read == key), gets);
+        assert_eq!(cursor.next_operation(body), Ok(None));
+    }
+}
+
+#[test]
+fn a_value_whose_copy_was_invalid_leaves_nothing_in_the_frame() {
+    let lengths = [0, 250, 251, 1, 30_000];
+    let mut out = SendBuffer::default();
+    let mut writer = AnswerWriter::begin(&mut out, 1);
+    for (operation, bytes) in (0..).zip(lengths) {
+        let position = Position {
+            group: 0,
+            operation,
+        };
+        assert!(!writer.try_value(position, bytes + 1, |_| false));
+        assert!(writer.try_value(position, bytes, |room| {
+            room.fill(7);
+            true
+        }));
+    }
+    assert!(!writer.try_value(
+        Position {
+            group: 0,
+            operation: 5
+        },
+        40_000,
+        |_| true
+    ));
+    writer.finish(true);
+    let mut frame = AnswerFrame::parse(&out.pending()[4..]).unwrap();
+    frame.next_piece().unwrap();
+    let values: Vec<_> = std::iter::from_fn(|| frame.next_value()).collect();
+    assert_eq!(values, lengths.map(|bytes| vec![7; bytes]));
+    assert_eq!(frame.next_piece(), Ok(None));
 }

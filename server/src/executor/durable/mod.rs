@@ -65,7 +65,8 @@ use crate::executor::clock::now_millis;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::eviction::{Eviction, EvictorSlot};
 use crate::executor::shared_map::SharedMap;
-use crate::executor::updates::{EffectLog, Updater, Versions};
+use crate::executor::updates::{EffectLog, Updater};
+use crate::executor::versions::Versions;
 use crate::executor::{Executor, Group, GroupDecision, owner_check};
 
 /// Executes operations and appends their writes to the log.

@@ -26,7 +26,7 @@ use super::restore::LogReplay;
 use super::{DurableExecutor, DurableShared};
 use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
-use crate::executor::updates::Versions;
+use crate::executor::versions::Versions;
 use crate::handle::Handle;
 use crate::net::listeners::Listeners;
 use crate::service::serve_with;

@@ -151,7 +151,7 @@ impl<E: Exportable> ReplicatedShared<E> {
                     .eviction
                     .evictor
                     .get()?
-                    .victims(&*shared.engine, slots, now)
+                    .list_victims(&*shared.engine, slots, now)
             };
             let victims = replica.on_worker(search).await.ok_or(UpkeepError::NotLed)?;
             if victims.is_some() || waiting_bytes > 0 {
@@ -162,8 +162,10 @@ impl<E: Exportable> ReplicatedShared<E> {
                 break;
             };
             let partition = self.slots.partition_at(slot);
+            let keys: Vec<_> = keys.iter().map(|(key, _)| key.into()).collect();
             self.commit_updates(partition, now, &keys, &evictor.removal())
                 .await?;
+            evictor.count_evicted(keys.len() as u64);
         }
         Ok(())
     }

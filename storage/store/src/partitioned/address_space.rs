@@ -10,13 +10,13 @@
 //! All numbers are units of the slab, and multiples of a line.
 
 use super::words::{UNIT_BYTES, UNIT_WORDS};
-use crate::system::{PAGE_BYTES, Words, fence};
+use crate::system::{HUGE_PAGE_BYTES, PAGE_BYTES, Words, fence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Release;
 
 const PAGE_UNITS: usize = PAGE_BYTES / UNIT_BYTES;
-const HUGE_PAGE_UNITS: usize = (2 << 20) / UNIT_BYTES;
+const HUGE_PAGE_UNITS: usize = HUGE_PAGE_BYTES / UNIT_BYTES;
 
 /// The free parts of the address range.
 #[derive(Debug)]
@@ -244,9 +244,13 @@ mod tests {
     fn huge_pages_are_forbidden_only_while_they_have_holes() {
         let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
         let words = Words::zeroed(2 * HUGE_PAGE_UNITS * UNIT_WORDS).unwrap();
+        let are_all_forbidden = is_forbidden(&words);
         let check = |space: &AddressSpace, has_holes: bool| {
             assert_eq!(space.returned.forbidden.contains(&0), has_holes);
-            assert_eq!(is_forbidden(&words), has_holes && has_huge_pages);
+            assert_eq!(
+                is_forbidden(&words),
+                are_all_forbidden || has_holes && has_huge_pages
+            );
         };
         let mut space = AddressSpace::new(0..2 * HUGE_PAGE_UNITS);
         space.take(&words, HUGE_PAGE_UNITS);

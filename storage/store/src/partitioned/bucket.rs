@@ -5,8 +5,8 @@
 
 use super::key::Key;
 use super::locator::Locator;
-use super::slab::{Block, Slab};
-use super::words::{LINE_BYTES, LINE_WORDS, Line, hold};
+use super::slab::{Block, Relocation, Slab};
+use super::words::{LINE_BYTES, LINE_WORDS, Line};
 use crate::engine::OutOfMemory;
 use crate::system::{fence, spin_loop, yield_now};
 use std::hint::select_unpredictable;
@@ -145,14 +145,6 @@ pub(super) struct Slot<'s> {
 }
 
 impl Slot<'_> {
-    /// Whether the block contains `key`, a long one, before the value.
-    fn leads_to(&self, slab: &Slab, key: &Key<'_>) -> bool {
-        let Some((length, key_words)) = slab.words(self.locator.unit()).split_first() else {
-            return false;
-        };
-        length.load(Relaxed) == key.bytes.len() as u64 && hold(key_words, key.bytes)
-    }
-
     /// Changes the locator. The caller has locked the bucket.
     #[inline]
     pub(super) fn set_locator(&self, locator: Locator) {
@@ -244,7 +236,7 @@ pub(super) fn find<'s>(
             if !is_unchanged(head, version) {
                 return Err(ConcurrentChange);
             }
-            if key.is_inline() || slot.leads_to(slab, key) {
+            if key.is_inline() || key.begins(slab.words(slot.locator.unit())) {
                 return Ok(Some(slot));
             }
         }
@@ -365,7 +357,7 @@ pub(super) fn refill(
 
 /// Moves the blocks and overflow lines of a bucket that compaction wants moved. Skips a broken bucket, so that its panic does not
 /// spread to operations on other keys.
-pub(super) fn compact(slab: &Slab, head: &Line) {
+pub(super) fn compact(slab: &Slab, head: &Line, relocation: &mut Relocation<'_>) {
     let guard = (version(head) != BROKEN).then(|| Guard::lock(head));
     let Some(_guard) = guard.flatten() else {
         return;
@@ -373,14 +365,14 @@ pub(super) fn compact(slab: &Slab, head: &Line) {
     let mut line = head;
     loop {
         for (slot, (word, locator)) in occupied(line).enumerate() {
-            if let Some(block) = locator.block().and_then(|block| slab.relocate(block)) {
+            if let Some(block) = locator.block().and_then(|block| relocation.relocate(block)) {
                 set_content(line, slot, (word, locator.moved_to(block)));
             }
         }
         if overflow(line) == 0 {
             return;
         }
-        if let Some(block) = slab.relocate(Block::line(overflow(line))) {
+        if let Some(block) = relocation.relocate(Block::line(overflow(line))) {
             line[OVERFLOW].store(block.unit.into(), Relaxed);
         }
         line = locked_line(slab, overflow(line));

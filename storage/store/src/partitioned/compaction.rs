@@ -3,13 +3,13 @@
 //! A block does not name its record: that would cost a word for each. So a pass sweeps all buckets. At its start each size class
 //! sets a boundary, and the pass moves the blocks above the boundary into the free blocks below it.
 //!
-//! The operations that free memory do the work, in proportion to the bytes that they free. A block that a pass misses, because a
-//! split has moved its record, waits for the next pass.
+//! The operations that free memory do the work, in proportion to the bytes that their thread's cache has flushed. A block that a pass
+//! misses, because a split has moved its record, waits for the next pass.
 
 use super::Partitioned;
-use super::slab::{Block, UNCOMPACTED_SHARE};
+use super::slab::{Block, Relocation, UNCOMPACTED_SHARE};
 use super::table::Table;
-use crate::system::Mutex;
+use crate::shared_mutex::SharedMutex;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -19,8 +19,6 @@ const FREE_SHARE: u64 = 2 * UNCOMPACTED_SHARE as u64;
 const FREE_BYTES_MIN: u64 = 512;
 /// The most buckets that one put or delete sweeps.
 const STEP_BUCKETS_MAX: u64 = 4096;
-/// A record's share of its table, in bytes. Deleting a record without a block can still free an overflow line.
-const SLOT_BYTES: usize = 32;
 
 /// The progress of the present pass.
 #[derive(Debug, Default)]
@@ -28,7 +26,7 @@ const SLOT_BYTES: usize = 32;
 pub(super) struct Compaction {
     /// Whether a pass is under way. The owner of `cursor` changes it.
     is_running: AtomicBool,
-    cursor: Mutex<Cursor>,
+    cursor: SharedMutex<Cursor>,
 }
 
 /// The buckets that no thread has claimed yet: all of the tables before `table`, and the first `buckets` of that one. A pass runs
@@ -42,43 +40,45 @@ struct Cursor {
 impl Partitioned {
     /// Frees the block of a record that was deleted or replaced, and does a step of compaction. The caller has locked no bucket.
     pub(super) fn reclaim(&self, block: Option<Block>) {
-        if self.mass_deletes.is_running() {
-            if let Some(block) = block {
-                self.mass_deletes.free(&self.slab, block);
-            }
-            return;
+        if let Some(block) = block {
+            self.slab.free(block);
         }
-        let freed_bytes = block.map_or(0, |block| self.slab.free(block));
-        self.compact(freed_bytes + SLOT_BYTES, STEP_BUCKETS_MAX);
+        self.slab
+            .with_uncompacted_bytes(|bytes| self.compact(bytes, STEP_BUCKETS_MAX));
     }
 
-    /// Sweeps the number of buckets that is due for `freed_bytes`, up to `buckets_max`. The caller has locked no bucket.
-    pub(super) fn compact(&self, freed_bytes: usize, buckets_max: u64) {
+    /// Sweeps the number of buckets that is due for `freed_bytes`, up to `buckets_max`. Returns the bytes for which a sweep is still
+    /// due. The caller has locked no bucket.
+    pub(super) fn compact(&self, freed_bytes: usize, buckets_max: u64) -> usize {
         if !self.compaction.is_running.load(Relaxed) && !self.is_fragmented() {
-            return;
+            return 0;
         }
-        let passes = (freed_bytes as u64 * FREE_SHARE) as f64 / self.slab.live_bytes() as f64;
+        let pass_bytes = self.slab.taken_bytes().div_ceil(FREE_SHARE) as f64;
+        let bucket_bytes = pass_bytes / self.slab.table_lines() as f64;
         // Two passes are enough: the rest of the present one, and one with new boundaries.
-        let due = (passes.min(2.0) * self.slab.table_lines() as f64).ceil() as u64;
+        let due = ((freed_bytes as f64).min(2.0 * pass_bytes) / bucket_bytes).ceil() as u64;
         let mut left = due.min(buckets_max);
-        while left > 0
-            && let Some((table, buckets)) = self.claim(left)
-        {
+        let mut relocation = Relocation::new(&self.slab);
+        while left > 0 {
+            let Some((table, buckets)) = self.claim(left, &mut relocation) else {
+                return 0;
+            };
             left -= buckets.end - buckets.start;
-            table.compact(&self.slab, buckets);
+            table.compact(&self.slab, buckets, &mut relocation);
         }
+        (due.saturating_sub(buckets_max) as f64 * bucket_bytes) as usize
     }
 
     fn is_fragmented(&self) -> bool {
-        let live_bytes = self.slab.live_bytes();
-        self.slab.memory_bytes() > live_bytes + live_bytes / FREE_SHARE + FREE_BYTES_MIN
+        self.slab.free_bytes() > self.slab.taken_bytes() / FREE_SHARE + FREE_BYTES_MIN
     }
 
     /// Claims the next 1 to `count` buckets, and begins a pass if one is due. Threads sweep their claims in parallel.
-    fn claim(&self, count: u64) -> Option<(&Table, Range<u64>)> {
+    fn claim(&self, count: u64, relocation: &mut Relocation<'_>) -> Option<(&Table, Range<u64>)> {
         let mut cursor = self.compaction.cursor.lock().ok()?;
         if cursor.buckets == 0 {
             if cursor.table == 0 {
+                relocation.finish();
                 let is_due = self.is_fragmented();
                 self.compaction.is_running.store(is_due, Relaxed);
                 if !is_due {

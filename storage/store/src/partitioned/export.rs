@@ -15,7 +15,7 @@ use super::bucket::{self, Content, Guard};
 use super::key::{Secrets, long_key_words};
 use super::slab::Slab;
 use super::table::Table;
-use super::words::{LINE_BYTES, Line, copy_out};
+use super::words::{Line, copy_out};
 use super::{DISTURBED_MAX, Partitioned};
 use crate::engine::KeyPage;
 use crate::system::prefetch;
@@ -120,9 +120,9 @@ impl Partitioned {
         };
         // A bucket that is not split yet has the hashes of two.
         for half in 0..2 {
-            prefetch(head(PREFETCH_BUCKETS + half), 0, LINE_BYTES);
+            prefetch(head(PREFETCH_BUCKETS + half), 0);
             let overflow = bucket::overflow(head(PREFETCH_BUCKETS / 2 + half));
-            self.slab.prefetch(overflow, LINE_BYTES);
+            self.slab.prefetch_line(overflow);
         }
     }
 

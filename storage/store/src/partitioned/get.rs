@@ -1,7 +1,6 @@
 //! Gets: lookups without locks, which are repeated if a writer changed the bucket meanwhile.
 
 use super::bucket::{self, Slot};
-use super::table::Hint;
 use super::table::{Finding, Lookup};
 use super::words::copy_out;
 use super::{DISTURBED_MAX, Partitioned};
@@ -12,45 +11,6 @@ use batchkv_protocol::{Answer, AnswerSink, Counters, Position};
 pub(super) struct Expired;
 
 impl Partitioned {
-    /// Answers with the value that a hint points to, and returns whether the answer has room. If the value is no longer there,
-    /// takes the answer back and returns `None`.
-    #[inline(always)]
-    pub(super) fn read(
-        &self,
-        hint: &Hint<'_, '_>,
-        position: Position,
-        answers: &mut impl AnswerSink,
-        counters: &mut Counters,
-    ) -> Option<bool> {
-        let mark = answers.mark();
-        let room = answers.value(position, hint.locator.value_bytes());
-        let fits = room.is_some();
-        if let Some(room) = room {
-            let (_, words) = hint.locator.record(&self.slab, hint.key.block_words());
-            copy_out(words, room);
-        }
-        if !hint.is_current() {
-            answers.rewind(mark);
-            return None;
-        }
-        if fits {
-            counters.gets += 1;
-            counters.hits += 1;
-            answers.refer(hint.key.word);
-        }
-        Some(fits)
-    }
-
-    /// Whether the record that a hint points to is expired. The result holds only if the hint is still current afterwards.
-    #[inline]
-    pub(super) fn is_expired<A>(
-        &self,
-        hint: &Hint<'_, '_>,
-        delegate: &mut dyn Delegate<A>,
-    ) -> bool {
-        delegate.is_expired(hint.locator.record(&self.slab, hint.key.block_words()).0)
-    }
-
     /// Answers a get, and returns whether the answer has room.
     pub(super) fn get<'s, A: AnswerSink>(
         &'s self,
@@ -85,25 +45,28 @@ impl Partitioned {
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> Option<Result<bool, Expired>> {
-        match lookup.finding {
-            Finding::Unknown => None,
+        let mark = answers.mark();
+        let fits = match lookup.finding {
+            Finding::Unknown => return None,
+            Finding::Absent => answers.answer(position, Answer::Missing),
             Finding::Present(Slot { locator, .. }) => {
-                let hint = lookup.hint(locator);
-                if self.is_expired(&hint, delegate) {
-                    return hint.is_current().then_some(Err(Expired));
+                let (meta, words) = locator.record(&self.slab, lookup.key.block_words());
+                if delegate.is_expired(meta) {
+                    return lookup.is_current().then_some(Err(Expired));
                 }
-                self.read(&hint, position, answers, counters).map(Ok)
+                let room = answers.value(position, locator.value_bytes());
+                room.map(|room| copy_out(words, room)).is_some()
             }
-            Finding::Absent => {
-                let mark = answers.mark();
-                let fits = answers.answer(position, Answer::Missing);
-                if !lookup.is_current() {
-                    answers.rewind(mark);
-                    return None;
-                }
-                counters.gets += u64::from(fits);
-                Some(Ok(fits))
-            }
+        };
+        if !lookup.is_current() {
+            answers.rewind(mark);
+            return None;
         }
+        counters.gets += u64::from(fits);
+        if fits && matches!(lookup.finding, Finding::Present(_)) {
+            counters.hits += 1;
+            answers.refer(lookup.key.word);
+        }
+        Some(Ok(fits))
     }
 }

@@ -1,8 +1,9 @@
 //! A key in the form that the tables use: its word and its keyed hash.
 
 use super::words::WORD_BYTES;
-use crate::system::RandomState;
+use crate::system::{AtomicU64, RandomState};
 use std::hash::BuildHasher;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The longest key that fits into its slot, in bytes.
 const INLINE_KEY_BYTES_MAX: usize = WORD_BYTES;
@@ -27,17 +28,15 @@ impl Secrets {
     }
 
     /// The hash of a key of more than 8 bytes, by folded multiplication as in wyhash.
+    #[inline(always)]
     fn long_hash(&self, key: &[u8]) -> u64 {
         let [s0, s1, s2] = self.0;
-        let mut hash = s2 ^ key.len() as u64;
-        let mut rest = key;
-        while rest.len() > 2 * WORD_BYTES {
-            let (block, tail) = rest.split_at(2 * WORD_BYTES);
-            hash = fold(word_at_start(block) ^ s0, word_at_end(block) ^ hash);
-            rest = tail;
-        }
-        // The last word may overlap bytes that are already hashed; the rest may be shorter than a word.
-        let first = word_at_start(&key[key.len() - rest.len().max(WORD_BYTES)..]);
+        let (blocks, _) = key[..key.len() - 1].as_chunks::<{ 2 * WORD_BYTES }>();
+        let hash = blocks.iter().fold(s2 ^ key.len() as u64, |hash, block| {
+            fold(word_at_start(block) ^ s0, word_at_end(block) ^ hash)
+        });
+        // The last two words may overlap each other, or bytes that are already hashed.
+        let first = word_at_start(&key[key.len().saturating_sub(2 * WORD_BYTES)..]);
         fold(fold(first ^ s1, word_at_end(key) ^ hash) ^ s0, s1)
     }
 
@@ -83,7 +82,7 @@ pub(super) struct Key<'k> {
 }
 
 impl<'k> Key<'k> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn new(key: batchkv_protocol::Key<'k>, secrets: &Secrets) -> Self {
         let bytes = key.bytes();
         debug_assert!(!bytes.is_empty(), "an empty key would be an empty slot's");
@@ -125,6 +124,33 @@ impl<'k> Key<'k> {
         }
     }
 
+    /// Whether a block begins with this key, a long one.
+    #[inline(always)]
+    pub(super) fn begins(&self, block: &[AtomicU64]) -> bool {
+        let Some([length, words @ ..]) = block.get(..long_key_words(self.bytes.len())) else {
+            return false;
+        };
+        let [.., before_last, last] = words else {
+            return false;
+        };
+        let mut difference = length.load(Relaxed) ^ self.bytes.len() as u64;
+        let (pairs, _) = self.bytes[..self.bytes.len() - 1].as_chunks::<{ 2 * WORD_BYTES }>();
+        for (pair, [first, second]) in pairs.iter().zip(words.as_chunks().0) {
+            difference |= first.load(Relaxed) ^ word_at_start(pair);
+            difference |= second.load(Relaxed) ^ word_at_end(pair);
+            // The early exit also keeps the compiler from unrolling a loop that seldom repeats.
+            if difference != 0 {
+                return false;
+            }
+        }
+        // One or two words are left. Comparing two saves a branch on the length.
+        let last_at = (words.len() - 1) * WORD_BYTES;
+        let padding_bits = 8 * (last_at + WORD_BYTES - self.bytes.len());
+        difference |= before_last.load(Relaxed) ^ word_at_end(&self.bytes[..last_at]);
+        difference |= last.load(Relaxed) ^ (word_at_end(self.bytes) >> padding_bits);
+        difference == 0
+    }
+
     /// The size of a block for the value, and for the key if it is long, in bytes.
     #[inline]
     pub(super) fn block_bytes(&self, value_bytes: usize) -> usize {
@@ -135,5 +161,6 @@ impl<'k> Key<'k> {
 /// The words of a block before the value, for a long key of `key_bytes`.
 #[inline]
 pub(super) fn long_key_words(key_bytes: usize) -> usize {
-    1 + key_bytes.div_ceil(WORD_BYTES)
+    // Two instructions, where `div_ceil` takes five.
+    (key_bytes + 2 * WORD_BYTES - 1) / WORD_BYTES
 }

@@ -1,7 +1,7 @@
 //! The second word of a slot: it says where the record's block is, and what the block contains.
 
 use super::key::{Key, long_key_words};
-use super::slab::{Block, Slab};
+use super::slab::{Block, Slab, class_of};
 use super::words::{WORD_BYTES, copy_in};
 use crate::read_versions;
 use crate::system::AtomicU64;
@@ -16,6 +16,8 @@ const HAS_META: usize = 0b11 << 19;
 /// The rest of that field has the low bits of the record's length. The class gives the high bits, because such a record always
 /// has the smallest block that holds it.
 const LOW_BITS: usize = (1 << 19) - 1;
+/// In blocks of the classes below this one, those high bits are 0.
+const SHORT_CLASSES: u8 = class_of(LOW_BITS) as u8;
 
 const _: () = assert!(VERSIONED_VALUE_BYTES_MAX < HAS_META);
 
@@ -64,8 +66,13 @@ impl Locator {
     #[inline]
     pub(super) fn block(self) -> Option<Block> {
         let unit = self.unit();
-        let class = (self.0 >> 53 & 0x7F) as u8;
+        let class = self.class();
         (unit != 0).then_some(Block { unit, class })
+    }
+
+    #[inline]
+    fn class(self) -> u8 {
+        (self.0 >> 53 & 0x7F) as u8
     }
 
     /// The locator of the same record in another block of its class.
@@ -99,6 +106,9 @@ impl Locator {
     pub(super) fn value_bytes(self) -> usize {
         if !self.has_meta() {
             return self.length();
+        }
+        if self.class() < SHORT_CLASSES {
+            return self.short_bytes() - META_WORDS * WORD_BYTES;
         }
         let block_bytes = self.block().map_or(0, Block::bytes);
         let other_bytes = (block_bytes - self.short_bytes()) & LOW_BITS;

@@ -41,11 +41,10 @@
 //! 6. The address of a bucket's first line never serves anything else. A merge retires the bucket with version 0, which no thread
 //!    can read or lock. A later split continues above the bucket's earlier versions.
 //! 7. A reader that was disturbed often locks the bucket itself, so that reads of large hot values make progress.
-//! 8. Locks are taken in this order: resizing of a table, buckets (lower index first), one size class, the address space. The
-//!    cursor of compaction comes before a size class, and is never held together with a table or a bucket.
-//!    The batch of a mass delete comes after resizing and before a size class, and is never held together with a bucket.
-//! 9. A bucket or a size class whose change was interrupted by a panic is not used again. The version of such a bucket stays even,
-//!    and every thread that waits for it panics too. Such a class refuses puts, and memory that is freed into it is lost.
+//! 8. Locks are taken in this order: resizing of a table, buckets (lower index first), one thread's cache, one size class, the
+//!    address space. The cursor of compaction comes before a cache, and is never held together with a table or a bucket.
+//! 9. A bucket, cache or size class whose change was interrupted by a panic is not used again. The version of such a bucket stays even,
+//!    and every thread that waits for it panics too. Such a cache or class refuses puts, and memory that is freed into it is lost.
 //!
 //! `tests/loom.rs` runs these files under loom, which tries the orders that would break 2 to 6.
 //!
@@ -56,17 +55,18 @@ mod bucket;
 mod compaction;
 mod export;
 mod get;
+mod hint;
 mod key;
 mod locator;
-mod mass_delete;
 mod put;
+mod record_count;
+mod sample;
 mod slab;
 mod spans;
 mod table;
 mod window;
 mod words;
 
-use self::mass_delete::MassDeletes;
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
@@ -74,10 +74,12 @@ use crate::engine::{
 };
 use crate::reserved_keys::ReservedKeys;
 use crate::system::TABLES_MIN;
-use batchkv_protocol::record::{Effect, Record};
+use batchkv_cpu::with_best_instructions;
+use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Refusal};
 use compaction::Compaction;
 use key::{Key, Secrets};
+use record_count::RecordCount;
 use slab::Slab;
 use table::{Lookup, Table};
 
@@ -96,7 +98,6 @@ pub struct Partitioned {
     compaction: Compaction,
     deadlines: Box<[EarliestDeadline]>,
     reserved_keys: ReservedKeys,
-    mass_deletes: MassDeletes,
 }
 
 impl Partitioned {
@@ -110,8 +111,8 @@ impl Partitioned {
         let slab = Slab::new(memory_bytes_max);
         let table_bits = TABLES_MIN.div_ceil(partitions).next_power_of_two().ilog2();
         Self {
-            tables: (0..partitions << table_bits)
-                .map(|_| Table::new(&slab))
+            tables: RecordCount::for_each((partitions as usize) << table_bits)
+                .map(|records| Table::new(&slab, records))
                 .collect(),
             table_bits,
             slab,
@@ -119,7 +120,6 @@ impl Partitioned {
             compaction: Compaction::default(),
             deadlines: EarliestDeadline::for_each(partitions, None),
             reserved_keys: ReservedKeys::default(),
-            mass_deletes: MassDeletes::default(),
         }
     }
 
@@ -160,9 +160,10 @@ impl Engine for Partitioned {
     ) -> usize {
         let mut applied = 0;
         for window in window.chunks(WINDOW_OPERATIONS) {
-            let executed = match answers.takes_repeats() {
-                true => self.apply_repeating(window, answers, counters, delegate),
-                false => self.apply_window(window, answers, counters, delegate),
+            let executed = if answers.takes_repeats() {
+                with_best_instructions!(self.apply_repeating(window, answers, counters, delegate))
+            } else {
+                with_best_instructions!(self.apply_window(window, answers, counters, delegate))
             };
             applied += executed;
             if executed < window.len() {
@@ -192,6 +193,9 @@ impl Engine for Partitioned {
     }
 
     fn usage(&self) -> Usage {
+        if !self.slab.is_mass_delete() {
+            self.slab.flush_caches();
+        }
         Usage {
             records: self.tables.iter().map(Table::records).sum(),
             memory_bytes: self.slab.memory_bytes(),
@@ -207,7 +211,7 @@ impl Engine for Partitioned {
     }
 
     fn read_version_bytes(&self) -> u64 {
-        self.slab.read_version_bytes().get()
+        self.slab.read_version_bytes()
     }
 }
 
@@ -239,6 +243,16 @@ impl Exportable for Partitioned {
             .map(ExportCursor::at_hash))
     }
 
+    fn sample_keys(
+        &self,
+        partition: u32,
+        start: u64,
+        length: u64,
+        sink: &mut dyn FnMut(&[u8], Meta),
+    ) {
+        self.sample(partition, start, length, sink);
+    }
+
     fn earliest_deadline(&self, partition: u32) -> &EarliestDeadline {
         &self.deadlines[partition as usize]
     }
@@ -254,18 +268,17 @@ impl Exportable for Partitioned {
     }
 
     fn begin_mass_delete(&self) {
-        self.mass_deletes.begin();
+        self.slab.begin_mass_delete();
     }
 
     fn end_mass_delete(&self) {
-        self.compact(self.mass_deletes.end(&self.slab), u64::MAX);
+        self.compact(self.slab.end_mass_delete(), u64::MAX);
     }
 
     fn clear(&self, partition: u32) {
-        let free = |block| self.mass_deletes.free(&self.slab, block);
         self.begin_mass_delete();
         for table in self.tables_of(partition) {
-            self.mass_deletes.count_freed(table.clear(&self.slab, free));
+            table.clear(&self.slab);
         }
         self.end_mass_delete();
     }

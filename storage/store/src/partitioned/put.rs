@@ -78,7 +78,7 @@ impl Partitioned {
         if let Finding::Present(slot) = lookup.finding {
             let version_bytes = slot.locator.read_version_bytes(&self.slab);
             let old = self.replace(&key, &slot, record, written)?;
-            self.slab.read_version_bytes().exchange(version_bytes, 0);
+            self.slab.exchange_read_version_bytes(version_bytes, 0);
             drop(guard);
             if old.is_some() {
                 self.reclaim(old);
@@ -91,17 +91,18 @@ impl Partitioned {
         };
         let content = (key.word, Locator::new(block, record, &key));
         self.reserved_keys.note(key.bytes);
-        let pushed = bucket::push(&self.slab, lookup.head, content);
-        if pushed.is_ok() {
-            table.record_added();
-            self.count_read_version(record, content.1);
+        if let Err(error) = bucket::push(&self.slab, lookup.head, content) {
+            drop(guard);
+            self.reclaim(block);
+            return Err(error);
         }
+        let is_growth_due = table.record_added();
+        self.count_read_version(record, content.1);
         drop(guard);
-        match (pushed, block) {
-            (Ok(()), _) => table.grow(&self.slab, &self.secrets),
-            (Err(OutOfMemory), block) => self.reclaim(block),
+        if is_growth_due {
+            table.grow(&self.slab, &self.secrets);
         }
-        pushed
+        Ok(())
     }
 
     /// Replaces the record in `slot`, by the block `written` if there is one. Returns the block that has become unused. The
@@ -160,7 +161,7 @@ impl Partitioned {
     fn count_read_version(&self, record: Record<'_>, locator: Locator) {
         if read_versions::is_only_read_version(record.meta) {
             let bytes = locator.read_version_bytes(&self.slab);
-            self.slab.read_version_bytes().exchange(0, bytes);
+            self.slab.exchange_read_version_bytes(0, bytes);
         }
     }
 
@@ -197,12 +198,13 @@ impl Partitioned {
         };
         let (meta, _) = slot.locator.record(&self.slab, lookup.key.block_words());
         let version_bytes = slot.locator.read_version_bytes(&self.slab);
-        self.slab.read_version_bytes().exchange(version_bytes, 0);
+        self.slab.exchange_read_version_bytes(version_bytes, 0);
         bucket::remove(&self.slab, lookup.head, &slot);
         drop(guard);
-        lookup.table.records_removed(1);
+        if lookup.table.record_removed() {
+            lookup.table.shrink(&self.slab);
+        }
         self.reclaim(slot.locator.block());
-        lookup.table.shrink(&self.slab);
         Some(meta)
     }
 }

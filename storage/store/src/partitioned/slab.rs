@@ -2,19 +2,25 @@
 //!
 //! A block's name is the number of its first unit of 16 bytes. Each class cuts its blocks from spans (`spans.rs`), and takes the
 //! spans from the address space (`address_space.rs`). This file locks both and counts the memory.
+//! Threads take and return blocks in batches, through caches of their own (`thread_cache.rs`).
 //!
 //! Lookups that are under way may still read a freed block: see the invariants in the parent module.
 
+mod relocation;
+mod thread_cache;
+
+pub(super) use self::relocation::Relocation;
+use self::thread_cache::ThreadCache;
 use super::address_space::AddressSpace;
 use super::spans::{GROWTH_SHARE, Spans};
 use super::words::{LINE_BYTES, LINE_UNITS, Line, UNIT_BYTES, UNIT_WORDS, WORD_BYTES};
 use crate::engine::OutOfMemory;
-use crate::read_versions::ReadVersionBytes;
-use crate::system::{AtomicU64, IDLE_BYTES_MIN, Mutex, Words, fence, prefetch};
+use crate::shared_mutex::SharedMutex;
+use crate::system::{AtomicU64, IDLE_BYTES_MIN, ThreadLocal, Words, prefetch};
 use std::iter;
 use std::ops::Range;
 use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The most units that 32 bits can number: 64 GiB of address space. The system provides memory only for written pages.
 const UNITS_MAX: usize = 1 << 32;
@@ -24,6 +30,9 @@ const UNITS_MIN: usize = 1 << 22;
 /// Enough classes for the longest key and value, see [`class_of`].
 const CLASSES: usize = 113;
 const LINE_CLASS: usize = class_of(LINE_BYTES);
+
+/// The most blocks that are taken or returned under one acquisition of their class's lock.
+const BATCH_BLOCKS_MAX: usize = 128;
 
 /// Freed spans stay resident up to this share of the memory in use, between [`IDLE_BYTES_MIN`] and the maximum below.
 const IDLE_SHARE: usize = 32;
@@ -42,7 +51,7 @@ const _: () = {
 /// The class of the smallest blocks that hold `bytes` >= 1. Classes differ by one unit up to 256 bytes; above that there are
 /// eight classes per doubling. So at most an eighth of a large block is unused.
 #[inline]
-const fn class_of(bytes: usize) -> usize {
+pub(super) const fn class_of(bytes: usize) -> usize {
     let last_unit = (bytes - 1) / UNIT_BYTES;
     let shift = (last_unit | 8).ilog2() as usize - 3;
     8 * shift + (last_unit >> shift)
@@ -53,6 +62,10 @@ const fn class_units(class: usize) -> usize {
         return class + 1;
     }
     (class % 8 + 9) << (class / 8 - 1)
+}
+
+const fn class_bytes(class: usize) -> usize {
+    class_units(class) * UNIT_BYTES
 }
 
 /// A block, owned by the code that allocated it.
@@ -70,7 +83,7 @@ impl Block {
     }
 
     pub(super) fn bytes(self) -> usize {
-        class_units(self.class.into()) * UNIT_BYTES
+        class_bytes(self.class.into())
     }
 
     /// The memory that this block takes beyond the smallest one for `bytes`, with its share of its class's partly used span.
@@ -78,7 +91,7 @@ impl Block {
         let smallest = if bytes == 0 {
             0
         } else {
-            class_units(class_of(bytes)) * UNIT_BYTES
+            class_bytes(class_of(bytes))
         };
         if smallest == self.bytes() {
             return 0;
@@ -112,15 +125,18 @@ pub(super) struct Slab {
     classes: Box<[SizeClass]>,
     /// For each class, the unit from which compaction moves blocks down. Any value is correct; a stale one wastes a move.
     boundaries: Box<[AtomicUsize]>,
-    space: Mutex<AddressSpace>,
+    space: SharedMutex<AddressSpace>,
     bytes: ByteCounts,
     memory_bytes_max: usize,
+    caches: ThreadLocal<ThreadCache>,
+    /// The number of mass deletes that are running.
+    mass_deletes: AtomicUsize,
 }
 
 /// Aligned, so that threads that allocate different sizes share no cache line.
 #[derive(Debug)]
 #[repr(align(64))]
-struct SizeClass(Mutex<Spans>);
+struct SizeClass(SharedMutex<Spans>);
 
 /// Aligned, so that a change does not evict the fields that lookups read.
 #[derive(Debug, Default)]
@@ -128,40 +144,53 @@ struct SizeClass(Mutex<Spans>);
 struct ByteCounts {
     /// Spans and tables. The owner of the address space's lock changes it.
     memory: AtomicUsize,
-    /// Blocks in use, and tables.
-    live: AtomicUsize,
+    /// Blocks in use or in the caches of threads, and tables.
+    taken: AtomicUsize,
     /// The segments of tables.
     segments: AtomicUsize,
-    read_versions: ReadVersionBytes,
+    /// Tables without their segments.
+    headers: AtomicUsize,
 }
 
 impl Slab {
     pub(super) fn new(memory_bytes_max: Option<u64>) -> Self {
         let words = reserve_words();
-        let class = |class| SizeClass(Mutex::new(Spans::new(class_units(class))));
+        let class = |class| SizeClass(SharedMutex::new(Spans::new(class_units(class))));
         Self {
             classes: (0..CLASSES).map(class).collect(),
             boundaries: (0..CLASSES).map(|_| usize::MAX.into()).collect(),
             // Unit 0 means no block.
-            space: Mutex::new(AddressSpace::new(LINE_UNITS..words.len() / UNIT_WORDS)),
+            space: SharedMutex::new(AddressSpace::new(LINE_UNITS..words.len() / UNIT_WORDS)),
             bytes: ByteCounts::default(),
             memory_bytes_max: memory_bytes_max.map_or(usize::MAX, |bytes| bytes as usize),
             words,
+            caches: ThreadLocal::new(),
+            mass_deletes: AtomicUsize::new(0),
         }
     }
 
-    /// The bytes of spans and tables, which the limit applies to.
+    /// The bytes of spans and tables, without the blocks in the caches of threads.
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.bytes.memory.load(Relaxed) as u64
+        self.bytes
+            .memory
+            .load(Relaxed)
+            .saturating_sub(self.cached_bytes()) as u64
     }
 
     /// The bytes of blocks in use and of tables.
     pub(super) fn live_bytes(&self) -> u64 {
-        self.bytes.live.load(Relaxed) as u64
+        self.taken_bytes()
+            .saturating_sub(self.cached_bytes() as u64)
     }
 
-    pub(super) fn read_version_bytes(&self) -> &ReadVersionBytes {
-        &self.bytes.read_versions
+    /// The live bytes and those in the caches of threads. This reads only one line.
+    pub(super) fn taken_bytes(&self) -> u64 {
+        self.bytes.taken.load(Relaxed) as u64
+    }
+
+    /// The bytes of the free blocks that the spans have.
+    pub(super) fn free_bytes(&self) -> u64 {
+        (self.bytes.memory.load(Relaxed) as u64).saturating_sub(self.taken_bytes())
     }
 
     /// The lines of all tables' segments.
@@ -175,18 +204,22 @@ impl Slab {
         self.words.get(unit as usize * UNIT_WORDS..).unwrap_or(&[])
     }
 
-    /// Prefetches the lines of the first `bytes` from `unit` on.
+    /// Prefetches the line at `unit`.
     #[inline(always)]
-    pub(super) fn prefetch(&self, unit: u32, bytes: usize) {
-        prefetch(&self.words, unit as usize * UNIT_WORDS, bytes);
+    pub(super) fn prefetch_line(&self, unit: u32) {
+        prefetch(&self.words, unit as usize * UNIT_BYTES);
     }
 
-    /// As [`prefetch`](Self::prefetch), for bytes that may begin inside a line, and so end in one more.
+    /// Prefetches the first `bytes` from `unit` on, up to four lines' worth. The processor prefetches the rest by itself.
+    /// Prefetching only a value's first line makes a get a third slower.
     #[inline(always)]
     pub(super) fn prefetch_block(&self, unit: u32, bytes: usize) {
-        self.prefetch(unit, bytes);
-        let last_word = unit as usize * UNIT_WORDS + bytes.saturating_sub(1) / 8;
-        prefetch(&self.words, last_word, 1);
+        // Always five addresses, at most a line apart: no branch depends on the length. A block ends with a whole unit, so the
+        // rounding loses no line.
+        let step = bytes.wrapping_sub(1).min(4 * LINE_BYTES - 1) / 4;
+        for part in 0..=4 {
+            prefetch(&self.words, unit as usize * UNIT_BYTES + part * step);
+        }
     }
 
     /// As [`words`](Self::words), without the first `count` words.
@@ -209,62 +242,54 @@ impl Slab {
         self.line(unit + (lines * LINE_UNITS) as u32)
     }
 
-    /// A block for `bytes` >= 1, with arbitrary content. A block for a line's bytes is exactly one cache line.
-    pub(super) fn allocate(&self, bytes: usize) -> Result<Block, OutOfMemory> {
-        self.allocate_with(bytes, Limit::Enforced)
-    }
-
-    pub(super) fn allocate_with(&self, bytes: usize, limit: Limit) -> Result<Block, OutOfMemory> {
-        let class = class_of(bytes);
+    /// Fills the empty `units` with 1 to `count` free blocks of a class, the lowest last.
+    fn take_blocks(
+        &self,
+        class: usize,
+        count: usize,
+        limit: Limit,
+        units: &mut Vec<u32>,
+    ) -> Result<(), OutOfMemory> {
         let mut spans = self.classes[class].0.lock().map_err(|_| OutOfMemory)?;
-        loop {
-            if let Some(unit) = spans.take(usize::MAX) {
-                return Ok(self.count_block(unit, class as u8));
-            }
+        spans.take(usize::MAX, count, units);
+        if units.is_empty() {
             // Near the limit a span leaves half of the room to other classes.
-            let units = spans.next_span_units(self.room_bytes(limit) / UNIT_BYTES / 2);
-            spans.add(
-                self.take_units(units, limit, |space| space.take(&self.words, units))?,
-                units,
-            );
+            let length = spans.next_span_units(self.room_bytes(limit) / UNIT_BYTES / 2);
+            let first = self.take_units(length, limit, |space| space.take(&self.words, length))?;
+            spans.add(first, length);
+            spans.take(usize::MAX, count, units);
         }
+        self.bytes
+            .taken
+            .fetch_add(units.len() * class_bytes(class), Relaxed);
+        units.reverse();
+        Ok(())
     }
 
-    fn count_block(&self, unit: usize, class: u8) -> Block {
-        let unit = unit as u32;
-        let block = Block { unit, class };
-        self.bytes.live.fetch_add(block.bytes(), Relaxed);
-        // Orders the bucket change that freed this block before all later writes into the block.
-        fence(Release);
-        block
-    }
-
-    /// Frees a block that no lookup can accept any more, because the caller has locked its bucket. Returns the block's bytes.
-    pub(super) fn free(&self, block: Block) -> usize {
-        self.free_all(&[block]);
-        block.bytes()
-    }
-
-    /// As [`free`](Self::free) for each block. It is fastest if they are sorted by their addresses.
-    #[inline]
-    pub(super) fn free_all(&self, blocks: &[Block]) {
-        for run in blocks.chunk_by(|one, next| one.class == next.class) {
+    /// Returns blocks to the spans of their class, and empties `units`.
+    fn give_blocks(&self, class: usize, units: &mut Vec<u32>) {
+        // Neighbours share the search for their span.
+        units.sort_unstable();
+        for batch in units.chunks(BATCH_BLOCKS_MAX) {
             self.bytes
-                .live
-                .fetch_sub(run.len() * run[0].bytes(), Relaxed);
-            let class = &self.classes[usize::from(run[0].class)];
-            let mut units = run.iter().map(|block| block.unit as usize).peekable();
+                .taken
+                .fetch_sub(batch.len() * class_bytes(class), Relaxed);
             // An interrupted change may have damaged the class, so its blocks are not used again.
-            while units.peek().is_some()
-                && let Ok(mut spans) = class.0.lock()
-            {
-                self.give_units(spans.give(&mut units));
+            if let Ok(mut spans) = self.classes[class].0.lock() {
+                let mut batch = batch.iter().map(|unit| *unit as usize).peekable();
+                while batch.peek().is_some() {
+                    self.give_units(spans.give(&mut batch));
+                }
             }
         }
+        units.clear();
     }
 
     /// Sets the boundary of each class for a pass of compaction.
     pub(super) fn plan_compaction(&self) {
+        self.flush_caches();
+        // This pass covers them. In a small store each pass would otherwise make the next one due.
+        self.take_all_uncompacted_bytes();
         for (class, boundary) in self.classes.iter().zip(&self.boundaries) {
             if let Ok(mut spans) = class.0.lock() {
                 let (unit, unneeded) = spans.plan_compaction();
@@ -274,33 +299,15 @@ impl Slab {
         }
     }
 
-    /// Moves a block from above its class's boundary to a free block below, if there is one. Frees the old block and returns the
-    /// new one. The caller has locked the bucket.
-    #[inline]
-    pub(super) fn relocate(&self, old: Block) -> Option<Block> {
-        let class = usize::from(old.class);
-        let boundary = self.boundaries[class].load(Relaxed);
-        if (old.unit as usize) < boundary {
-            return None;
-        }
-        let unit = self.classes[class].0.lock().ok()?.take(boundary)?;
-        let new = self.count_block(unit, old.class);
-        let old_words = &self.words(old.unit)[..old.bytes() / WORD_BYTES];
-        for (from, to) in old_words.iter().zip(self.words(new.unit)) {
-            to.store(from.load(Relaxed), Relaxed);
-        }
-        self.free(old);
-        Some(new)
-    }
-
     /// Allocates a table's first segment, with arbitrary content, and counts `other_bytes` for the table. Ignores the limit.
     pub(super) fn first_segment(&self, lines: usize, other_bytes: usize) -> Option<u32> {
         let mut space = self.space.lock().ok()?;
         let first = space.take(&self.words, lines * LINE_UNITS)?;
         let bytes = lines * LINE_BYTES;
         self.bytes.memory.fetch_add(bytes + other_bytes, Relaxed);
-        self.bytes.live.fetch_add(bytes + other_bytes, Relaxed);
+        self.bytes.taken.fetch_add(bytes + other_bytes, Relaxed);
         self.bytes.segments.fetch_add(bytes, Relaxed);
+        self.bytes.headers.fetch_add(other_bytes, Relaxed);
         Some(first as u32)
     }
 
@@ -310,7 +317,7 @@ impl Slab {
         let first = self.take_units(units, Limit::Enforced, |space| {
             space.take_segment(&self.words, first as usize, units)
         })?;
-        self.bytes.live.fetch_add(lines * LINE_BYTES, Relaxed);
+        self.bytes.taken.fetch_add(lines * LINE_BYTES, Relaxed);
         self.bytes.segments.fetch_add(lines * LINE_BYTES, Relaxed);
         Ok(first as u32)
     }
@@ -320,7 +327,7 @@ impl Slab {
         if let Ok(mut space) = self.space.lock() {
             let first = first as usize;
             space.retire_segment(&self.words, first..first + lines * LINE_UNITS);
-            for count in [&self.bytes.segments, &self.bytes.live, &self.bytes.memory] {
+            for count in [&self.bytes.segments, &self.bytes.taken, &self.bytes.memory] {
                 count.fetch_sub(lines * LINE_BYTES, Relaxed);
             }
         }
@@ -339,10 +346,10 @@ impl Slab {
 
     /// The versions that reads have assigned, and the free blocks that their records may have left when they moved.
     fn bytes_lost_to_reads(&self, memory_bytes: usize) -> usize {
-        let version_bytes = self.bytes.read_versions.get() as usize;
+        let version_bytes = self.read_version_bytes() as usize;
         // Each moved record counts with at least this share of its block, see `Block::bytes_beyond`.
         let moved_bytes = version_bytes.saturating_mul(GROWTH_SHARE);
-        let free_bytes = memory_bytes.saturating_sub(self.bytes.live.load(Relaxed));
+        let free_bytes = memory_bytes.saturating_sub(self.bytes.taken.load(Relaxed));
         version_bytes
             + free_bytes
                 .min(moved_bytes)
@@ -415,7 +422,8 @@ mod tests {
             assert!(blocks.is_sorted_by(|before, after| end(before) <= after.unit as usize));
             ends.extend(blocks.last().map(end));
             let live_bytes = slab.live_bytes();
-            let freed_bytes: usize = blocks.into_iter().map(|block| slab.free(block)).sum();
+            let freed_bytes: usize = blocks.iter().map(|block| block.bytes()).sum();
+            blocks.into_iter().for_each(|block| slab.free(block));
             assert_eq!(freed_bytes as u64, live_bytes);
             assert_eq!((slab.live_bytes(), slab.memory_bytes()), (0, 0));
         }

@@ -52,21 +52,23 @@ impl Spans {
         }
     }
 
-    /// Takes the lowest free block, if it begins below `end`.
-    pub(super) fn take(&mut self, end: usize) -> Option<usize> {
-        let first = *self.open.first()?;
-        let span = self.spans.get_mut(&first)?;
-        let block = span.used.trailing_ones() as usize;
-        let unit = first + block * self.block_units;
-        if unit >= end {
-            return None;
-        }
-        span.used |= 1 << block;
-        self.used_blocks += 1;
-        if span.is_full() {
+    /// Adds the lowest free blocks that begin below `end` to `units`, until that has `count`.
+    pub(super) fn take(&mut self, end: usize, count: usize, units: &mut Vec<u32>) {
+        while let Some(&first) = self.open.first()
+            && let Some(span) = self.spans.get_mut(&first)
+        {
+            while !span.is_full() {
+                let block = span.used.trailing_ones() as usize;
+                let unit = first + block * self.block_units;
+                if unit >= end || units.len() == count {
+                    return;
+                }
+                span.used |= 1 << block;
+                self.used_blocks += 1;
+                units.push(unit as u32);
+            }
             self.open.pop_first();
         }
-        Some(unit)
     }
 
     /// The length of the next span. It exceeds `units_max` only to hold one block, or to end at a line.

@@ -6,11 +6,12 @@
 
 use super::bucket::{self, Content, Guard, SLOTS, Slot};
 use super::key::{Key, Secrets};
-use super::locator::Locator;
-use super::slab::{Block, Slab};
+use super::record_count::RecordCount;
+use super::slab::{Block, Relocation, Slab};
 use super::words::{LINE_BYTES, Line};
 use crate::engine::OutOfMemory;
-use crate::system::{AtomicU64, Mutex};
+use crate::shared_mutex::SharedMutex;
+use crate::system::{AtomicU64, RESIZE_INTERVAL_MAX};
 use std::iter;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,9 +26,11 @@ const SMALLEST_BUCKETS: usize = SEGMENT_BUCKETS * SEGMENTS_PER_SIZE;
 const SEGMENTS: usize = 20 * SEGMENTS_PER_SIZE;
 /// The table grows when it has more records than this many times its buckets.
 const RECORDS_PER_BUCKET: u64 = 2;
-/// The table shrinks when it has fewer records than buckets, by up to this many buckets for each delete. One keeps pace; the others
-/// make up for merges that found no memory.
-const MERGES_MAX: usize = 4;
+/// A thread checks whether the table should grow once per this share of the buckets, but at most once per so many new records.
+const GROW_SHARE: u64 = 4;
+const GROW_INTERVAL_MIN: u64 = 8;
+/// The most splits or merges after one check. Half as many keep pace; the others make up for checks without the lock or memory.
+const RESIZES_MAX: u64 = 2 * RESIZE_INTERVAL_MAX;
 
 /// A table. Its first fields are those that lookups read, its last those that only splits and merges use.
 #[derive(Debug)]
@@ -38,8 +41,8 @@ pub(super) struct Table {
     /// The first unit of each segment in the slab, 0 for none. The owner of `resizing` creates a segment before its first bucket is
     /// in use: a thread that sees the bucket in `buckets` also sees the segment. A retired segment keeps its entry.
     segments: [AtomicU32; SEGMENTS],
-    records: AtomicU64,
-    resizing: Mutex<Scratch>,
+    records: RecordCount,
+    resizing: SharedMutex<Scratch>,
 }
 
 /// The buffers of splits and merges, kept so that they do not allocate.
@@ -50,17 +53,17 @@ struct Scratch {
 }
 
 impl Scratch {
-    /// Empties the buffers, and frees the lines that no chain has taken. Returns their bytes.
-    fn finish(&mut self, slab: &Slab) -> usize {
+    /// Empties the buffers, and frees the lines that no chain has taken.
+    fn finish(&mut self, slab: &Slab) {
         self.contents.clear();
         let lines = self.lines.drain(..);
-        lines.map(|unit| slab.free(Block::line(unit))).sum()
+        lines.for_each(|unit| slab.free(Block::line(unit)));
     }
 }
 
 impl Table {
     /// An empty table. Its first buckets are in `slab`, regardless of the slab's limit.
-    pub(super) fn new(slab: &Slab) -> Self {
+    pub(super) fn new(slab: &Slab, records: RecordCount) -> Self {
         let first = slab.first_segment(SEGMENT_BUCKETS, size_of::<Self>());
         let first = first.expect("a new slab has room for every partition");
         let heads = (0..SEGMENT_BUCKETS).filter_map(|bucket| slab.line_after(first, bucket));
@@ -70,8 +73,8 @@ impl Table {
         Self {
             buckets: AtomicU64::new(SEGMENT_BUCKETS as u64),
             segments,
-            records: AtomicU64::new(0),
-            resizing: Mutex::default(),
+            records,
+            resizing: SharedMutex::default(),
         }
     }
 
@@ -80,81 +83,95 @@ impl Table {
     }
 
     pub(super) fn records(&self) -> u64 {
-        self.records.load(Ordering::Relaxed)
+        self.records.get()
     }
 
+    /// The first line of a bucket that is in use, or once was.
     #[inline]
-    fn bucket<'s>(&self, slab: &'s Slab, index: u64) -> &'s Line {
+    pub(super) fn bucket<'s>(&self, slab: &'s Slab, index: u64) -> &'s Line {
         let (segment, _, bucket) = locate(index as usize);
         let first = self.segments[segment].load(Ordering::Relaxed);
         slab.line_after(first, bucket)
             .expect("the slab has all that it gave")
     }
 
-    /// Counts a new record while its bucket is locked: so no other thread can have removed and counted it before.
-    pub(super) fn record_added(&self) {
-        self.records.fetch_add(1, Ordering::Relaxed);
+    /// Counts a new record while its bucket is locked. Returns whether [`grow`](Self::grow) is due.
+    #[inline]
+    pub(super) fn record_added(&self) -> bool {
+        let interval = (self.buckets() / GROW_SHARE).max(GROW_INTERVAL_MIN);
+        is_check_due(self.records.change(1, 0), interval)
     }
 
-    pub(super) fn records_removed(&self, count: u64) {
-        self.records.fetch_sub(count, Ordering::Relaxed);
+    /// Returns whether [`shrink`](Self::shrink) is due.
+    #[inline]
+    pub(super) fn record_removed(&self) -> bool {
+        let balance = self.records.change(0, 1);
+        let buckets = self.buckets();
+        // All threads together remove less than half of the records unchecked. So an emptied table has shrunk completely.
+        let interval = buckets >> (self.records.threads().max(1).ilog2() + 2);
+        buckets > SEGMENT_BUCKETS as u64 && is_check_due(balance, interval.max(1))
     }
 
-    /// Adds a bucket if the table has too many records for its buckets. The caller must not have locked a bucket.
+    /// Adds buckets if the table has too many records for them. The caller must not have locked a bucket.
     pub(super) fn grow(&self, slab: &Slab, secrets: &Secrets) {
-        if self.records() <= RECORDS_PER_BUCKET * self.buckets.load(Ordering::Relaxed) {
-            return;
-        }
-        // If the table is already being resized, this thread does nothing: every later new record checks again.
-        if let Ok(mut scratch) = self.resizing.try_lock() {
+        let buckets = self.buckets();
+        let wanted = self.records().div_ceil(RECORDS_PER_BUCKET);
+        // If the table is already being resized, this thread does nothing: later new records check again.
+        if wanted > buckets
+            && let Ok(mut scratch) = self.resizing.try_lock()
+        {
+            let wanted = wanted.min(buckets + RESIZES_MAX);
             // A table without memory for more buckets gets longer chains.
-            let _ = self.add_bucket(slab, secrets, &mut scratch);
+            while self.buckets() < wanted && self.add_bucket(slab, secrets, &mut scratch).is_ok() {}
         }
     }
 
-    /// Removes a few buckets if the table has too many for its records. The caller must not have locked a bucket.
+    /// Removes buckets if the table has more of them than records. The caller must not have locked a bucket.
     pub(super) fn shrink(&self, slab: &Slab) {
         // Unlike `grow`, this waits for the lock, because no later delete may come.
-        if self.is_sparse()
+        if self.surplus_buckets() > 0
             && let Ok(mut scratch) = self.resizing.lock()
         {
-            self.merge_buckets(slab, &mut scratch, MERGES_MAX);
+            self.merge_buckets(slab, &mut scratch, RESIZES_MAX);
         }
     }
 
-    fn is_sparse(&self) -> bool {
-        self.buckets() > self.records().max(SEGMENT_BUCKETS as u64)
+    fn surplus_buckets(&self) -> u64 {
+        self.buckets()
+            .saturating_sub(self.records().max(SEGMENT_BUCKETS as u64))
     }
 
     /// Removes the records of every bucket, and then the buckets. No split or merge moves a record meanwhile.
-    /// `free` gets their blocks. Returns the bytes of the freed overflow lines.
-    pub(super) fn clear(&self, slab: &Slab, free: impl Fn(Block)) -> usize {
+    pub(super) fn clear(&self, slab: &Slab) {
         let scratch = self.resizing.lock();
         let scratch = &mut *scratch.expect("a panic interrupted a change of this table");
-        let mut freed_bytes = 0;
         for index in 0..self.buckets() {
             let Scratch { contents, lines } = scratch;
             let (head, guard) = self.lock(slab, index);
             bucket::collect(slab, head, contents, lines);
             bucket::refill(slab, head, iter::empty(), lines);
             drop(guard);
-            self.records_removed(contents.len() as u64);
+            self.records.change(0, contents.len() as u64);
             let version_bytes = contents
                 .iter()
                 .map(|(_, locator)| locator.read_version_bytes(slab));
-            slab.read_version_bytes().exchange(version_bytes.sum(), 0);
+            slab.exchange_read_version_bytes(version_bytes.sum(), 0);
             let blocks = contents.iter().filter_map(|(_, locator)| locator.block());
-            blocks.for_each(&free);
-            freed_bytes += scratch.finish(slab);
+            blocks.for_each(|block| slab.free(block));
+            scratch.finish(slab);
         }
-        self.merge_buckets(slab, scratch, usize::MAX);
-        freed_bytes
+        self.merge_buckets(slab, scratch, u64::MAX);
     }
 
     /// Moves the blocks of these buckets that compaction wants moved. The buckets may have been retired meanwhile.
-    pub(super) fn compact(&self, slab: &Slab, buckets: Range<u64>) {
+    pub(super) fn compact(
+        &self,
+        slab: &Slab,
+        buckets: Range<u64>,
+        relocation: &mut Relocation<'_>,
+    ) {
         for index in buckets.rev() {
-            bucket::compact(slab, self.bucket(slab, index));
+            bucket::compact(slab, self.bucket(slab, index), relocation);
         }
     }
 
@@ -216,10 +233,10 @@ impl Table {
         Ok(())
     }
 
-    /// Removes up to `count` buckets while the table is sparse. A table without memory for a merge keeps its buckets.
-    fn merge_buckets(&self, slab: &Slab, scratch: &mut Scratch, count: usize) {
-        for _ in 0..count {
-            if !self.is_sparse() || self.remove_bucket(slab, scratch).is_err() {
+    /// Removes up to `count` surplus buckets. A table without memory for a merge keeps its buckets.
+    fn merge_buckets(&self, slab: &Slab, scratch: &mut Scratch, count: u64) {
+        for _ in 0..count.min(self.surplus_buckets()) {
+            if self.remove_bucket(slab, scratch).is_err() {
                 return;
             }
         }
@@ -251,6 +268,13 @@ impl Table {
         }
         Ok(())
     }
+}
+
+/// Whether a thread with this [balance](RecordCount::change) checks the table's size, if it does so at least once per `interval`.
+/// Checks are rare because they read a line of each thread, and a resize writes lines that all threads read.
+#[inline]
+fn is_check_due(balance: u64, interval: u64) -> bool {
+    balance.trailing_zeros() >= interval.min(RESIZE_INTERVAL_MAX).ilog2()
 }
 
 /// The bucket that the bucket `index` is split from and merged into.
@@ -382,16 +406,6 @@ impl<'s, 'k> Lookup<'s, 'k> {
         bucket::is_unchanged(self.head, self.version)
     }
 
-    /// A hint that points to the record found.
-    pub(super) fn hint(&self, locator: Locator) -> Hint<'s, 'k> {
-        Hint {
-            key: self.key,
-            head: self.head,
-            version: self.version,
-            locator,
-        }
-    }
-
     /// Locks the key's bucket and searches it. The finding stays true while the guard exists.
     #[inline]
     pub(super) fn lock(&mut self, slab: &'s Slab) -> Guard<'s> {
@@ -420,14 +434,3 @@ impl<'s, 'k> Lookup<'s, 'k> {
 
 #[cfg(test)]
 mod tests;
-
-/// The place of a key's record at the time when its bucket had this version.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Hint<'s, 'k> {
-    pub(super) key: Key<'k>,
-    /// The first line of the key's bucket.
-    pub(super) head: &'s Line,
-    /// The bucket's version; `NO_VERSION` of `window.rs` if no record was found.
-    pub(super) version: u64,
-    pub(super) locator: Locator,
-}

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 #[test]
 fn a_long_key_whose_hash_is_0_is_found_only_where_it_is() {
     let slab = Slab::new(None);
-    let table = Table::new(&slab);
+    let table = Table::new(&slab, RecordCount::for_each(1).next().unwrap());
     let bytes = &b"longer than a word"[..];
     let key = Key {
         bytes,
@@ -132,4 +132,68 @@ fn freed_pages_go_back_to_the_system() {
     assert_eq!(written_bytes(), 8000 * 2048);
     store.clear(0);
     assert!(written_bytes() < 2 * IDLE_BYTES_MIN, "{}", written_bytes());
+}
+
+/// Only this comparison separates long keys with equal hashes.
+#[test]
+fn a_block_begins_only_with_its_own_key() {
+    let secrets = Secrets::random();
+    for key_bytes in 9..=80 {
+        let own: Vec<u8> = (1..=key_bytes).collect();
+        let block: Vec<_> = (0..16).map(|_| u64::from(key_bytes).into()).collect();
+        copy_in(&own, &block[1..]);
+        let hash = Key::new((&own).into(), &secrets).hash;
+        assert!(Key::new((&own).into(), &secrets).begins(&block));
+        let changed = |at: usize| [&own[..at], &[0], own.get(at + 1..).unwrap_or(&[])].concat();
+        for other in (0..=own.len()).map(changed) {
+            let other = Key::new((&other).into(), &secrets);
+            assert!(!other.begins(&block) && other.hash != hash, "{other:?}");
+        }
+    }
+}
+
+#[test]
+fn a_get_does_not_take_the_record_of_another_key_with_its_hash() {
+    let store = Partitioned::new(1, None);
+    let wanted = b"the wanted key".into();
+    let other = Key {
+        bytes: b"some other key",
+        ..Key::new(wanted, &store.secrets)
+    };
+    store
+        .put(
+            &mut Lookup::new(&store.slab, store.table(0, other.hash), other),
+            b"value",
+        )
+        .unwrap();
+    let placed = WindowOperation {
+        position: Position {
+            group: 0,
+            operation: 0,
+        },
+        partition: 0,
+        operation: Operation::Get { key: wanted },
+    };
+    let mut counters = Counters::default();
+    store.apply(&[placed], &mut AnswerBuffer::new(100), &mut counters);
+    assert_eq!((counters.gets, counters.hits), (1, 0));
+}
+
+#[test]
+fn samples_once_around_the_circle_have_each_key_once() {
+    for partitions in [1, 64] {
+        let store = Partitioned::new(partitions, None);
+        let key = |number: usize| format!("{number:0width$}", width = number % 40).into_bytes();
+        let mut keys: Vec<_> = (0..5000).map(key).collect();
+        keys.iter()
+            .for_each(|key| store.import(0, key, b"").unwrap());
+        let mut sampled = Vec::new();
+        for part in 0..8_u64 {
+            let start = (u64::MAX / 3).wrapping_add(part << 61);
+            store.sample_keys(0, start, 1 << 61, &mut |key, _| sampled.push(key.to_vec()));
+        }
+        keys.sort();
+        sampled.sort();
+        assert_eq!(sampled, keys);
+    }
 }

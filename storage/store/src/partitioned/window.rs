@@ -5,56 +5,18 @@
 //! the operation looks its key up again, in lines that are cached by then.
 
 use super::Partitioned;
-use super::bucket;
+use super::hint::{Hint, ones};
 use super::key::Key;
-use super::locator::Locator;
-use super::table::{Hint, Lookup};
-use super::words::LINE_BYTES;
+use super::table::Lookup;
+use super::words::{LINE_BYTES, copy_out};
 use crate::engine::{Delegate, WINDOW_OPERATIONS, WindowOperation, answer_delete, answer_put};
 use crate::system::prefetch;
 use batchkv_protocol::{AnswerSink, Counters, Operation};
 
-/// The most bytes of a block that are prefetched; for longer blocks, the processor prefetches the rest by itself.
-/// Prefetching only a value's first line makes a get a third slower.
-const PREFETCH_BYTES_MAX: usize = 4 * LINE_BYTES;
-/// A version that no bucket has: stable, and too large to be reached by counting.
-const NO_VERSION: u64 = u64::MAX;
-
-impl Hint<'_, '_> {
-    /// Whether the record is still there, and all data that was read from it is still true.
-    #[inline(always)]
-    pub(super) fn is_current(&self) -> bool {
-        bucket::is_unchanged(self.head, self.version)
-    }
-
-    /// Whether the hint points to the record, if necessary after another look. Often a put of the same window has changed the
-    /// bucket, and this detects that before the value is copied for nothing.
-    #[inline(always)]
-    fn refresh(&mut self) -> bool {
-        self.is_current() || (self.look() == 0 && self.version != NO_VERSION)
-    }
-
-    /// Searches the bucket's first line for the record of a short key. Returns 0 if that gives a result, otherwise the unit that
-    /// has to be read next.
-    #[inline(always)]
-    fn look(&mut self) -> u32 {
-        self.version = NO_VERSION;
-        let version = bucket::version(self.head);
-        if !bucket::is_stable(version) {
-            return 0;
-        }
-        let locator = bucket::glance(self.head, self.key.word);
-        if self.key.is_inline() && locator.form() == self.key.bytes.len() as u64 {
-            (self.version, self.locator) = (version, locator);
-            return 0;
-        }
-        // A long key is in its block, before the value. The record of any other key is after the first line, or missing.
-        match locator.form() == self.key.form() && locator != Locator::EMPTY {
-            true => locator.unit(),
-            false => bucket::overflow(self.head),
-        }
-    }
-}
+/// The buffer of answers is larger than the first-level cache, so a get prefetches the place of later answers.
+const ANSWERS_AHEAD_BYTES: usize = 6 * LINE_BYTES;
+/// The time of a window that has not asked for it yet. Every deadline has passed by then.
+const UNKNOWN_TIME: u64 = u64::MAX;
 
 impl Partitioned {
     /// Applies up to [`WINDOW_OPERATIONS`] operations. Returns the number of those whose answers had room.
@@ -68,21 +30,22 @@ impl Partitioned {
     ) -> usize {
         let mut hints = [None; WINDOW_OPERATIONS];
         self.stage(window.iter(), &mut hints);
+        let mut now = UNKNOWN_TIME;
         for (executed, (hint, placed)) in hints.iter_mut().zip(window).enumerate() {
             let Some(hint) = hint else { break };
-            let fits = self.read_hinted(hint, placed, answers, counters);
-            if !fits
-                .unwrap_or_else(|| self.execute_again(hint, placed, answers, counters, delegate))
-            {
+            if self.read_hinted(hint, placed, answers, &mut now, delegate) {
+                counters.gets += 1;
+                counters.hits += 1;
+            } else if !self.execute(&hint.key, placed, answers, counters, delegate) {
                 return executed;
             }
         }
         window.len()
     }
 
-    /// As [`apply_window`](Self::apply_window), for a sink that takes repeats. Consecutive operations on a short key share a
-    /// hint. Each get checks the version of its bucket, and copies the value only if that has changed since the get before it.
-    #[inline(never)]
+    /// As [`apply_window`](Self::apply_window), for a sink that takes repeats. Consecutive operations on a key share a hint.
+    /// Each get checks the version of its bucket, and copies the value only if that has changed since the get before it.
+    #[inline(always)]
     pub(super) fn apply_repeating<A: AnswerSink>(
         &self,
         window: &[WindowOperation<'_>],
@@ -94,23 +57,22 @@ impl Partitioned {
         self.stage(ones(starts).map(|at| &window[at]), &mut hints);
         let ends = ones(starts).skip(1).chain([window.len()]);
         let mut executed = 0;
+        let mut now = UNKNOWN_TIME;
         for (hint, end) in hints.iter_mut().zip(ends) {
             let Some(hint) = hint else { break };
             // Whether the last answer is the value that the hint points to.
             let mut is_last = false;
             for placed in &window[executed..end] {
                 let is_get = matches!(placed.operation, Operation::Get { .. });
-                if is_last && is_get && hint.is_current() && answers.repeat(placed.position) {
+                let is_repeated =
+                    is_last && is_get && hint.is_current() && answers.repeat(placed.position);
+                is_last =
+                    is_repeated || self.read_hinted(hint, placed, answers, &mut now, delegate);
+                if is_last {
                     counters.gets += 1;
                     counters.hits += 1;
-                } else {
-                    let fits = self.read_hinted(hint, placed, answers, counters);
-                    is_last = fits.is_some();
-                    if !fits.unwrap_or_else(|| {
-                        self.execute_again(hint, placed, answers, counters, delegate)
-                    }) {
-                        return executed;
-                    }
+                } else if !self.execute(&hint.key, placed, answers, counters, delegate) {
+                    return executed;
                 }
                 executed += 1;
             }
@@ -118,114 +80,64 @@ impl Partitioned {
         executed
     }
 
-    /// The first and the second stage. Nothing here waits for another thread.
-    // Inlined into `apply` for each type of answer sink: a call would cost a tenth of the server's throughput.
+    /// Answers a get with the value that its hint points to. Returns `false`, and answers nothing, if the hint does not suffice or
+    /// the answer has no room. `now` keeps the delegate's time for the window.
     #[inline(always)]
-    pub(super) fn stage<'s, 'k: 'w, 'w>(
-        &'s self,
-        operations: impl Iterator<Item = &'w WindowOperation<'k>>,
-        hints: &mut [Option<Hint<'s, 'k>>; WINDOW_OPERATIONS],
-    ) {
-        for (hint, placed) in hints.iter_mut().zip(operations) {
-            let key = Key::new(placed.operation.key(), &self.secrets);
-            let head = self
-                .table(placed.partition, key.hash)
-                .head_of(&self.slab, key.hash);
-            prefetch(head, 0, LINE_BYTES);
-            *hint = Some(Hint {
-                key,
-                head,
-                version: NO_VERSION,
-                locator: Locator::EMPTY,
-            });
-        }
-        let mut undecided = 0u64;
-        for (number, hint) in hints.iter_mut().enumerate() {
-            let Some(hint) = hint else { break };
-            let next = hint.look();
-            if next == 0 {
-                self.prefetch_block(hint);
-            } else {
-                self.slab.prefetch(next, LINE_BYTES);
-                undecided |= 1 << number;
-            }
-        }
-        for number in ones(undecided) {
-            if let Some(hint) = &mut hints[number] {
-                self.follow(hint);
-            }
-        }
-    }
-
-    /// Prefetches the block that a hint points to.
-    #[inline(always)]
-    fn prefetch_block(&self, hint: &Hint<'_, '_>) {
-        let bytes = hint.key.block_bytes(hint.locator.short_bytes());
-        let unit = hint.locator.unit();
-        self.slab
-            .prefetch_block(unit, bytes.min(PREFETCH_BYTES_MAX));
-    }
-
-    /// Searches for a record about which the bucket's first line gave no result.
-    fn follow(&self, hint: &mut Hint<'_, '_>) {
-        let version = bucket::version(hint.head);
-        if !bucket::is_stable(version) {
-            return;
-        }
-        // If a short key has appeared since the first look, the last stage finds it.
-        let line = match hint.key.is_inline() {
-            true => self.slab.line(bucket::overflow(hint.head)),
-            false => Some(hint.head),
-        };
-        let found = line.map(|line| bucket::find(&self.slab, hint.head, line, version, &hint.key));
-        if let Some(Ok(Some(slot))) = found {
-            (hint.version, hint.locator) = (version, slot.locator);
-            self.prefetch_block(hint);
-        }
-    }
-
-    /// Answers a get by its hint, and returns whether the answer has room. `None` if the hint does not suffice.
-    #[inline(always)]
-    fn read_hinted(
+    fn read_hinted<A: AnswerSink>(
         &self,
         hint: &mut Hint<'_, '_>,
         placed: &WindowOperation<'_>,
-        answers: &mut impl AnswerSink,
-        counters: &mut Counters,
-    ) -> Option<bool> {
-        match matches!(placed.operation, Operation::Get { .. })
-            && hint.refresh()
-            && !hint.locator.has_meta()
-        {
-            true => self.read(hint, placed.position, answers, counters),
-            false => None,
+        answers: &mut A,
+        now: &mut u64,
+        delegate: &mut dyn Delegate<A>,
+    ) -> bool {
+        if !matches!(placed.operation, Operation::Get { .. }) || !hint.refresh() {
+            return false;
         }
+        let Hint { key, locator, .. } = *hint;
+        if !key.is_inline() && !key.begins(self.slab.words(locator.unit())) {
+            return false;
+        }
+        let (meta, words) = locator.record(&self.slab, key.block_words());
+        if meta.is_expired(*now) {
+            *now = delegate.now();
+            if meta.is_expired(*now) {
+                return false;
+            }
+        }
+        let is_answered = answers.try_value(
+            placed.position,
+            locator.value_bytes(),
+            #[inline(always)]
+            |room| {
+                prefetch(room, ANSWERS_AHEAD_BYTES);
+                prefetch(room, ANSWERS_AHEAD_BYTES + LINE_BYTES);
+                copy_out(words, room);
+                hint.is_current()
+            },
+        );
+        if is_answered {
+            answers.refer(hint.key.word);
+        }
+        is_answered
     }
 
-    /// Applies an operation that is not a get of a plain record with a current hint.
+    /// Applies any operation without its hint, and returns whether the answer has room.
     #[inline(never)]
-    fn execute_again<A: AnswerSink>(
+    fn execute<A: AnswerSink>(
         &self,
-        hint: &Hint<'_, '_>,
+        key: &Key<'_>,
         placed: &WindowOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> bool {
-        let position = placed.position;
-        match placed.operation {
-            Operation::Update { .. } | Operation::List { .. } => {
-                return delegate.execute(placed, answers, counters);
-            }
-            Operation::Get { .. } if hint.is_current() && !self.is_expired(hint, delegate) => {
-                if let Some(fits) = self.read(hint, position, answers, counters) {
-                    return fits;
-                }
-            }
-            _ => {}
+        if !placed.operation.is_plain() {
+            return delegate.execute(placed, answers, counters);
         }
-        let table = self.table(placed.partition, hint.key.hash);
-        let lookup = &mut Lookup::new(&self.slab, table, hint.key);
+        let position = placed.position;
+        let table = self.table(placed.partition, key.hash);
+        let lookup = &mut Lookup::new(&self.slab, table, *key);
         match placed.operation {
             Operation::Get { .. } => {
                 let fits = self.get(lookup, position, answers, counters, delegate);
@@ -242,27 +154,17 @@ impl Partitioned {
     }
 }
 
-/// A bit for each operation of a window that does not have the same short key and partition as the one before it.
+/// A bit for each operation of a window that does not have the same key and partition as the one before it.
 #[inline(always)]
 fn run_starts(window: &[WindowOperation<'_>]) -> u64 {
-    let (mut starts, mut before) = (0, None);
-    for (at, placed) in window.iter().enumerate() {
-        let key = placed.operation.key();
-        let place = key
-            .short_word()
-            .map(|word| (word, key.len(), placed.partition));
-        starts |= u64::from(place.is_none() || place != before) << at;
-        before = place;
+    let mut starts = u64::from(!window.is_empty());
+    for (at, pair) in (1..).zip(window.windows(2)) {
+        let before = pair[0].operation.key();
+        let key = pair[1].operation.key();
+        let has_same_start = (key.word() == before.word()) & (key.len() == before.len());
+        let has_same_rest = key.short_word().is_some() || key.bytes() == before.bytes();
+        let is_same = has_same_start & has_same_rest & (pair[0].partition == pair[1].partition);
+        starts |= u64::from(!is_same) << at;
     }
     starts
-}
-
-/// The places of the bits that are set, in ascending order.
-#[inline(always)]
-fn ones(mut bits: u64) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
-        let place = (bits != 0).then(|| bits.trailing_zeros() as usize);
-        bits &= bits.wrapping_sub(1);
-        place
-    })
 }

@@ -99,7 +99,7 @@ fn memory_of_deleted_records_takes_values_of_another_size() {
         (20_000, 300),
         (40, 100_000),
     ] {
-        let fresh = fill(&new(), 0, after);
+        let fresh = fill(&new(), 1_000_000, after);
         for (kept_tenths, percent_min) in [(0, 99), (1, 75)] {
             let (engine, mut stream) = (new(), Stream(1));
             let mut session = Session::new(&engine);
@@ -114,6 +114,22 @@ fn memory_of_deleted_records_takes_values_of_another_size() {
                 "{stored} of {fresh} values of {after} bytes after {before}, {kept_tenths} tenths kept"
             );
         }
+    }
+}
+
+#[test]
+fn a_full_store_takes_the_blocks_that_an_idle_thread_has_freed() {
+    let engine = &Partitioned::new(PARTITIONS, Some(4 << 20));
+    fill(engine, 0, 1000);
+    let full_bytes = engine.live_bytes();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            (0..10).for_each(|number| drop(Session::new(engine).one(delete(&key(3 * number)))))
+        });
+    });
+    assert!(engine.live_bytes() <= full_bytes - 10 * 1000);
+    for key in (0..10).map(|number| key(3 * number)) {
+        engine.import(partition(&key), &key, &[8; 1000]).unwrap();
     }
 }
 

@@ -9,7 +9,7 @@ use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, Refusal, RequestWriter};
 use batchkv_report::history::history_row::RowOperation;
 use batchkv_workload::counters::FIRST_RECORD;
-use batchkv_workload::{Certainty, RecordKey, Stamp, values};
+use batchkv_workload::{Certainty, FormattedKey, FormattedKeys, Stamp, values};
 
 use super::Request;
 use crate::history::recorder::HistoryOperation;
@@ -33,15 +33,13 @@ impl PipelinedRequest for Request {
 
     #[inline]
     fn write(&mut self, index: usize, frame: &mut RequestWriter<'_>) -> bool {
-        self.write_step(index, frame)
+        self.write_steps(index..index + 1, frame) > 0
     }
 
     #[inline]
     fn write_some(&mut self, index: usize, frame: &mut RequestWriter<'_>) -> usize {
-        match self.write_gets(index, frame) {
-            0 => usize::from(self.write(index, frame)),
-            gets => gets,
-        }
+        let end = self.memory.steps.len().min(index + FormattedKeys::KEYS_MAX);
+        self.write_steps(index..end, frame)
     }
 
     #[inline]
@@ -195,14 +193,17 @@ impl PipelinedRequest for Request {
 
 impl Request {
     /// Writes a step, and takes note of it. A group that is sent again has the same bytes as before, and is noted already.
-    #[inline(always)]
-    fn write_step(&mut self, index: usize, frame: &mut RequestWriter<'_>) -> bool {
+    #[inline(never)]
+    pub(super) fn write_step(
+        &mut self,
+        index: usize,
+        key: &FormattedKey,
+        frame: &mut RequestWriter<'_>,
+    ) -> bool {
         let step = self.memory.steps[index];
-        let mut key = RecordKey::default();
-        step.set_key(self.worker.spec.keys(), &mut key);
         let (partition, kind) = (step.partition(), step.kind());
         let epoch = self.epoch(partition);
-        let (wire, mut bytes) = (wire_key(&key), key.as_bytes().len());
+        let (wire, mut bytes) = (wire_key(key), key.as_bytes().len());
         let (fits, sequence) = match kind {
             StepKind::Get | StepKind::ModifyGet | StepKind::CounterGet => {
                 (frame.get(partition, epoch, wire), 0)
@@ -217,7 +218,7 @@ impl Request {
                 (frame.delete(partition, epoch, wire), sequence)
             }
             StepKind::Load if step.record() >= FIRST_RECORD => {
-                return self.write_update(index, frame);
+                return self.write_update(index, key, frame);
             }
             StepKind::Update | StepKind::Insert | StepKind::ModifyPut | StepKind::Load
                 if self.worker.updates.lifetime.is_none() =>
@@ -226,10 +227,11 @@ impl Request {
                 let value_bytes = self.worker.value_bytes(step.record(), stamp);
                 bytes += value_bytes;
                 let room = frame.put(partition, epoch, wire, value_bytes);
-                let written = room.map(|room| values::write(key.hash(), stamp, room));
+                let written =
+                    room.map(|room| values::write(self.memory.key_hashes[index], stamp, room));
                 (written.is_some(), stamp.sequence)
             }
-            _ => return self.write_update(index, frame),
+            _ => return self.write_update(index, key, frame),
         };
         if fits {
             self.worker.wrote(bytes);

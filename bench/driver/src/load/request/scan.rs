@@ -5,7 +5,7 @@
 //! other keys, whose values are not checked.
 
 use batchkv_protocol::Records;
-use batchkv_workload::{RecordKey, keys, scans, values};
+use batchkv_workload::{keys, scans, values};
 
 use super::Request;
 use crate::load::step::Step;
@@ -21,8 +21,7 @@ impl Request {
     pub(super) fn take_records(&mut self, index: usize, step: Step, records: Records<'_>) {
         self.gain.counts.scans += 1;
         self.gain.counts.scanned_records += records.len() as u64;
-        let mut start = RecordKey::default();
-        step.set_key(self.worker.spec.keys(), &mut start);
+        let start = self.worker.spec.keys().key(step.record());
         let mut found = records.iter().peekable();
         let first = found.next_if(|(key, _)| *key == start.as_bytes());
         match first {

@@ -8,7 +8,7 @@ use batchkv_client::operation_kind::AnswerMismatch;
 use batchkv_protocol::record::{Update, UpdateAnswer, UpdateStatus, When, parse_number};
 use batchkv_protocol::{Answer, RequestWriter};
 use batchkv_workload::counters::FIRST_RECORD;
-use batchkv_workload::{RecordKey, Stamp, values};
+use batchkv_workload::{FormattedKey, Stamp, values};
 
 use super::Request;
 use crate::load::memory::VersionRead;
@@ -17,17 +17,20 @@ use crate::load::step::{Step, StepKind, wire_key};
 impl Request {
     /// Writes a step that is no plain operation on a record. Returns whether it fits the frame.
     #[inline(never)]
-    pub(super) fn write_update(&mut self, index: usize, frame: &mut RequestWriter<'_>) -> bool {
+    pub(super) fn write_update(
+        &mut self,
+        index: usize,
+        key: &FormattedKey,
+        frame: &mut RequestWriter<'_>,
+    ) -> bool {
         let step = self.memory.steps[index];
         let (kind, record, partition) = (step.kind(), step.record(), step.partition());
-        let mut key = RecordKey::default();
-        step.set_key(self.worker.spec.keys(), &mut key);
-        let (epoch, wire) = (self.epoch(partition), wire_key(&key));
+        let (epoch, wire) = (self.epoch(partition), wire_key(key));
         let has_value = record < FIRST_RECORD && kind != StepKind::VersionedGet;
         let stamp = has_value.then(|| self.next_stamp(kind));
         let value_bytes = stamp.map_or(0, |stamp| self.worker.value_bytes(record, stamp));
         let state = &self.worker.updates;
-        let place = (partition, epoch, &key, value_bytes);
+        let place = (partition, epoch, key, value_bytes);
         let room = match (kind, &state.lifetime) {
             (StepKind::Increment, _) => write_head(frame, place, &state.increment),
             (StepKind::Load, _) if !has_value => {
@@ -52,7 +55,7 @@ impl Request {
         let Some(room) = room else { return false };
         self.worker.wrote(key.as_bytes().len() + room.len());
         if let Some(stamp) = stamp {
-            values::write(key.hash(), stamp, room);
+            values::write(self.memory.key_hashes[index], stamp, room);
         }
         if !self.group_state.writes_again {
             state.audit.borrow_mut().sent += u64::from(kind == StepKind::Increment);
@@ -224,7 +227,7 @@ impl Request {
 #[inline(always)]
 fn write_head<'a>(
     frame: &'a mut RequestWriter<'_>,
-    (partition, epoch, key, value_bytes): (u32, u64, &RecordKey, usize),
+    (partition, epoch, key, value_bytes): (u32, u64, &FormattedKey, usize),
     head: &[u8],
 ) -> Option<&'a mut [u8]> {
     let room = frame.update(partition, epoch, wire_key(key), head.len() + value_bytes)?;

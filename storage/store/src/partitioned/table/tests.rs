@@ -16,7 +16,7 @@ impl Fixture {
     fn new(memory_bytes_max: Option<u64>) -> Self {
         let slab = Slab::new(memory_bytes_max);
         Self {
-            table: Table::new(&slab),
+            table: Table::new(&slab, RecordCount::for_each(1).next().unwrap()),
             slab,
             secrets: Secrets::random(),
         }
