@@ -89,6 +89,8 @@ pub(crate) struct ThreadStats {
     bytes_sent: AtomicU64,
     pub(crate) dropped: AtomicU64,
     pub(crate) connections: AtomicU64,
+    /// Those of them that have sent nothing for a while.
+    pub(crate) quiet_connections: AtomicU64,
     service: [AtomicU64; SERVICE_BUCKETS],
     service_nanos: AtomicU64,
 }
@@ -230,10 +232,20 @@ impl Stats {
         &self.threads[index]
     }
 
-    /// The thread with the fewest open connections.
-    pub(crate) fn idlest(&self) -> usize {
-        let connections = |index: &usize| self.threads[*index].connections.load(Ordering::Relaxed);
-        (0..self.threads.len()).min_by_key(connections).unwrap_or(0)
+    /// The thread with the fewest connections that are not quiet. Equal threads take turns: `last` got the previous connection.
+    pub(crate) fn idlest(&self, last: usize) -> usize {
+        let active = |index: &usize| {
+            let thread = &self.threads[*index];
+            let quiet = thread.quiet_connections.load(Ordering::Relaxed);
+            thread
+                .connections
+                .load(Ordering::Relaxed)
+                .saturating_sub(quiet)
+        };
+        (last + 1..self.threads.len())
+            .chain(0..=last)
+            .min_by_key(active)
+            .unwrap_or(0)
     }
 
     /// Connections open now.

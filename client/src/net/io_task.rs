@@ -9,6 +9,7 @@ use crate::wire::session::Session;
 use batchkv_protocol::limits::FRAME_BYTES;
 use batchkv_protocol::{DetailedStatus, ReceiveBuffer, SendBuffer};
 use batchkv_security::SecureStream;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -28,6 +29,12 @@ const SILENCE_CHECKS: u32 = 4;
 
 /// Shortest time between two such checks.
 const CHECK_TIME_MIN: Duration = Duration::from_millis(1);
+
+thread_local! {
+    /// Empty buffers that the thread's connections use in turns. They stay in the CPU's cache, however many connections there are.
+    static SPARE_RECEIVE: Cell<ReceiveBuffer> = Cell::default();
+    static SPARE_SEND: Cell<SendBuffer> = Cell::default();
+}
 
 /// The work of one connection, as a future that the caller spawns. It completes when the connection ends.
 ///
@@ -83,6 +90,25 @@ impl<X: PipelinedRequest> IoTask<X> {
             write_error: None,
             silence: SilenceDetector::new(silence_time),
             over: false,
+        }
+    }
+
+    /// Lends the thread's buffers to a connection whose own are empty. If it leaves bytes in one, the two stay exchanged.
+    fn advance_with_spare_buffers(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Loss>> {
+        self.exchange_empty_buffers();
+        let progress = self.advance(cx);
+        self.exchange_empty_buffers();
+        progress
+    }
+
+    fn exchange_empty_buffers(&mut self) {
+        // A thread that is ending has no spare buffers any more, and its connections keep their own.
+        if self.receive.is_empty() {
+            let _ending =
+                SPARE_RECEIVE.try_with(|spare| spare.swap(Cell::from_mut(&mut self.receive)));
+        }
+        if self.send.is_empty() {
+            let _ending = SPARE_SEND.try_with(|spare| spare.swap(Cell::from_mut(&mut self.send)));
         }
     }
 
@@ -292,7 +318,7 @@ impl<X: PipelinedRequest> Future for IoTask<X> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        match self.advance(cx) {
+        match self.advance_with_spare_buffers(cx) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(())) => self.finish(),
             Poll::Ready(Err(loss)) => self.lose(loss),

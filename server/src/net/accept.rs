@@ -1,4 +1,4 @@
-//! The accept loop of a listener: each new connection goes to the thread with the fewest connections.
+//! The accept loop of a listener: each new connection goes to the thread with the fewest active connections.
 //!
 //! The server keeps one file descriptor in reserve. When the process may open no more files, the server uses it to
 //! accept a connection and send its client an error. Otherwise the client would wait in the listener's queue without
@@ -20,9 +20,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
-use crate::net::budget::socket_receive_bytes;
 use crate::net::connection_limit::{ConnectionLimit, OpenConnection};
 use crate::net::listeners::ProtocolKind;
+use crate::net::receive_window::{prepare_listener, prepare_unscaled_listener};
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};
 
@@ -51,6 +51,10 @@ pub(crate) struct Acceptor<'a> {
     access: &'a AccessControl,
     /// A file descriptor to close when no other is left.
     reserve: Option<File>,
+    /// The thread that got the previous connection.
+    last_thread: usize,
+    /// Whether the kernel lets no small window grow to the full size.
+    is_unscaled: bool,
 }
 
 fn reserve() -> Option<File> {
@@ -69,7 +73,18 @@ impl<'a> Acceptor<'a> {
         // The standard library sets a queue of 128. If more clients connect at once, the rest waits for a second or
         // longer.
         SockRef::from(&listener).listen(CONNECTIONS_WAITING_MAX)?;
+        let is_unscaled = match protocol {
+            // The gateway reads its sockets itself, so their buffers cannot grow with their use.
+            #[cfg(feature = "gateway")]
+            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
+                SockRef::from(&listener)
+                    .set_recv_buffer_size(batchkv_protocol::limits::SOCKET_RECEIVE_BYTES)?;
+                false
+            }
+            _ => prepare_listener(&listener).is_err(),
+        };
         Ok(Self {
+            is_unscaled,
             protocol,
             listener: TcpListener::from_std(listener)?,
             threads,
@@ -80,15 +95,19 @@ impl<'a> Acceptor<'a> {
             },
             access,
             reserve: reserve(),
+            last_thread: threads.len().saturating_sub(1),
         })
     }
 
     /// Accepts connections until the future is dropped.
     pub(crate) async fn accept(mut self) {
         loop {
-            let receive_bytes = socket_receive_bytes(self.stats.connections());
-            // If this fails, the connection uses more memory.
-            let _ = SockRef::from(&self.listener).set_recv_buffer_size(receive_bytes);
+            if self.is_unscaled
+                && let Err(error) =
+                    prepare_unscaled_listener(&self.listener, self.stats.connections())
+            {
+                tracing::debug!("the receive buffers of new sockets were not prepared: {error}");
+            }
             match self.listener.accept().await {
                 Ok((stream, _)) => self.assign(stream),
                 Err(error) => self.failed(&error).await,
@@ -96,7 +115,7 @@ impl<'a> Acceptor<'a> {
         }
     }
 
-    fn assign(&self, stream: TcpStream) {
+    fn assign(&mut self, stream: TcpStream) {
         // All of these calls fail only for a socket that is already closed.
         let _ = stream.set_nodelay(true);
         let socket = SockRef::from(&stream);
@@ -106,7 +125,8 @@ impl<'a> Acceptor<'a> {
         let Ok(stream) = stream.into_std() else {
             return;
         };
-        let index = self.stats.idlest();
+        let index = self.stats.idlest(self.last_thread);
+        self.last_thread = index;
         self.threads[index].assign(AcceptedConnection {
             protocol: self.protocol,
             stream,

@@ -1,14 +1,17 @@
 //! Bounds on the memory of all connections together.
 //!
 //! A peer that stops reading occupies memory: a request frame, the answers of one step, its TLS session, and the
-//! socket's buffers in both directions. While there are few connections, each gets the buffer sizes that make it fast. From some hundred
-//! on, each gets less.
+//! socket's buffers in both directions. The more peers are stalled, the less is answered at once.
+//! `receive_window.rs` bounds the sockets' receive buffers. Their send buffers keep their size: with 16 KiB, each write to a slow
+//! reader waits 40 ms.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES, SOCKET_RECEIVE_BYTES};
+use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
 use tokio::sync::Notify;
+
+use crate::net::receive_window::WindowPool;
 
 /// With more stalled peers than the first number, answers are sent frame by frame; with more than the second, in small
 /// frames. Counting the bytes of all buffers instead would halve the throughput of a thousand healthy connections.
@@ -16,19 +19,6 @@ const STALLED_PEERS_MAX: [usize; 2] = [32, 128];
 /// Bytes of answers that are written at once while memory is plentiful: half of a socket's capacity.
 /// One frame per write costs a tenth of the throughput, and four gain nothing.
 const ANSWER_BYTES: usize = 2 * FRAME_BYTES;
-/// With more connections than this, the sockets of further ones buffer fewer unread bytes.
-/// Their send buffers keep their size: with 16 KiB, each write to a slow reader waits 40 ms.
-const ROOMY_CONNECTIONS_MAX: u64 = 64;
-
-/// Bytes of unread input that the socket of a new connection may buffer, given `connections` open ones. The size must
-/// be set before the socket is connected: the peer may send as much as the socket has once advertised.
-pub(crate) fn socket_receive_bytes(connections: u64) -> usize {
-    if connections < ROOMY_CONNECTIONS_MAX {
-        SOCKET_RECEIVE_BYTES
-    } else {
-        REQUEST_FRAME_BYTES
-    }
-}
 
 /// The reason for a peer whose connection grew beyond the budget.
 pub(crate) const EXHAUSTED: &str =
@@ -51,6 +41,7 @@ pub struct Budget {
     /// Wakes connections that wait until pending groups of others are answered.
     finished: Notify,
     stalled_peers: AtomicUsize,
+    pub(crate) windows: Arc<WindowPool>,
 }
 
 /// A peer that must read its answers before the server executes more of its requests.
@@ -75,6 +66,7 @@ impl Budget {
             read_ahead_bytes: AtomicU64::new(0),
             finished: Notify::new(),
             stalled_peers: AtomicUsize::new(0),
+            windows: Arc::default(),
         }
     }
 

@@ -38,6 +38,7 @@ use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
 use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
+use crate::net::receive_window::ReceiveWindow;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::{InputBuffer, OutputBuffer, OutputBuffers, Protocol};
 use read_ahead::ReadAhead;
@@ -102,6 +103,7 @@ impl From<io::Error> for ConnectionEnd {
 struct Connection<'a, X: Executor, P: Protocol<X>> {
     context: &'a ThreadContext<X>,
     stream: SecureStream<TcpStream>,
+    window: ReceiveWindow,
     session: P,
     /// `None` for a connection that is refused at once.
     open: Option<OpenConnection>,
@@ -186,6 +188,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     fn new(stream: SecureStream<TcpStream>, context: &'a ThreadContext<X>) -> Self {
         Self {
             context,
+            window: ReceiveWindow::new(Arc::clone(&context.budget.windows), stream.socket()),
             stream,
             session: P::new(context),
             open: None,
@@ -210,6 +213,12 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     /// See [`OpenConnection::refusal`].
     fn refusal(&self) -> Option<TooManyConnections> {
         self.open.as_ref()?.refusal
+    }
+
+    fn set_quiet(&mut self, is_quiet: bool) {
+        if let Some(open) = &mut self.open {
+            open.set_quiet(is_quiet);
+        }
     }
 
     /// Whether no frame and no answer is unfinished.
@@ -449,6 +458,8 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             return Err(ConnectionEnd::ClosedWithReason(CloseReason::Late));
         }
         self.input.release();
+        self.set_quiet(true);
+        self.window.release(self.stream.socket());
         self.charge
             .set(self.input.capacity() + self.stream.held_bytes());
         if !self.held.is_empty() {
@@ -471,6 +482,9 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.read_at = Instant::now();
         self.session.read_at(self.read_at);
+        self.window
+            .received(self.stream.socket(), received, self.read_at);
+        self.set_quiet(false);
         self.input.filled(received);
         self.bytes_received += received as u64;
         Ok(())

@@ -55,6 +55,7 @@ pub(crate) struct OpenConnection {
     thread: usize,
     limit: ConnectionLimit,
     is_reserved: bool,
+    is_quiet: bool,
     /// Set while a connection beyond the limit has not shown that it is a member's or an operator's.
     pub(crate) refusal: Option<TooManyConnections>,
     /// Whether the connection counts as dropped if it ends now.
@@ -85,9 +86,22 @@ impl OpenConnection {
             thread,
             limit,
             is_reserved: refusal.is_some(),
+            is_quiet: false,
             refusal,
             dropped: false,
         })
+    }
+
+    /// A quiet connection does not keep new ones away from its thread.
+    #[inline]
+    pub(crate) fn set_quiet(&mut self, is_quiet: bool) {
+        let count = &self.stats.thread(self.thread).quiet_connections;
+        if is_quiet && !self.is_quiet {
+            count.fetch_add(1, Relaxed);
+        } else if self.is_quiet && !is_quiet {
+            count.fetch_sub(1, Relaxed);
+        }
+        self.is_quiet = is_quiet;
     }
 
     /// The peer has turned out to be a member or an operator.
@@ -109,6 +123,7 @@ fn take_reserved(stats: &Stats) -> bool {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
+        self.set_quiet(false);
         let thread = self.stats.thread(self.thread);
         thread.connections.fetch_sub(1, Relaxed);
         thread.dropped.fetch_add(self.dropped.into(), Relaxed);
@@ -121,6 +136,29 @@ impl Drop for OpenConnection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_connections_spread_over_the_threads_beside_idle_ones() {
+        let stats = Arc::new(Stats::new(2));
+        let limit = ConnectionLimit {
+            clients_max: 100,
+            has_reserve: false,
+        };
+        let admit = |thread| OpenConnection::admit(&stats, thread, limit).unwrap();
+        let next_two = || {
+            let first = admit(stats.idlest(1));
+            [first.thread, stats.idlest(first.thread)]
+        };
+        let _one = admit(1);
+        assert_eq!(next_two(), [0, 1]);
+        let mut many = [1; 10].map(admit);
+        assert_eq!(next_two(), [0, 0]);
+        many.iter_mut().for_each(|it| it.set_quiet(true));
+        assert_eq!(next_two(), [0, 1]);
+        drop(many);
+        let _second = admit(1);
+        assert_eq!(next_two(), [0, 0]);
+    }
 
     #[test]
     fn members_take_no_clients_place_and_the_reserve_is_bounded() {

@@ -8,4 +8,5 @@ pub(crate) mod connection_limit;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;
 pub mod listeners;
+pub(crate) mod receive_window;
 pub(crate) mod threads;

@@ -1,11 +1,11 @@
 //! The threads that serve connections. Each has its own runtime.
 
-use std::io;
 use std::rc::Rc;
+use std::{io, mem};
 
 use batchkv_protocol::limits::DRAIN_TIME_MAX;
 use tokio::runtime;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
 use crate::executor::Executor;
@@ -67,12 +67,14 @@ async fn serve<X: Executor, P: Protocol<X>>(
 /// Serves the connections from `inbox` until the server stops. Returns the number of connections that ended in a
 /// panic. A panic is a fault of the server and affects no other connection.
 async fn serve_connections<X: Executor>(
-    context: ThreadContext<X>,
+    mut context: ThreadContext<X>,
     mut inbox: mpsc::UnboundedReceiver<AcceptedConnection>,
 ) -> u64 {
+    // Each wait for input registers with the signal. With a signal of its own, the thread shares no lock for that.
+    let (stop, own_shutdown) = watch::channel(false);
+    let mut shutdown = mem::replace(&mut context.shutdown, own_shutdown);
     let context = Rc::new(context);
     let mut connections = tokio::task::JoinSet::new();
-    let mut shutdown = context.shutdown.clone();
     let mut panics = 0;
     loop {
         let accepted = tokio::select! {
@@ -101,6 +103,7 @@ async fn serve_connections<X: Executor>(
             }
         };
     }
+    stop.send_replace(true);
     let drained = async {
         while let Some(ended) = connections.join_next().await {
             panics += u64::from(ended.is_err());

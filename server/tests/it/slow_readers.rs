@@ -1,6 +1,7 @@
-//! Peers that request much data and stop reading cost the server little memory each.
+//! Peers that request much data and stop reading cost the server little memory each. Working peers still get large buffers.
 
 use std::io::{ErrorKind, Write};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Instant;
 
@@ -49,13 +50,16 @@ impl Socket {
 }
 
 fn sockets(server: &Server) -> Vec<Socket> {
-    let port = format!("sport = :{}", server.address.port());
+    let lines = describe_sockets(&format!("sport = :{}", server.address.port()));
+    lines.lines().map(Socket::parse).collect()
+}
+
+fn describe_sockets(filter: &str) -> String {
     let ss = Command::new("ss")
-        .args(["-tminHO", "state", "established", &port])
+        .args(["-tminHO", "state", "established", filter])
         .output()
         .expect("ss of iproute2");
-    let lines = String::from_utf8(ss.stdout).unwrap();
-    lines.lines().map(Socket::parse).collect()
+    String::from_utf8(ss.stdout).unwrap()
 }
 
 /// The frames of consecutive requests, with keys in the order of their partitions, as a client sends them.
@@ -105,8 +109,9 @@ fn a_thousand_peers_that_stop_reading_cost_little() {
     let requests = requests(&mut first, 1 + REQUESTS);
     let resident_before = server.status_kb("VmRSS") << 10;
     let mut peers: Vec<Peer> = (0..PEERS).map(|_| connect(&server)).collect();
-    // Half of the peers have read answers before, so all memory that grows with use has grown.
+    // Half of the peers have sent in bulk and read answers before, so all memory that grows with use has grown.
     for peer in peers.iter_mut().step_by(2) {
+        peer.put(b"long", &vec![7; 200 << 10]);
         peer.send(&requests[0]);
         assert_eq!(peer.answers(GETS).len(), GETS);
     }
@@ -146,4 +151,37 @@ fn a_thousand_peers_that_stop_reading_cost_little() {
             }
         });
     }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_working_peer_gets_a_large_window_behind_idle_ones() {
+    let server = Server::start(&[]);
+    // They connect faster than the server accepts them.
+    let _idle: Vec<_> = (0..200)
+        .map(|_| TcpStream::connect(server.address).unwrap())
+        .collect();
+    let mut peer = Peer::greeted(server.address);
+    let own_port = peer.stream.local_addr().unwrap().port();
+    let window_max = || {
+        let line = describe_sockets(&format!(
+            "sport = :{} and dport = :{own_port}",
+            server.address.port()
+        ));
+        let mut words = line.split_whitespace();
+        words
+            .find_map(|word| word.strip_prefix("rcv_ssthresh:"))
+            .unwrap()
+            .parse::<usize>()
+            .unwrap()
+    };
+    assert!(window_max() <= 32 << 10, "{}", window_max());
+    for _ in 0..8 {
+        peer.put(b"long", &vec![7; 1 << 20]);
+    }
+    assert!(
+        window_max() > 128 << 10,
+        "{}; it needs Linux 5.14",
+        window_max()
+    );
 }

@@ -47,9 +47,8 @@ const REDIAL_TIME_MIN: Duration = Duration::from_millis(20);
 const REDIAL_TIME_MAX: Duration = Duration::from_millis(300);
 /// Most connections without a completed handshake.
 const HANDSHAKES_MAX: usize = 64;
-/// Limits for the bytes in a socket's send buffer, and for those that were not sent yet. A heartbeat cannot overtake bytes in
-/// this buffer.
-const SOCKET_SEND_BYTES: usize = 256 << 10;
+/// Limit for the unsent bytes in a socket's send buffer, which a heartbeat cannot overtake. The kernel sizes the rest of the buffer:
+/// one connection carries all groups, and a fixed size would limit its rate.
 const SOCKET_UNSENT_BYTES: u32 = 16 << 10;
 
 /// A connection that was closed, or could not be made.

@@ -20,7 +20,7 @@ use super::frames::Inbox;
 use super::handshake::{
     ABOUT_VERSION, HELLO_BYTES, HandshakeError, NodeHello, REASON_BYTES_MAX, VERSION, refusal,
 };
-use super::{Peer, SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES, STALL_MAX, TcpConfig};
+use super::{Peer, SOCKET_UNSENT_BYTES, STALL_MAX, TcpConfig};
 use crate::limits::FRAME_BYTES;
 use crate::transport::race::first_to_succeed;
 
@@ -165,9 +165,7 @@ async fn confirm(
 
 fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let socket = SockRef::from(stream);
-    socket.set_send_buffer_size(SOCKET_SEND_BYTES)?;
-    socket.set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES)
+    SockRef::from(stream).set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES)
 }
 
 /// A connection after its handshake.
