@@ -11,7 +11,7 @@ use crate::wire::handshake::{self, HandshakeOffer};
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::control::{
     FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
-    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_UPDATES,
+    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
 };
 use batchkv_protocol::{Control, Login, PartitionMap, ReceiveBuffer, SendBuffer, ServerHello};
 use batchkv_retry::FutureSet;
@@ -63,7 +63,8 @@ impl ConnectOptions {
     fn offer(&self) -> HandshakeOffer {
         let dedup_answers = u64::from(self.dedup_answers) * FEATURE_REFERENCES;
         let server_time = u64::from(self.server_time) * FEATURE_SERVER_TIME;
-        let statuses = FEATURE_STATUS | FEATURE_FULL_STATUS | FEATURE_DETAILED_STATUS;
+        let statuses =
+            FEATURE_STATUS | FEATURE_FULL_STATUS | FEATURE_DETAILED_STATUS | FEATURE_THREAD_TIMES;
         let status = u64::from(self.status) * statuses;
         let maps = u64::from(self.maps) * FEATURE_MAP;
         let cluster = u64::from(self.cluster) * FEATURE_CLUSTER;

@@ -120,21 +120,6 @@ fn kernel_stat() -> Result<KernelStat, SampleError> {
     read("/proc/stat", proc_files::kernel_stat)
 }
 
-/// CPU seconds of each thread of this process whose name begins with `prefix`, since its start.
-#[must_use]
-pub fn threads_cpu(prefix: &str) -> Vec<f64> {
-    let threads = fs::read_dir("/proc/self/task")
-        .into_iter()
-        .flatten()
-        .flatten();
-    let cpu = |thread: fs::DirEntry| {
-        let text = fs::read_to_string(thread.path().join("stat")).ok()?;
-        let stat = proc_files::process_stat(&text)?;
-        stat.name.starts_with(prefix).then(|| secs(stat.cpu_ticks))
-    };
-    threads.filter_map(cpu).collect()
-}
-
 /// A number that all processes on the same kernel share, and hardly any others: it shows whether two programs run on one machine.
 /// 0 if the kernel does not provide it.
 #[must_use]
@@ -188,7 +173,7 @@ fn core_secs(ticks: &CpuTicks) -> [f64; 4] {
     [ticks.user, ticks.system, ticks.softirq, ticks.steal].map(secs)
 }
 
-fn secs(ticks: u64) -> f64 {
+pub(crate) fn secs(ticks: u64) -> f64 {
     // Linux tells every program 100, whatever the kernel's own ticks are.
     let ticks_per_sec = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
     ticks as f64 / ticks_per_sec as f64
@@ -205,6 +190,7 @@ fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::threads_cpu;
 
     #[test]
     fn a_row_has_its_columns_and_counters_grow() {

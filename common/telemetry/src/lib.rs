@@ -21,7 +21,9 @@ pub mod metrics;
 mod proc_files;
 pub mod resource_series;
 mod shaping;
+mod thread_times;
 
 pub use container::Container;
-pub use kernel_counters::{Sampler, file_system, machine, memory_bytes, threads_cpu};
+pub use kernel_counters::{Sampler, file_system, machine, memory_bytes};
 pub use resource_series::{Series, Usage};
+pub use thread_times::{ThreadTimes, threads_cpu};

@@ -6,12 +6,14 @@ use std::time::Instant;
 
 use batchkv_protocol::control::{
     FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
-    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_UPDATES, MAGIC, VERSION,
+    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
+    MAGIC, THREAD_TIMES_SETTING, VERSION,
 };
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::{
     Control, DetailedStatus, FullStatus, Hello, Role, SendBuffer, ServerHello, ServerLimits, Status,
 };
+use batchkv_telemetry::ThreadTimes;
 
 use crate::executor::shared_map::SharedMap;
 use crate::native::protocol_error::ProtocolError;
@@ -20,6 +22,7 @@ use crate::native::protocol_error::ProtocolError;
 const FEATURES: u64 = FEATURE_STATUS
     | FEATURE_FULL_STATUS
     | FEATURE_DETAILED_STATUS
+    | FEATURE_THREAD_TIMES
     | FEATURE_REFERENCES
     | FEATURE_SERVER_TIME
     | FEATURE_UPDATES;
@@ -68,6 +71,7 @@ pub(crate) struct HandshakeResult {
     pub(crate) full_status: bool,
     /// Statuses include the details.
     pub(crate) detailed_status: bool,
+    thread_times: bool,
     /// The peer's program has updates.
     pub(crate) updates: bool,
 }
@@ -104,6 +108,7 @@ impl ServerIdentity {
             maps: features & FEATURE_MAP != 0,
             full_status: features & FEATURE_FULL_STATUS != 0,
             detailed_status: features & FEATURE_DETAILED_STATUS != 0,
+            thread_times: features & FEATURE_THREAD_TIMES != 0,
             updates: features & FEATURE_UPDATES != 0,
         })
     }
@@ -121,7 +126,13 @@ impl ServerIdentity {
         };
         match self.details.get().filter(|_| greeted.detailed_status) {
             Some(StatusDetails(details)) => {
-                Control::DetailedStatus(DetailedStatus { full, ..details() })
+                let mut status = DetailedStatus { full, ..details() };
+                if greeted.thread_times {
+                    status
+                        .settings
+                        .push((THREAD_TIMES_SETTING.into(), ThreadTimes::now().to_string()));
+                }
+                Control::DetailedStatus(status)
             }
             None => Control::FullStatus(full),
         }

@@ -6,11 +6,13 @@ use std::time::Instant;
 
 use batchkv_client::Credentials;
 use batchkv_protocol::{ClusterStatus, FullStatus};
+use batchkv_report::files::busiest_threads::BusiestThread;
+use batchkv_report::files::nodes::Role;
 use batchkv_report::files::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::verdict::Delays;
-use batchkv_telemetry::{Container, machine, threads_cpu};
+use batchkv_telemetry::{Container, ThreadTimes, machine};
 
 use super::probes::Probes;
 use super::status::{self, ServerStatus, StatusLine, busiest, is_own};
@@ -49,7 +51,7 @@ struct StatusSample {
     in_window: bool,
     /// By the client's clock.
     secs: f64,
-    workers_cpu_secs: Vec<f64>,
+    threads: ThreadTimes,
     /// What was used so far of the CPU time that a container allows, if it is limited.
     container_cpu_secs: Option<f64>,
     /// The status of each server.
@@ -87,7 +89,7 @@ impl Snapshots {
     pub(crate) async fn look(&mut self, in_window: bool) {
         self.probes.stop();
         let secs = unix_secs(Instant::now());
-        let workers_cpu_secs = threads_cpu(WORKER_NAME);
+        let threads = ThreadTimes::now();
         let mut servers = Vec::with_capacity(self.servers.len());
         for ObservedServer { host, line, .. } in &mut self.servers {
             let mut said = None;
@@ -108,7 +110,7 @@ impl Snapshots {
         self.looks.push(StatusSample {
             in_window,
             secs,
-            workers_cpu_secs,
+            threads,
             container_cpu_secs: Container::here().cpu_secs(),
             servers,
         });
@@ -129,8 +131,8 @@ impl Snapshots {
         let mut delays = self.probes.delays();
         for (name, delays) in &mut delays {
             let server = self.servers.iter().position(|it| it.host == *name);
-            let report = server.and_then(|server| self.report_of(server, Offset::default()));
-            delays.busy = report.and_then(|report| report.busiest_thread);
+            let window = server.and_then(|server| self.window_of(server));
+            delays.busy = window.and_then(|(before, after)| after.busiest_serving_since(before));
         }
         delays
     }
@@ -155,7 +157,43 @@ impl Snapshots {
     pub(crate) fn busiest_worker(&self) -> Option<f64> {
         let (before, after) = self.ends(true)?;
         let secs = after.secs - before.secs;
-        busiest(&before.workers_cpu_secs, &after.workers_cpu_secs, secs)
+        busiest(
+            &before.threads.cpu_secs(WORKER_NAME),
+            &after.threads.cpu_secs(WORKER_NAME),
+            secs,
+        )
+    }
+
+    /// A server's status at both ends of the window.
+    fn window_of(&self, server: usize) -> Option<(&ServerStatus, &ServerStatus)> {
+        let (before, after) = self.ends(true)?;
+        before
+            .servers
+            .get(server)?
+            .as_ref()
+            .zip(after.servers.get(server)?.as_ref())
+    }
+
+    /// The busiest thread of each server that names its threads, and of this client, which has the number `client`.
+    pub(crate) fn busiest_threads(&self, client: usize) -> Vec<BusiestThread> {
+        let of_server = |server| {
+            let (before, after) = self.window_of(server)?;
+            let (name, busy) = after.busiest_since(before)?;
+            Some(BusiestThread::new(Role::Server, server, name, busy))
+        };
+        let own = self.ends(true).and_then(|(before, after)| {
+            let (name, cpu_secs) = after.threads.busiest_since(&before.threads)?;
+            Some(BusiestThread::new(
+                Role::Client,
+                client,
+                name,
+                cpu_secs / (after.secs - before.secs),
+            ))
+        });
+        (0..self.servers.len())
+            .filter_map(of_server)
+            .chain(own)
+            .collect()
     }
 
     /// The report of server `server`. `offset` is from this client's clock to client 0's. The report remains available when the
@@ -179,9 +217,10 @@ impl Snapshots {
         let clock = clocks.map_or(any.clock, |(first, last, _)| first.covering(last));
         Some(ServerReport {
             on_client_machine: known.then_some(is_here),
-            busiest_thread: window
-                .as_ref()
-                .and_then(|(before, after, _)| after.busiest_since(before)),
+            busiest_thread: window.as_ref().and_then(|(before, after, _)| {
+                let of_all = after.busiest_since(before).map(|(_, busy)| busy);
+                of_all.or_else(|| after.busiest_serving_since(before))
+            }),
             served_per_sec: window.and_then(|(before, after, _)| after.served_since(&before)),
             clock: clock.back_to(offset),
             clock_rate: clocks.and_then(|(first, last, secs)| Rate::between(first, last, secs)),
@@ -211,7 +250,8 @@ impl Snapshots {
         let (before, after) = self.ends(true)?;
         let allowed = Container::here().cores()?;
         // Some systems count the time of a container elsewhere. The workers use nearly all of this program's.
-        let workers_secs = |look: &StatusSample| look.workers_cpu_secs.iter().sum::<f64>();
+        let workers_secs =
+            |look: &StatusSample| look.threads.cpu_secs(WORKER_NAME).iter().sum::<f64>();
         let used_secs = |look: &StatusSample| {
             look.container_cpu_secs
                 .unwrap_or_else(|| workers_secs(look))

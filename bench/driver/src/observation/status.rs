@@ -7,9 +7,10 @@ use batchkv_client::connect::{ConnectOptions, greet};
 use batchkv_client::connection::Connection;
 use batchkv_client::pipelined_request::NoRequest;
 use batchkv_protocol::DetailedStatus;
-use batchkv_protocol::control::FEATURE_STATUS;
+use batchkv_protocol::control::{FEATURE_STATUS, THREAD_TIMES_SETTING};
 use batchkv_report::measurement::clock_offset::{Offset, READINGS};
 use batchkv_report::measurement::counts::Kinds;
+use batchkv_telemetry::ThreadTimes;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -29,6 +30,8 @@ pub(crate) struct ServerStatus {
     /// When it was requested, by the client's clock.
     asked_secs: f64,
     pub(crate) told: DetailedStatus,
+    /// `None` if the server does not name its threads.
+    threads: Option<ThreadTimes>,
 }
 
 /// Whether an address belongs to this machine, independently of the process that listens on it.
@@ -80,6 +83,11 @@ pub(crate) async fn status(line: &StatusLine) -> Option<ServerStatus> {
             let answered_secs = unix_secs(Instant::now());
             offsets.push(Offset::reading(last.asked_secs, said_secs, answered_secs));
         }
+        let settings = &mut last.told.settings;
+        let times = settings
+            .iter()
+            .position(|(name, _)| name == THREAD_TIMES_SETTING);
+        last.threads = times.map(|at| ThreadTimes::from_text(&settings.remove(at).1));
         last.clock = Offset::best(offsets)?;
         Some(last)
     };
@@ -87,8 +95,17 @@ pub(crate) async fn status(line: &StatusLine) -> Option<ServerStatus> {
 }
 
 impl ServerStatus {
-    /// The part of the time since `before`, 0 to 1, in which the busiest thread was busy.
-    pub(crate) fn busiest_since(&self, before: &Self) -> Option<f64> {
+    /// The name of the busiest of all threads, and the part of the time since `before`, 0 to 1, in which it was busy.
+    pub(crate) fn busiest_since(&self, before: &Self) -> Option<(&str, f64)> {
+        let (name, cpu_secs) = self
+            .threads
+            .as_ref()?
+            .busiest_since(before.threads.as_ref()?)?;
+        Some((name, cpu_secs / (self.asked_secs - before.asked_secs)))
+    }
+
+    /// That part for the threads that serve connections, which more servers report.
+    pub(crate) fn busiest_serving_since(&self, before: &Self) -> Option<f64> {
         let cpu_secs = |status: &Self| {
             let micros = status.told.full.status.threads_cpu_micros.iter();
             micros

@@ -61,6 +61,11 @@ pub(crate) fn results(
     let part = |node: &NodeSeries| node.part(start, series.secs(), total.counts.ops());
     summary.nodes = nodes.iter().filter_map(part).collect();
     summary.clock = clock;
+    summary.set_busiest_threads(
+        outcome
+            .snapshots
+            .busiest_threads(config.member.client as usize),
+    );
     summary.take_latencies(&latency.total());
     facts.stalls.gaps = gaps(&server_seconds(&summary, &series));
     facts.stalls.longest_secs = longest_wait_secs(&summary);

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use serde::Serialize;
 
+use crate::files::busiest_threads::BusiestThread;
 use crate::files::nodes::{NodeUsage, Role};
 use crate::verdict::LINK_FULL;
 
@@ -41,6 +42,8 @@ pub(super) struct ResourceUse<'a> {
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,
     pub(super) busiest_worker: Option<f64>,
+    /// Of all programs that name their threads. Other stores and older programs do not.
+    pub(super) busiest_named_thread: Option<BusiestThread>,
 }
 
 impl Bottleneck {
@@ -98,12 +101,20 @@ impl ResourceUse<'_> {
     fn full_thread(&self) -> Option<Bottleneck> {
         let server = self.busiest_server_thread.unwrap_or(0.0);
         let worker = self.busiest_worker.unwrap_or(0.0);
-        let (kind, whose, used) = if server >= worker {
-            (Resource::ServerCpu, "server", server)
-        } else {
-            (Resource::ClientCpu, "client", worker)
+        let (role, which, used) = match &self.busiest_named_thread {
+            Some(named) if named.busy >= server.max(worker) => (
+                named.role,
+                format!("the thread {}", named.in_words()),
+                named.busy,
+            ),
+            _ if server >= worker => (Role::Server, "a thread of a server".into(), server),
+            _ => (Role::Client, "a thread of a client".into(), worker),
         };
-        let text = format!("a thread of a {whose}, {} busy", percent(used));
+        let kind = match role {
+            Role::Server => Resource::ServerCpu,
+            Role::Client => Resource::ClientCpu,
+        };
+        let text = format!("{which}, {} busy", percent(used));
         (used > CPU_FULL).then(|| Bottleneck::new(kind, text))
     }
 
@@ -125,7 +136,7 @@ impl ResourceUse<'_> {
 }
 
 /// The kernel's counters can exceed the whole by a little.
-fn percent(part: f64) -> String {
+pub(super) fn percent(part: f64) -> String {
     format!("{:.0} %", 100.0 * part.min(1.0))
 }
 

@@ -1,5 +1,6 @@
 //! All that a summary says, for people: `--details`. docs/results.md explains the terms.
 
+use crate::files::bottleneck::percent;
 use crate::files::nodes::Role;
 use crate::files::overview::{self, Lines};
 use crate::files::summary::Summary;
@@ -210,6 +211,12 @@ fn nodes(summary: &Summary, lines: &mut Lines) {
         .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
     let text = format!("busy for {clients} of the window on the clients, {servers} on the servers");
     lines.add("threads", text);
+    for thread in summary.busiest_threads() {
+        lines.add(
+            "",
+            format!("{}, {}", thread.in_words(), percent(thread.busy)),
+        );
+    }
 }
 
 /// Each check: its outcome, and how much it looked at.

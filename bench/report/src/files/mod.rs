@@ -1,6 +1,7 @@
 //! The files of a client, and of a whole run: what they hold, how they are written and read.
 
 mod bottleneck;
+pub mod busiest_threads;
 pub mod cluster;
 pub mod counted_window;
 pub mod deployment;

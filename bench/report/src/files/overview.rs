@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
+use crate::files::bottleneck::percent;
 use crate::files::deployment::{Placement, Testbed};
+use crate::files::nodes::Role;
 use crate::files::summary::Summary;
 use crate::text::{counted, grouped};
 use crate::verdict::{CheckOutcome, Verdict, causes, verdict_of};
@@ -48,6 +50,7 @@ fn figures(summary: &Summary, lines: &mut Lines) {
         own_queue(summary, lines);
     }
     bottleneck(summary, lines);
+    threads(summary, lines);
     deployment(summary, lines);
     checks(summary, lines);
     let cluster = summary.cluster.iter();
@@ -60,6 +63,19 @@ fn figures(summary: &Summary, lines: &mut Lines) {
 pub(super) fn bottleneck(summary: &Summary, lines: &mut Lines) {
     if summary.verdict != Verdict::Invalid {
         lines.add("limited by", summary.bottleneck().text);
+    }
+}
+
+/// The busiest thread of the servers, and that of the clients.
+fn threads(summary: &Summary, lines: &mut Lines) {
+    let threads = summary.busiest_threads();
+    let texts: Vec<String> = [Role::Server, Role::Client]
+        .into_iter()
+        .filter_map(|role| threads.iter().find(|it| it.role == role))
+        .map(|it| format!("{}, {}", it.in_words(), percent(it.busy)))
+        .collect();
+    if !texts.is_empty() && summary.verdict != Verdict::Invalid {
+        lines.add("threads", format!("busiest: {}", texts.join("; ")));
     }
 }
 

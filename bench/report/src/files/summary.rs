@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::bottleneck::{Bottleneck, ResourceUse};
+use super::busiest_threads::{self, BusiestThread};
 use super::cluster::ClusterFigures;
 use super::deployment::{Deployment, Testbed};
 use super::nodes::NodeUsage;
@@ -261,20 +262,26 @@ impl Summary {
             nodes: &self.nodes,
             busiest_server_thread: self.busiest_server_thread(),
             busiest_worker: self.busiest_worker,
+            busiest_named_thread: self.busiest_threads().into_iter().next(),
         };
         used.bottleneck()
     }
 
-    /// The file's text: the fields, and the key `bottleneck`, which follows from them.
+    /// The file's text: the fields, the key `bottleneck`, which follows from them, and `busiest_threads`.
     pub fn to_json(&self) -> String {
         #[derive(Serialize)]
         struct SummaryFile<'a> {
             #[serde(flatten)]
             summary: &'a Summary,
             bottleneck: Bottleneck,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            busiest_threads: Vec<BusiestThread>,
         }
+        let mut summary = self.clone();
+        summary.flags.remove(busiest_threads::FLAGS_KEY);
         let file = SummaryFile {
-            summary: self,
+            summary: &summary,
+            busiest_threads: self.busiest_threads(),
             bottleneck: self.bottleneck(),
         };
         let json = serde_json::to_string_pretty(&file);
@@ -286,13 +293,20 @@ impl Summary {
     /// # Errors
     /// When the text is no summary of this version.
     pub fn from_json(text: &str) -> Result<Self, String> {
-        let summary: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        #[derive(Deserialize)]
+        struct FurtherKeys {
+            #[serde(default)]
+            busiest_threads: Vec<BusiestThread>,
+        }
+        let mut summary: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if summary.format_version != FORMAT_VERSION {
             let version = summary.format_version;
             return Err(format!(
                 "its format_version is {version} instead of {FORMAT_VERSION}"
             ));
         }
+        let further: FurtherKeys = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        summary.set_busiest_threads(further.busiest_threads);
         Ok(summary)
     }
 }

@@ -112,6 +112,12 @@ pub(super) fn merge_summaries(
         flags,
         ..summaries[0].clone()
     };
+    merged.set_busiest_threads(
+        summaries
+            .iter()
+            .flat_map(|it| it.busiest_threads())
+            .collect(),
+    );
     merged.take_latencies(&latency.total());
     let longest_secs = most(|s| s.measured_secs);
     if longest_secs < merged.measured_secs && longest_secs > 0.0 {

@@ -1,0 +1,103 @@
+//! The busiest thread of each program: the key `busiest_threads` of `summary.json`.
+
+use serde::{Deserialize, Serialize};
+
+use super::nodes::Role;
+use super::summary::Summary;
+
+/// Users can build a [`Summary`], so it gets no new field. In memory the list is JSON under this key of its flags.
+pub(super) const FLAGS_KEY: &str = "busiest_threads";
+
+/// The thread of one program that has used the most CPU time in the window.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BusiestThread {
+    pub role: Role,
+    /// The program's number among those of its role.
+    pub program: usize,
+    /// The thread's name.
+    pub name: String,
+    /// The part of the window, 0 to 1, in which it was busy.
+    pub busy: f64,
+}
+
+impl BusiestThread {
+    pub fn new(role: Role, program: usize, name: &str, busy: f64) -> Self {
+        Self {
+            role,
+            program,
+            name: name.into(),
+            busy,
+        }
+    }
+
+    /// Like `consensus-1 of server 0`.
+    pub(super) fn in_words(&self) -> String {
+        let role = match self.role {
+            Role::Client => "client",
+            Role::Server => "server",
+        };
+        format!("{} of {role} {}", self.name, self.program)
+    }
+}
+
+impl Summary {
+    /// One for each program that names its threads, the busiest first.
+    pub fn busiest_threads(&self) -> Vec<BusiestThread> {
+        let json = self.flags.get(FLAGS_KEY).map_or("[]", String::as_str);
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
+    /// Each client sees each server. Of several threads of one program the busiest counts.
+    pub fn set_busiest_threads(&mut self, mut threads: Vec<BusiestThread>) {
+        threads.sort_by(|one, other| other.busy.total_cmp(&one.busy));
+        let mut kept: Vec<BusiestThread> = Vec::new();
+        for thread in threads {
+            if !kept
+                .iter()
+                .any(|it| it.role == thread.role && it.program == thread.program)
+            {
+                kept.push(thread);
+            }
+        }
+        if kept.is_empty() {
+            self.flags.remove(FLAGS_KEY);
+        } else {
+            let json =
+                serde_json::to_string(&kept).expect("plain values have no encoding that fails");
+            self.flags.insert(FLAGS_KEY.into(), json);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::report::report;
+    use crate::files::summary::tests::example;
+
+    #[test]
+    fn a_saturated_consensus_thread_is_named_as_the_limit() {
+        let mut summary = example(20, 3).summary;
+        summary.nodes.clear();
+        summary.offered = None;
+        summary.set_busiest_threads(vec![
+            BusiestThread::new(Role::Client, 0, "worker-3", 0.92),
+            BusiestThread::new(Role::Server, 0, "server-1", 0.4),
+            BusiestThread::new(Role::Server, 1, "main", 0.98),
+            BusiestThread::new(Role::Server, 1, "consensus-2", 0.99),
+        ]);
+        let file: serde_json::Value = serde_json::from_str(&summary.to_json()).unwrap();
+        assert_eq!(file["busiest_threads"].as_array().unwrap().len(), 3);
+        assert_eq!(file["flags"].get(FLAGS_KEY), None);
+        assert_eq!(file["bottleneck"]["kind"], "server-cpu");
+        let read = Summary::from_json(&summary.to_json()).unwrap();
+        let text = report(&read, false);
+        assert!(
+            text.contains("limited by  the thread consensus-2 of server 1, 99 % busy"),
+            "{text}"
+        );
+        assert!(text.contains("worker-3 of client 0, 92 %"), "{text}");
+        assert!(report(&read, true).contains("server-1 of server 0, 40 %"));
+    }
+}
