@@ -25,6 +25,7 @@ AXES = {
     "window": ("window", "unanswered requests of a task"),
     "clients": ("clients", ""),
     "servers": ("servers", ""),
+    "server-threads": ("server threads", "of each server"),
     "split": ("servers+clients", ""),
     "replicas": ("replicas", "of each partition"),
     "ack": ("acknowledged by", ""),

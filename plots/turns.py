@@ -36,7 +36,7 @@ def make(directory: Path) -> Page:
     }
     images = []
     if "sides" in data:
-        images.append(_draw_sides(data["sides"], runs, directory))
+        images.append(_draw_sides(data["sides"], runs, directory, data.get("interleaved", False)))
     if "search" in data:
         images.append(_draw_search(data["search"], runs, directory))
     run_table, *others = (printed_table(table, table["title"].lower()) for table in data["tables"])
@@ -58,7 +58,7 @@ def make(directory: Path) -> Page:
     )
 
 
-def _draw_sides(sides: list[str], runs: list[dict], directory: Path) -> Image:
+def _draw_sides(sides: list[str], runs: list[dict], directory: Path, is_interleaved: bool) -> Image:
     """Throughput and latency of A and B. `sides` has the side's label for each run. Geometric means have the printed ratio."""
     names = list(dict.fromkeys(sides))
 
@@ -66,14 +66,18 @@ def _draw_sides(sides: list[str], runs: list[dict], directory: Path) -> Image:
         samples = ([read(run) for side, run in zip(sides, runs, strict=True) if side == name] for name in names)
         return [Bar(geometric_mean(each), min(each), max(each), colour=colour) for each, colour in zip(samples, COLOURS)]
 
-    panels = [
-        Panel("throughput (ops/s)", column(lambda run: run["ops_per_sec"])),
-        Panel("p99 latency (ms)", column(lambda run: run["latency_us"]["p99"] * US_TO_MS), ms_text),
-    ]
+    rates = column(lambda run: run["ops_per_sec"])
+    if is_interleaved:
+        title = "Throughput of A and B"
+        panels = [Panel("throughput with half of the time (ops/s)", rates)]
+    else:
+        title = "Throughput and latency of A and B"
+        latencies = column(lambda run: run["latency_us"]["p99"] * US_TO_MS)
+        panels = [Panel("throughput (ops/s)", rates), Panel("p99 latency (ms)", latencies, ms_text)]
     labels = [textwrap.fill(name, 26, max_lines=4, break_on_hyphens=False) for name in names]
     save(bars.chart(labels, panels), directory / "compare")
     caption = f"Geometric mean of each side's {len(runs) // len(names)} runs, with the lowest and the highest. {caveats.caption(runs)}"
-    return page.image(directory, "compare", "Throughput and latency of A and B", caption)
+    return page.image(directory, "compare", title, caption)
 
 
 def _draw_search(search: dict, runs: list[dict], directory: Path) -> Image:

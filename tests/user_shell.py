@@ -31,7 +31,7 @@ esac"""
 SHORT_GRIDS = {
     "record": "--secs 3",
     "course": "split=1+1,2+2 batch-size=64 tasks=1",
-    "scaling": "batch-size=64 tasks=1 servers=2 clients=2",
+    "scaling": "batch-size=64 tasks=1 servers=2 clients=2 server-threads=1,2",
     "load": "mix=95/5,5/95 tasks=2",
     "skew": "servers=2 theta=0.99",
     "replication": "mix=50/50 tasks=1 ack=leader",

@@ -50,10 +50,13 @@ AXES = {
     "connections": "--client-args",
     "engine": "--server-args",
     "partitions": "--server-args",
+    "server-threads": "--server-args",
     # Any flags, in one text for each value.
     "client-args": "--client-args",
     "server-args": "--server-args",
 }
+# The axes whose flag has another name.
+FLAG_NAMES = {"server-threads": "threads"}
 # The axes whose flag has no value: theirs are yes and no.
 SWITCHES = ("colocate", "dedup-answers")
 # The axes whose values no program checks: a pattern, and its description.

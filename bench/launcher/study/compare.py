@@ -7,6 +7,9 @@ A and B are each one of these, in one quoted text:
 
 Words after -- are flags of each run: those of batchkv-client, and of the launcher if no side is a store.
 
+--interleaved decides differences of a few per cent on a noisy machine. Both sides run at once, and take turns every 100 ms. It compares
+only throughput, of servers in memory on this machine that form no cluster.
+
 Exit codes: 0 done, and no threshold is exceeded; 1 B is certainly worse than a threshold allows, or a run failed; 2 wrong usage, or
 the sides do not differ as labelled; 3 the runs vary too much to decide whether a threshold is exceeded.
 """
@@ -26,14 +29,16 @@ from statistics import median
 from bench.launcher import installation, tools
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.passwords import hidden
-from bench.launcher.study import default_load, description, measurement, turns_page
-from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate
+from bench.launcher.study import default_load, description, interleaved, measurement, turns_page
+from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate, of_ratios
 from bench.launcher.study.description import Labelled, Mislabelled
 from bench.launcher.study.measurement import Summary
+from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.terminal import say
 
 # As many as a summary has.
 COMMIT_DIGITS = 12
+ROUNDS_DEFAULT = 5
 PERCENTILES = ("p50", "p99")
 # Percentiles vary more than throughput does, so their default threshold is wider.
 LATENCY_ALLOWED = 0.25
@@ -56,7 +61,7 @@ class Side:
     """A or B."""
 
     words: list[str]
-    start: Callable[[list[str], Path], Summary]  # with all flags, and the directory for the run's files
+    start: Callable[..., Summary]  # with all flags and the directory for the run's files; a launcher also takes `on_start`
     commit: str = ""
     bound: tuple[str, ...] = ()  # the flags that make the load equal
 
@@ -65,11 +70,12 @@ class Side:
         commits = dict.fromkeys(("commit", "server commit"), self.commit) if self.commit else {}
         return description.label_of(self.words) | commits
 
-    def run(self, common: list[str], seed: int, files: Path) -> Summary:
+    def run(self, common: list[str], seed: int, files: Path, on_start: ProcessHook | None = None) -> Summary:
         defaults = description.label_of([*measurement.SHORT, "--seed", str(seed)])
         typed = description.label_of([*self.words, *common])
         left_open = [f"--{name}={value}" for name, value in defaults.items() if name not in typed]
-        return self.start([*self.words, *common, *left_open, *self.bound], files)
+        start = partial(self.start, on_start=on_start) if on_start else self.start
+        return start([*self.words, *common, *left_open, *self.bound], files)
 
 
 def share(text: str) -> float:
@@ -97,9 +103,9 @@ def side(text: str, programs: Callable[[], Path], studies: Path) -> Side:
         sources = checkout(words[0], studies)
         return Side(words[1:], partial(measurement.run_cluster, sources / "run-cluster.sh"), sources.name[:COMMIT_DIGITS])
 
-    def run(flags: list[str], files: Path) -> Summary:
+    def run(flags: list[str], files: Path, on_start: ProcessHook | None = None) -> Summary:
         own = [] if "bin-dir" in description.label_of(flags) else ["--bin-dir", str(programs())]
-        return measurement.run_cluster(installation.LAUNCHER, [*flags, *own], files)
+        return measurement.run_cluster(installation.LAUNCHER, [*flags, *own], files, on_start)
 
     return Side(words, run)
 
@@ -209,13 +215,35 @@ def measure(sides: dict[str, Side], common: list[str], probes: dict[str, Summary
             run = f"{number}-{turn}-{name}"
             # Both sides of a round get the same operations.
             runs[run] = summary = sides[name].run(common, number, files / run)
-            first, this = (description.describe(each) for each in (probes[name], summary))
-            description.check_no_more(Labelled(f"the first run of {name}", {}, first), Labelled(run, {}, this), ["in-flight"])
+            check_unchanged(name, probes[name], run, summary)
             say(
                 f"round {number} of {count}  {name} {summary['ops_per_sec']:>14,.0f} ops/s  {summary['verdict']}  "
                 f"p99 {summary['latency_us']['p99'] / 1e3:.3f} ms  {summary['in_progress_mean']:,.0f} in flight"
             )
     return runs
+
+
+def measure_interleaved(
+    sides: dict[str, Side], common: list[str], probes: dict[str, Summary], count: int, files: Path
+) -> dict[str, Summary]:
+    """As `measure`, with one run of each side in a round."""
+    for name, summary in probes.items():
+        interleaved.check_settings(name, description.describe(summary))
+    runs = {}
+    for number in range(1, count + 1):
+        jobs = {name: partial(each.run, common, number, files / f"{number}-{name}") for name, each in sides.items()}
+        summaries = interleaved.run_round(number, jobs)
+        for name, summary in summaries.items():
+            runs[f"{number}-{name}"] = summary
+            check_unchanged(name, probes[name], f"{number}-{name}", summary)
+        say(f"round {number} of {count}  B / A {interleaved.ratios(summaries.values())[0]:.3f}")
+    return runs
+
+
+def check_unchanged(name: str, first: Summary, run: str, summary: Summary) -> None:
+    """Raises Mislabelled if a run differs from the first one of its side."""
+    labelled = Labelled(f"the first run of {name}", {}, description.describe(first))
+    description.check_no_more(labelled, Labelled(run, {}, description.describe(summary)), ["in-flight"])
 
 
 def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
@@ -254,17 +282,32 @@ def conclude(runs: list[Summary], allowed: float | None, latency_allowed: float 
     return [*said, *([GATE_TEXTS[code]] if gated else []), str(throughput)], code
 
 
+def conclude_interleaved(runs: list[Summary], allowed: float | None) -> tuple[list[str], int]:
+    throughput = of_ratios(interleaved.ratios(runs))
+    if allowed is None:
+        return [str(throughput)], PASSED
+    code = gate([(throughput, allowed)])
+    return [GATE_TEXTS[code], str(throughput)], code
+
+
 def parse(own: list[str]) -> argparse.Namespace:
     parser = measurement.parser("compare", __doc__ or "")
     parser.add_argument("a", metavar="A", help="the program to compare with")
     parser.add_argument("b", metavar="B", help="the program that may be faster or slower")
-    parser.add_argument("--rounds", type=rounds, default=5, help="rounds of four runs (5)")
+    parser.add_argument("--interleaved", action="store_true", help="both sides run at once, and take turns every 100 ms")
+    parser.add_argument(
+        "--rounds", type=rounds, help=f"rounds of four runs ({ROUNDS_DEFAULT}), or of two interleaved ones ({interleaved.ROUNDS_DEFAULT})"
+    )
     parser.add_argument("--fail-on-regression", type=share, metavar="SHARE", help="the throughput that B may lose, like 3%%")
     parser.add_argument(
         "--fail-on-latency", type=share, metavar="SHARE",
         help="how much B's p50 and p99 may rise; with --fail-on-regression that share, but at least 25%%",
     )  # fmt: skip
-    return parser.parse_args(own)
+    typed = parser.parse_args(own)
+    if typed.interleaved and typed.fail_on_latency is not None:
+        parser.error("--interleaved measures no latency: leave it or --fail-on-latency out")
+    typed.rounds = typed.rounds or (interleaved.ROUNDS_DEFAULT if typed.interleaved else ROUNDS_DEFAULT)
+    return typed
 
 
 def main(argv: list[str]) -> int:
@@ -283,12 +326,17 @@ def main(argv: list[str]) -> int:
         common = [*common, *load]
         probes = probe(sides, common, files / "probe-load")
     sides = with_equal_load(sides, common, probes, files / "probe-in-flight")
-    runs = measure(sides, common, probes, typed.rounds, files)
-    noticed = notices(sides, runs)
-    said, code = conclude(list(runs.values()), typed.fail_on_regression, typed.fail_on_latency)
+    if typed.interleaved:
+        runs = measure_interleaved(sides, common, probes, typed.rounds, files)
+        noticed = [interleaved.NOTICE, *notices(sides, runs)]
+        said, code = conclude_interleaved(list(runs.values()), typed.fail_on_regression)
+    else:
+        runs = measure(sides, common, probes, typed.rounds, files)
+        noticed = notices(sides, runs)
+        said, code = conclude(list(runs.values()), typed.fail_on_regression, typed.fail_on_latency)
     settings = turns_page.settings_table(dict(zip("AB", runs.values())))
-    labels = [named["AB".index(name)] for name in ORDER * typed.rounds]
+    chart = {"sides": [named["AB".index(run[-1])] for run in runs], "interleaved": typed.interleaved}
     sentences = [*named, *(f"{sentence}." for sentence in reversed(said))]
-    turns_page.write(files, ["compare", *argv], sentences, noticed, runs, settings, title="Comparison of A and B", chart={"sides": labels})
+    turns_page.write(files, ["compare", *argv], sentences, noticed, runs, settings, title="Comparison of A and B", chart=chart)
     say("\n".join((*noticed, *said)))
     return code

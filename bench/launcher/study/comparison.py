@@ -77,7 +77,17 @@ def compared(rounds: list[list[float]]) -> Comparison:
     gains = [_weighted(GAIN_WEIGHTS, figures) for figures in rounds]
     noise = math.sqrt(mean(_weighted(NOISE_WEIGHTS, figures) ** 2 for figures in rounds))
     # A few rounds may agree by chance, more closely than their runs do.
-    reach = students_t(len(gains) - 1, CONFIDENCE) * max(stdev(gains), noise) / math.sqrt(len(gains))
+    return _of_gains(gains, max(stdev(gains), noise))
+
+
+def of_ratios(ratios: list[float]) -> Comparison:
+    """Compares by at least ROUNDS_MIN ratios of B to A, each from runs at the same time."""
+    gains = [math.log(ratio) for ratio in ratios]
+    return _of_gains(gains, stdev(gains))
+
+
+def _of_gains(gains: list[float], deviation: float) -> Comparison:
+    reach = students_t(len(gains) - 1, CONFIDENCE) * deviation / math.sqrt(len(gains))
     middle = mean(gains)
     return Comparison(math.exp(middle), math.exp(middle - reach), math.exp(middle + reach))
 

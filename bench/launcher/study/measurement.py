@@ -19,6 +19,7 @@ from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag
 from bench.launcher.shell import shared_connection_options
 from bench.launcher.study.outcome import complaint, ssh_failure
 from bench.launcher.study.programs import digests
+from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.study.turns_parser import TurnsParser
 from bench.launcher.terminal import say
 
@@ -76,7 +77,7 @@ def run_client(directory: Path, words: list[str], files: Path) -> Summary:
     return require_valid(summary, files) | {"programs": identity}
 
 
-def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
+def run_cluster(launcher: Path, words: list[str], files: Path, on_start: ProcessHook | None = None) -> Summary:
     """The summary of a run of a run-cluster.sh, with the identity of the programs of --bin-dir."""
     # As flags, which the launcher of any commit understands.
     shared = [word for option in shared_connection_options() for word in ("--ssh-option", option)]
@@ -85,7 +86,7 @@ def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
     identity = digests(Path(directory) if directory else None)
     # Checkouts that share cargo's directory would run each other's programs.
     environment = os.environ | {"CARGO_TARGET_DIR": str(launcher.parent / "target")}
-    summary = require_valid(run(command, files, files / "latest" / "summary.json", environment=environment), files)
+    summary = require_valid(run(command, files, files / "latest" / "summary.json", environment=environment, on_start=on_start), files)
     results.add_to_summary(files / "latest", "programs", identity)
     return summary | {"programs": identity}
 
@@ -103,6 +104,7 @@ def run(
     on_window: WindowHook | None = None,
     collect: Callable[[], None] | None = None,
     environment: dict[str, str] | None = None,
+    on_start: ProcessHook | None = None,
 ) -> Summary:
     """Raises a LaunchError if there are no figures. `collect` copies the results of another machine into `files`."""
     files.mkdir(parents=True, exist_ok=True)
@@ -114,6 +116,8 @@ def run(
         subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running,
     ):
         try:
+            if on_start:
+                on_start(running.pid)
             _follow(running, files / "output.log", on_window)
         except BaseException:
             running.kill()

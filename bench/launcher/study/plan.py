@@ -14,7 +14,7 @@ from typing import Any
 
 from bench.launcher import installation
 from bench.launcher.errors import UsageError
-from bench.launcher.study.axes import AXES, SWITCHES, Axes, Point, Value, points, text_of
+from bench.launcher.study.axes import AXES, FLAG_NAMES, SWITCHES, Axes, Point, Value, points, text_of
 
 # They take about a month.
 RUNS_MAX = 100_000
@@ -141,7 +141,7 @@ class Definition:
         words: list[str] = []
         args = {"--server-args": self.server_args, "--client-args": f"{self.load_args} {self.client_args}".strip()}
         for name, value in self.flags_of(run).items():
-            flag = [f"--{name}", _spelled(name, value)]
+            flag = [f"--{FLAG_NAMES.get(name, name)}", _spelled(name, value)]
             taker = AXES.get(name, "--client-args" if name == "seed" else None)
             if name in SWITCHES:
                 words.append(f"--{name}" if value == "yes" else f"--no-{name}")

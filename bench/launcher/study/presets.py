@@ -182,11 +182,15 @@ def course_report(quick: bool, room: Room) -> Grids:
 
 def scaling(quick: bool, room: Room) -> Grids:
     servers, clients = _programs(quick, room)
-    return {
+    grids: Grids = {
         "batch size": ("batch-size=64..16384*16" if quick else "batch-size=64..16384*2",),
         "tasks": ("tasks=1..256*16" if quick else "tasks=1..256*2",),
         "servers and clients": (f"servers={servers}", f"clients={clients}"),
     }
+    # Nodes are taken to have this machine's cores. On a testbed one thread fills a link.
+    if room.cores > 1 and not room.testbed_tasks:
+        grids["server threads"] = (f"server-threads=1..{room.cores}*{4 if quick else 2},{room.cores}",)
+    return grids
 
 
 def _programs(quick: bool, room: Room) -> tuple[str, str]:
@@ -309,7 +313,7 @@ def large_cluster(quick: bool, room: Room) -> Grids:
 PRESETS = {
     "record": Preset("Steps to the course record", record, (3, 1), (30, 10), (5, 5), report_tables=course.record, quick_records=None),
     "course": Preset("Figures of a course report", course_report, (3, 1), (10, 2), report_tables=course.course),
-    "scaling": Preset("Scaling over batch size, tasks, servers and clients", scaling),
+    "scaling": Preset("Scaling over batch size, tasks, servers, clients and server threads", scaling),
     "load": Preset("Latency and failures under rising load", load),
     "skew": Preset("Shares of the servers under skew", skew),
     "replication": Preset("Latency and failures of a cluster with 1 and with 3 replicas", replication, (3, 1)),

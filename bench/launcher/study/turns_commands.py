@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from bench.launcher import installation, ssh_masters
 from bench.launcher.arguments import parse as parse_launcher_args
+from bench.launcher.errors import UsageError
 from bench.launcher.nodes import Node, parse_hosts_file
 from bench.launcher.study import (
     compare,
     description,
     idle,
+    interleaved,
     knee,
     logout,
     measurement,
@@ -25,16 +27,21 @@ def start_compare(argv: list[str]) -> int:
     typed = compare.parse(own)
     sides = [description.split(text) for text in (typed.a, typed.b)]
     launched = []
-    for words in filter(None, sides):
-        if words[0].startswith("-"):
+    for name, words in zip("AB", sides):
+        if words and words[0].startswith("-"):
             launched.append([*words, *flags])
-        elif "://" not in words[0]:  # a commit
+        elif words and "://" not in words[0]:  # a commit
             installation.require_checkout(f"{words[0]!r} is no store and no flag, and comparing commits needs a checkout")
             launched.append([*words[1:], *flags])
-    # Each side has one more run, which does not count.
-    runs_per_side = 1 + typed.rounds * ORDER.count("A")
+        elif words and typed.interleaved:
+            raise UsageError(f"{name} is a running store, which --interleaved cannot pause: leave that flag out")
+        if words and typed.interleaved:
+            interleaved.check_flags(name, launched[-1])
     common = flags[len(measurement.SHORT) :]
-    secs = runs_per_side * sum(time_estimate.of_run([*measurement.SHORT, *words, *common]) for words in sides)
+    run_secs = [time_estimate.of_run([*measurement.SHORT, *words, *common]) for words in sides]
+    round_secs = max(run_secs) if typed.interleaved else ORDER.count("A") * sum(run_secs)
+    # Each side has one more run, which does not count.
+    secs = sum(run_secs) + typed.rounds * round_secs
     with logout.connected([parse_launcher_args(words) for words in launched]):
         logout.announce(duration(secs))
         return compare.main(argv)

@@ -52,9 +52,10 @@ def write(
     chart: dict[str, object] | None = None,
 ) -> None:
     """Writes page.json and report.html. `argv` are the words after run-study.sh; `chart` has the keys that `plots.turns` draws."""
+    has_latencies = not (chart or {}).get("interleaved")
     rows = [
         {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
-        | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in run["latency_us"]}
+        | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in run["latency_us"] if has_latencies}
         | {"verdict": run["verdict"]}
         for name, run in runs.items()
     ]

@@ -15,7 +15,7 @@ from bench.launcher.terminal import say
 COLUMNS = 80
 # The words after each command's name.
 EXAMPLES = {
-    "compare": ("main HEAD --fail-on-regression 3%", "'--engine partitioned' '--engine dashmap'"),
+    "compare": ("main HEAD --fail-on-regression 3%", "'--engine partitioned' '--engine dashmap'", "main HEAD --interleaved"),
     "stores": ("", "batchkv redis -- --secs 5"),
     "knee": ("--p99 5ms",),
     "replication-cost": ("",),

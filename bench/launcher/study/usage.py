@@ -41,7 +41,7 @@ Studies for a course report:
                          without nodes it uses --testbed m510, which needs root
 
 Studies of speed:
-  scaling                throughput by batch size, by tasks, and by servers and clients
+  scaling                throughput by batch size, tasks, servers and clients, and server threads
   load                   latency and failures of 95/5, 50/50 and 5/95 reads/updates by concurrency
   skew                   each server's share for theta 0 to 1.2, with and without load balancing
   knobs                  throughput of the standard job with one setting changed at a time
@@ -76,6 +76,7 @@ Axes:
   theta=0.5,0.99         a list
   theta=0..1.2+0.2       a range with a step
   'tasks=1..256*2'       a range with a factor; the quotes hide the star from the shell
+  server-threads=1,2,4   --threads of each server
   split=1+1,2+6          servers and clients in pairs
   'client-args=--verify;--no-verify'
                          any flags of the clients; server-args does the same for servers

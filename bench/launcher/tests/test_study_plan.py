@@ -122,12 +122,19 @@ def test_a_wrong_study_file_is_refused(tmp_path: Path, text: str, named: str) ->
 
 @pytest.mark.parametrize(
     ("study", "quick", "whole"),
-    [("scaling", 10, 26), ("load", 9, 27), ("skew", 10, 28), ("replication", 15, 75), ("faults", 9, 36), ("elastic", 9, 13),
+    [("scaling", 12, 28), ("load", 9, 27), ("skew", 10, 28), ("replication", 15, 75), ("faults", 9, 36), ("elastic", 9, 13),
         ("kubernetes", 7, 7), ("record", 4, 4), ("course", 18, 72)],
 )
 def test_quick_studies_are_small_and_whole_ones_cover_a_course_report(study: str, quick: int, whole: int) -> None:
     assert len(define(f"{study} --quick").points) == quick
     assert len(define(study).points) == whole
+
+
+@pytest.mark.parametrize(("cores", "threads"), [(1, []), (12, [1, 2, 4, 8, 12]), (16, [1, 2, 4, 8, 16])])
+def test_scaling_varies_the_threads_of_the_server_up_to_the_cores(cores: int, threads: list[int]) -> None:
+    study = define("scaling", Room(cores=cores, nodes=0, cuts=True))
+    runs = [study.words(Run(0, part, point, 0)) for part, point in study.points if part == "server threads"]
+    assert [words[words.index("--server-args") + 1] for words in runs] == [f"--threads {count}" for count in threads]
 
 
 @pytest.mark.parametrize("nodes", range(2, 20))

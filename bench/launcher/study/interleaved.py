@@ -1,0 +1,54 @@
+"""`compare --interleaved`: which runs may share the machine in time slices, and the rounds of such a comparison."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+
+from bench.launcher import launch
+from bench.launcher.arguments import parse as parse_launcher_args
+from bench.launcher.errors import UsageError
+from bench.launcher.study import description, time_slices
+from bench.launcher.study.measurement import Summary
+from bench.launcher.study.time_slices import SLICE_SECS, ProcessHook
+from bench.launcher.terminal import say
+
+ROUNDS_DEFAULT = 8
+NOTICE = (
+    f"A and B ran at the same time and took turns every {SLICE_SECS * 1e3:.0f} ms, so only their ratio counts: "
+    "the rates are half the usual ones, and each run reports the other side as pauses and as other load"
+)
+# The settings that rule the method out, with the reasons.
+UNSUITABLE = {
+    **dict.fromkeys(("replicas", "event"), "pauses disturb the timers of clusters and events"),
+    **dict.fromkeys(("testbed", "isolate", "kubernetes", "target"), "it pauses only batchkv's programs, on this machine's loopback"),
+    **dict.fromkeys(("data-dir", "server sync"), "the disk would go on working during the other side's turn"),
+    **dict.fromkeys(("rate", "operations"), "it needs a closed loop that runs for whole seconds"),
+}
+
+
+def check_settings(name: str, settings: description.Settings) -> None:
+    """Raises a UsageError if a side's label or description rules the method out."""
+    for setting, reason in UNSUITABLE.items():
+        if settings.get(setting, "none") not in ("none", "false"):
+            raise UsageError(f"{name} has {setting}, which does not suit --interleaved: {reason}. Leave one of them out")
+
+
+def check_flags(name: str, words: list[str]) -> None:
+    check_settings(name, description.label_of(words))
+    if launch.find_hosts(parse_launcher_args(words)):
+        raise UsageError(f"{name} would run on other machines, but --interleaved needs this one: use --local after --")
+
+
+def run_round(number: int, jobs: Mapping[str, Callable[[ProcessHook], Summary]]) -> dict[str, Summary]:
+    """A run of each side, in the order of `jobs`. The side that gets the first slice changes with the round."""
+    order = sorted(jobs, reverse=number % 2 == 0)
+    summaries, delay_secs = time_slices.run([jobs[name] for name in order])
+    if delay_secs > SLICE_SECS:
+        say(f"a switch in round {number} came {delay_secs:.1f} s late, so the sides may have had unequal times")
+    return {name: summaries[order.index(name)] for name in jobs}
+
+
+def ratios(runs: Iterable[Summary]) -> list[float]:
+    """The throughput of B over that of A in each round. The runs are in the order A B A B."""
+    rates = [run["ops_per_sec"] for run in runs]
+    return [b / a for a, b in zip(rates[::2], rates[1::2])]
