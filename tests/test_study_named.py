@@ -127,6 +127,18 @@ def has_other_test(name: str) -> bool:
     return in_readme or name in ("kubernetes", "sweep")
 
 
+@pytest.mark.full
+def test_an_interleaved_comparison_has_one_run_of_each_side_in_a_round(shell: UserShell) -> None:
+    sides = ("--keys decimal", "--keys user")
+    shell.study("compare", *sides, "--interleaved", "--rounds", 2, "--", "--local", *FEW_SECONDS, *FEW_RECORDS, "--secs", 2)
+    page = read_json(shell.studies / "compare/page.json")
+    assert page["sides"] == ["A: --keys decimal", "B: --keys user"] * 2
+    assert ["user" in run["workload"]["line"] for run in page["runs"]] == [False, True] * 2
+    a1, b1, a2, b2 = (run["ops_per_sec"] for run in page["runs"])
+    assert f"B is {(b1 / a1 * b2 / a2) ** 0.5:.3f} times as fast" in page["sentences"][-1]
+    check_report(shell.studies / "compare")
+
+
 def test_each_study_has_a_test() -> None:
     assert sorted(STUDIES) == sorted([*SHORT_GRIDS, *WITHOUT_GRID])
 

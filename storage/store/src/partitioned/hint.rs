@@ -21,7 +21,7 @@ pub(super) struct Hint<'s, 'k> {
     head: &'s Line,
     /// [`NO_VERSION`] if no slot was found.
     version: u64,
-    /// It is genuine only once [`is_current`](Self::is_current) has returned `true`.
+    /// One from an overflow line may be any word until [`refresh`](Self::refresh) has returned `true`.
     pub(super) locator: Locator,
 }
 
@@ -35,10 +35,11 @@ impl Hint<'_, '_> {
         bucket::is_unchanged(self.head, self.version)
     }
 
-    /// Whether the hint is current, if necessary after another look. Often a put of the same window has changed the bucket.
+    /// Whether the hint has a genuine locator, if necessary after another look. Often a put of the same window has changed the bucket.
     #[inline(always)]
     pub(super) fn refresh(&mut self) -> bool {
-        self.is_current() || (self.look(bucket::version(self.head), self.head) && self.is_current())
+        self.version != NO_VERSION
+            && (self.is_current() || self.look(bucket::version(self.head), self.head))
     }
 
     /// Searches one line of the bucket, whose `version` was read before. Returns whether it has found a slot.
@@ -83,18 +84,19 @@ impl Partitioned {
             hint.head = table.head_of(&self.slab, hint.key.hash);
             prefetch(hint.head, 0);
         }
-        let mut not_found = 0u64;
+        let mut undecided = 0u64;
         for (number, hint) in hints.iter_mut().enumerate() {
             let Some(hint) = hint else { break };
             if hint.look(bucket::version(hint.head), hint.head) {
                 self.slab
                     .prefetch_block(hint.locator.unit(), hint.block_bytes());
             } else {
-                self.slab.prefetch_line(bucket::overflow(hint.head));
-                not_found |= 1 << number;
+                let overflow = bucket::overflow(hint.head);
+                self.slab.prefetch_line(overflow);
+                undecided |= u64::from(overflow != 0) << number;
             }
         }
-        for number in ones(not_found) {
+        for number in ones(undecided) {
             if let Some(hint) = &mut hints[number] {
                 self.follow(hint);
             }
