@@ -53,7 +53,7 @@ def test_a_run_leaves_the_whole_tree(real: Launcher, servers: int, clients: int)
     assert summary["clients"] == clients and len(summary["per_server"]) == servers
     assert all(server["told"]["busiest_thread"] > 0 for server in summary["per_server"])
     assert sorted(thread["role"] for thread in summary["busiest_threads"]) == sorted(roles)
-    assert all(thread["name"].startswith(("server-", "worker-")) for thread in summary["busiest_threads"])
+    assert all(thread["name"] and thread["busy"] > 0 for thread in summary["busiest_threads"])
     assert all(server["settings"]["engine"] == "partitioned" for server in summary["per_server"])
     assert (summary["errors"], summary["unknown_ops"], summary["verify_failures"]) == (0, 0, 0)
     check_closing_lines(done.stdout, summary)

@@ -1,7 +1,7 @@
 //! The batchkv server: applies whole batches to a sharded concurrent map.
 //!
 //! ```text
-//!  accept      a socket goes to the thread with the fewest connections (one current-thread runtime each)
+//!  accept      a socket goes to the thread with the fewest active connections (one current-thread runtime each)
 //!  connection  read -> ReceiveBuffer -> Session::advance -> SendBuffer -> write
 //!                                          |  windows of operations, across group borders
 //!                                          v

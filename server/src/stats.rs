@@ -232,15 +232,17 @@ impl Stats {
         &self.threads[index]
     }
 
-    /// The thread with the fewest connections that are not quiet. Equal threads take turns: `last` got the previous connection.
+    /// The thread with the fewest active connections. Equal threads take turns: `last` got the previous connection.
     pub(crate) fn idlest(&self, last: usize) -> usize {
+        // Quiet ones count a little, since they may all become active.
+        const QUIET_PER_ACTIVE: u64 = 16;
         let active = |index: &usize| {
             let thread = &self.threads[*index];
             let quiet = thread.quiet_connections.load(Ordering::Relaxed);
             thread
                 .connections
                 .load(Ordering::Relaxed)
-                .saturating_sub(quiet)
+                .saturating_sub(quiet - quiet / QUIET_PER_ACTIVE)
         };
         (last + 1..self.threads.len())
             .chain(0..=last)

@@ -103,9 +103,9 @@ def side(text: str, programs: Callable[[], Path], studies: Path) -> Side:
         sources = checkout(words[0], studies)
         return Side(words[1:], partial(measurement.run_cluster, sources / "run-cluster.sh"), sources.name[:COMMIT_DIGITS])
 
-    def run(flags: list[str], files: Path, on_start: ProcessHook | None = None) -> Summary:
+    def run(flags: list[str], files: Path, **hooks: ProcessHook) -> Summary:
         own = [] if "bin-dir" in description.label_of(flags) else ["--bin-dir", str(programs())]
-        return measurement.run_cluster(installation.LAUNCHER, [*flags, *own], files, on_start)
+        return measurement.run_cluster(installation.LAUNCHER, [*flags, *own], files, **hooks)
 
     return Side(words, run)
 

@@ -35,7 +35,10 @@ def check_settings(name: str, settings: description.Settings) -> None:
 
 def check_flags(name: str, words: list[str]) -> None:
     check_settings(name, description.label_of(words))
-    if launch.find_hosts(parse_launcher_args(words)):
+    config = parse_launcher_args(words)
+    if config.server_port is not None:
+        raise UsageError(f"{name} has port {config.server_port}, but with --interleaved two servers run at once: leave the port out")
+    if launch.find_hosts(config):
         raise UsageError(f"{name} would run on other machines, but --interleaved needs this one: use --local after --")
 
 

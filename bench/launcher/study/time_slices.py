@@ -10,7 +10,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import cycle
 from pathlib import Path
@@ -21,7 +21,7 @@ T = TypeVar("T")
 ProcessHook = Callable[[int], None]
 # The slices of two jobs fit a second evenly. So each job has half of any window of whole seconds, whenever that begins.
 SLICE_SECS = 0.1
-# Reads ids of processes until this program ends in any way, and lets them continue.
+# Reads ids of processes until its input ends, also by this program's death, and lets them continue.
 WATCHDOG = ("sh", "-c", "kill -CONT $(cat)")
 
 
@@ -68,16 +68,15 @@ class ProcessTree:
 
 def run(jobs: Sequence[Callable[[ProcessHook], T]]) -> tuple[list[T], float]:
     """The results of jobs that each start a process, pass it to the hook, and wait for it. Also the longest delay of a switch."""
-    with _watchdog() as on_member, ThreadPoolExecutor(len(jobs)) as threads:
+    # The watchdog ends first, so no thread is awaited while its job is suspended.
+    with ThreadPoolExecutor(len(jobs)) as threads, _watchdog() as on_member:
         trees = [ProcessTree(on_member) for _ in jobs]
         futures = [threads.submit(job, tree.begin) for job, tree in zip(jobs, trees)]
         try:
             delay_secs = _switch(trees, lambda: all(future.done() for future in futures))
         finally:
             for tree, future in zip(trees, futures):
-                tree.resume()
-                # Ctrl-C has reached the job too, and a second signal would cut its clean-up short.
-                if wait([future], timeout=1).not_done:
+                if not future.done():
                     tree.terminate()
         return [future.result() for future in futures], delay_secs
 

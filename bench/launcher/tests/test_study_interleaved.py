@@ -37,10 +37,12 @@ def test_the_descendants_of_each_job_are_suspended_and_resumed() -> None:
     assert time_slices.run([job, job])[0] == [0, 0]
 
 
-def test_a_killed_study_leaves_no_process_suspended() -> None:
+@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGINT])
+def test_an_ended_study_leaves_no_process_suspended(ending: int) -> None:
     script = f"""
-import subprocess, time
+import signal, subprocess
 from bench.launcher.study import time_slices
+signal.signal(signal.SIGINT, signal.default_int_handler)
 time_slices.ProcessTree.resume = lambda _: None
 def job(on_start):
     process = subprocess.Popen({JOB}, stdout=subprocess.PIPE)
@@ -54,7 +56,7 @@ time_slices.run([job])
         try:
             wait_for_state(grandchild, "T")
         finally:
-            os.kill(study.pid, signal.SIGKILL)
+            os.kill(study.pid, ending)
         wait_for_state(grandchild, "S")
 
 
@@ -63,6 +65,7 @@ time_slices.run([job])
     [
         ("--replicas 3", "B has replicas"),
         ("--server-args '--data-dir d'", "B has data-dir"),
+        ("--server-args '--port 9000'", "B has port 9000"),
         ("--rate 1000", "B has rate"),
         ("--testbed m510", "B has testbed"),
         ("redis://127.0.0.1:1", "B is a running store"),

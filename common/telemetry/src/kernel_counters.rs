@@ -11,6 +11,7 @@ use crate::link_counters::LinkCounters;
 use crate::proc_files::{self, CpuTicks, KernelStat, ProcessStat};
 use crate::resource_series::{COLUMNS, LINK_COLUMNS, core_columns};
 use crate::shaping::shaped_rates;
+use crate::thread_times::{ThreadTimes, secs};
 
 /// The reason that the counters cannot be read.
 pub type SampleError = io::Error;
@@ -120,6 +121,12 @@ fn kernel_stat() -> Result<KernelStat, SampleError> {
     read("/proc/stat", proc_files::kernel_stat)
 }
 
+/// CPU seconds of each thread of this process whose name begins with `prefix`, since its start.
+#[must_use]
+pub fn threads_cpu(prefix: &str) -> Vec<f64> {
+    ThreadTimes::with_kernel_names().cpu_secs(prefix)
+}
+
 /// A number that all processes on the same kernel share, and hardly any others: it shows whether two programs run on one machine.
 /// 0 if the kernel does not provide it.
 #[must_use]
@@ -173,12 +180,6 @@ fn core_secs(ticks: &CpuTicks) -> [f64; 4] {
     [ticks.user, ticks.system, ticks.softirq, ticks.steal].map(secs)
 }
 
-pub(crate) fn secs(ticks: u64) -> f64 {
-    // Linux tells every program 100, whatever the kernel's own ticks are.
-    let ticks_per_sec = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
-    ticks as f64 / ticks_per_sec as f64
-}
-
 fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
     let page_bytes = sysconf(SysconfVar::PAGE_SIZE)
         .ok()
@@ -190,7 +191,6 @@ fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::threads_cpu;
 
     #[test]
     fn a_row_has_its_columns_and_counters_grow() {

@@ -24,6 +24,6 @@ mod shaping;
 mod thread_times;
 
 pub use container::Container;
-pub use kernel_counters::{Sampler, file_system, machine, memory_bytes};
+pub use kernel_counters::{Sampler, file_system, machine, memory_bytes, threads_cpu};
 pub use resource_series::{Series, Usage};
-pub use thread_times::{ThreadTimes, threads_cpu};
+pub use thread_times::ThreadTimes;

@@ -2,7 +2,8 @@
 
 use std::{fmt, fs, process};
 
-use crate::kernel_counters::secs;
+use nix::unistd::{SysconfVar, sysconf};
+
 use crate::proc_files;
 
 /// As text it has one line for each thread: its id, its CPU seconds and its name.
@@ -27,7 +28,7 @@ impl ThreadTimes {
         times
     }
 
-    fn with_kernel_names() -> Self {
+    pub(crate) fn with_kernel_names() -> Self {
         // A thread that has just ended has no file any more.
         let read = |thread: fs::DirEntry| {
             let text = fs::read_to_string(thread.path().join("stat")).ok()?;
@@ -88,10 +89,11 @@ impl fmt::Display for ThreadTimes {
     }
 }
 
-/// CPU seconds of each thread of this process whose name begins with `prefix`, since its start.
-#[must_use]
-pub fn threads_cpu(prefix: &str) -> Vec<f64> {
-    ThreadTimes::with_kernel_names().cpu_secs(prefix)
+/// Converts the kernel's ticks of CPU time.
+pub(crate) fn secs(ticks: u64) -> f64 {
+    // Linux tells every program 100, whatever the kernel's own ticks are.
+    let ticks_per_sec = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
+    ticks as f64 / ticks_per_sec as f64
 }
 
 #[cfg(test)]

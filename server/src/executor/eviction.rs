@@ -43,12 +43,12 @@ impl Eviction {
         let Some(wanted) = evictor.wanted_room(put_bytes) else {
             return;
         };
-        let lacks_room = || memory_limit::room_bytes(engine, evictor.max_bytes()) < wanted;
+        let lacks_room = || !memory_limit::has_room(engine, evictor.max_bytes(), wanted);
         while put_bytes > 0 && lacks_room() {
             let sampled = if self.is_exhausted.load(Relaxed) {
                 None
             } else {
-                evictor.sample_victims(engine, 0..partitions, now_millis())
+                evictor.sample_victims(engine, partitions, now_millis())
             };
             let removed = if let Some((partition, keys)) = sampled {
                 remove(evictor, partition, &keys, &apply)

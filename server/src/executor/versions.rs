@@ -1,4 +1,4 @@
-//! Assigns versions on a server outside a cluster. Reads, deletes and most changes of a record write nothing here.
+//! Assigns versions on a server outside a cluster. A record's first version writes a shared word, but most later ones do not.
 //!
 //! Keys share *stripes*. All calls for a key are made under its lock, and these invariants make its versions rise:
 //!

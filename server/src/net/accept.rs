@@ -22,7 +22,7 @@ use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
 use crate::net::connection_limit::{ConnectionLimit, OpenConnection};
 use crate::net::listeners::ProtocolKind;
-use crate::net::receive_window::{prepare_listener, prepare_unscaled_listener};
+use crate::net::socket_buffer::{prepare_listener, prepare_unscaled_listener};
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};
 

@@ -2,7 +2,7 @@
 //!
 //! A peer that stops reading occupies memory: a request frame, the answers of one step, its TLS session, and the
 //! socket's buffers in both directions. The more peers are stalled, the less is answered at once.
-//! `receive_window.rs` bounds the sockets' receive buffers. Their send buffers keep their size: with 16 KiB, each write to a slow
+//! `socket_buffer.rs` bounds the sockets' receive buffers. Their send buffers keep their size: with 16 KiB, each write to a slow
 //! reader waits 40 ms.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
 use tokio::sync::Notify;
 
-use crate::net::receive_window::WindowPool;
+use crate::net::socket_buffer::SocketBufferPool;
 
 /// With more stalled peers than the first number, answers are sent frame by frame; with more than the second, in small
 /// frames. Counting the bytes of all buffers instead would halve the throughput of a thousand healthy connections.
@@ -41,7 +41,7 @@ pub struct Budget {
     /// Wakes connections that wait until pending groups of others are answered.
     finished: Notify,
     stalled_peers: AtomicUsize,
-    pub(crate) windows: Arc<WindowPool>,
+    pub(crate) socket_buffers: Arc<SocketBufferPool>,
 }
 
 /// A peer that must read its answers before the server executes more of its requests.
@@ -66,7 +66,7 @@ impl Budget {
             read_ahead_bytes: AtomicU64::new(0),
             finished: Notify::new(),
             stalled_peers: AtomicUsize::new(0),
-            windows: Arc::default(),
+            socket_buffers: Arc::default(),
         }
     }
 

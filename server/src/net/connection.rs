@@ -38,7 +38,7 @@ use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
 use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
-use crate::net::receive_window::ReceiveWindow;
+use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::{InputBuffer, OutputBuffer, OutputBuffers, Protocol};
 use read_ahead::ReadAhead;
@@ -103,7 +103,7 @@ impl From<io::Error> for ConnectionEnd {
 struct Connection<'a, X: Executor, P: Protocol<X>> {
     context: &'a ThreadContext<X>,
     stream: SecureStream<TcpStream>,
-    window: ReceiveWindow,
+    socket_buffer: SocketBuffer,
     session: P,
     /// `None` for a connection that is refused at once.
     open: Option<OpenConnection>,
@@ -188,7 +188,10 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     fn new(stream: SecureStream<TcpStream>, context: &'a ThreadContext<X>) -> Self {
         Self {
             context,
-            window: ReceiveWindow::new(Arc::clone(&context.budget.windows), stream.socket()),
+            socket_buffer: SocketBuffer::new(
+                Arc::clone(&context.budget.socket_buffers),
+                stream.socket(),
+            ),
             stream,
             session: P::new(context),
             open: None,
@@ -459,7 +462,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.input.release();
         self.set_quiet(true);
-        self.window.release(self.stream.socket());
+        self.socket_buffer.release(self.stream.socket());
         self.charge
             .set(self.input.capacity() + self.stream.held_bytes());
         if !self.held.is_empty() {
@@ -482,7 +485,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.read_at = Instant::now();
         self.session.read_at(self.read_at);
-        self.window
+        self.socket_buffer
             .received(self.stream.socket(), received, self.read_at);
         self.set_quiet(false);
         self.input.filled(received);

@@ -92,7 +92,7 @@ impl OpenConnection {
         })
     }
 
-    /// A quiet connection does not keep new ones away from its thread.
+    /// A quiet connection hardly keeps new ones away from its thread.
     #[inline]
     pub(crate) fn set_quiet(&mut self, is_quiet: bool) {
         let count = &self.stats.thread(self.thread).quiet_connections;
@@ -141,7 +141,7 @@ mod tests {
     fn new_connections_spread_over_the_threads_beside_idle_ones() {
         let stats = Arc::new(Stats::new(2));
         let limit = ConnectionLimit {
-            clients_max: 100,
+            clients_max: 1000,
             has_reserve: false,
         };
         let admit = |thread| OpenConnection::admit(&stats, thread, limit).unwrap();
@@ -156,6 +156,10 @@ mod tests {
         many.iter_mut().for_each(|it| it.set_quiet(true));
         assert_eq!(next_two(), [0, 1]);
         drop(many);
+        let mut more = [1; 100].map(admit);
+        more.iter_mut().for_each(|it| it.set_quiet(true));
+        assert_eq!(next_two(), [0, 0]);
+        drop(more);
         let _second = admit(1);
         assert_eq!(next_two(), [0, 0]);
     }

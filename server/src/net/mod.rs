@@ -8,5 +8,5 @@ pub(crate) mod connection_limit;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;
 pub mod listeners;
-pub(crate) mod receive_window;
+pub(crate) mod socket_buffer;
 pub(crate) mod threads;

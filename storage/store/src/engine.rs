@@ -93,9 +93,14 @@ pub trait Engine: Send + Sync + 'static {
     /// Counts the records and the memory; exact while no operation is being applied.
     fn usage(&self) -> Usage;
 
-    /// As [`Usage::memory_bytes`], and cheap enough for every window that writes.
+    /// As [`Usage::memory_bytes`], and cheap enough for every window that writes. It may leave out free blocks that threads cache.
     fn memory_bytes(&self) -> u64 {
         self.live_bytes()
+    }
+
+    /// At least [`memory_bytes`](Self::memory_bytes). It reads nothing that other threads change with each operation.
+    fn memory_bytes_bound(&self) -> u64 {
+        self.memory_bytes()
     }
 
     /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use batchkv_protocol::Key;
 use batchkv_protocol::limits::PARTITIONS_MAX;
@@ -54,6 +54,11 @@ pub struct Evictor {
 #[derive(Debug)]
 #[repr(align(128))]
 struct SearchProgress {
+    /// The number of turns that partitions have had.
+    turns: AtomicU64,
+    /// The records of all partitions and of the largest, as of the first partition's last turn.
+    records: AtomicUsize,
+    largest_records: AtomicUsize,
     /// For each partition, the start of the next sample.
     places: Box<[AtomicU64]>,
     cursors: SharedMutex<BTreeMap<u32, ExportCursor>>,
@@ -69,6 +74,9 @@ impl Evictor {
             max_bytes,
             scores: UseScores::within((max_bytes / SCORES_PART).min(SCORES_BYTES_MAX) as usize),
             progress: Box::new(SearchProgress {
+                turns: AtomicU64::new(0),
+                records: AtomicUsize::new(0),
+                largest_records: AtomicUsize::new(0),
                 places: (0..PARTITIONS_MAX).map(|_| AtomicU64::new(0)).collect(),
                 cursors: SharedMutex::default(),
                 evicted: AtomicU64::new(0),
@@ -141,26 +149,28 @@ impl Evictor {
         Some((partition, keys.iter().map(|(key, _)| key.into()).collect()))
     }
 
-    /// The next victims from the largest of `partitions`, and that partition. It takes no lock, and concurrent calls read different
-    /// pages. `None` if the store is small, has few candidates, or its engine takes no samples.
+    /// The next victims, and their partition. The partitions below `partitions` take turns, and each gives the same share of its keys.
+    ///
+    /// It takes no lock, and concurrent calls read different pages. `None` if the store is small, has few candidates, or its engine
+    /// takes no samples.
     pub fn sample_victims(
         &self,
         engine: &dyn Exportable,
-        partitions: impl Iterator<Item = u32>,
+        partitions: u32,
         now: u64,
     ) -> Option<(u32, PackedKeys)> {
-        let sizes = self.sizes(engine, partitions);
-        let records: usize = sizes.iter().map(|(records, _)| records).sum();
-        let &(own_records, partition) = sizes.iter().max()?;
-        let page_keys = (records / PAGE_PART).min(own_records).min(SAMPLE_KEYS_MAX);
+        let partition = self.next_partition(engine, partitions)?;
+        let records = self.progress.records.load(Relaxed);
+        let largest = self.progress.largest_records.load(Relaxed);
+        let page_keys = (records / PAGE_PART).min(largest).min(SAMPLE_KEYS_MAX);
         if page_keys < SAMPLE_KEYS_MIN {
             return None;
         }
-        let length = u64::MAX / own_records as u64 * page_keys as u64;
+        let length = u64::MAX / largest as u64 * page_keys as u64;
         let place = self.progress.places.get(partition as usize)?;
         let mut page = PackedKeys::default();
         // At most once around the circle, or the page would have keys twice.
-        for _ in 0..EMPTY_PAGES_MAX.min(own_records / page_keys) {
+        for _ in 0..EMPTY_PAGES_MAX.min(largest / page_keys) {
             let start = place.fetch_add(length, Relaxed);
             engine.sample_keys(partition, start, length, &mut |key, meta| {
                 if self.is_candidate(meta) {
@@ -181,7 +191,8 @@ impl Evictor {
         partitions: impl Iterator<Item = u32>,
         now: u64,
     ) -> Option<(u32, PackedKeys)> {
-        let mut sizes = self.sizes(engine, partitions);
+        let sizes = partitions.map(|partition| (self.size(engine, partition), partition));
+        let mut sizes: Vec<_> = sizes.filter(|(records, _)| *records > 0).collect();
         sizes.sort_unstable();
         let records: usize = sizes.iter().map(|(records, _)| records).sum();
         let keys_max = (records / PAGE_PART).clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
@@ -210,22 +221,37 @@ impl Evictor {
         None
     }
 
+    /// The next partition that may have candidates. All are counted only once per round, so a page costs the same with many.
+    fn next_partition(&self, engine: &dyn Exportable, partitions: u32) -> Option<u32> {
+        let progress = &self.progress;
+        for _ in 0..partitions {
+            let partition = (progress.turns.fetch_add(1, Relaxed) % u64::from(partitions)) as u32;
+            if partition == 0 {
+                let sizes = (0..partitions).map(|it| self.size(engine, it));
+                let (records, largest) =
+                    sizes.fold((0, 0), |(sum, max), it| (sum + it, it.max(max)));
+                progress.records.store(records, Relaxed);
+                progress.largest_records.store(largest, Relaxed);
+            }
+            if self.size(engine, partition) > 0 {
+                return Some(partition);
+            }
+        }
+        None
+    }
+
     fn is_candidate(&self, meta: Meta) -> bool {
         self.policy == EvictionPolicy::Any || meta.deadline != 0
     }
 
-    /// The number of records of each partition that may have candidates, and the partition.
-    fn sizes(
-        &self,
-        engine: &dyn Exportable,
-        partitions: impl Iterator<Item = u32>,
-    ) -> Vec<(usize, u32)> {
-        let is_any = self.policy == EvictionPolicy::Any;
-        partitions
-            .filter(|partition| is_any || engine.earliest_deadline(*partition).get().is_some())
-            .map(|partition| (engine.records(partition) as usize, partition))
-            .filter(|(records, _)| *records > 0)
-            .collect()
+    /// The number of a partition's records; 0 if none is a candidate.
+    fn size(&self, engine: &dyn Exportable, partition: u32) -> usize {
+        if self.policy == EvictionPolicy::Expiring
+            && engine.earliest_deadline(partition).get().is_none()
+        {
+            return 0;
+        }
+        engine.records(partition) as usize
     }
 
     /// The victims of a page with at least one key: expired records first, then those with the lowest scores. The scores decay by

@@ -36,6 +36,14 @@ pub fn room_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
     for_records.min(max_bytes.saturating_sub(engine.memory_bytes()))
 }
 
+/// Whether [`room_bytes`] is at least `wanted_bytes`. That is quick while the store is far from full.
+#[must_use]
+pub fn has_room(engine: &(impl Engine + ?Sized), max_bytes: u64, wanted_bytes: u64) -> bool {
+    let room_bytes_min =
+        (max_bytes - max_bytes / HEADROOM_PART).saturating_sub(engine.memory_bytes_bound());
+    room_bytes_min >= wanted_bytes || room_bytes(engine, max_bytes) >= wanted_bytes
+}
+
 /// The bytes until `engine` has reached its limit, with the headroom.
 #[must_use]
 pub fn free_bytes(engine: &impl Engine, max_bytes: u64) -> u64 {

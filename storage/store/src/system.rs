@@ -27,7 +27,7 @@ use std::{fs, sync::LazyLock};
 pub(crate) const TABLES_MIN: u32 = 16;
 /// A thread checks a table's size after this many inserts or deletes at most. More would only lengthen the pause of one of them.
 pub(crate) const RESIZE_INTERVAL_MAX: u64 = 256;
-/// Once several threads write, each may cache this many bytes of free blocks, however small the store is.
+/// Once several threads write, each may cache this many bytes of free blocks, however few records the store has.
 pub(crate) const CACHE_BYTES_MIN: usize = 16 << 10;
 /// A multiple of the system's page size. Other processors have pages of up to 64 KiB.
 pub(crate) const PAGE_BYTES: usize = if cfg!(target_arch = "x86_64") {
@@ -245,7 +245,13 @@ mod tests {
         for count in 0..=content.len() + 1 {
             let mut bytes = [0; 640];
             let mut expected = bytes;
-            if try_copy_vectors(&words, &mut bytes[65..][..count]) {
+            let is_copied = try_copy_vectors(&words, &mut bytes[65..][..count]);
+            #[cfg(target_arch = "x86_64")]
+            assert_eq!(
+                is_copied,
+                (16..=content.len()).contains(&count) && is_x86_feature_detected!("avx2")
+            );
+            if is_copied {
                 expected[65..][..count].copy_from_slice(&content[..count]);
             }
             assert_eq!(bytes, expected, "{count} bytes");

@@ -18,6 +18,8 @@ use batchkv_store::{
 };
 use loom::sync::Arc;
 use loom::thread;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
 
 /// Keys of one bucket: three for its first line, one for an overflow line.
 const BUCKET: [u8; 4] = [0, 16, 32, 48];
@@ -518,11 +520,13 @@ fn a_reader_of_a_long_key_never_sees_what_its_block_holds_next() {
 
 #[test]
 fn a_sample_has_no_torn_key() {
+    static SEEN: Mutex<BTreeSet<Vec<u8>>> = Mutex::new(BTreeSet::new());
     check_long_key(|store| {
         for start in [0, 1 << 63] {
             store.0.sample_keys(0, start, 1 << 63, &mut |key, _| {
-                assert!(LONG_KEYS.contains(&key))
+                SEEN.lock().unwrap().insert(key.to_vec());
             });
         }
     });
+    assert_eq!(*SEEN.lock().unwrap(), LONG_KEYS.map(<[u8]>::to_vec).into());
 }

@@ -82,7 +82,7 @@ impl From<Kind> for StepKind {
     }
 }
 
-/// One operation on the wire, in eight bytes: record (48 bits), partition (12) and kind (4).
+/// One operation on the wire, in eight bytes. From the highest bit down: record (48 bits), partition (12) and kind (4).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Step {
     packed: u64,

@@ -206,6 +206,10 @@ impl Engine for Partitioned {
         self.slab.memory_bytes()
     }
 
+    fn memory_bytes_bound(&self) -> u64 {
+        self.slab.limited_bytes()
+    }
+
     fn live_bytes(&self) -> u64 {
         self.slab.live_bytes()
     }

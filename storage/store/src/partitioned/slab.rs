@@ -169,12 +169,15 @@ impl Slab {
         }
     }
 
-    /// The bytes of spans and tables, without the blocks in the caches of threads.
+    /// The bytes of spans and tables, which the limit applies to.
+    pub(super) fn limited_bytes(&self) -> u64 {
+        self.bytes.memory.load(Relaxed) as u64
+    }
+
+    /// The same without the blocks in the caches of threads.
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.bytes
-            .memory
-            .load(Relaxed)
-            .saturating_sub(self.cached_bytes()) as u64
+        self.limited_bytes()
+            .saturating_sub(self.cached_bytes() as u64)
     }
 
     /// The bytes of blocks in use and of tables.
@@ -190,7 +193,7 @@ impl Slab {
 
     /// The bytes of the free blocks that the spans have.
     pub(super) fn free_bytes(&self) -> u64 {
-        (self.bytes.memory.load(Relaxed) as u64).saturating_sub(self.taken_bytes())
+        self.limited_bytes().saturating_sub(self.taken_bytes())
     }
 
     /// The lines of all tables' segments.

@@ -25,7 +25,7 @@ impl Request {
     ) -> bool {
         let step = self.memory.steps[index];
         let (kind, record, partition) = (step.kind(), step.record(), step.partition());
-        let (epoch, wire) = (self.epoch(partition), wire_key(key));
+        let epoch = self.epoch(partition);
         let has_value = record < FIRST_RECORD && kind != StepKind::VersionedGet;
         let stamp = has_value.then(|| self.next_stamp(kind));
         let value_bytes = stamp.map_or(0, |stamp| self.worker.value_bytes(record, stamp));
@@ -34,7 +34,7 @@ impl Request {
         let room = match (kind, &state.lifetime) {
             (StepKind::Increment, _) => write_head(frame, place, &state.increment),
             (StepKind::Load, _) if !has_value => {
-                let mut room = frame.put(partition, epoch, wire, 1);
+                let mut room = frame.put(partition, epoch, wire_key(key), 1);
                 room.iter_mut().for_each(|counter| counter.fill(b'0'));
                 room
             }

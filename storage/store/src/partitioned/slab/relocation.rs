@@ -22,7 +22,7 @@ struct ClassBatch {
     /// Those whose content has moved.
     vacated: Vec<u32>,
     /// Whether the class had no further target.
-    is_last: bool,
+    is_exhausted: bool,
 }
 
 impl<'s> Relocation<'s> {
@@ -42,7 +42,7 @@ impl<'s> Relocation<'s> {
             return None;
         }
         let batch = self.batches.entry(class).or_default();
-        if batch.targets.is_empty() && !batch.is_last {
+        if batch.targets.is_empty() && !batch.is_exhausted {
             batch.refill(slab, class, boundary);
         }
         let unit = batch.targets.pop()?;
@@ -78,7 +78,7 @@ impl ClassBatch {
             .taken
             .fetch_add(self.targets.len() * class_bytes(class), Relaxed);
         self.targets.reverse();
-        self.is_last = self.targets.len() < count;
+        self.is_exhausted = self.targets.len() < count;
     }
 }
 

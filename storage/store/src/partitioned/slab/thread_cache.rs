@@ -160,7 +160,8 @@ impl Slab {
         }
         let threads = self.caches.iter().count();
         let bytes_min = if threads > 1 { CACHE_BYTES_MIN } else { 0 };
-        (block_bytes / CACHE_SHARE / threads).clamp(bytes_min, CACHE_BYTES_MAX)
+        let bytes = (block_bytes / CACHE_SHARE / threads).clamp(bytes_min, CACHE_BYTES_MAX);
+        bytes.min(self.memory_bytes_max / CACHE_SHARE / threads)
     }
 
     pub(super) fn cached_bytes(&self) -> usize {
