@@ -1,0 +1,261 @@
+//! Sizes the kernel's receive buffer of each connection, and so the window that its peer may fill.
+//!
+//! A peer that stops reading leaves that buffer full, so the buffers of all connections share a pool. A buffer begins small, and
+//! doubles while its connection receives in bulk. Apart from the first few, other connections take nothing from the pool.
+//!
+//! All sizes are those that a program asks for. The kernel uses up to twice as much memory.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use batchkv_protocol::limits::{REQUEST_FRAME_BYTES, SOCKET_RECEIVE_BYTES};
+use nix::sys::socket::{setsockopt, sockopt::SetUsize};
+use nix::{libc, setsockopt_impl};
+use socket2::SockRef;
+
+/// The size that every connection has. The pool has the bytes beyond it.
+const BYTES_MIN: usize = REQUEST_FRAME_BYTES;
+const POOL_BYTES: usize = 13 << 20;
+/// A connection takes at most this share of what the others have left. So later ones get gradually less.
+const POOL_SHARE: usize = 16;
+/// While less of the pool is taken, a connection gets the full size at once. That is enough for 16.
+const FULL_AT_ONCE_BYTES_MAX: usize = 16 * (SOCKET_RECEIVE_BYTES - BYTES_MIN);
+/// Where windows cannot grow beyond 64 KiB, so many connections begin with the full size.
+const UNSCALED_FULL_CONNECTIONS_MAX: u64 = 48;
+/// Shorter reads do not count as bulk: their peer does not wait for the window.
+const BULK_READ_BYTES_MIN: usize = 4 << 10;
+/// A buffer doubles when it has received this many times its size in bulk.
+const GROWTH_FILLS: usize = 4;
+/// After this time without a bulk read, a connection may have to give its bytes back.
+const UNUSED_TIME: Duration = Duration::from_secs(1);
+
+// No library has these two options. Both take an `int`, which nix's macro passes to `setsockopt` in an `unsafe` block.
+#[derive(Clone)]
+struct BufferLocks;
+setsockopt_impl!(
+    BufferLocks,
+    libc::SOL_SOCKET,
+    libc::SO_BUF_LOCK,
+    usize,
+    SetUsize
+);
+
+#[derive(Clone)]
+struct WindowClamp;
+setsockopt_impl!(
+    WindowClamp,
+    libc::IPPROTO_TCP,
+    libc::TCP_WINDOW_CLAMP,
+    usize,
+    SetUsize
+);
+
+/// Makes a listener's sockets begin small. That must precede their handshake: a peer may send as much as it was once offered.
+///
+/// # Errors
+/// Before Linux 5.14, which needs [`prepare_unscaled_listener`] instead.
+pub(crate) fn prepare_listener(listener: &impl AsFd) -> io::Result<()> {
+    SockRef::from(listener).set_recv_buffer_size(BYTES_MIN)?;
+    // With a small size that is locked, the handshake agrees on no window scaling. No window could then exceed 64 KiB.
+    Ok(setsockopt(listener, BufferLocks, &0)?)
+}
+
+/// Sets the size of a listener's next sockets, given `connections` open ones.
+pub(crate) fn prepare_unscaled_listener(listener: &impl AsFd, connections: u64) -> io::Result<()> {
+    let is_early = connections < UNSCALED_FULL_CONNECTIONS_MAX;
+    SockRef::from(listener).set_recv_buffer_size(if is_early {
+        SOCKET_RECEIVE_BYTES
+    } else {
+        BYTES_MIN
+    })
+}
+
+/// The bytes that all receive buffers have beyond [`BYTES_MIN`].
+#[derive(Debug, Default)]
+pub(crate) struct SocketBufferPool(AtomicUsize);
+
+impl SocketBufferPool {
+    fn free_bytes(&self) -> usize {
+        POOL_BYTES.saturating_sub(self.0.load(Relaxed))
+    }
+
+    /// The next size of a buffer that has `bytes` and wants more. It is `bytes` if the pool is short.
+    fn grown(&self, bytes: usize) -> usize {
+        let allowed = BYTES_MIN + (self.free_bytes() + bytes - BYTES_MIN) / POOL_SHARE;
+        let next = (2 * bytes).min(SOCKET_RECEIVE_BYTES).min(allowed);
+        bytes.max(next - next % BYTES_MIN)
+    }
+}
+
+/// One connection's part of the pool, which it returns when it is dropped.
+#[derive(Debug)]
+pub(crate) struct SocketBuffer {
+    pool: Arc<SocketBufferPool>,
+    bytes: usize,
+    /// Received since the last attempt to grow.
+    bulk_bytes: usize,
+    /// `None` once the connection was found unused.
+    last_bulk_read: Option<Instant>,
+}
+
+impl SocketBuffer {
+    /// Locks the size of a new socket's buffer, so that the kernel does not enlarge it.
+    pub(crate) fn new(pool: Arc<SocketBufferPool>, socket: &impl AsFd) -> Self {
+        let mut buffer = Self {
+            pool,
+            bytes: BYTES_MIN,
+            bulk_bytes: 0,
+            last_bulk_read: None,
+        };
+        let bytes = if buffer.pool.0.load(Relaxed) < FULL_AT_ONCE_BYTES_MAX {
+            SOCKET_RECEIVE_BYTES
+        } else {
+            SockRef::from(socket)
+                .recv_buffer_size()
+                .map_or(0, |doubled| doubled / 2)
+        };
+        buffer.resize(socket, bytes.clamp(BYTES_MIN, SOCKET_RECEIVE_BYTES));
+        buffer
+    }
+
+    /// Counts a read at the time `now`.
+    #[inline]
+    pub(crate) fn received(&mut self, socket: &impl AsFd, bytes: usize, now: Instant) {
+        if bytes < BULK_READ_BYTES_MIN {
+            if self
+                .last_bulk_read
+                .is_some_and(|last| now > last + UNUSED_TIME)
+            {
+                self.release(socket);
+            }
+            return;
+        }
+        self.last_bulk_read = Some(now);
+        self.bulk_bytes += bytes;
+        if self.bulk_bytes >= GROWTH_FILLS * self.bytes {
+            self.bulk_bytes = 0;
+            let grown = self.pool.grown(self.bytes);
+            if grown > self.bytes {
+                self.resize(socket, grown);
+            }
+        }
+    }
+
+    /// Gives the bytes of an unused buffer back if half of the pool is taken. The peer's next burst may then lose a segment.
+    #[cold]
+    pub(crate) fn release(&mut self, socket: &impl AsFd) {
+        self.bulk_bytes = 0;
+        self.last_bulk_read = None;
+        if self.bytes == BYTES_MIN || self.pool.free_bytes() > POOL_BYTES / 2 {
+            return;
+        }
+        // On loopback the peer's segments have grown with the window. Each that no longer fits would wait 200 ms for a timer.
+        if SockRef::from(socket)
+            .tcp_mss()
+            .is_ok_and(|bytes| 3 * bytes as usize <= 2 * BYTES_MIN)
+        {
+            self.resize(socket, BYTES_MIN);
+        }
+    }
+
+    fn resize(&mut self, socket: &impl AsFd, bytes: usize) {
+        self.pool
+            .0
+            .fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+        self.bytes = bytes;
+        let resized = SockRef::from(socket).set_recv_buffer_size(bytes);
+        // The kernel derives the largest window from the buffer only during the handshake.
+        if let Err(error) =
+            resized.and_then(|()| Ok(setsockopt(socket, WindowClamp, &(2 * bytes))?))
+        {
+            tracing::debug!("a socket's receive buffer was not resized: {error}");
+        }
+    }
+}
+
+impl Drop for SocketBuffer {
+    fn drop(&mut self) {
+        self.pool.0.fetch_sub(self.bytes - BYTES_MIN, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// The server's socket of a connection, and its peer.
+    fn late_socket(segment_bytes: u32) -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        SockRef::from(&listener).set_tcp_mss(segment_bytes).unwrap();
+        let _old_kernel = prepare_listener(&listener);
+        let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        (listener.accept().unwrap().0, peer)
+    }
+
+    /// The buffers of so many connections that take turns with reads of `read_bytes`.
+    fn work(
+        pool: &Arc<SocketBufferPool>,
+        socket: &TcpStream,
+        count: usize,
+        read_bytes: usize,
+    ) -> Vec<SocketBuffer> {
+        let new = |_| {
+            SockRef::from(socket)
+                .set_recv_buffer_size(BYTES_MIN)
+                .unwrap();
+            SocketBuffer::new(Arc::clone(pool), socket)
+        };
+        let mut buffers: Vec<_> = (0..count).map(new).collect();
+        for turn in 0..100 * count {
+            buffers[turn % count].received(socket, read_bytes, Instant::now());
+        }
+        buffers
+    }
+
+    #[test]
+    fn connections_that_receive_in_bulk_share_the_pool() {
+        let (socket, _peer) = late_socket(1460);
+        let pool = Arc::default();
+        let with_short_requests = work(&pool, &socket, 1000, BULK_READ_BYTES_MIN - 1);
+        for (count, kib_min) in [(4, 192), (68, 128), (132, 64), (1000, 16)] {
+            let buffers = work(&pool, &socket, count, 32 << 10);
+            assert_eq!(buffers.iter().map(|it| it.bytes >> 10).min(), Some(kib_min));
+            assert!(buffers.iter().map(|it| it.bytes - BYTES_MIN).sum::<usize>() <= POOL_BYTES);
+        }
+        drop(with_short_requests);
+        assert_eq!(pool.free_bytes(), POOL_BYTES);
+    }
+
+    #[test]
+    fn connections_that_have_stopped_working_leave_room_for_others() {
+        let (socket, _peer) = late_socket(1460);
+        let pool = Arc::default();
+        let mut earlier = work(&pool, &socket, 200, 32 << 10);
+        for buffer in &mut earlier {
+            buffer.received(&socket, 1, Instant::now() + 2 * UNUSED_TIME);
+        }
+        assert!(
+            earlier.iter().any(|it| it.bytes > BYTES_MIN),
+            "more than needed were shrunk"
+        );
+        let _later = work(&pool, &socket, 4, 32 << 10);
+        assert_eq!(
+            SockRef::from(&socket).recv_buffer_size().unwrap(),
+            2 * SOCKET_RECEIVE_BYTES
+        );
+    }
+
+    #[test]
+    fn a_buffer_for_long_segments_never_shrinks() {
+        let (socket, _peer) = late_socket(32_000);
+        for mut buffer in work(&Arc::default(), &socket, 200, 32 << 10) {
+            buffer.release(&socket);
+            assert!(buffer.bytes > BYTES_MIN);
+        }
+    }
+}
