@@ -28,14 +28,16 @@ def start_compare(argv: list[str]) -> int:
     sides = [description.split(text) for text in (typed.a, typed.b)]
     launched = []
     for name, words in zip("AB", sides):
-        if words and words[0].startswith("-"):
+        if not words:
+            continue
+        if words[0].startswith("-"):
             launched.append([*words, *flags])
-        elif words and "://" not in words[0]:  # a commit
+        elif "://" not in words[0]:  # a commit
             installation.require_checkout(f"{words[0]!r} is no store and no flag, and comparing commits needs a checkout")
             launched.append([*words[1:], *flags])
-        elif words and typed.interleaved:
+        elif typed.interleaved:
             raise UsageError(f"{name} is a running store, which --interleaved cannot pause: leave that flag out")
-        if words and typed.interleaved:
+        if typed.interleaved:
             interleaved.check_flags(name, launched[-1])
     common = flags[len(measurement.SHORT) :]
     run_secs = [time_estimate.of_run([*measurement.SHORT, *words, *common]) for words in sides]

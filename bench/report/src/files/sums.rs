@@ -1,5 +1,7 @@
 //! Several clients' seconds, histograms and summaries added up.
 
+use std::collections::BTreeMap;
+
 use crate::files::cluster::ClusterFigures;
 use crate::files::counted_window::{end_after, is_counted};
 use crate::files::gather::Client;
@@ -60,12 +62,6 @@ pub(super) fn merge_summaries(
     }
     let mut flags = summaries[0].flags.clone();
     flags.remove("client");
-    let mut workload = summaries[0].workload.clone();
-    let fingerprints = summaries
-        .iter()
-        .filter_map(|s| s.workload.get("fingerprint"));
-    let fingerprints: Vec<&str> = fingerprints.map(String::as_str).collect();
-    workload.insert("fingerprint".into(), fingerprints.join(" "));
     let total = |count: fn(&Row) -> u64| series.rows.iter().map(count).sum::<u64>();
     let rate = |count: u64| count as f64 / (series.secs() as f64).max(1.0);
     let per_server = merge_servers(&summaries, series);
@@ -108,22 +104,29 @@ pub(super) fn merge_summaries(
             ..Offset::default()
         },
         clients: summaries.len() as u32,
-        workload,
+        workload: merge_workloads(&summaries),
         flags,
         ..summaries[0].clone()
     };
-    merged.set_busiest_threads(
-        summaries
-            .iter()
-            .flat_map(|it| it.busiest_threads())
-            .collect(),
-    );
+    let threads = summaries.iter().flat_map(|s| s.busiest_threads());
+    merged.set_busiest_threads(threads.collect());
     merged.take_latencies(&latency.total());
     let longest_secs = most(|s| s.measured_secs);
     if longest_secs < merged.measured_secs && longest_secs > 0.0 {
         end_after(&mut merged, series, longest_secs);
     }
     merged
+}
+
+/// The first client's workload, with the fingerprints of all clients.
+fn merge_workloads(summaries: &[&Summary]) -> BTreeMap<String, String> {
+    let mut workload = summaries[0].workload.clone();
+    let fingerprints = summaries
+        .iter()
+        .filter_map(|s| s.workload.get("fingerprint"));
+    let fingerprints: Vec<&str> = fingerprints.map(String::as_str).collect();
+    workload.insert("fingerprint".into(), fingerprints.join(" "));
+    workload
 }
 
 /// What the clients had to do on a cluster; `None` where the servers are in none.

@@ -244,7 +244,8 @@ mod tests {
     fn huge_pages_are_forbidden_only_while_they_have_holes() {
         let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
         let words = Words::zeroed(2 * HUGE_PAGE_UNITS * UNIT_WORDS).unwrap();
-        let are_all_forbidden = is_forbidden(&words);
+        // On other CPUs, huge pages may be too large for the engine.
+        let are_all_forbidden = !cfg!(target_arch = "x86_64") && is_forbidden(&words);
         let check = |space: &AddressSpace, has_holes: bool| {
             assert_eq!(space.returned.forbidden.contains(&0), has_holes);
             assert_eq!(

@@ -203,7 +203,8 @@ impl Request {
         let step = self.memory.steps[index];
         let (partition, kind) = (step.partition(), step.kind());
         let epoch = self.epoch(partition);
-        let (wire, mut bytes) = (wire_key(key), key.as_bytes().len());
+        let wire = wire_key(key);
+        let mut bytes = key.as_bytes().len();
         let (fits, sequence) = match kind {
             StepKind::Get | StepKind::ModifyGet | StepKind::CounterGet => {
                 (frame.get(partition, epoch, wire), 0)

@@ -133,6 +133,7 @@ impl Slab {
                 .bytes
                 .fetch_sub(units.len() * class_bytes(class), Relaxed);
             self.give_blocks(class, units);
+            // A list keeps room for a full cache of its class, and at least the smallest capacity of a `Vec`.
             units.shrink_to(2 * CACHE_BYTES_MAX / class_bytes(class) + 4);
         }
         blocks.bytes_max = self.cache_bytes_max();

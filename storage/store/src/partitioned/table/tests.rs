@@ -26,19 +26,21 @@ impl Fixture {
         self.table.buckets()
     }
 
-    /// Adds a record; one with a short key has no value.
-    fn add(&self, key: &[u8]) -> Result<(), OutOfMemory> {
+    /// Adds a record; one with a short key has no value. Returns whether the table is due to grow.
+    fn push(&self, key: &[u8]) -> Result<bool, OutOfMemory> {
         let key = Key::new(key.into(), &self.secrets);
         let mut lookup = Lookup::new(&self.slab, &self.table, key);
-        let guard = lookup.lock(&self.slab);
+        let _guard = lookup.lock(&self.slab);
         assert!(matches!(lookup.finding, Finding::Absent));
         // The length keeps the locator of a long key from being 0; chains never read blocks.
         let locator = Locator::new(None, Record::plain(b"x"), &key);
-        let pushed = bucket::push(&self.slab, lookup.head, (key.word, locator));
-        if pushed.is_ok() {
-            self.table.record_added();
-        }
-        drop(guard);
+        bucket::push(&self.slab, lookup.head, (key.word, locator))?;
+        Ok(self.table.record_added())
+    }
+
+    /// Adds a record and grows the table even if that is not due, so that a test sees each split.
+    fn add(&self, key: &[u8]) -> Result<(), OutOfMemory> {
+        let pushed = self.push(key).map(drop);
         self.table.grow(&self.slab, &self.secrets);
         pushed
     }
@@ -104,7 +106,7 @@ fn segments_follow_each_other() {
 }
 
 #[test]
-fn each_new_record_moves_few() {
+fn each_split_moves_few_records() {
     let fixture = Fixture::new(None);
     for key in 0..30_000u32 {
         let moved = fixture.add_and_count_moved(key.to_string().as_bytes());
@@ -118,6 +120,23 @@ fn each_new_record_moves_few() {
     for (records, lines) in chains {
         assert_eq!(lines, records.div_ceil(SLOTS).max(1), "a chain with holes");
     }
+}
+
+#[test]
+fn a_table_that_grows_only_when_due_keeps_pace() {
+    let fixture = Fixture::new(None);
+    for records in 1..=30_000u64 {
+        let before = fixture.buckets();
+        if fixture.push(records.to_string().as_bytes()).unwrap() {
+            fixture.table.grow(&fixture.slab, &fixture.secrets);
+        }
+        let buckets = fixture.buckets();
+        assert!(buckets - before <= RESIZE_INTERVAL_MAX / RECORDS_PER_BUCKET);
+        assert!(records <= buckets * RECORDS_PER_BUCKET + RESIZE_INTERVAL_MAX);
+    }
+    let (records, longest) = sum_and_longest(&fixture.chains());
+    assert_eq!(records, 30_000);
+    assert!(longest <= CHAIN_LINES_MAX, "{longest} lines");
 }
 
 /// Any client can choose keys that the public hash places alike, and flood a partition with them. They must not share buckets,
