@@ -31,6 +31,7 @@ use crate::fault::{Fault, FaultKind};
 use crate::grpc::{Services, end_health, report_health};
 use crate::http;
 use crate::memory::{ConnectionMemory, MemoryShare, RequestBody, RequestMemory, exhausted};
+use crate::metered_stream::{MeteredStream, ReadMeter};
 use crate::rights::{NO_USER, RIGHTS};
 use crate::store::{Backend, SendFuture, Store};
 
@@ -120,6 +121,18 @@ impl Gateway {
         peer: PeerAccess,
         share: MemoryShare,
     ) -> SendFuture<'static, ()> {
+        self.serve_metered(protocol, stream, peer, share, Box::new(|_, _| {}))
+    }
+
+    /// As [`serve`](Self::serve), and reports each read to `meter`.
+    pub fn serve_metered(
+        self: Arc<Self>,
+        protocol: Protocol,
+        stream: Stream,
+        peer: PeerAccess,
+        share: MemoryShare,
+        meter: ReadMeter,
+    ) -> SendFuture<'static, ()> {
         let stopping = self.stopping.subscribe();
         if *stopping.borrow() {
             return refuse(protocol, stream, "the server is stopping".to_owned());
@@ -132,6 +145,7 @@ impl Gateway {
             memory: ConnectionMemory::new(share),
             requests: AtomicU64::new(0),
         });
+        let stream = MeteredStream { stream, meter };
         match protocol {
             Protocol::Http => Box::pin(connection.serve_http(stream, stopping)),
             Protocol::Grpc => Box::pin(connection.serve_grpc(stream, stopping)),
@@ -217,7 +231,11 @@ struct Connection {
 }
 
 impl Connection {
-    async fn serve_http(self: Arc<Self>, stream: Stream, mut stopping: watch::Receiver<bool>) {
+    async fn serve_http(
+        self: Arc<Self>,
+        stream: MeteredStream,
+        mut stopping: watch::Receiver<bool>,
+    ) {
         let time_max = self.gateway.idle_timeout;
         let service = service_fn(move |request| self.clone().respond_http(request));
         // hyper applies the time limit to connections without a request, too.
@@ -228,12 +246,16 @@ impl Connection {
             .serve_connection(TokioIo::new(stream), service);
         finish(Pin::new(&mut served), pending(), &mut stopping).await;
         tokio::select! {
-            _ = timeout(LINGER_TIME, linger(served.into_parts().io.into_inner())) => {}
+            _ = timeout(LINGER_TIME, linger(served.into_parts().io.into_inner().stream)) => {}
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
 
-    async fn serve_grpc(self: Arc<Self>, stream: Stream, mut stopping: watch::Receiver<bool>) {
+    async fn serve_grpc(
+        self: Arc<Self>,
+        stream: MeteredStream,
+        mut stopping: watch::Receiver<bool>,
+    ) {
         let (open, connection) = (self.gateway.grpc_connections.clone(), self.clone());
         let streams = SHARED_STREAMS / (Arc::strong_count(&open) as u32 - 1);
         let streams = streams.clamp(STREAMS_MIN, STREAMS_MAX);

@@ -15,10 +15,12 @@ mod fault;
 mod grpc;
 mod http;
 mod memory;
+mod metered_stream;
 mod operations;
 mod rights;
 mod store;
 
 pub use connections::{Gateway, Protocol, refuse};
 pub use memory::MemoryShare;
+pub use metered_stream::ReadMeter;
 pub use store::{Backend, SendFuture};

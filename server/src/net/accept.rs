@@ -53,8 +53,8 @@ pub(crate) struct Acceptor<'a> {
     reserve: Option<File>,
     /// The thread that got the previous connection.
     last_thread: usize,
-    /// Whether the kernel lets no small window grow to the full size.
-    is_unscaled: bool,
+    /// Whether the kernel lets no small window grow beyond 64 KiB.
+    lacks_window_scaling: bool,
 }
 
 fn reserve() -> Option<File> {
@@ -73,18 +73,8 @@ impl<'a> Acceptor<'a> {
         // The standard library sets a queue of 128. If more clients connect at once, the rest waits for a second or
         // longer.
         SockRef::from(&listener).listen(CONNECTIONS_WAITING_MAX)?;
-        let is_unscaled = match protocol {
-            // The gateway reads its sockets itself, so their buffers cannot grow with their use.
-            #[cfg(feature = "gateway")]
-            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
-                SockRef::from(&listener)
-                    .set_recv_buffer_size(batchkv_protocol::limits::SOCKET_RECEIVE_BYTES)?;
-                false
-            }
-            _ => prepare_listener(&listener).is_err(),
-        };
         Ok(Self {
-            is_unscaled,
+            lacks_window_scaling: prepare_listener(&listener).is_err(),
             protocol,
             listener: TcpListener::from_std(listener)?,
             threads,
@@ -102,7 +92,7 @@ impl<'a> Acceptor<'a> {
     /// Accepts connections until the future is dropped.
     pub(crate) async fn accept(mut self) {
         loop {
-            if self.is_unscaled
+            if self.lacks_window_scaling
                 && let Err(error) =
                     prepare_unscaled_listener(&self.listener, self.stats.connections())
             {

@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use batchkv_client::{Answers, Batch};
-use batchkv_gateway::{Backend, Gateway, Protocol, refuse};
+use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, refuse};
 use batchkv_protocol::Partitioning;
 
 use crate::dispatch::Store;
@@ -16,6 +16,7 @@ use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::budget::EXHAUSTED;
 use crate::net::connection::ThreadContext;
 use crate::net::listeners::ProtocolKind;
+use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::CloseReason;
 
 /// About the bytes of hyper's buffers for one connection.
@@ -91,6 +92,12 @@ pub(crate) async fn serve<X>(accepted: AcceptedConnection, context: Rc<ThreadCon
         return refuse(protocol, stream, EXHAUSTED.to_owned()).await;
     }
     let share = Box::new(move |bytes| charge.set_within_share(own_bytes + bytes));
+    // The gateway closes idle connections, which returns their part of the pool.
+    let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
+    let meter: ReadMeter =
+        Box::new(move |socket, bytes| buffer.received(socket, bytes, Instant::now()));
     let gateway = context.gateway.clone();
-    gateway.serve(protocol, stream, peer, share).await;
+    gateway
+        .serve_metered(protocol, stream, peer, share, meter)
+        .await;
 }

@@ -2,6 +2,7 @@
 //!
 //! A peer that stops reading leaves that buffer full, so the buffers of all connections share a pool. A buffer begins small, and
 //! doubles while its connection receives in bulk. Apart from the first few, other connections take nothing from the pool.
+//! A busy connection with more than its share shrinks its buffer, so the order in which connections came does not matter.
 //!
 //! All sizes are those that a program asks for. The kernel uses up to twice as much memory.
 
@@ -27,12 +28,13 @@ const FULL_AT_ONCE_BYTES_MAX: usize = 16 * (SOCKET_RECEIVE_BYTES - BYTES_MIN);
 const UNSCALED_FULL_CONNECTIONS_MAX: u64 = 48;
 /// Shorter reads do not count as bulk: their peer does not wait for the window.
 const BULK_READ_BYTES_MIN: usize = 4 << 10;
-/// A buffer doubles when it has received this many times its size in bulk.
+/// A buffer's size is reviewed when it has received this many times its size in bulk.
 const GROWTH_FILLS: usize = 4;
 /// After this time without a bulk read, a connection may have to give its bytes back.
 const UNUSED_TIME: Duration = Duration::from_secs(1);
 
-// No library has these two options. Both take an `int`, which nix's macro passes to `setsockopt` in an `unsafe` block.
+// No library has these two options. nix's macro calls `setsockopt` in an `unsafe` block.
+// SAFETY: both options take an `int`, which is what `SetUsize` passes.
 #[derive(Clone)]
 struct BufferLocks;
 setsockopt_impl!(
@@ -82,11 +84,17 @@ impl SocketBufferPool {
         POOL_BYTES.saturating_sub(self.0.load(Relaxed))
     }
 
-    /// The next size of a buffer that has `bytes` and wants more. It is `bytes` if the pool is short.
-    fn grown(&self, bytes: usize) -> usize {
-        let allowed = BYTES_MIN + (self.free_bytes() + bytes - BYTES_MIN) / POOL_SHARE;
-        let next = (2 * bytes).min(SOCKET_RECEIVE_BYTES).min(allowed);
-        bytes.max(next - next % BYTES_MIN)
+    /// The next size of a busy connection's buffer, which has `bytes`. It grows up to its share, and shrinks only when it is a
+    /// third above that, so that sizes settle.
+    fn next_bytes(&self, bytes: usize) -> usize {
+        let share = BYTES_MIN + (self.free_bytes() + bytes - BYTES_MIN) / POOL_SHARE;
+        let smaller = bytes - bytes / 4;
+        let next = if share < smaller {
+            smaller
+        } else {
+            share.clamp(bytes, 2 * bytes).min(SOCKET_RECEIVE_BYTES)
+        };
+        next - next % BYTES_MIN
     }
 }
 
@@ -95,8 +103,10 @@ impl SocketBufferPool {
 pub(crate) struct SocketBuffer {
     pool: Arc<SocketBufferPool>,
     bytes: usize,
-    /// Received since the last attempt to grow.
+    /// Received since the size was last reviewed.
     bulk_bytes: usize,
+    /// The size after the next review. The window is already smaller, but the peer may still fill the one before it.
+    shrinking_to: Option<usize>,
     /// `None` once the connection was found unused.
     last_bulk_read: Option<Instant>,
 }
@@ -108,6 +118,7 @@ impl SocketBuffer {
             pool,
             bytes: BYTES_MIN,
             bulk_bytes: 0,
+            shrinking_to: None,
             last_bulk_read: None,
         };
         let bytes = if buffer.pool.0.load(Relaxed) < FULL_AT_ONCE_BYTES_MAX {
@@ -137,9 +148,20 @@ impl SocketBuffer {
         self.bulk_bytes += bytes;
         if self.bulk_bytes >= GROWTH_FILLS * self.bytes {
             self.bulk_bytes = 0;
-            let grown = self.pool.grown(self.bytes);
-            if grown > self.bytes {
-                self.resize(socket, grown);
+            self.review(socket);
+        }
+    }
+
+    fn review(&mut self, socket: &impl AsFd) {
+        let next = self.pool.next_bytes(self.bytes);
+        if let Some(bytes) = self.shrinking_to {
+            self.resize(socket, bytes);
+        } else if next > self.bytes {
+            self.resize(socket, next);
+        } else if next < self.bytes && holds_segments(socket, next) {
+            match setsockopt(socket, WindowClamp, &next) {
+                Ok(()) => self.shrinking_to = Some(next),
+                Err(error) => tracing::debug!("a socket's window was not lowered: {error}"),
             }
         }
     }
@@ -149,14 +171,8 @@ impl SocketBuffer {
     pub(crate) fn release(&mut self, socket: &impl AsFd) {
         self.bulk_bytes = 0;
         self.last_bulk_read = None;
-        if self.bytes == BYTES_MIN || self.pool.free_bytes() > POOL_BYTES / 2 {
-            return;
-        }
-        // On loopback the peer's segments have grown with the window. Each that no longer fits would wait 200 ms for a timer.
-        if SockRef::from(socket)
-            .tcp_mss()
-            .is_ok_and(|bytes| 3 * bytes as usize <= 2 * BYTES_MIN)
-        {
+        let is_wanted = self.bytes > BYTES_MIN && self.pool.free_bytes() <= POOL_BYTES / 2;
+        if is_wanted && holds_segments(socket, BYTES_MIN) {
             self.resize(socket, BYTES_MIN);
         }
     }
@@ -166,6 +182,7 @@ impl SocketBuffer {
             .0
             .fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
         self.bytes = bytes;
+        self.shrinking_to = None;
         let resized = SockRef::from(socket).set_recv_buffer_size(bytes);
         // The kernel derives the largest window from the buffer only during the handshake.
         if let Err(error) =
@@ -174,6 +191,13 @@ impl SocketBuffer {
             tracing::debug!("a socket's receive buffer was not resized: {error}");
         }
     }
+}
+
+/// Whether a buffer of `bytes` holds three segments. On loopback the peer's segments grow with the window. Each that no longer fits
+/// would wait 200 ms for a timer.
+fn holds_segments(socket: &impl AsFd, bytes: usize) -> bool {
+    let segment_bytes = SockRef::from(socket).tcp_mss();
+    segment_bytes.is_ok_and(|segment_bytes| 3 * segment_bytes as usize <= 2 * bytes)
 }
 
 impl Drop for SocketBuffer {
@@ -229,6 +253,30 @@ mod tests {
         }
         drop(with_short_requests);
         assert_eq!(pool.free_bytes(), POOL_BYTES);
+    }
+
+    #[test]
+    fn busy_connections_that_came_first_make_room_for_later_ones() {
+        let (socket, _peer) = late_socket(1460);
+        for (count, kib_min) in [(68, 128), (132, 64), (260, 32)] {
+            let pool = Arc::default();
+            let mut buffers = Vec::new();
+            for _ in 0..count {
+                buffers.extend(work(&pool, &socket, 1, 32 << 10));
+            }
+            let sizes = |buffers: &[SocketBuffer]| -> Vec<_> {
+                buffers.iter().map(|it| it.bytes >> 10).collect()
+            };
+            let mut take_turns = || {
+                for turn in 0..300 * count {
+                    buffers[turn % count].received(&socket, 32 << 10, Instant::now());
+                }
+                sizes(&buffers)
+            };
+            let settled = take_turns();
+            assert!(settled.iter().all(|kib| *kib >= kib_min), "{settled:?}");
+            assert_eq!(take_turns(), settled);
+        }
     }
 
     #[test]

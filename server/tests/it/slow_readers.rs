@@ -1,7 +1,7 @@
 //! Peers that request much data and stop reading cost the server little memory each. Working peers still get large buffers.
 
 use std::io::{ErrorKind, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::time::Instant;
 
@@ -153,21 +153,20 @@ fn a_thousand_peers_that_stop_reading_cost_little() {
     }
 }
 
-#[test]
-#[ignore = "full tier"]
-fn a_working_peer_gets_a_large_window_behind_idle_ones() {
-    let server = Server::start(&[]);
+/// `connect` comes after 200 idle connections to `address`. Its window is small, and large after `put` has sent some MiB.
+fn check_window_grows(
+    address: SocketAddr,
+    connect: fn(SocketAddr) -> Peer,
+    put: impl Fn(&mut Peer, &[u8]),
+) {
     // They connect faster than the server accepts them.
     let _idle: Vec<_> = (0..200)
-        .map(|_| TcpStream::connect(server.address).unwrap())
+        .map(|_| TcpStream::connect(address).unwrap())
         .collect();
-    let mut peer = Peer::greeted(server.address);
+    let mut peer = connect(address);
     let own_port = peer.stream.local_addr().unwrap().port();
     let window_max = || {
-        let line = describe_sockets(&format!(
-            "sport = :{} and dport = :{own_port}",
-            server.address.port()
-        ));
+        let line = describe_sockets(&format!("src {address} and dport = :{own_port}"));
         let mut words = line.split_whitespace();
         words
             .find_map(|word| word.strip_prefix("rcv_ssthresh:"))
@@ -175,13 +174,48 @@ fn a_working_peer_gets_a_large_window_behind_idle_ones() {
             .parse::<usize>()
             .unwrap()
     };
+    put(&mut peer, b"short");
     assert!(window_max() <= 32 << 10, "{}", window_max());
     for _ in 0..8 {
-        peer.put(b"long", &vec![7; 1 << 20]);
+        put(&mut peer, &vec![7; 1 << 20]);
     }
     assert!(
         window_max() > 128 << 10,
         "{}; it needs Linux 5.14",
         window_max()
     );
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_working_peer_gets_a_large_window_after_idle_ones() {
+    let server = Server::start(&[]);
+    check_window_grows(server.address, Peer::greeted, |peer, value| {
+        peer.put(b"key", value);
+    });
+}
+
+#[test]
+#[ignore = "full tier"]
+#[cfg(feature = "gateway")]
+fn an_http_peer_gets_a_large_window_only_when_it_works() {
+    let address = crate::common::exclusive_address();
+    let _server = Server::start(&["--http-listen", &address]);
+    check_window_grows(address.parse().unwrap(), Peer::silent, |peer, value| {
+        let length = value.len();
+        let head =
+            format!("PUT /v1/keys/key HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
+        peer.send(&[head.as_bytes(), value].concat());
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
+            let mut byte = [0];
+            std::io::Read::read_exact(&mut peer.stream, &mut byte).unwrap();
+            response.extend(byte);
+        }
+        assert!(
+            response.starts_with(b"HTTP/1.1 20"),
+            "{}",
+            response.escape_ascii()
+        );
+    });
 }

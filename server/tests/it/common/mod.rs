@@ -102,7 +102,10 @@ impl Server {
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap());
         let mut ready = String::new();
-        lines.read_line(&mut ready).unwrap();
+        // The addresses of other listeners come first.
+        while lines.read_line(&mut ready).unwrap() > 0 && ready.starts_with("http ") {
+            ready.clear();
+        }
         let address = ready
             .trim()
             .strip_prefix("ready ")
