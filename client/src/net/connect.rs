@@ -60,18 +60,18 @@ pub struct ConnectOptions {
 }
 
 impl ConnectOptions {
-    fn offer(&self) -> HandshakeOffer {
+    /// The offer also has the optional `more_features`.
+    fn offer(&self, more_features: u64) -> HandshakeOffer {
         let dedup_answers = u64::from(self.dedup_answers) * FEATURE_REFERENCES;
         let server_time = u64::from(self.server_time) * FEATURE_SERVER_TIME;
-        let statuses =
-            FEATURE_STATUS | FEATURE_FULL_STATUS | FEATURE_DETAILED_STATUS | FEATURE_THREAD_TIMES;
+        let statuses = FEATURE_STATUS | FEATURE_FULL_STATUS | FEATURE_DETAILED_STATUS;
         let status = u64::from(self.status) * statuses;
         let maps = u64::from(self.maps) * FEATURE_MAP;
         let cluster = u64::from(self.cluster) * FEATURE_CLUSTER;
         HandshakeOffer {
             client_id: self.client_id.unwrap_or_else(random_id),
             required: dedup_answers | server_time,
-            optional: status | maps | cluster | FEATURE_SCANS | FEATURE_UPDATES,
+            optional: status | maps | cluster | FEATURE_SCANS | FEATURE_UPDATES | more_features,
         }
     }
 }
@@ -204,10 +204,31 @@ pub async fn greet(address: &str, options: &ConnectOptions) -> Result<Greeting, 
     greet_that(address, options, |_| Ok(())).await
 }
 
+/// As [`greet`], and offers [`FEATURE_THREAD_TIMES`], which doubles the server's work for each status.
+///
+/// # Errors
+/// As [`greet`].
+#[doc(hidden)]
+pub async fn greet_with_thread_times(
+    address: &str,
+    options: &ConnectOptions,
+) -> Result<Greeting, ConnectError> {
+    greet_offering(address, options, FEATURE_THREAD_TIMES, |_| Ok(())).await
+}
+
 /// [`greet`], until a server passes `is_meant`: one name may lead to several servers.
 pub(crate) async fn greet_that(
     address: &str,
     options: &ConnectOptions,
+    is_meant: impl Fn(&Greeting) -> Result<(), ConnectError>,
+) -> Result<Greeting, ConnectError> {
+    greet_offering(address, options, 0, is_meant).await
+}
+
+async fn greet_offering(
+    address: &str,
+    options: &ConnectOptions,
+    more_features: u64,
     is_meant: impl Fn(&Greeting) -> Result<(), ConnectError>,
 ) -> Result<Greeting, ConnectError> {
     within(address, options, |stage| async move {
@@ -216,7 +237,7 @@ pub(crate) async fn greet_that(
             Some(limit) => ConnectError::limit(address, limit),
             None => ConnectError::unreachable(address, error),
         })?;
-        reach(&addresses, address, options, (stage, is_meant)).await
+        reach(&addresses, address, options, more_features, stage, is_meant).await
     })
     .await
 }
@@ -231,7 +252,7 @@ pub async fn greet_any(
     options: &ConnectOptions,
 ) -> Result<Greeting, ConnectError> {
     within(name, options, |stage| {
-        reach(addresses, name, options, (stage, |_: &Greeting| Ok(())))
+        reach(addresses, name, options, 0, stage, |_| Ok(()))
     })
     .await
 }
@@ -343,7 +364,7 @@ pub async fn over<X: PipelinedRequest>(
     let greeting = async {
         let stream = options.credentials.secure(address, stream).await;
         let stream = stream.map_err(|error| ConnectError::unreachable(address, error))?;
-        say_hello(stream, address, options).await
+        say_hello(stream, address, options, 0).await
     };
     let greeting = timeout_at(deadline, greeting).await;
     let greeting = greeting.unwrap_or_else(|_| Err(timed_out(address, "hello", options)));
@@ -383,7 +404,9 @@ async fn reach(
     addresses: &[SocketAddr],
     name: &str,
     options: &ConnectOptions,
-    (stage, is_meant): (ConnectStage, impl Fn(&Greeting) -> Result<(), ConnectError>),
+    more_features: u64,
+    stage: ConnectStage,
+    is_meant: impl Fn(&Greeting) -> Result<(), ConnectError>,
 ) -> Result<Greeting, ConnectError> {
     stage.reached(1);
     let (stage, is_meant) = (&stage, &is_meant);
@@ -394,7 +417,7 @@ async fn reach(
         };
         let stream = options.credentials.connect(name, dial).await;
         let stream = stream.map_err(|error| ConnectError::unreachable(name, error))?;
-        let greeting = say_hello(stream, name, options).await?;
+        let greeting = say_hello(stream, name, options, more_features).await?;
         is_meant(&greeting).map(|()| greeting)
     };
     let reached = batchkv_retry::first_to_succeed(addresses.iter().copied(), attempt).await;
@@ -415,9 +438,10 @@ async fn say_hello(
     mut stream: SecureStream<TcpStream>,
     address: &str,
     options: &ConnectOptions,
+    more_features: u64,
 ) -> Result<Greeting, ConnectError> {
     let (mut receive, mut traffic) = (ReceiveBuffer::default(), Traffic::default());
-    let offer = options.offer();
+    let offer = options.offer(more_features);
     let mut send = SendBuffer::default();
     if let Some(token) = options.credentials.token() {
         let token = token.to_owned();

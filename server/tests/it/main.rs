@@ -36,4 +36,5 @@ mod scans;
 mod security;
 mod session;
 mod slow_readers;
+mod thread_times;
 mod unsafe_recovery;

@@ -15,7 +15,7 @@ use batchkv_report::verdict::Delays;
 use batchkv_telemetry::{Container, ThreadTimes, machine};
 
 use super::probes::Probes;
-use super::status::{self, ServerStatus, StatusLine, busiest, is_own};
+use super::status::{self, ServerStatus, StatusLines, busiest, is_own};
 use crate::clock::unix_secs;
 use crate::command::config::Config;
 use crate::load::control::WORKER_NAME;
@@ -42,7 +42,7 @@ struct ObservedServer {
     /// Whether the address belongs to this machine.
     is_own: bool,
     /// `None` if the server does not answer status requests.
-    line: Option<Arc<StatusLine>>,
+    line: Option<StatusLines>,
 }
 
 #[derive(Debug)]
@@ -72,14 +72,14 @@ impl Snapshots {
             let mut line = status::open(&host, client_id, &self.credentials).await;
             if let Some(opened) = &line
                 && let Some(address) =
-                    registry.corrected_address(place, opened.hello().server_index)
+                    registry.corrected_address(place, opened.quick.hello().server_index)
             {
                 host = address;
                 line = status::open(&host, client_id, &self.credentials).await;
             }
             self.servers.push(ObservedServer {
                 is_own: is_own(&host).await,
-                line: line.map(Arc::new),
+                line,
                 host,
             });
         }
@@ -97,9 +97,7 @@ impl Snapshots {
                 said = status::status(asked).await;
                 if said.is_none() {
                     self.has_reconnected = true;
-                    *line = status::open(host, self.client_id, &self.credentials)
-                        .await
-                        .map(Arc::new);
+                    *line = status::open(host, self.client_id, &self.credentials).await;
                     if let Some(asked) = line {
                         said = status::status(asked).await;
                     }
@@ -121,8 +119,11 @@ impl Snapshots {
         let secs = config.measured_secs;
         self.probes.start("the client", None, secs);
         let servers = self.servers.iter().filter(|_| config.member.client == 0);
-        for server in servers.filter(|server| server.line.is_some()) {
-            self.probes.start(&server.host, server.line.clone(), secs);
+        for server in servers {
+            if let Some(lines) = &server.line {
+                self.probes
+                    .start(&server.host, Some(Arc::clone(&lines.quick)), secs);
+            }
         }
     }
 
@@ -201,27 +202,26 @@ impl Snapshots {
     pub(crate) fn report_of(&self, server: usize, offset: Offset) -> Option<ServerReport> {
         let said = |look: &StatusSample| look.servers.get(server).cloned().flatten();
         let any = self.looks.iter().find_map(said)?;
-        let both = |in_window| {
-            let (before, after) = self.ends(in_window)?;
+        let whole_run = self.ends(false).and_then(|(before, after)| {
             Some((said(before)?, said(after)?, after.secs - before.secs))
-        };
+        });
         let machine_told = any.told.full.status.machine;
         let is_here = machine_told == machine();
         // An address of this machine can lead to another one through a tunnel, or the server's report can be wrong.
         let doubtful = !is_here && self.servers[server].is_own;
         let known = machine_told != 0 && machine() != 0 && !doubtful;
-        let window = both(true);
+        let window = self.window_of(server);
         // Some stores do not tell their clock.
-        let clocks = both(false).filter(|(first, ..)| first.told.full.status.unix_nanos > 0);
+        let clocks = whole_run.filter(|(first, ..)| first.told.full.status.unix_nanos > 0);
         let clocks = clocks.map(|(first, last, secs)| (first.clock, last.clock, secs));
         let clock = clocks.map_or(any.clock, |(first, last, _)| first.covering(last));
         Some(ServerReport {
             on_client_machine: known.then_some(is_here),
-            busiest_thread: window.as_ref().and_then(|(before, after, _)| {
+            busiest_thread: window.and_then(|(before, after)| {
                 let of_all = after.busiest_since(before).map(|(_, busy)| busy);
                 of_all.or_else(|| after.busiest_serving_since(before))
             }),
-            served_per_sec: window.and_then(|(before, after, _)| after.served_since(&before)),
+            served_per_sec: window.and_then(|(before, after)| after.served_since(before)),
             clock: clock.back_to(offset),
             clock_rate: clocks.and_then(|(first, last, secs)| Rate::between(first, last, secs)),
         })

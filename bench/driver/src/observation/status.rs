@@ -1,13 +1,14 @@
 //! Requests the status of servers over separate connections: their clocks, their machines, and the load of their threads.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use batchkv_client::Credentials;
-use batchkv_client::connect::{ConnectOptions, greet};
+use batchkv_client::connect::{ConnectOptions, Greeting, greet, greet_with_thread_times};
 use batchkv_client::connection::Connection;
 use batchkv_client::pipelined_request::NoRequest;
 use batchkv_protocol::DetailedStatus;
-use batchkv_protocol::control::{FEATURE_STATUS, THREAD_TIMES_SETTING};
+use batchkv_protocol::control::{FEATURE_STATUS, FEATURE_THREAD_TIMES, THREAD_TIMES_SETTING};
 use batchkv_report::measurement::clock_offset::{Offset, READINGS};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_telemetry::ThreadTimes;
@@ -21,6 +22,15 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// A connection for status requests to one server.
 pub(crate) type StatusLine = Connection<NoRequest>;
+
+/// The connections to one server.
+#[derive(Debug)]
+pub(crate) struct StatusLines {
+    /// For probes and readings of the clock, whose answers must be quick.
+    pub(crate) quick: Arc<StatusLine>,
+    /// For statuses with the CPU time of each thread. `None` if `quick` is the only connection.
+    threads: Option<StatusLine>,
+}
 
 /// A server's status.
 #[derive(Debug, Clone, Default)]
@@ -54,7 +64,7 @@ pub(crate) async fn open(
     address: &str,
     client_id: [u8; 16],
     credentials: &Credentials,
-) -> Option<StatusLine> {
+) -> Option<StatusLines> {
     let options = ConnectOptions {
         connect_time: ANSWER_TIME,
         client_id: Some(client_id),
@@ -62,36 +72,60 @@ pub(crate) async fn open(
         credentials: credentials.clone(),
         ..ConnectOptions::default()
     };
-    let greeting = greet(address, &options).await.ok()?;
-    if greeting.hello().features & FEATURE_STATUS == 0 {
+    let first = greet_with_thread_times(address, &options).await.ok()?;
+    let features = first.hello().features;
+    if features & FEATURE_STATUS == 0 {
         return None;
     }
-    let (connection, pump) = greeting.into_connection();
-    tokio::spawn(pump);
-    Some(connection)
+    // A server at its limit of connections may refuse the second one. The first then serves for both.
+    if features & FEATURE_THREAD_TIMES != 0
+        && let Ok(second) = greet(address, &options).await
+    {
+        return Some(StatusLines {
+            quick: Arc::new(start(second)),
+            threads: Some(start(first)),
+        });
+    }
+    Some(StatusLines {
+        quick: Arc::new(start(first)),
+        threads: None,
+    })
+}
+
+fn start(greeting: Greeting) -> StatusLine {
+    let (connection, io_task) = greeting.into_connection();
+    tokio::spawn(io_task);
+    connection
 }
 
 /// Requests the status several times, to compare the clocks. The other fields are from the last answer.
-pub(crate) async fn status(line: &StatusLine) -> Option<ServerStatus> {
+pub(crate) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
     let readings = async {
         let mut offsets = Vec::with_capacity(READINGS);
         let mut last = ServerStatus::default();
         for _ in 0..READINGS {
             last.asked_secs = unix_secs(Instant::now());
-            last.told = line.detailed_status().await.ok()??;
+            last.told = lines.quick.detailed_status().await.ok()??;
             let said_secs = last.told.full.status.unix_nanos as f64 / 1e9;
             let answered_secs = unix_secs(Instant::now());
             offsets.push(Offset::reading(last.asked_secs, said_secs, answered_secs));
         }
-        let settings = &mut last.told.settings;
-        let times = settings
-            .iter()
-            .position(|(name, _)| name == THREAD_TIMES_SETTING);
-        last.threads = times.map(|at| ThreadTimes::from_text(&settings.remove(at).1));
+        last.threads = match &lines.threads {
+            Some(line) => take_thread_times(&mut line.detailed_status().await.ok()??),
+            None => take_thread_times(&mut last.told),
+        };
         last.clock = Offset::best(offsets)?;
         Some(last)
     };
     timeout(ANSWER_TIME, readings).await.ok().flatten()
+}
+
+fn take_thread_times(status: &mut DetailedStatus) -> Option<ThreadTimes> {
+    let settings = &mut status.settings;
+    let at = settings
+        .iter()
+        .position(|(name, _)| name == THREAD_TIMES_SETTING)?;
+    Some(ThreadTimes::from_text(&settings.remove(at).1))
 }
 
 impl ServerStatus {
