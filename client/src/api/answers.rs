@@ -410,7 +410,7 @@ impl RequestOutcomes {
         let start = self.values.len();
         let mut pending = self.kept_from(index).iter_mut().zip(operations);
         let mut taken = 0;
-        let values = frame.take_values_while(|value| match pending.next() {
+        let values = frame.take_value_run(|value| match pending.next() {
             Some((kept, OperationKind::Get)) => {
                 *kept = OwnedOutcome::Value {
                     at: start + value.start,

@@ -248,17 +248,25 @@ impl<'a> AnswerFrame<'a> {
         accepted.is_some()
     }
 
-    /// Takes the piece's next answers as long as they are values of up to 250 bytes and `accepts` returns `true`. Returns a part
-    /// of the frame that has all of these values. `accepts` gets the place of each value in it.
+    /// As [`take_value_run`](Self::take_value_run), for values of up to 250 bytes.
     #[inline(always)]
     pub fn take_values_while(&mut self, mut accepts: impl FnMut(Range<usize>) -> bool) -> &'a [u8] {
+        self.take_value_run(|place| place.len() <= 250 && accepts(place))
+    }
+
+    /// Takes the piece's next answers as long as [`next_value`](Self::next_value) would, and `accepts` returns `true`. Returns a
+    /// part of the frame that has all of these values. `accepts` gets the place of each value in it.
+    #[inline(always)]
+    pub fn take_value_run(&mut self, mut accepts: impl FnMut(Range<usize>) -> bool) -> &'a [u8] {
+        let start = self.reader.at;
         // Copies stay in registers.
-        let (start, mut answers) = (self.reader.at, *self);
-        loop {
-            let value_at = answers.reader.at + 2 - start;
-            if !answers.take_value_if(|value| accepts(value_at..value_at + value.len())) {
-                break;
-            }
+        let mut answers = *self;
+        while let mut after = answers
+            && let Some(value) = after.next_value()
+            && let end = after.reader.at - start
+            && accepts(end - value.len()..end)
+        {
+            answers = after;
         }
         *self = answers;
         &self.reader.bytes[start..self.reader.at]

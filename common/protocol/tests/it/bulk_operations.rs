@@ -163,7 +163,14 @@ fn short_values_are_taken_together() {
     assert_eq!(take(3), values[..3]);
     assert_eq!(take(0), values[..0]);
     assert_eq!(take(9), values[3..5]);
-    assert_eq!(frame.next_answer().unwrap(), Some(Answer::Value(&long)));
+    assert_eq!({ frame }.next_answer().unwrap(), Some(Answer::Value(&long)));
+    let mut last = 0..0;
+    let run = frame.take_value_run(|place| {
+        last = place;
+        true
+    });
+    assert_eq!(run[last], long);
+    assert_eq!(frame.next_answer().unwrap(), None);
 }
 
 #[test]
