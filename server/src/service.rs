@@ -146,6 +146,7 @@ pub async fn serve_with<X: Executor>(
         scratch: Cell::default(),
         time_limit: config.idle_timeout,
         shutdown: stopped.clone(),
+        map_changes: watch::Sender::new(()),
         #[cfg(feature = "gateway")]
         gateway: gateway.clone(),
     };

@@ -19,14 +19,15 @@ use batchkv_workload::{KeyBuf, KeyStyle};
 const RECORDS: u64 = 1_000_000;
 /// The limit of the full cache has room for about a quarter of the records.
 const CACHE_BYTES_PER_RECORD: u64 = 64;
-const VALUE: [u8; 156] = [7; 156];
+const VALUE: [u8; 1000] = [7; 1000];
 
 /// An operation on each record.
 #[derive(Debug, Clone, Copy)]
 enum Load<'a> {
     Get,
     Put,
-    PutMixed,
+    /// Of 100 up to so many bytes.
+    PutMixed(u64),
     Update(&'a [u8]),
     Delete,
 }
@@ -41,7 +42,7 @@ impl<'a> Load<'a> {
         match self {
             Self::Get => Operation::Get { key },
             Self::Put => put(128),
-            Self::PutMixed => put(100 + (record * 31 % 57) as usize),
+            Self::PutMixed(bytes_max) => put(100 + (record * 37 % (bytes_max - 99)) as usize),
             Self::Update(update) => Operation::Update { key, update },
             Self::Delete => Operation::Delete { key },
         }
@@ -67,12 +68,18 @@ fn measure(threads: u64, records: u64) -> Vec<(&'static str, f64)> {
     let expiring = encoded(Update::put(&VALUE[..128]).expiry(Expiry::In(3_600_000)));
     let store = executor(None);
     let cache = executor(Some(records * CACHE_BYTES_PER_RECORD));
+    let mixed = executor(None);
     count(&cache, Load::Put, threads, records..2 * records);
     let loads = [
         ("inserts of 128 bytes", &store, Load::Put),
+        (
+            "inserts of 100 to 1,000 bytes",
+            &mixed,
+            Load::PutMixed(1000),
+        ),
         ("gets", &store, Load::Get),
         ("puts of the same length", &store, Load::Put),
-        ("puts of 100 to 156 bytes", &store, Load::PutMixed),
+        ("puts of 100 to 156 bytes", &store, Load::PutMixed(156)),
         (
             "puts that add a time to live",
             &store,
@@ -173,6 +180,8 @@ mod tests {
                 "inserts of 128 bytes"
                 | "inserts into a full cache"
                 | "increments of new counters" => 0.001..=1.0 / 16.0,
+                // Some twenty classes share each cache. Each has its own lock.
+                "inserts of 100 to 1,000 bytes" => 0.001..=1.0 / 4.0,
                 // These leave holes, and so also move records.
                 _ => 0.001..=1.0 / 8.0,
             };

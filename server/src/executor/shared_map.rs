@@ -1,5 +1,6 @@
 //! The partition map that all threads of a server share. Its changes are sent to clients.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use batchkv_protocol::{
@@ -14,7 +15,9 @@ pub struct SharedMap {
     live: OwnershipTable,
     servers: Mutex<Vec<ServerAddress>>,
     /// Increases with every change. A version is published only when its changes can be read.
-    version: watch::Sender<u64>,
+    version: AtomicU64,
+    /// The same number. Reading it writes to its lock, so requests do not.
+    changes: watch::Sender<u64>,
     notifies_clients: bool,
 }
 
@@ -26,7 +29,8 @@ impl SharedMap {
             live: OwnershipTable::new(map),
             notifies_clients: !servers.is_empty(),
             servers: Mutex::new(servers),
-            version: watch::Sender::new(1),
+            version: AtomicU64::new(1),
+            changes: watch::Sender::new(1),
         }
     }
 
@@ -44,7 +48,7 @@ impl SharedMap {
             .filter(|&(partition, heard)| self.live.offer(partition, heard))
             .count();
         if taken > 0 {
-            self.version.send_modify(|version| *version += 1);
+            self.publish();
         }
         taken
     }
@@ -52,7 +56,14 @@ impl SharedMap {
     /// Replaces the servers' addresses. They are sent only if the map was created with addresses.
     pub fn set_servers(&self, servers: Vec<ServerAddress>) {
         *self.servers.lock().unwrap_or_else(PoisonError::into_inner) = servers;
-        self.version.send_modify(|version| *version += 1);
+        self.publish();
+    }
+
+    fn publish(&self) {
+        self.changes.send_modify(|version| {
+            *version += 1;
+            self.version.store(*version, Ordering::Release);
+        });
     }
 
     /// Whether changes are sent to clients.
@@ -64,13 +75,13 @@ impl SharedMap {
     /// The current version. The first is 1.
     #[must_use]
     pub(crate) fn version(&self) -> u64 {
-        *self.version.borrow()
+        self.version.load(Ordering::Acquire)
     }
 
     /// A receiver that is notified of each version.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
-        self.version.subscribe()
+        self.changes.subscribe()
     }
 
     /// Appends the whole map to `out` and returns its version. The map may be newer than that version, and is never

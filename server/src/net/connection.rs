@@ -77,6 +77,8 @@ pub(crate) struct ThreadContext<X> {
     /// [`Config::idle_timeout`](crate::config::Config::idle_timeout).
     pub(crate) time_limit: Duration,
     pub(crate) shutdown: watch::Receiver<bool>,
+    /// The thread passes each change of the partition map on to its connections.
+    pub(crate) map_changes: watch::Sender<()>,
     #[cfg(feature = "gateway")]
     pub(crate) gateway: Arc<batchkv_gateway::Gateway>,
 }
@@ -110,7 +112,7 @@ struct Connection<'a, X: Executor, P: Protocol<X>> {
     /// Set when the client has sent its hello.
     client: Option<ClientConnection>,
     /// Set if the client is sent partition maps.
-    maps: Option<watch::Receiver<u64>>,
+    maps: Option<watch::Receiver<()>>,
     input: P::Input,
     /// Received bytes that follow those of `input`.
     ahead: ReadAhead,
@@ -387,7 +389,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
     }
 
     /// Waits for a change of the partition map, if the client is sent maps.
-    async fn map_changed(maps: &mut Option<watch::Receiver<u64>>) {
+    async fn map_changed(maps: &mut Option<watch::Receiver<()>>) {
         let gone = match maps {
             Some(maps) => maps.changed().await.is_err(),
             None => true,
@@ -538,7 +540,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
             }
         }
         if self.maps.is_none() && self.session.is_told_of_maps() {
-            self.maps = Some(self.context.identity.map.subscribe());
+            self.maps = Some(self.context.map_changes.subscribe());
         }
     }
 

@@ -70,7 +70,8 @@ async fn serve_connections<X: Executor>(
     mut context: ThreadContext<X>,
     mut inbox: mpsc::UnboundedReceiver<AcceptedConnection>,
 ) -> u64 {
-    // Each wait for input registers with the signal. With a signal of its own, the thread shares no lock for that.
+    // Each wait for input registers with these two signals. The thread relays them, so that it shares no lock for that.
+    let mut map_changes = context.identity.map.subscribe();
     let (stop, own_shutdown) = watch::channel(false);
     let mut shutdown = mem::replace(&mut context.shutdown, own_shutdown);
     let context = Rc::new(context);
@@ -81,6 +82,10 @@ async fn serve_connections<X: Executor>(
             accepted = inbox.recv() => accepted,
             Some(ended) = connections.join_next() => {
                 panics += u64::from(ended.is_err());
+                continue;
+            }
+            Ok(()) = map_changes.changed() => {
+                context.map_changes.send_replace(());
                 continue;
             }
             _ = shutdown.wait_for(|stop| *stop) => break,

@@ -98,9 +98,10 @@ pub trait Engine: Send + Sync + 'static {
         self.live_bytes()
     }
 
-    /// At least [`memory_bytes`](Self::memory_bytes). It reads nothing that other threads change with each operation.
-    fn memory_bytes_bound(&self) -> u64 {
-        self.memory_bytes()
+    /// At least [`live_bytes`](Self::live_bytes) and [`memory_bytes`](Self::memory_bytes), in this order: the free blocks that other
+    /// threads cache may count as used. It reads nothing that they change with each operation.
+    fn memory_bounds(&self) -> (u64, u64) {
+        (self.live_bytes(), self.memory_bytes())
     }
 
     /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records.

@@ -14,6 +14,8 @@ use crate::Engine;
 
 /// One part in this many of the limit stays free, for memory that the engine has not reclaimed yet and for copies of partitions.
 const HEADROOM_PART: u64 = 10;
+/// The caches of threads usually hold less than one part in this many of the limit.
+pub(crate) const CACHED_PART: u64 = 64;
 /// Upper bound on a record's memory beside key and value: its slot, its version, and the rounding of a small block.
 const RECORD_BYTES: u64 = 96;
 /// A store with a small limit counts as full when less than one part in this many is free.
@@ -30,18 +32,33 @@ pub fn engine_limit(max_bytes: Option<u64>) -> Option<u64> {
 /// The bytes that puts may still take in `engine`.
 #[must_use]
 pub fn room_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
-    let headroom = max_bytes / HEADROOM_PART;
-    let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
-    let for_records = (max_bytes - headroom).saturating_sub(engine.live_bytes());
-    for_records.min(max_bytes.saturating_sub(engine.memory_bytes()))
+    room_beside(
+        engine,
+        max_bytes,
+        engine.live_bytes(),
+        engine.memory_bytes(),
+    )
 }
 
-/// Whether [`room_bytes`] is at least `wanted_bytes`. That is quick while the store is far from full.
+fn room_beside(
+    engine: &(impl Engine + ?Sized),
+    max_bytes: u64,
+    live_bytes: u64,
+    memory_bytes: u64,
+) -> u64 {
+    let headroom = max_bytes / HEADROOM_PART;
+    let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
+    let for_records = (max_bytes - headroom).saturating_sub(live_bytes);
+    for_records.min(max_bytes.saturating_sub(memory_bytes))
+}
+
+/// Whether the calling thread can use `wanted_bytes` of the [`room_bytes`]. Free blocks that other threads cache count as used,
+/// up to a small part of the limit. So a cache that is kept full seldom reads their counts.
 #[must_use]
 pub fn has_room(engine: &(impl Engine + ?Sized), max_bytes: u64, wanted_bytes: u64) -> bool {
-    let room_bytes_min =
-        (max_bytes - max_bytes / HEADROOM_PART).saturating_sub(engine.memory_bytes_bound());
-    room_bytes_min >= wanted_bytes || room_bytes(engine, max_bytes) >= wanted_bytes
+    let (live_bytes, memory_bytes) = engine.memory_bounds();
+    room_beside(engine, max_bytes, live_bytes, memory_bytes) >= wanted_bytes
+        || room_bytes(engine, max_bytes) >= wanted_bytes + max_bytes / CACHED_PART
 }
 
 /// The bytes until `engine` has reached its limit, with the headroom.

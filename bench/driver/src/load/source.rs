@@ -118,13 +118,14 @@ impl Run {
         loop {
             let ahead = &self.drawn[self.asked..];
             let ahead = &ahead[..ahead.len().min(operations_max)];
-            let full = match is_plain {
-                true => ask_plain(worker, buffers, full_steps, ahead),
-                false => ahead.iter().enumerate().find_map(|(at, &step)| {
+            let full = if is_plain {
+                ask_plain(worker, buffers, full_steps, ahead)
+            } else {
+                ahead.iter().enumerate().find_map(|(at, &step)| {
                     let key_bytes = self.key_bytes[self.asked + at].into();
                     let (server, is_full) = ask(worker, buffers, full_steps, step, key_bytes);
                     is_full.then_some((at, server))
-                }),
+                })
             };
             if let Some((at, server)) = full {
                 self.asked += at + 1;

@@ -218,16 +218,16 @@ fn first(line: &Line, slots: u32) -> Option<Slot<'_>> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ConcurrentChange;
 
-/// Searches the chain of the bucket at `head`, starting at `line`. `version` is the bucket's version: a stable one for a reader,
+/// Searches the chain of the bucket at `head`. `version` is the bucket's version: a stable one for a reader,
 /// the guard's for the owner of the lock, whom no other thread can disturb.
 #[inline]
 pub(super) fn find<'s>(
     slab: &'s Slab,
     head: &'s Line,
-    mut line: &'s Line,
     version: u64,
     key: &Key<'_>,
 ) -> Result<Option<Slot<'s>>, ConcurrentChange> {
+    let mut line = head;
     loop {
         let mut candidates = candidates(line, key);
         while let Some(slot) = first(line, candidates) {

@@ -206,8 +206,12 @@ impl Engine for Partitioned {
         self.slab.memory_bytes()
     }
 
-    fn memory_bytes_bound(&self) -> u64 {
-        self.slab.limited_bytes()
+    fn memory_bounds(&self) -> (u64, u64) {
+        let own_bytes = self.slab.own_cached_bytes() as u64;
+        (
+            self.slab.taken_bytes().saturating_sub(own_bytes),
+            self.slab.limited_bytes().saturating_sub(own_bytes),
+        )
     }
 
     fn live_bytes(&self) -> u64 {

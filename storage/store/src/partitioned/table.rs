@@ -424,7 +424,7 @@ impl<'s, 'k> Lookup<'s, 'k> {
     }
 
     fn find(&mut self, slab: &'s Slab) {
-        self.finding = match bucket::find(slab, self.head, self.head, self.version, &self.key) {
+        self.finding = match bucket::find(slab, self.head, self.version, &self.key) {
             Ok(Some(slot)) => Finding::Present(slot),
             Ok(None) => Finding::Absent,
             Err(bucket::ConcurrentChange) => Finding::Unknown,

@@ -1,25 +1,30 @@
 //! Free blocks that a thread keeps, so that most of its allocations and frees write no line that other threads write.
 //!
-//! A thread refills a class of its cache in one batch, and flushes the whole cache when that exceeds its limit. Any thread flushes
-//! all caches before it refuses a put, reports the usage or begins a pass of compaction, and after a mass delete.
-//! So an idle thread withholds nothing.
+//! A thread refills a class of its cache in one batch, and flushes the whole cache when that exceeds its limit. It also returns the
+//! classes that it has stopped using. Any thread flushes all caches before it refuses a put, reports the usage or begins a pass of
+//! compaction, and after a mass delete. So an idle thread withholds no block.
 
 use super::{BATCH_BLOCKS_MAX, Block, CLASSES, Limit, Slab, class_bytes, class_of};
 use crate::engine::OutOfMemory;
+use crate::memory_limit::CACHED_PART;
 use crate::read_versions::ReadVersionBytes;
 use crate::shared_mutex::count_acquisition;
 use crate::system::{CACHE_BYTES_MIN, Mutex, fence};
+use std::mem;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 
-/// All caches together hold up to this share of the blocks, and each up to so many bytes.
-const CACHE_SHARE: usize = 64;
-const CACHE_BYTES_MAX: usize = 128 << 10;
+/// All caches together hold up to this share of the memory limit, and of the blocks unless that leaves each less than
+/// [`CACHE_BYTES_MIN`]. Each holds up to so many bytes, which are batches for some dozen classes.
+const CACHE_SHARE: usize = CACHED_PART as usize;
+const CACHE_BYTES_MAX: usize = 1 << 20;
 /// The same for each cache during a mass delete. Blocks in the order of their addresses find their spans in the CPU's cache.
 const MASS_DELETE_SHARE: usize = 16;
 const MASS_DELETE_BYTES_MAX: usize = 8 << 20;
 /// A refill takes this share of the cache's room, and leaves the rest to frees and to other classes.
 const REFILL_SHARE: usize = 4;
+/// A class is returned if the thread has taken none of its blocks during so many refills. It would keep the refills of others small.
+const UNUSED_REFILLS: u32 = 64;
 
 /// Aligned to two lines, which processors fetch together.
 #[derive(Debug)]
@@ -32,8 +37,13 @@ pub(super) struct ThreadCache {
     /// Bytes that were flushed, and for which compaction is still due.
     uncompacted_bytes: AtomicUsize,
     /// The thread's part of the sum. It wraps if the thread has removed more than it added.
-    read_versions: ReadVersionBytes,
+    read_versions: OwnLines<ReadVersionBytes>,
 }
+
+/// Other threads often read the value, so it shares no line with fields that change with each operation.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct OwnLines<T>(T);
 
 #[derive(Debug)]
 struct CachedBlocks {
@@ -41,6 +51,9 @@ struct CachedBlocks {
     units: Vec<Vec<u32>>,
     /// A bit for each class that may have blocks.
     classes: u128,
+    /// A bit for each class that has served an allocation since `refills` was 0.
+    used_classes: u128,
+    refills: u32,
     /// The limit, as of the last refill or flush.
     bytes_max: usize,
 }
@@ -53,11 +66,13 @@ impl ThreadCache {
             blocks: Mutex::new(CachedBlocks {
                 units: vec![Vec::new(); CLASSES],
                 classes: 0,
+                used_classes: 0,
+                refills: 0,
                 bytes_max: 0,
             }),
             bytes: AtomicUsize::new(0),
             uncompacted_bytes: AtomicUsize::new(0),
-            read_versions: ReadVersionBytes::default(),
+            read_versions: OwnLines::default(),
         }
     }
 }
@@ -88,22 +103,38 @@ impl Slab {
     fn take_cached(&self, class: usize, limit: Limit) -> Result<u32, OutOfMemory> {
         let cache = self.own_cache();
         let mut blocks = cache.blocks.lock().map_err(|_| OutOfMemory)?;
-        let block_bytes = class_bytes(class);
-        let mut bytes = cache.bytes.load(Relaxed);
+        blocks.used_classes |= 1 << class;
         if blocks.units[class].is_empty() {
-            blocks.bytes_max = self.cache_bytes_max();
-            let count = blocks.bytes_max.saturating_sub(bytes) / REFILL_SHARE / block_bytes;
-            self.take_blocks(
-                class,
-                count.clamp(1, BATCH_BLOCKS_MAX),
-                limit,
-                &mut blocks.units[class],
-            )?;
-            blocks.classes |= 1 << class;
-            bytes += blocks.units[class].len() * block_bytes;
+            self.refill(cache, &mut blocks, class, limit)?;
         }
-        cache.bytes.store(bytes - block_bytes, Relaxed);
+        let bytes = cache.bytes.load(Relaxed) - class_bytes(class);
+        cache.bytes.store(bytes, Relaxed);
         Ok(blocks.units[class].pop().expect("a refill takes a block"))
+    }
+
+    fn refill(
+        &self,
+        cache: &ThreadCache,
+        blocks: &mut CachedBlocks,
+        class: usize,
+        limit: Limit,
+    ) -> Result<(), OutOfMemory> {
+        blocks.refills += 1;
+        if blocks.refills == UNUSED_REFILLS {
+            blocks.refills = 0;
+            let unused = !mem::take(&mut blocks.used_classes);
+            self.flush_classes(cache, blocks, unused);
+        }
+        blocks.bytes_max = self.cache_bytes_max();
+        let bytes = cache.bytes.load(Relaxed);
+        let count = blocks.bytes_max.saturating_sub(bytes) / REFILL_SHARE / class_bytes(class);
+        let units = &mut blocks.units[class];
+        self.take_blocks(class, count.clamp(1, BATCH_BLOCKS_MAX), limit, units)?;
+        cache
+            .bytes
+            .store(bytes + units.len() * class_bytes(class), Relaxed);
+        blocks.classes |= 1 << class;
+        Ok(())
     }
 
     /// Frees a block that no lookup can accept any more, because the caller has changed its bucket's version.
@@ -122,21 +153,23 @@ impl Slab {
     }
 
     fn flush(&self, cache: &ThreadCache, blocks: &mut CachedBlocks) {
-        cache
-            .uncompacted_bytes
-            .fetch_add(cache.bytes.load(Relaxed), Relaxed);
-        while blocks.classes != 0 {
-            let class = blocks.classes.trailing_zeros() as usize;
-            blocks.classes &= blocks.classes - 1;
+        self.flush_classes(cache, blocks, u128::MAX);
+        blocks.bytes_max = self.cache_bytes_max();
+    }
+
+    /// Returns the blocks of the classes whose bits are set.
+    fn flush_classes(&self, cache: &ThreadCache, blocks: &mut CachedBlocks, classes: u128) {
+        while blocks.classes & classes != 0 {
+            let class = (blocks.classes & classes).trailing_zeros() as usize;
+            blocks.classes &= !(1 << class);
             let units = &mut blocks.units[class];
-            cache
-                .bytes
-                .fetch_sub(units.len() * class_bytes(class), Relaxed);
+            let bytes = units.len() * class_bytes(class);
+            cache.uncompacted_bytes.fetch_add(bytes, Relaxed);
+            cache.bytes.fetch_sub(bytes, Relaxed);
             self.give_blocks(class, units);
             // A list keeps room for a full cache of its class, and at least the smallest capacity of a `Vec`.
             units.shrink_to(2 * CACHE_BYTES_MAX / class_bytes(class) + 4);
         }
-        blocks.bytes_max = self.cache_bytes_max();
     }
 
     /// Flushes the caches of all threads. The caller has locked none of them.
@@ -163,6 +196,10 @@ impl Slab {
         let bytes_min = if threads > 1 { CACHE_BYTES_MIN } else { 0 };
         let bytes = (block_bytes / CACHE_SHARE / threads).clamp(bytes_min, CACHE_BYTES_MAX);
         bytes.min(self.memory_bytes_max / CACHE_SHARE / threads)
+    }
+
+    pub(crate) fn own_cached_bytes(&self) -> usize {
+        self.own_cache().bytes.load(Relaxed)
     }
 
     pub(super) fn cached_bytes(&self) -> usize {
@@ -210,7 +247,7 @@ impl Slab {
 
     /// The memory of the versions that reads have assigned.
     pub(crate) fn read_version_bytes(&self) -> u64 {
-        let parts = self.caches.iter().map(|it| it.read_versions.get());
+        let parts = self.caches.iter().map(|it| it.read_versions.0.get());
         // The sum may have one thread's removal, and lack another thread's addition.
         parts
             .fold(0, u64::wrapping_add)
@@ -223,7 +260,29 @@ impl Slab {
     #[inline(always)]
     pub(crate) fn exchange_read_version_bytes(&self, old: u64, new: u64) {
         if old != new {
-            self.own_cache().read_versions.exchange(old, new);
+            self.own_cache().read_versions.0.exchange(old, new);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared_mutex::shared_lock_acquisitions;
+
+    #[test]
+    fn blocks_of_an_unused_class_do_not_keep_refills_small() {
+        let slab = Slab::new(None);
+        let mut blocks: Vec<_> = (0..20_000).map(|_| slab.allocate(512).unwrap()).collect();
+        slab.flush_caches();
+        while slab.cached_bytes() + 512 <= slab.cache_bytes_max() {
+            slab.free(blocks.pop().unwrap());
+        }
+        let before = shared_lock_acquisitions();
+        for _ in 0..8_000 {
+            slab.allocate(128).unwrap();
+        }
+        let locks = shared_lock_acquisitions() - before;
+        assert!(locks <= 8_000 / 16, "{locks}");
     }
 }
