@@ -145,7 +145,7 @@ impl Gateway {
             memory: ConnectionMemory::new(share),
             requests: AtomicU64::new(0),
         });
-        let stream = MeteredStream { stream, meter };
+        let stream = MeteredStream::new(stream, meter);
         match protocol {
             Protocol::Http => Box::pin(connection.serve_http(stream, stopping)),
             Protocol::Grpc => Box::pin(connection.serve_grpc(stream, stopping)),

@@ -8,12 +8,24 @@ use batchkv_security::SecureStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Gets a connection's socket and the bytes of each read.
+/// Gets a connection's socket and the bytes of each read, just before the next read.
 pub type ReadMeter = Box<dyn FnMut(&TcpStream, usize) + Send>;
 
 pub(crate) struct MeteredStream {
     pub(crate) stream: SecureStream<TcpStream>,
-    pub(crate) meter: ReadMeter,
+    meter: ReadMeter,
+    /// Until the meter has got them.
+    last_read_bytes: Option<usize>,
+}
+
+impl MeteredStream {
+    pub(crate) fn new(stream: SecureStream<TcpStream>, meter: ReadMeter) -> Self {
+        Self {
+            stream,
+            meter,
+            last_read_bytes: None,
+        }
+    }
 }
 
 impl AsyncRead for MeteredStream {
@@ -22,10 +34,13 @@ impl AsyncRead for MeteredStream {
         context: &mut Context<'_>,
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, meter } = self.get_mut();
+        let this = self.get_mut();
+        if let Some(bytes) = this.last_read_bytes.take() {
+            (this.meter)(this.stream.socket(), bytes);
+        }
         let before = room.filled().len();
-        ready!(Pin::new(&mut *stream).poll_read(context, room))?;
-        meter(stream.socket(), room.filled().len() - before);
+        ready!(Pin::new(&mut this.stream).poll_read(context, room))?;
+        this.last_read_bytes = Some(room.filled().len() - before);
         Poll::Ready(Ok(()))
     }
 }

@@ -106,6 +106,8 @@ struct Connection<'a, X: Executor, P: Protocol<X>> {
     context: &'a ThreadContext<X>,
     stream: SecureStream<TcpStream>,
     socket_buffer: SocketBuffer,
+    /// The bytes of the last read, until `socket_buffer` has counted them.
+    last_read_bytes: Option<usize>,
     session: P,
     /// `None` for a connection that is refused at once.
     open: Option<OpenConnection>,
@@ -194,6 +196,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
                 Arc::clone(&context.budget.socket_buffers),
                 stream.socket(),
             ),
+            last_read_bytes: None,
             stream,
             session: P::new(context),
             open: None,
@@ -415,6 +418,10 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         if self.input.capacity() > KEPT_BYTES {
             self.input.release();
         }
+        if let Some(bytes) = self.last_read_bytes.take() {
+            self.socket_buffer
+                .received(self.stream.socket(), bytes, self.read_at);
+        }
         let mut shutdown = self.context.shutdown.clone();
         let completed = self.session.completed();
         let input_bytes = match P::IS_PIPELINED && self.context.budget.is_plentiful() {
@@ -487,8 +494,7 @@ impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.read_at = Instant::now();
         self.session.read_at(self.read_at);
-        self.socket_buffer
-            .received(self.stream.socket(), received, self.read_at);
+        self.last_read_bytes = Some(received);
         self.set_quiet(false);
         self.input.filled(received);
         self.bytes_received += received as u64;
