@@ -132,8 +132,8 @@ impl SocketBuffer {
         buffer
     }
 
-    /// Counts a read that was made at the time `now`. Call it just before the next read: the peer has then filled its window, so
-    /// a smaller buffer drops nothing. Right after a read, one shrink in 25 loses a segment, which waits 200 ms for a timer.
+    /// Counts a read that was made at the time `now`. Call it just before the next read, when a quick peer has filled its window.
+    /// A shrinking buffer may drop a segment that the peer sends into the rest of the window. That segment waits 200 ms for a timer.
     #[inline]
     pub(crate) fn received(&mut self, socket: &impl AsFd, bytes: usize, now: Instant) {
         if bytes < BULK_READ_BYTES_MIN {
