@@ -2,13 +2,17 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use batchkv_security::SecureStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep, sleep};
 
-/// Gets a connection's socket and the bytes of each read, just before the next read.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+
+/// Gets a connection's socket and the bytes of each read, just before the next read. After 2 s without input it gets 0 bytes.
 pub type ReadMeter = Box<dyn FnMut(&TcpStream, usize) + Send>;
 
 pub(crate) struct MeteredStream {
@@ -16,6 +20,8 @@ pub(crate) struct MeteredStream {
     meter: ReadMeter,
     /// Until the meter has got them.
     last_read_bytes: Option<usize>,
+    /// Runs from the last read. `None` once the meter knows that the connection is quiet.
+    quiet: Option<Pin<Box<Sleep>>>,
 }
 
 impl MeteredStream {
@@ -24,6 +30,15 @@ impl MeteredStream {
             stream,
             meter,
             last_read_bytes: None,
+            quiet: None,
+        }
+    }
+
+    fn note_read(&mut self, bytes: usize) {
+        self.last_read_bytes = Some(bytes);
+        match &mut self.quiet {
+            Some(quiet) => quiet.as_mut().reset(Instant::now() + QUIET_TIME),
+            None => self.quiet = Some(Box::pin(sleep(QUIET_TIME))),
         }
     }
 }
@@ -39,9 +54,16 @@ impl AsyncRead for MeteredStream {
             (this.meter)(this.stream.socket(), bytes);
         }
         let before = room.filled().len();
-        ready!(Pin::new(&mut this.stream).poll_read(context, room))?;
-        this.last_read_bytes = Some(room.filled().len() - before);
-        Poll::Ready(Ok(()))
+        let read = Pin::new(&mut this.stream).poll_read(context, room);
+        if read.is_ready() {
+            this.note_read(room.filled().len() - before);
+        } else if let Some(quiet) = &mut this.quiet
+            && quiet.as_mut().poll(context).is_ready()
+        {
+            this.quiet = None;
+            (this.meter)(this.stream.socket(), 0);
+        }
+        read
     }
 }
 
@@ -60,5 +82,32 @@ impl AsyncWrite for MeteredStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt as _, copy, sink};
+    use tokio::net::TcpListener;
+    use tokio::sync::mpsc;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_meter_gets_each_read_and_then_the_silence() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut peer = TcpStream::connect(address).await.unwrap();
+        let (socket, _) = listener.accept().await.unwrap();
+        let (sender, mut reads) = mpsc::unbounded_channel();
+        let meter: ReadMeter = Box::new(move |_, bytes| sender.send(bytes).unwrap());
+        let mut stream = MeteredStream::new(SecureStream::plain(socket), meter);
+        tokio::spawn(async move { copy(&mut stream, &mut sink()).await });
+        peer.write_all(b"apple").await.unwrap();
+        for bytes in [5, 0] {
+            let read = timeout(Duration::from_secs(60), reads.recv()).await;
+            assert_eq!(read, Ok(Some(bytes)));
+        }
     }
 }

@@ -16,7 +16,7 @@ pub struct SharedMap {
     servers: Mutex<Vec<ServerAddress>>,
     /// Increases with every change. A version is published only when its changes can be read.
     version: AtomicU64,
-    /// The same number. Reading it writes to its lock, so requests do not.
+    /// Wakes the threads after each change. Requests read `version` instead, which needs no lock.
     changes: watch::Sender<u64>,
     notifies_clients: bool,
 }

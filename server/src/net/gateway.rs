@@ -92,7 +92,6 @@ pub(crate) async fn serve<X>(accepted: AcceptedConnection, context: Rc<ThreadCon
         return refuse(protocol, stream, EXHAUSTED.to_owned()).await;
     }
     let share = Box::new(move |bytes| charge.set_within_share(own_bytes + bytes));
-    // The gateway closes idle connections, which returns their part of the pool.
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
     let meter: ReadMeter =
         Box::new(move |socket, bytes| buffer.received(socket, bytes, Instant::now()));

@@ -29,7 +29,7 @@ const UNSCALED_FULL_CONNECTIONS_MAX: u64 = 48;
 /// Shorter reads do not count as bulk: their peer does not wait for the window.
 const BULK_READ_BYTES_MIN: usize = 4 << 10;
 /// A buffer's size is reviewed when it has received this many times its size in bulk.
-const GROWTH_FILLS: usize = 4;
+const REVIEW_FILLS: usize = 4;
 /// After this time without a bulk read, a connection may have to give its bytes back.
 const UNUSED_TIME: Duration = Duration::from_secs(1);
 
@@ -132,7 +132,7 @@ impl SocketBuffer {
         buffer
     }
 
-    /// Counts a read that was made at the time `now`. Call it just before the next read, when a quick peer has filled its window.
+    /// Counts a read that was made by the time `now`. Call it just before the next read, when a quick peer has filled its window.
     /// A shrinking buffer may drop a segment that the peer sends into the rest of the window. That segment waits 200 ms for a timer.
     #[inline]
     pub(crate) fn received(&mut self, socket: &impl AsFd, bytes: usize, now: Instant) {
@@ -147,7 +147,7 @@ impl SocketBuffer {
         }
         self.last_bulk_read = Some(now);
         self.bulk_bytes += bytes;
-        if self.bulk_bytes >= GROWTH_FILLS * self.bytes {
+        if self.bulk_bytes >= REVIEW_FILLS * self.bytes {
             self.bulk_bytes = 0;
             self.review(socket);
         }
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_for_long_segments_never_shrinks() {
+    fn an_idle_buffer_for_long_segments_keeps_its_size() {
         let (socket, _peer) = late_socket(32_000);
         for mut buffer in work(&Arc::default(), &socket, 200, 32 << 10) {
             buffer.release(&socket);

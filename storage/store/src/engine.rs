@@ -98,10 +98,9 @@ pub trait Engine: Send + Sync + 'static {
         self.live_bytes()
     }
 
-    /// At least [`live_bytes`](Self::live_bytes) and [`memory_bytes`](Self::memory_bytes), in this order: the free blocks that other
-    /// threads cache may count as used. It reads nothing that they change with each operation.
-    fn memory_bounds(&self) -> (u64, u64) {
-        (self.live_bytes(), self.memory_bytes())
+    /// Upper bounds: the free blocks that other threads cache may count as used. It reads nothing that they change with each operation.
+    fn memory_bounds(&self) -> MemoryUse {
+        MemoryUse::of(self)
     }
 
     /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records.
@@ -113,6 +112,22 @@ pub trait Engine: Send + Sync + 'static {
     /// The memory of versions that reads have assigned. It raises the memory limit by as much.
     fn read_version_bytes(&self) -> u64 {
         0
+    }
+}
+
+/// [`Engine::live_bytes`] and [`Engine::memory_bytes`].
+#[derive(Debug, Clone, Copy)]
+pub struct MemoryUse {
+    pub(crate) live_bytes: u64,
+    pub(crate) memory_bytes: u64,
+}
+
+impl MemoryUse {
+    pub(crate) fn of(engine: &(impl Engine + ?Sized)) -> Self {
+        Self {
+            live_bytes: engine.live_bytes(),
+            memory_bytes: engine.memory_bytes(),
+        }
     }
 }
 

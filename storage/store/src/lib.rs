@@ -31,8 +31,8 @@ mod use_scores;
 pub use self::dashmap::Dashmap;
 pub use self::earliest_deadline::EarliestDeadline;
 pub use self::engine::{
-    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PackedKeys,
-    PlainOnly, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
+    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, MemoryUse, OutOfMemory,
+    PackedKeys, PlainOnly, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
 };
 pub use self::eviction::{EvictionPolicy, Evictor};
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::Update;
 use batchkv_protocol::{Operation, Refusal};
 
-use crate::Engine;
+use crate::engine::{Engine, MemoryUse};
 
 /// One part in this many of the limit stays free, for memory that the engine has not reclaimed yet and for copies of partitions.
 const HEADROOM_PART: u64 = 10;
@@ -32,32 +32,21 @@ pub fn engine_limit(max_bytes: Option<u64>) -> Option<u64> {
 /// The bytes that puts may still take in `engine`.
 #[must_use]
 pub fn room_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
-    room_beside(
-        engine,
-        max_bytes,
-        engine.live_bytes(),
-        engine.memory_bytes(),
-    )
+    room_beside(engine, max_bytes, MemoryUse::of(engine))
 }
 
-fn room_beside(
-    engine: &(impl Engine + ?Sized),
-    max_bytes: u64,
-    live_bytes: u64,
-    memory_bytes: u64,
-) -> u64 {
+fn room_beside(engine: &(impl Engine + ?Sized), max_bytes: u64, used: MemoryUse) -> u64 {
     let headroom = max_bytes / HEADROOM_PART;
     let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
-    let for_records = (max_bytes - headroom).saturating_sub(live_bytes);
-    for_records.min(max_bytes.saturating_sub(memory_bytes))
+    let for_records = (max_bytes - headroom).saturating_sub(used.live_bytes);
+    for_records.min(max_bytes.saturating_sub(used.memory_bytes))
 }
 
 /// Whether the calling thread can use `wanted_bytes` of the [`room_bytes`]. Free blocks that other threads cache count as used,
-/// up to a small part of the limit. So a cache that is kept full seldom reads their counts.
+/// up to a small part of the limit. So a full cache reads their counts once per page of victims, and not for each window.
 #[must_use]
 pub fn has_room(engine: &(impl Engine + ?Sized), max_bytes: u64, wanted_bytes: u64) -> bool {
-    let (live_bytes, memory_bytes) = engine.memory_bounds();
-    room_beside(engine, max_bytes, live_bytes, memory_bytes) >= wanted_bytes
+    room_beside(engine, max_bytes, engine.memory_bounds()) >= wanted_bytes
         || room_bytes(engine, max_bytes) >= wanted_bytes + max_bytes / CACHED_PART
 }
 
@@ -143,6 +132,28 @@ impl Drop for Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cache_of_another_thread_costs_only_a_small_part_of_the_room() {
+        use crate::Exportable;
+        let engine = crate::Partitioned::new(1, None);
+        engine.import(0, b"own", &[7; 1]).unwrap();
+        std::thread::scope(|scope| {
+            // The empty value needs no block, so the thread caches the old one.
+            scope.spawn(|| {
+                engine.import(0, b"other", &[7; 3000]).unwrap();
+                engine.import(0, b"other", b"").unwrap();
+            });
+        });
+        let cached_bytes = engine.memory_bounds().live_bytes - engine.live_bytes();
+        for max_bytes in [64 << 10, 64 << 20] {
+            let room = room_bytes(&engine, max_bytes);
+            let usable = room - cached_bytes.min(max_bytes / CACHED_PART);
+            assert!(has_room(&engine, max_bytes, usable));
+            assert!(!has_room(&engine, max_bytes, usable + 1));
+        }
+        assert!(cached_bytes > (64 << 10) / CACHED_PART);
+    }
 
     #[test]
     fn puts_in_flight_count_until_they_are_applied() {

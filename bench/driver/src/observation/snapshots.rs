@@ -42,7 +42,7 @@ struct ObservedServer {
     /// Whether the address belongs to this machine.
     is_own: bool,
     /// `None` if the server does not answer status requests.
-    line: Option<StatusLines>,
+    lines: Option<StatusLines>,
 }
 
 #[derive(Debug)]
@@ -69,17 +69,17 @@ impl Snapshots {
     ) {
         (self.client_id, self.credentials) = (client_id, credentials);
         for (place, mut host) in hosts.into_iter().enumerate() {
-            let mut line = status::open(&host, client_id, &self.credentials).await;
-            if let Some(opened) = &line
+            let mut lines = status::open(&host, client_id, &self.credentials).await;
+            if let Some(opened) = &lines
                 && let Some(address) =
                     registry.corrected_address(place, opened.quick.hello().server_index)
             {
                 host = address;
-                line = status::open(&host, client_id, &self.credentials).await;
+                lines = status::open(&host, client_id, &self.credentials).await;
             }
             self.servers.push(ObservedServer {
                 is_own: is_own(&host).await,
-                line,
+                lines,
                 host,
             });
         }
@@ -91,14 +91,14 @@ impl Snapshots {
         let secs = unix_secs(Instant::now());
         let threads = ThreadTimes::now();
         let mut servers = Vec::with_capacity(self.servers.len());
-        for ObservedServer { host, line, .. } in &mut self.servers {
+        for ObservedServer { host, lines, .. } in &mut self.servers {
             let mut said = None;
-            if let Some(asked) = line {
+            if let Some(asked) = lines {
                 said = status::status(asked).await;
                 if said.is_none() {
                     self.has_reconnected = true;
-                    *line = status::open(host, self.client_id, &self.credentials).await;
-                    if let Some(asked) = line {
+                    *lines = status::open(host, self.client_id, &self.credentials).await;
+                    if let Some(asked) = lines {
                         said = status::status(asked).await;
                     }
                 }
@@ -120,7 +120,7 @@ impl Snapshots {
         self.probes.start("the client", None, secs);
         let servers = self.servers.iter().filter(|_| config.member.client == 0);
         for server in servers {
-            if let Some(lines) = &server.line {
+            if let Some(lines) = &server.lines {
                 self.probes
                     .start(&server.host, Some(Arc::clone(&lines.quick)), secs);
             }
@@ -140,10 +140,10 @@ impl Snapshots {
 
     /// Asks another store for its counters after the last operation.
     pub(crate) async fn look_at_totals(&mut self) {
-        let line = self.servers.first().and_then(|it| it.line.as_ref());
+        let lines = self.servers.first().and_then(|it| it.lines.as_ref());
         let first = self.looks.first().and_then(|it| it.servers.first());
-        if let (Some(line), Some(Some(first)), false) = (line, first, self.has_reconnected) {
-            let last = status::status(line).await;
+        if let (Some(lines), Some(Some(first)), false) = (lines, first, self.has_reconnected) {
+            let last = status::status(lines).await;
             self.executed = last.and_then(|last| last.executed_since(first));
         }
     }

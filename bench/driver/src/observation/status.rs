@@ -77,9 +77,10 @@ pub(crate) async fn open(
     if features & FEATURE_STATUS == 0 {
         return None;
     }
-    // A server at its limit of connections may refuse the second one. The first then serves for both.
+    // The first connection serves for both if a full server refuses the second, or a load balancer leads it to another server.
     if features & FEATURE_THREAD_TIMES != 0
         && let Ok(second) = greet(address, &options).await
+        && second.hello().server_index == first.hello().server_index
     {
         return Some(StatusLines {
             quick: Arc::new(start(second)),
@@ -110,14 +111,23 @@ pub(crate) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
             let answered_secs = unix_secs(Instant::now());
             offsets.push(Offset::reading(last.asked_secs, said_secs, answered_secs));
         }
-        last.threads = match &lines.threads {
-            Some(line) => take_thread_times(&mut line.detailed_status().await.ok()??),
-            None => take_thread_times(&mut last.told),
-        };
         last.clock = Offset::best(offsets)?;
         Some(last)
     };
-    timeout(ANSWER_TIME, readings).await.ok().flatten()
+    let mut last = timeout(ANSWER_TIME, readings).await.ok().flatten()?;
+    last.threads = match &lines.threads {
+        Some(line) => ask_thread_times(line).await,
+        None => take_thread_times(&mut last.told),
+    };
+    Some(last)
+}
+
+/// `None` if the connection is lost: a proxy may close it while it is idle. The run then names no thread of this server.
+async fn ask_thread_times(line: &StatusLine) -> Option<ThreadTimes> {
+    match timeout(ANSWER_TIME, line.detailed_status()).await {
+        Ok(Ok(Some(mut status))) => take_thread_times(&mut status),
+        _ => None,
+    }
 }
 
 fn take_thread_times(status: &mut DetailedStatus) -> Option<ThreadTimes> {

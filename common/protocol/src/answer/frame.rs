@@ -261,12 +261,13 @@ impl<'a> AnswerFrame<'a> {
         let start = self.reader.at;
         // Copies stay in registers.
         let mut answers = *self;
-        while let mut after = answers
-            && let Some(value) = after.next_value()
-            && let end = after.reader.at - start
-            && accepts(end - value.len()..end)
-        {
-            answers = after;
+        let mut ahead = answers;
+        while let Some(value) = ahead.next_value() {
+            let end = ahead.reader.at - start;
+            if !accepts(end - value.len()..end) {
+                break;
+            }
+            answers = ahead;
         }
         *self = answers;
         &self.reader.bytes[start..self.reader.at]

@@ -69,7 +69,7 @@ mod words;
 
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
-    Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
+    Delegate, Engine, ExportCursor, Exportable, KeyPage, MemoryUse, OutOfMemory, PlainOnly, Usage,
     WINDOW_OPERATIONS, WindowOperation,
 };
 use crate::reserved_keys::ReservedKeys;
@@ -206,12 +206,12 @@ impl Engine for Partitioned {
         self.slab.memory_bytes()
     }
 
-    fn memory_bounds(&self) -> (u64, u64) {
+    fn memory_bounds(&self) -> MemoryUse {
         let own_bytes = self.slab.own_cached_bytes() as u64;
-        (
-            self.slab.taken_bytes().saturating_sub(own_bytes),
-            self.slab.limited_bytes().saturating_sub(own_bytes),
-        )
+        MemoryUse {
+            live_bytes: self.slab.taken_bytes().saturating_sub(own_bytes),
+            memory_bytes: self.slab.limited_bytes().saturating_sub(own_bytes),
+        }
     }
 
     fn live_bytes(&self) -> u64 {

@@ -168,7 +168,7 @@ impl Slab {
             cache.bytes.fetch_sub(bytes, Relaxed);
             self.give_blocks(class, units);
             // A list keeps room for a full cache of its class, and at least the smallest capacity of a `Vec`.
-            units.shrink_to(2 * CACHE_BYTES_MAX / class_bytes(class) + 4);
+            units.shrink_to(2 * blocks.bytes_max.min(CACHE_BYTES_MAX) / class_bytes(class) + 4);
         }
     }
 
