@@ -197,7 +197,7 @@ impl Engine for Partitioned {
             self.slab.flush_caches();
         }
         Usage {
-            records: self.tables.iter().map(Table::records).sum(),
+            records: Table::records_of(&self.tables),
             memory_bytes: self.slab.memory_bytes(),
         }
     }
@@ -272,7 +272,7 @@ impl Exportable for Partitioned {
     }
 
     fn records(&self, partition: u32) -> u64 {
-        self.tables_of(partition).iter().map(Table::records).sum()
+        Table::records_of(self.tables_of(partition))
     }
 
     fn begin_mass_delete(&self) {

@@ -52,11 +52,16 @@ impl RecordCount {
 
     /// Exact while no thread changes it. Otherwise it may also count records that are removed during the call.
     pub(super) fn get(&self) -> u64 {
+        self.sum(1)
+    }
+
+    /// As [`get`](Self::get), for so many `tables` from this one on. It visits the threads only twice.
+    pub(super) fn sum(&self, tables: usize) -> u64 {
         let counts = || {
             self.all
                 .threads
                 .iter()
-                .map(|counts| &counts.tables[self.table])
+                .flat_map(|counts| &counts.tables[self.table..][..tables])
         };
         // A record is counted as added before any thread can remove it. So this order sees the addition of each removal that it sees.
         let removed: u64 = counts().map(|it| it.removed.load(Acquire)).sum();

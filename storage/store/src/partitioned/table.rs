@@ -86,6 +86,13 @@ impl Table {
         self.records.get()
     }
 
+    /// The records of adjacent tables of one store.
+    pub(super) fn records_of(tables: &[Self]) -> u64 {
+        tables
+            .first()
+            .map_or(0, |first| first.records.sum(tables.len()))
+    }
+
     /// The first line of a bucket that is in use, or once was.
     #[inline]
     pub(super) fn bucket<'s>(&self, slab: &'s Slab, index: u64) -> &'s Line {
