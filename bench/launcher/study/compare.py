@@ -96,7 +96,7 @@ def side(text: str, programs: Callable[[], Path], studies: Path) -> Side:
     """The program that a text describes; raises a UsageError."""
     words = description.split(text)
     if not words:
-        raise UsageError("A and B are a store, flags or a commit: see compare --help")
+        raise UsageError("a side is empty, but A and B are a store, flags or a commit. For the defaults, name one, like '--keys decimal'")
     if "://" in words[0] and not words[0].startswith("-"):
         return Side(["--target", *words], lambda flags, files: measurement.run_client(programs(), flags, files))
     if not words[0].startswith("-"):

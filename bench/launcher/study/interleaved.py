@@ -13,6 +13,8 @@ from bench.launcher.study.time_slices import SLICE_SECS, ProcessHook
 from bench.launcher.terminal import say
 
 ROUNDS_DEFAULT = 8
+# A round with a late switch, as after Ctrl-Z, runs up to so many times.
+ATTEMPTS_MAX = 3
 NOTICE = (
     f"A and B ran at the same time and took turns every {SLICE_SECS * 1e3:.0f} ms, so only their ratio counts: "
     "the rates are half the usual ones, and each run reports the other side as pauses and as other load"
@@ -30,7 +32,7 @@ def check_settings(name: str, settings: description.Settings) -> None:
     """Raises a UsageError if a side's label or description rules the method out."""
     for setting, reason in UNSUITABLE.items():
         if settings.get(setting, "none") not in ("none", "false"):
-            raise UsageError(f"{name} has {setting}, which does not suit --interleaved: {reason}. Leave one of them out")
+            raise UsageError(f"{name} has {setting}, which does not suit --interleaved: {reason}. Leave out {setting} or --interleaved")
 
 
 def check_flags(name: str, words: list[str]) -> None:
@@ -45,9 +47,12 @@ def check_flags(name: str, words: list[str]) -> None:
 def run_round(number: int, jobs: Mapping[str, Callable[[ProcessHook], Summary]]) -> dict[str, Summary]:
     """A run of each side, in the order of `jobs`. The side that gets the first slice changes with the round."""
     order = sorted(jobs, reverse=number % 2 == 0)
-    summaries, delay_secs = time_slices.run([jobs[name] for name in order])
-    if delay_secs > SLICE_SECS:
-        say(f"a switch in round {number} came {delay_secs:.1f} s late, so the sides may have had unequal times")
+    for attempt in range(1, ATTEMPTS_MAX + 1):
+        summaries, delay_secs = time_slices.run([jobs[name] for name in order])
+        if delay_secs <= SLICE_SECS:
+            break
+        result = "the round is repeated" if attempt < ATTEMPTS_MAX else "the sides may have had unequal times"
+        say(f"a switch in round {number} came {delay_secs:.1f} s late, so {result}")
     return {name: summaries[order.index(name)] for name in jobs}
 
 

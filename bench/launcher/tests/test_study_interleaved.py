@@ -11,7 +11,7 @@ import pytest
 
 from bench.launcher import tools
 from bench.launcher.errors import UsageError
-from bench.launcher.study import time_slices, turns_commands
+from bench.launcher.study import interleaved, time_slices, turns_commands
 from bench.launcher.study.comparison import NOT_SIGNIFICANT, of_ratios
 
 # Prints the id of a grandchild in a session of its own, as the launcher's programs are. It ends with its input.
@@ -74,6 +74,13 @@ time_slices.run([job])
 def test_runs_that_pauses_would_falsify_are_refused_before_the_first(side: str, complaint: str) -> None:
     with pytest.raises(UsageError, match=complaint):
         turns_commands.start_compare(["--theta 0", side, "--interleaved", "--", "--local"])
+
+
+@pytest.mark.parametrize(("delays", "kept"), [([0.0, 0.0], 0), ([4.0, 0.0, 0.0], 1), ([4.0] * 4, 2)])
+def test_a_round_with_a_late_switch_is_repeated(monkeypatch: pytest.MonkeyPatch, delays: list[float], kept: int) -> None:
+    attempts = iter([([{"attempt": number}] * 2, delay) for number, delay in enumerate(delays)])
+    monkeypatch.setattr(time_slices, "run", lambda _: next(attempts))
+    assert interleaved.run_round(1, {"A": print, "B": print})["B"] == {"attempt": kept}
 
 
 def test_five_per_cent_are_found_in_ratios_that_vary_by_one() -> None:

@@ -52,7 +52,7 @@ impl<'a> Load<'a> {
 /// Prints a table.
 pub(crate) fn run(threads: u64) {
     say(format_args!(
-        "threads: {threads}, records: {RECORDS}, with YCSB's keys\n"
+        "threads: {threads}, records: {RECORDS}, with YCSB's keys. Only locks that all threads share count.\n"
     ));
     say(format_args!(
         "| operations | shared locks per operation |\n|---|---|"

@@ -99,5 +99,9 @@ mod tests {
         );
         assert!(text.contains("worker-3 of client 0, 92 %"), "{text}");
         assert!(report(&read, true).contains("server-1 of server 0, 40 %"));
+        let unnamed = "the servers do not name their threads";
+        assert!(!text.contains(unnamed), "{text}");
+        summary.set_busiest_threads(vec![BusiestThread::new(Role::Client, 0, "worker-3", 0.2)]);
+        assert!(report(&summary, false).contains(unnamed));
     }
 }

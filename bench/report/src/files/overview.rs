@@ -69,12 +69,15 @@ pub(super) fn bottleneck(summary: &Summary, lines: &mut Lines) {
 /// The busiest thread of the servers, and that of the clients.
 fn threads(summary: &Summary, lines: &mut Lines) {
     let threads = summary.busiest_threads();
-    let texts: Vec<String> = [Role::Server, Role::Client]
+    let mut texts: Vec<String> = [Role::Server, Role::Client]
         .into_iter()
         .filter_map(|role| threads.iter().find(|it| it.role == role))
         .map(|it| format!("{}, {}", it.in_words(), percent(it.busy)))
         .collect();
     if !texts.is_empty() && summary.verdict != Verdict::Invalid {
+        if threads.iter().all(|it| it.role != Role::Server) {
+            texts.push("the servers do not name their threads".into());
+        }
         lines.add("threads", format!("busiest: {}", texts.join("; ")));
     }
 }
