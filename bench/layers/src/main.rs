@@ -5,6 +5,7 @@
 //! - `... -- counts`: instructions and simulated cache misses of every layer, by valgrind. Needs that build too.
 //! - `... -- durability`: seconds for up to a million puts, gets and deletes on disk, by engine, sync and batch size;
 //!   `./run-study.sh durability` keeps its rows. Needs that build too.
+//! - `... -- library-load --host ADDRESS`: the rate of tasks that share one client of the library.
 //! - `... -- locks`: acquisitions of shared locks per operation, with 16 threads.
 //! - `... -- mover serve ADDRESS` and `... -- mover ask ADDRESS`: the ceilings' mover over any link.
 //! - `... -- rounds`: the cost of a consensus round, with 1, 16 and 32 groups of three members.
@@ -18,6 +19,8 @@ mod consensus_rounds;
 mod counts;
 mod durability;
 mod in_process;
+mod library_load;
+mod library_tasks;
 mod mover;
 mod null_engine;
 mod programs;
@@ -41,7 +44,7 @@ use crate::mover::Side;
 const SUMMARY: &str = "\
 Commands:
   All layers  ceilings, counts
-  One layer   serving, locks, rounds, durability, single-gets, mover
+  One layer   serving, locks, rounds, durability, single-gets, library-load, mover
   Shell       completions, man
 
 --help explains them and has examples. COMMAND --help has a command's options.";
@@ -72,6 +75,8 @@ enum Command {
     /// The process that `counts` starts under valgrind
     #[command(hide = true)]
     CountsLayer { layer: Layer, requests: usize },
+    /// Gets and puts of tasks that share one client of the library, on running servers
+    LibraryLoad(library_load::Args),
     /// Acquisitions of locks that all threads share, per operation of a server in memory
     Locks {
         /// Threads that execute operations; they need no core each
@@ -116,6 +121,7 @@ fn run(command: Command) -> io::Result<()> {
             counts::run_layer(layer, requests);
             Ok(())
         }
+        Command::LibraryLoad(args) => library_load::run(&args),
         Command::Locks { threads } => {
             shared_locks::run(threads.into());
             Ok(())

@@ -4,22 +4,19 @@
 use std::io;
 use std::num::NonZeroUsize;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use batchkv_bench::standard_job::{self, Source, VALUE};
+use batchkv_bench::standard_job;
 use batchkv_cli::terminal::say;
-use batchkv_client::{Batch, Client, Options, Outcome};
+use batchkv_client::{Client, Options};
 use batchkv_workload::{Spec, Workload};
 
+use crate::library_tasks::{Call, WORKERS, load, runtime, sample};
 use crate::programs::{Programs, Server};
-use crate::sample::{Sample, children_cpu, process_cpu};
+use crate::sample::{Sample, children_cpu};
 
 /// The size of the batches that the program builds itself.
 const BATCH: usize = 8192;
-/// As long as nearly all keys of the driver's standard job.
-const KEY_BYTES: usize = 6;
-/// Worker threads of the client's runtime, as many as the measurement's machine has cores.
-const WORKERS: usize = 2;
 
 /// The settings of the measurement.
 #[derive(Debug, clap::Args)]
@@ -83,10 +80,7 @@ const ROWS: [Row; 10] = [
 ];
 
 pub(crate) fn run(args: &Args) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(WORKERS)
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     let programs = Programs::find()?;
     let samples = match &args.host {
         Some(host) => runtime.block_on(measure(host, args, &programs))?,
@@ -145,22 +139,17 @@ async fn measure(
     };
     let connected = Client::connect(&[address], options).await;
     let client = connected.map_err(io::Error::other)?;
-    let (mut load, (spec, _)) = (Batch::new(), args.workload());
-    for record in 0..spec.records() {
-        load.put(&key(record), &VALUE).map_err(io::Error::other)?;
-    }
-    let stored = client.execute(load).await;
-    if !stored.iter().all(|outcome| outcome == Outcome::Stored) {
-        return Err(io::Error::other("the server did not store all records"));
-    }
+    let (spec, _) = args.workload();
+    load(&client, &spec).await?;
+    let time = Duration::from_secs(args.secs);
     let mut samples = [const { Vec::new() }; ROWS.len()];
     for _ in 0..args.rounds {
         for (row, samples) in ROWS.into_iter().zip(&mut samples) {
             samples.push(match row {
                 Row::Driver(tasks, size) => driver(programs, address, args, tasks, size)?,
-                Row::Singles(tasks) => sample(&client, &spec, tasks, None, args.secs).await?,
+                Row::Singles(tasks) => sample(&client, &spec, tasks, Call::Get, time).await?,
                 Row::Batches(tasks, size) => {
-                    sample(&client, &spec, tasks, Some(size), args.secs).await?
+                    sample(&client, &spec, tasks, Call::Batch(size), time).await?
                 }
             });
         }
@@ -191,92 +180,4 @@ fn driver(
         wall: Duration::from_secs_f64(ran.operations as f64 / ran.ops_per_sec),
         cpu: children_cpu() - cpu,
     })
-}
-
-/// `tasks` tasks, each with one batch of `size` at a time, or one get.
-async fn sample(
-    client: &Client,
-    spec: &Spec,
-    tasks: usize,
-    size: Option<usize>,
-    secs: u64,
-) -> io::Result<Sample> {
-    let (start, cpu) = (Instant::now(), process_cpu());
-    let end = start + Duration::from_secs(secs);
-    let tasks: Vec<_> = (0..tasks as u32)
-        .map(|task| {
-            let client = client.clone();
-            let source = Source::of_task(spec, task);
-            tokio::spawn(async move {
-                match size {
-                    None => singles(&client, source, end).await,
-                    Some(size) => batches(&client, source, size, end).await,
-                }
-            })
-        })
-        .collect();
-    let mut operations = 0;
-    for task in tasks {
-        operations += task.await.map_err(io::Error::other)??;
-    }
-    Ok(Sample {
-        operations: operations as u64,
-        wall: start.elapsed(),
-        cpu: process_cpu() - cpu,
-    })
-}
-
-async fn singles(client: &Client, mut source: Source, end: Instant) -> io::Result<usize> {
-    let mut gets = 0;
-    // The clock is read once for several gets, as a program would do.
-    while gets % 16 != 0 || Instant::now() < end {
-        let value = client.get(key(source.draw().0)).await;
-        check(value.map_err(io::Error::other)?.as_deref())?;
-        gets += 1;
-    }
-    Ok(gets)
-}
-
-async fn batches(
-    client: &Client,
-    mut source: Source,
-    size: usize,
-    end: Instant,
-) -> io::Result<usize> {
-    let mut operations = 0;
-    while Instant::now() < end {
-        let answers = client.execute(batch_of(&mut source, size)?).await;
-        answers.iter().try_for_each(|outcome| match outcome {
-            Outcome::Value(value) => check(Some(value)),
-            Outcome::Stored => Ok(()),
-            _ => check(None),
-        })?;
-        operations += size;
-    }
-    Ok(operations)
-}
-
-fn batch_of(source: &mut Source, size: usize) -> io::Result<Batch> {
-    let mut batch = Batch::with_capacity(size, 16 * size);
-    for _ in 0..size {
-        let added = match source.draw() {
-            (record, false) => batch.get(&key(record)),
-            (record, true) => batch.put(&key(record), &VALUE),
-        };
-        added.map_err(io::Error::other)?;
-    }
-    Ok(batch)
-}
-
-/// The key of a record. The driver's keys are digits, so they differ from these.
-fn key(record: u64) -> [u8; KEY_BYTES] {
-    let [key @ .., _, _] = record.to_le_bytes();
-    key
-}
-
-fn check(value: Option<&[u8]>) -> io::Result<()> {
-    match value == Some(&VALUE[..]) {
-        true => Ok(()),
-        false => Err(io::Error::other("an operation failed, or a value is wrong")),
-    }
 }
