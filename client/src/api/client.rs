@@ -5,7 +5,7 @@ use crate::api::batch::Batch;
 use crate::api::operation_queues::OperationQueues;
 pub use crate::api::options::{DEADLINE, Options};
 use crate::cluster::group_sender::CONNECTIONS_PER_TURN;
-use crate::cluster::{ExactlyOnce, Retries};
+use crate::cluster::{Caller, ExactlyOnce, Retries};
 use crate::error::{ConnectError, ConnectionError};
 use crate::net::connect::{Greeting, greet_each, random_id};
 use crate::net::connection::FinalCounts;
@@ -114,7 +114,7 @@ impl Client {
         options.connect.cluster = true;
         options.deadline = options.deadline.min(DEADLINE_MAX);
         let found = GreetedServers::greet(hosts, &options).await?;
-        let queues = OperationQueues::new(&found.routes, found.is_of_cluster);
+        let queues = OperationQueues::new(&found.routes);
         let path = match found.is_of_cluster {
             true => SendPath::ExactlyOnce(ExactlyOnce::new(found.pool(&options), options)),
             false => SendPath::AtMostOnce(AtMostOnce::new(found.pool(&options), options.deadline)),
@@ -141,8 +141,8 @@ impl Client {
     /// outcomes of the operations that it carried say so, and [`Answers::lost`] returns the cause. The call waits up to
     /// [`Options::deadline`] for a connection that is being made again, and for the next owner of a partition.
     ///
-    /// In a cluster, a batch of 1,024 operations or more may wait up to 0.2 s for others, while many such batches are in flight.
-    /// Sent together they cost the servers less.
+    /// In a cluster, a batch with writes may wait up to 30 ms for others, while more than four such batches are in progress.
+    /// Sent together they share rounds of consensus.
     ///
     /// Dropping the future does not cancel the batch: requests that were submitted are executed.
     ///
@@ -160,7 +160,13 @@ impl Client {
     /// # }
     /// ```
     pub async fn execute(&self, batch: Batch) -> Answers {
-        self.shared.execute(batch).await
+        self.shared.execute(batch, Caller::Local).await
+    }
+
+    /// As [`execute`](Self::execute), for a server that forwards the batch of one of its own clients.
+    #[doc(hidden)]
+    pub async fn forward(&self, batch: Batch) -> Answers {
+        self.shared.execute(batch, Caller::Remote).await
     }
 
     /// Executes several batches, each as [`execute`](Self::execute) does. In a cluster they leave at once, and share groups and
@@ -215,13 +221,21 @@ impl Client {
 
 impl ClientShared {
     /// See [`Client::execute`].
-    pub(crate) async fn execute(&self, batch: Batch) -> Answers {
+    pub(crate) async fn execute(&self, batch: Batch, caller: Caller) -> Answers {
         match &self.path {
             SendPath::ExactlyOnce(_) if batch.has_scans() => {
                 Answers::refused(batch.len(), Refusal::NoScans)
             }
             SendPath::AtMostOnce(path) => path.execute(batch.versions_as_updates()).await,
-            SendPath::ExactlyOnce(path) => path.execute(batch).await,
+            SendPath::ExactlyOnce(path) => path.execute(batch, caller).await,
+        }
+    }
+
+    /// `None` outside a cluster.
+    pub(crate) fn cluster(&self) -> Option<&ExactlyOnce> {
+        match &self.path {
+            SendPath::AtMostOnce(_) => None,
+            SendPath::ExactlyOnce(path) => Some(path),
         }
     }
 

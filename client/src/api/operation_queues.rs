@@ -18,23 +18,26 @@ pub(crate) enum Kind {
     Update,
 }
 
+impl Kind {
+    pub(crate) fn only_reads(self) -> bool {
+        matches!(self, Self::Get | Self::GetWithVersion | Self::ReadingUpdate)
+    }
+}
+
 /// Rounded up to a power of two.
 const KINDS: usize = 8;
 
-/// The queues of a client: one for each kind and each destination.
+/// The queues of a client: one for each kind and each server.
 #[derive(Debug)]
 pub(crate) struct OperationQueues {
     queues: Box<[Arc<OperationQueue>]>,
-    /// Whether a partition is the destination of writes. Otherwise a server is, and for reads, which share its confirmation.
-    pub(super) by_partition: bool,
 }
 
 impl OperationQueues {
-    pub(crate) fn new(routes: &RoutingTable, by_partition: bool) -> Self {
+    pub(crate) fn new(routes: &RoutingTable) -> Self {
         let queues = routes.live().partitioning().partitions() as usize * KINDS;
         Self {
             queues: (0..queues).map(|_| Arc::default()).collect(),
-            by_partition,
         }
     }
 
@@ -45,15 +48,8 @@ impl OperationQueues {
         kind: Kind,
     ) -> &Arc<OperationQueue> {
         let partition = routes.live().partition_of(key);
-        let destination = match routes.live().ownership(partition) {
-            Some(known)
-                if !self.by_partition
-                    || matches!(kind, Kind::Get | Kind::GetWithVersion | Kind::ReadingUpdate) =>
-            {
-                known.owner
-            }
-            _ => partition,
-        };
+        let known = routes.live().ownership(partition);
+        let destination = known.map_or(partition, |known| known.owner);
         // The number of queues is a power of two. If two servers share one, their operations still reach the right server.
         &self.queues[(destination as usize * KINDS + kind as usize) & (self.queues.len() - 1)]
     }

@@ -2,6 +2,7 @@
 //!
 //! An operation that finds nothing under way leaves at once. Later ones wait for its answer and then leave together.
 //! [`operation_queue`](crate::api::operation_queue) has the rules; this module executes the batches.
+//! A write to a cluster is a batch of its own, which joins a [wave](crate::cluster::waves).
 
 use crate::api::answers::{Answers, Outcome};
 use crate::api::batch::{Batch, BatchError};
@@ -9,6 +10,7 @@ use crate::api::client::{Client, ClientShared};
 use crate::api::operation_error::{OperationError, ServerFailures};
 use crate::api::operation_queue::{Admission, BatchSender, LoneOperation, PendingOperation};
 use crate::api::operation_queues::Kind;
+use crate::cluster::Caller;
 use crate::error::{ConnectionError, Loss};
 use batchkv_protocol::Refusal;
 use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
@@ -203,7 +205,8 @@ impl Client {
         push: impl FnOnce(&mut Batch) -> Result<(), BatchError>,
     ) -> Result<OperationFuture, OperationError> {
         let client = &self.shared;
-        if key.len() + value_bytes > SHARED_BYTES_MAX {
+        let joins_wave = client.cluster().is_some() && !kind.only_reads();
+        if joins_wave || key.len() + value_bytes > SHARED_BYTES_MAX {
             let mut batch = Batch::new();
             push(&mut batch)?;
             return Ok(OperationFuture::alone(client, batch, None));
@@ -284,7 +287,7 @@ impl OperationFuture {
     fn alone(client: &Arc<ClientShared>, batch: Batch, lone: Option<LoneOperation>) -> Self {
         let client = Arc::clone(client);
         Self::Alone(Box::pin(async move {
-            let answers = client.execute(batch).await;
+            let answers = client.execute(batch, Caller::Local).await;
             drop(lone);
             answers
         }))
@@ -325,7 +328,7 @@ fn spawn(client: Arc<ClientShared>, sender: BatchSender) {
 async fn send_all(client: Arc<ClientShared>, mut sender: BatchSender) {
     let mut last_batch = None;
     while let Some((batch, promise)) = sender.next() {
-        let mut execution = pin!(client.execute(batch));
+        let mut execution = pin!(client.execute(batch, Caller::Local));
         let answers = match timeout(HOLD_TIME, &mut execution).await {
             Ok(answers) => answers,
             Err(_) => {
@@ -338,7 +341,8 @@ async fn send_all(client: Arc<ClientShared>, mut sender: BatchSender) {
         let callers = answers.len();
         // This wakes the rest of the batch before.
         last_batch = Some(promise.end(answers));
-        if client.queues.by_partition {
+        if let Some(cluster) = client.cluster() {
+            cluster.count_gets(callers);
             // A cluster pays for each batch, so the woken callers get the time to join the next one.
             for _ in 0..callers / TASKS_PER_YIELD {
                 tokio::task::yield_now().await;

@@ -1,54 +1,44 @@
 //! Batches to a cluster: each write takes effect once, however often its group is sent.
 
-use super::batch_split::fits;
-use super::execution::{DuePart, Execution};
+use super::execution::Execution;
 use super::group_request::GroupRequest;
 use super::group_sender::GroupSender;
-use super::outbox::{Outbox, OutboxTicket};
+use super::outbox::{Caller, filling_bytes};
 use super::shared_group::{PartSender, SharedGroup};
+use super::wave_sender::WaveSender;
+use super::waves::WAIT_TIME_MAX;
 use crate::api::answers::Answers;
 use crate::api::batch::Batch;
 use crate::api::options::Options;
 use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;
-use batchkv_protocol::Partitioning;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// The sender ends groups at their deadline, except for those that a server has but does not answer. This is how much later the
 /// batch stops waiting for those.
 const PATIENCE_TIME: Duration = Duration::from_millis(10);
 
-/// Smaller batches never wait for others. Their callers want quick answers, and a server gathers their groups as well as a client.
-const HELD_OPERATIONS_MIN: usize = 1024;
-/// Longest wait for other batches.
-const HOLD_TIME_MAX: Duration = Duration::from_millis(200);
-/// A short deadline shortens that wait.
-const HOLD_TIMES_PER_DEADLINE: u32 = 10;
+/// With a shorter deadline, batches do not wait for a wave: that could take more than a tenth of it.
+const WAITING_DEADLINE_MIN: Duration = WAIT_TIME_MAX.saturating_mul(10);
 
 /// Sends batches to a cluster.
 #[derive(Debug)]
 pub(crate) struct ExactlyOnce {
     sender: Arc<PartSender>,
-    outbox: Mutex<Outbox<DuePart>>,
-    /// Runs the sender's tasks if a batch is dropped outside of a runtime.
-    runtime: Handle,
+    waves: Arc<WaveSender>,
 }
-
-/// Counts a batch in the outbox until it is dropped.
-struct CountedBatch<'a>(&'a ExactlyOnce, OutboxTicket);
 
 impl ExactlyOnce {
     pub(crate) fn new(pool: ConnectionPool<GroupRequest<SharedGroup>>, options: Options) -> Self {
         let partitions = pool.routes().live().partitioning().partitions();
+        let sender = PartSender::new(pool, options);
         Self {
-            sender: PartSender::new(pool, options),
-            outbox: Mutex::new(Outbox::new(partitions as usize)),
-            runtime: Handle::current(),
+            waves: WaveSender::new(Arc::clone(&sender), partitions),
+            sender,
         }
     }
 
@@ -57,31 +47,27 @@ impl ExactlyOnce {
     }
 
     /// See [`Client::execute`](crate::Client::execute).
-    pub(crate) async fn execute(&self, batch: Batch) -> Answers {
+    pub(crate) async fn execute(&self, batch: Batch, caller: Caller) -> Answers {
         if batch.is_empty() {
             return Answers::default();
         }
         let partitioning = self.sender().routes().live().partitioning();
-        let may_wait = gains_by_waiting(&batch, partitioning);
-        let (execution, mut finished) = Execution::new(batch, partitioning);
         let deadline = self.sender.options.deadline;
-        let no_answer = |partition| self.sender().no_answer(partition, deadline);
-        let _counted;
-        if may_wait {
-            let (ticket, leaving) = self.outbox().add(execution.first_parts());
-            _counted = CountedBatch(self, ticket);
-            self.sender.send(leaving);
-            let hold_time = HOLD_TIME_MAX.min(deadline / HOLD_TIMES_PER_DEADLINE);
-            if timeout(hold_time, &mut finished).await.is_ok() {
-                return execution.answers(no_answer);
-            }
-            let leaving = self.outbox().release(ticket);
-            self.sender.send(leaving);
+        let bytes = batch.encoded_bytes_min();
+        let is_small = bytes < filling_bytes(partitioning.partitions());
+        let may_wait = batch.has_writes() && is_small && deadline >= WAITING_DEADLINE_MIN;
+        let (execution, finished) = Execution::new(batch, partitioning);
+        let now = Instant::now();
+        let mut patience = deadline + PATIENCE_TIME;
+        let _place;
+        if may_wait && !self.sender.silence.has_any(now, execution.partitions()) {
+            _place = self.waves.join(now, caller, execution.first_parts(), bytes);
+            patience += WAIT_TIME_MAX;
         } else {
             self.sender.send(execution.first_parts().collect());
         }
-        wait_while_parts_end(&execution, finished, deadline + PATIENCE_TIME).await;
-        execution.answers(no_answer)
+        wait_while_parts_end(&execution, finished, patience).await;
+        execution.answers(|partition| self.sender().no_answer(partition, deadline))
     }
 
     /// See [`Client::execute_together`](crate::Client::execute_together). No batch is empty.
@@ -112,28 +98,19 @@ impl ExactlyOnce {
         })
     }
 
+    /// So many callers have the answers to their single gets.
+    pub(crate) fn count_gets(&self, gets: usize) {
+        self.waves.count_gets(gets);
+    }
+
     /// See [`Client::close`](crate::Client::close).
     pub(crate) async fn close(&self) -> Result<Vec<FinalCounts>, Arc<ConnectionError>> {
-        let leaving = self.outbox().take_all();
-        self.sender.send(leaving);
+        self.waves.flush();
         self.sender().pool().close().await
     }
-
-    /// Nothing is sent under this lock, because a group may end at once.
-    fn outbox(&self) -> MutexGuard<'_, Outbox<DuePart>> {
-        self.outbox
-            .lock()
-            .expect("nothing panics while it holds the lock")
-    }
 }
 
-/// Whether a batch is large, but does not fill its groups alone.
-fn gains_by_waiting(batch: &Batch, partitioning: Partitioning) -> bool {
-    let partition_bytes = batch.encoded_bytes_min() / partitioning.partitions() as usize;
-    batch.len() >= HELD_OPERATIONS_MIN && fits(partition_bytes)
-}
-
-/// Waits until a batch that has left is `finished`, or none of its parts has ended for `patience`.
+/// Waits until a batch is `finished`, or none of its parts has ended for `patience`.
 async fn wait_while_parts_end(
     execution: &Execution,
     mut finished: oneshot::Receiver<()>,
@@ -146,16 +123,5 @@ async fn wait_while_parts_end(
             return;
         }
         since = last_end;
-    }
-}
-
-impl Drop for CountedBatch<'_> {
-    fn drop(&mut self) {
-        let Self(client, ticket) = *self;
-        let leaving = client.outbox().end(ticket);
-        if !leaving.is_empty() {
-            let _runtime = client.runtime.enter();
-            client.sender.send(leaving);
-        }
     }
 }

@@ -68,6 +68,11 @@ impl Execution {
         })
     }
 
+    /// The partition of each part.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = u32> {
+        self.parts.iter().map(|part| part.group_kind().partition)
+    }
+
     fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress
             .lock()

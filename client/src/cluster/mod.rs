@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!  Batch -> parts of one partition each                                      exactly_once, execution, batch_split
-//!             -> parts of concurrent batches share groups                    outbox, shared_group
+//!             -> batches with writes gather in a wave                        wave_sender, outbox, waves, partition_silence
+//!             -> the parts of a wave share groups                            shared_group
 //!             -> GroupSender: sends a PartitionGroup until it is settled     group_sender, partition_group
 //!                  -> number in the partition's client session               partition_session, client_session
 //!                  -> request over a connection                              group_request
@@ -23,13 +24,18 @@ mod memory_need;
 mod outbox;
 pub mod partition_group;
 mod partition_session;
+mod partition_silence;
 pub mod retry_policy;
 mod shared_group;
+mod wave_sender;
+#[doc(hidden)]
+pub mod waves;
 
 pub use crate::api::options::Reads;
 pub(crate) use exactly_once::ExactlyOnce;
 pub use group_request::GroupRequest;
 pub use group_sender::GroupSender;
+pub(crate) use outbox::Caller;
 pub use partition_group::PartitionGroup;
 
 #[doc(hidden)]

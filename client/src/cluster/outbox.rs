@@ -1,129 +1,269 @@
-//! Decides when the parts of batches leave: plain values, without a clock or a socket.
-//!
-//! A cluster pays for each group and each round of consensus, whatever their size. So a busy client gathers batches and sends
-//! them together: their parts share groups, and the groups of a partition share rounds.
-//!
-//! 1. While few parts are in progress, a batch leaves at once. Its parts would hardly find others to share a group with.
-//! 2. Otherwise batches wait until they are a third of all that is in progress. The servers work on the rest meanwhile.
-//! 3. The caller limits the wait with [`Outbox::release`], because batches in progress may not end for a long time.
+//! Holds the parts of batches with writes until their [wave](super::waves) leaves: plain values, without a clock or a socket.
 
-/// Parts in progress for each partition, up to which nothing waits.
-const UNHELD_PER_PARTITION: usize = 4;
+use super::waves::{Wave, Waves};
+use batchkv_protocol::request::GROUP_BYTES_MAX;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// The waiting parts leave when they are one in so many of those in progress.
-const WAITING_ONE_IN: usize = 3;
+/// A wave with this many full groups for each partition leaves at once. The servers then work on it while the next one gathers.
+const FULL_GROUPS: usize = 2;
 
-/// The parts that wait. Each method returns those that must be sent now.
-#[derive(Debug)]
-pub(super) struct Outbox<P> {
-    waiting: Vec<P>,
-    /// Parts of batches that have not ended, whether they wait, are under way or are answered.
-    in_progress: usize,
-    unheld: usize,
-    /// How often the waiting parts have left.
-    departures: u64,
+/// Fewer partitions get waves as large as this many, because a round takes many groups.
+const PARTITIONS_MIN: usize = 16;
+
+/// A timer that is at most this late is not replaced.
+const TIMER_STEP: Duration = Duration::from_millis(1);
+
+/// Where the caller of a batch is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// In this process: it sends its next batch as soon as it has the answers.
+    Local,
+    /// A client of the server that forwards the batch: its next batch needs a round trip.
+    Remote,
 }
 
-/// What a batch has added to an [`Outbox`].
-#[derive(Debug, Clone, Copy)]
+/// The wave that gathers.
+#[derive(Debug)]
+pub(super) struct Outbox<P> {
+    waves: Waves,
+    parts: Vec<P>,
+    callers: usize,
+    bytes: usize,
+    full_bytes: usize,
+    /// When its first caller came.
+    since: Instant,
+    /// Set when it leaves.
+    wave: Arc<OnceLock<Wave>>,
+    /// When a timer will ask for it.
+    timer: Option<Instant>,
+}
+
+/// A batch's place in a wave.
+#[derive(Debug)]
 pub(super) struct OutboxTicket {
-    parts: usize,
-    departure: u64,
+    wave: Arc<OnceLock<Wave>>,
+    caller: Caller,
+}
+
+/// What the outbox needs next.
+#[derive(Debug, PartialEq, Eq)]
+#[must_use]
+pub(super) enum OutboxStep<P> {
+    /// Send these parts now.
+    Send(Vec<P>),
+    /// Call [`Outbox::check`] at this time.
+    CheckAt(Instant),
+    Nothing,
+}
+
+/// The bytes that fill a group in each partition. A larger batch gains nothing by waiting.
+pub(super) fn filling_bytes(partitions: u32) -> usize {
+    GROUP_BYTES_MAX * PARTITIONS_MIN.max(partitions as usize)
 }
 
 impl<P> Outbox<P> {
-    pub(super) fn new(partitions: usize) -> Self {
+    pub(super) fn new(now: Instant, partitions: u32) -> Self {
         Self {
-            waiting: Vec::new(),
-            in_progress: 0,
-            unheld: UNHELD_PER_PARTITION * partitions,
-            departures: 0,
+            waves: Waves::new(now),
+            parts: Vec::new(),
+            callers: 0,
+            bytes: 0,
+            full_bytes: FULL_GROUPS * filling_bytes(partitions),
+            since: now,
+            wave: Arc::default(),
+            timer: None,
         }
     }
 
-    /// Adds the parts of a batch. If it returns none, they wait.
-    pub(super) fn add(&mut self, parts: impl Iterator<Item = P>) -> (OutboxTicket, Vec<P>) {
-        let before = self.waiting.len();
-        self.waiting.extend(parts);
-        let ticket = OutboxTicket {
-            parts: self.waiting.len() - before,
-            departure: self.departures,
-        };
-        self.in_progress += ticket.parts;
-        (ticket, self.take_if(self.is_due()))
-    }
-
-    /// The batch does not wait any longer. Others that wait leave with it.
-    pub(super) fn release(&mut self, ticket: OutboxTicket) -> Vec<P> {
-        self.take_if(ticket.departure == self.departures)
+    /// Adds the parts of a batch that has this many `bytes`.
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        caller: Caller,
+        parts: impl Iterator<Item = P>,
+        bytes: usize,
+    ) -> (OutboxTicket, OutboxStep<P>) {
+        if self.callers == 0 {
+            self.since = now;
+        }
+        if caller == Caller::Remote {
+            self.waves.count_return();
+        }
+        self.parts.extend(parts);
+        self.callers += 1;
+        self.bytes += bytes;
+        let wave = Arc::clone(&self.wave);
+        (OutboxTicket { wave, caller }, self.check(now))
     }
 
     /// The batch has ended, or its caller has stopped waiting. In that case it is still sent.
-    pub(super) fn end(&mut self, ticket: OutboxTicket) -> Vec<P> {
-        self.in_progress -= ticket.parts;
-        self.take_if(ticket.departure == self.departures || self.is_due())
+    pub(super) fn end(&mut self, now: Instant, ticket: &OutboxTicket) -> OutboxStep<P> {
+        let Some(wave) = ticket.wave.get() else {
+            self.callers -= 1;
+            return OutboxStep::Send(self.take(now));
+        };
+        self.waves.answer(now, *wave, 1);
+        if ticket.caller == Caller::Remote {
+            self.waves.expect_return(now);
+        }
+        self.check(now)
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<P> {
-        self.departures += 1;
-        std::mem::take(&mut self.waiting)
+    /// See [`Waves::count_gets`].
+    pub(super) fn count_gets(&mut self, gets: usize) {
+        self.waves.count_gets(gets);
     }
 
-    fn is_due(&self) -> bool {
-        self.in_progress <= self.unheld || WAITING_ONE_IN * self.waiting.len() >= self.in_progress
+    /// Lets the wave leave if it is due.
+    pub(super) fn check(&mut self, now: Instant) -> OutboxStep<P> {
+        if self.callers == 0 {
+            return OutboxStep::Nothing;
+        }
+        let departure = self.waves.departure(now, self.callers, self.since);
+        if departure <= now || self.bytes >= self.full_bytes {
+            return OutboxStep::Send(self.take(now));
+        }
+        let is_in_time = |timer| now < timer && timer <= departure + TIMER_STEP;
+        if self.timer.is_some_and(is_in_time) {
+            return OutboxStep::Nothing;
+        }
+        self.timer = Some(departure);
+        OutboxStep::CheckAt(departure)
     }
 
-    fn take_if(&mut self, is_due: bool) -> Vec<P> {
-        if is_due { self.take_all() } else { Vec::new() }
+    /// Lets the wave leave.
+    pub(super) fn take(&mut self, now: Instant) -> Vec<P> {
+        let wave = self.waves.leave(now, std::mem::take(&mut self.callers));
+        std::mem::take(&mut self.wave).get_or_init(|| wave);
+        self.bytes = 0;
+        std::mem::take(&mut self.parts)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::waves::WAIT_TIME_MAX;
     use super::*;
     use proptest::prelude::*;
+    use std::collections::BTreeSet;
 
-    const PARTITIONS: usize = 2;
+    /// An outbox whose batches have one part: the time at which they came. Its timers fire on time.
+    struct TimedOutbox {
+        outbox: Outbox<Instant>,
+        now: Instant,
+        timers: BTreeSet<Instant>,
+        /// The number of parts in each wave that has left.
+        waves: Vec<usize>,
+    }
+
+    impl TimedOutbox {
+        fn new() -> Self {
+            let now = Instant::now();
+            Self {
+                outbox: Outbox::new(now, 2),
+                now,
+                timers: BTreeSet::new(),
+                waves: Vec::new(),
+            }
+        }
+
+        fn take_step(&mut self, step: OutboxStep<Instant>) {
+            match step {
+                OutboxStep::Send(parts) => {
+                    assert!(parts.is_sorted());
+                    assert!(self.now <= parts[0] + WAIT_TIME_MAX + TIMER_STEP);
+                    self.waves.push(parts.len());
+                }
+                OutboxStep::CheckAt(time) => _ = self.timers.insert(time),
+                OutboxStep::Nothing => {}
+            }
+        }
+
+        fn add(&mut self, caller: Caller, bytes: usize) -> OutboxTicket {
+            let (ticket, step) = self
+                .outbox
+                .add(self.now, caller, [self.now].into_iter(), bytes);
+            self.take_step(step);
+            ticket
+        }
+
+        fn end(&mut self, ticket: &OutboxTicket) {
+            let step = self.outbox.end(self.now, ticket);
+            self.take_step(step);
+        }
+
+        fn pass(&mut self, time: Duration) {
+            let end = self.now + time;
+            while let Some(timer) = self.timers.first().copied().filter(|it| *it <= end) {
+                self.timers.remove(&timer);
+                self.now = timer;
+                let step = self.outbox.check(timer);
+                self.take_step(step);
+            }
+            self.now = end;
+        }
+    }
 
     #[test]
-    fn few_batches_leave_at_once_and_many_in_thirds() {
-        let mut outbox = Outbox::new(PARTITIONS);
-        let mut add = || outbox.add(0..PARTITIONS).1.len() / PARTITIONS;
-        let leaving: Vec<usize> = (0..14).map(|_| add()).collect();
-        assert_eq!(leaving, [1, 1, 1, 1, 0, 2, 0, 0, 3, 0, 0, 0, 0, 5]);
+    fn callers_in_a_closed_loop_leave_together() {
+        for caller in [Caller::Local, Caller::Remote] {
+            let mut timed = TimedOutbox::new();
+            let mut tickets: Vec<_> = (0..32).map(|_| timed.add(caller, 100)).collect();
+            assert_eq!(timed.waves, [1, 1, 1, 1, 28]);
+            for _ in 0..10 {
+                timed.pass(Duration::from_millis(2));
+                let answered: Vec<_> = tickets
+                    .extract_if(.., |it| it.wave.get().is_some())
+                    .collect();
+                for ticket in &answered {
+                    timed.end(ticket);
+                    if caller == Caller::Local {
+                        tickets.push(timed.add(caller, 100));
+                    }
+                }
+                // Remote callers come back after all have their answers.
+                while tickets.len() < 32 {
+                    tickets.push(timed.add(caller, 100));
+                }
+            }
+            assert_eq!(timed.waves[5..], [28; 10], "{caller:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_wave_leaves_at_once() {
+        let mut timed = TimedOutbox::new();
+        for _ in 0..12 {
+            timed.add(Caller::Local, filling_bytes(2) / 2);
+        }
+        assert_eq!(timed.waves, [1, 1, 1, 1, 4, 4]);
     }
 
     proptest! {
-        /// Batches are added, released and ended in any order. Each part leaves once, at the latest when its batch is released
-        /// or ended. Parts never wait unless most of those in progress have left.
+        /// Batches come and end in any order, or never end. Each part leaves once, in order, and within the longest wait.
         #[test]
-        fn each_part_leaves_once_and_waits_only_behind_others(
-            steps in prop::collection::vec((0..5_u8, 1..5_usize, any::<prop::sample::Index>()), 0..200),
+        fn each_part_leaves_once_and_in_time(
+            steps in prop::collection::vec((0..8_u8, 0..3000_u64, any::<prop::sample::Index>()), 0..200),
         ) {
-            let mut outbox = Outbox::new(PARTITIONS);
-            let (mut batches, mut added, mut left) = (Vec::new(), 0, Vec::new());
-            for (step, parts, index) in steps {
-                if step < 3 || batches.is_empty() {
-                    let numbers = added..added + parts;
-                    added += parts;
-                    let (ticket, leaving) = outbox.add(numbers.clone());
-                    prop_assert!(leaving.is_empty() || leaving.contains(&numbers.start));
-                    left.extend(leaving);
-                    batches.push((ticket, numbers));
-                } else {
-                    let at = index.index(batches.len());
-                    let end = batches[at].1.end;
-                    left.extend(match step {
-                        3 => outbox.release(batches[at].0),
-                        _ => outbox.end(batches.remove(at).0),
-                    });
-                    prop_assert!(left.len() >= end);
+            let mut timed = TimedOutbox::new();
+            let mut tickets = Vec::new();
+            let mut added = 0;
+            for (step, amount, index) in steps {
+                match step {
+                    0..4 => {
+                        let caller = if step == 0 { Caller::Local } else { Caller::Remote };
+                        tickets.push(timed.add(caller, 20 * amount as usize));
+                        added += 1;
+                    }
+                    4 | 5 if !tickets.is_empty() => timed.end(&tickets.remove(index.index(tickets.len()))),
+                    6 => timed.outbox.count_gets(amount as usize),
+                    _ => timed.pass(Duration::from_micros(amount)),
                 }
-                prop_assert!(left.iter().copied().eq(0..left.len()));
-                let in_progress: usize = batches.iter().map(|(_, parts)| parts.len()).sum();
-                let waiting = added - left.len();
-                prop_assert!(waiting == 0 || in_progress > (3 * waiting).max(4 * PARTITIONS));
             }
+            timed.pass(WAIT_TIME_MAX + TIMER_STEP);
+            prop_assert_eq!(timed.waves.iter().sum::<usize>(), added);
         }
     }
 }

@@ -9,6 +9,7 @@ use super::group_request::GroupRequest;
 use super::group_sender::{GroupSender, SenderTask};
 use super::memory_need::MemoryNeed;
 use super::partition_group::{GroupRequirements, PartitionGroup};
+use super::partition_silence::PartitionSilence;
 use crate::api::answers::RequestOutcomes;
 use crate::api::options::{Options, Reads};
 use crate::net::connection_pool::ConnectionPool;
@@ -20,12 +21,14 @@ use std::iter::repeat_n;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use tokio::time::Instant;
 
 /// Packs parts into groups, and sends these.
 #[derive(Debug)]
 pub(super) struct PartSender {
     pub(super) groups: Arc<GroupSender<SharedGroup>>,
     pub(super) options: Options,
+    pub(super) silence: PartitionSilence,
     /// Spreads groups over connections.
     turn: AtomicUsize,
 }
@@ -41,6 +44,7 @@ impl PartSender {
         Arc::new(Self {
             groups: GroupSender::new(pool, newest, spawn),
             options,
+            silence: PartitionSilence::new(Instant::now(), partitions),
             turn: AtomicUsize::new(0),
         })
     }
@@ -62,6 +66,9 @@ impl PartSender {
             let mut group = SharedGroup::new(self, turn, first);
             while let Some(due) = parts.next_if(|due| group.has_room_for(due)) {
                 group.add(due);
+            }
+            if !kind.only_reads {
+                self.silence.note_sending(Instant::now(), kind.partition);
             }
             self.groups.send(group);
         }
@@ -258,6 +265,9 @@ impl PipelinedRequest for SharedGroup {
     fn answered(&mut self, _operations: usize) {}
 
     fn ended(self, outcome: Result<(), LostRequest>) {
+        if outcome.is_ok() && !self.kind.only_reads {
+            self.sender.silence.note_answer(self.kind.partition);
+        }
         if self.out_of_memory == self.operations() && !self.kind.only_reads {
             return self.resend_remainders();
         }

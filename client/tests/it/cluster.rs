@@ -170,8 +170,10 @@ async fn begin<F: Future>(future: F) -> Pin<Box<F>> {
 }
 
 /// Executes a large batch and begins four more, after which the next one waits. The four never end, because nothing polls them.
+/// The clock then stands still, so that they do not become overdue.
 async fn keep_busy(client: &Client) -> Vec<impl Future> {
     assert!(client.execute(deletes()).await.lost().is_none());
+    tokio::time::pause();
     let mut busy = Vec::new();
     for _ in 0..4 {
         busy.push(begin(client.execute(deletes())).await);
@@ -212,13 +214,14 @@ fn announcing_cluster() -> (Arc<FakeCluster>, UnboundedReceiver<()>) {
 }
 
 #[tokio::test]
-async fn a_busy_client_sends_large_batches_in_shared_groups() {
+async fn a_busy_client_sends_batches_in_shared_groups() {
     let (world, groups) = announcing_cluster();
     let client = connect(&world).await;
     let _busy = keep_busy(&client).await;
     let sixth = begin(client.execute(deletes())).await;
-    let seventh = client.execute(deletes()).await;
-    assert!(seventh.lost().is_none() && sixth.await.lost().is_none());
+    let seventh = begin(client.execute(deletes())).await;
+    tokio::time::resume();
+    assert!(seventh.await.lost().is_none() && sixth.await.lost().is_none());
     client.close().await.unwrap();
     assert_eq!(groups.len() as u32, 6 * PARTITIONS);
 }
@@ -230,6 +233,7 @@ async fn a_batch_that_waits_in_vain_is_sent_after_a_while_or_when_it_is_dropped_
         let client = connect(&world).await;
         let _busy = keep_busy(&client).await;
         let mut sixth = Some(begin(client.execute(deletes())).await);
+        tokio::time::resume();
         match ending {
             "time" => assert!(sixth.take().unwrap().await.lost().is_none()),
             // On a thread without a runtime.
