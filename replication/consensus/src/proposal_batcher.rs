@@ -1,10 +1,9 @@
 //! Decides which proposals share an entry, and when the entry is proposed. The code does no I/O; the proposer in
 //! [`crate::group`] drives it.
 //!
-//! The cost of consensus depends on the number of batches and on time, not on the number of operations. Proposals that arrive
-//! while a batch is in progress therefore join the next one. If that still gives small batches in close succession, a linger
-//! lets more proposals join. The linger is zero when nothing waits, and grows up to [`LINGER_MAX`] while batches have many
-//! callers.
+//! A round costs about the same for one proposal and for hundreds. Proposals that arrive while a batch is in progress therefore
+//! join the next one. An idle leader waits for nobody: it cannot know whether its callers wait for it. Clients know that, and gather
+//! their writes before they send them.
 
 use std::time::Duration;
 
@@ -12,13 +11,6 @@ use bytes::Bytes;
 
 use crate::limits::{ROUND_BYTES, ROUND_PROPOSALS_MAX};
 
-/// The longest time that a proposal waits for others, in addition to the duration of the previous batch.
-/// A longer wait adds latency and no throughput.
-pub(crate) const LINGER_MAX: Duration = Duration::from_millis(10);
-/// The shortest linger. Timers have steps of a millisecond, so a shorter one would have no effect.
-const LINGER_MIN: Duration = Duration::from_millis(1);
-/// A batch of at least this many proposals lengthens the linger; a smaller one shortens it.
-const SHARED: usize = 4;
 /// A second batch may start once the first one is older than this.
 const SLOW: Duration = Duration::from_millis(5);
 /// The most batches in progress.
@@ -43,36 +35,22 @@ pub(crate) struct BatchId(Duration);
 #[derive(Debug)]
 pub(crate) struct ProposalBatcher<T> {
     waiting: Vec<(Bytes, T)>,
-    waiting_bytes: usize,
-    /// Arrival times of the first and the last of `waiting`.
-    first_at: Duration,
-    last_at: Duration,
     /// Start times of the batches in progress, oldest first.
     under_way: Vec<Duration>,
-    linger: Duration,
 }
 
 impl<T> Default for ProposalBatcher<T> {
     fn default() -> Self {
         Self {
             waiting: Vec::new(),
-            waiting_bytes: 0,
-            first_at: Duration::ZERO,
-            last_at: Duration::ZERO,
             under_way: Vec::new(),
-            linger: Duration::ZERO,
         }
     }
 }
 
 impl<T> ProposalBatcher<T> {
     /// Adds a proposal that arrived.
-    pub(crate) fn push(&mut self, now: Duration, bytes: Bytes, caller: T) {
-        if self.waiting.is_empty() {
-            self.first_at = now;
-        }
-        self.last_at = now;
-        self.waiting_bytes += bytes.len();
+    pub(crate) fn push(&mut self, bytes: Bytes, caller: T) {
         self.waiting.push((bytes, caller));
     }
 
@@ -93,7 +71,6 @@ impl<T> ProposalBatcher<T> {
             Some(moment) if moment > now => BatchDecision::WaitUntil(moment),
             Some(_) => {
                 let round = self.take();
-                self.adapt(round.len());
                 self.under_way.push(now);
                 BatchDecision::Propose(BatchId(now), round)
             }
@@ -102,18 +79,11 @@ impl<T> ProposalBatcher<T> {
 
     /// Returns when the next batch may start; `None` if another batch must be done first.
     fn ready_at(&self) -> Option<Duration> {
-        let room = match self.under_way.last() {
-            None => Duration::ZERO,
-            Some(newest) if self.under_way.len() < UNDER_WAY_MAX => *newest + SLOW,
-            Some(_) => return None,
-        };
-        let full = self.waiting_bytes >= ROUND_BYTES || self.waiting.len() >= ROUND_PROPOSALS_MAX;
-        if full || self.linger.is_zero() {
-            return Some(room);
+        match self.under_way.last() {
+            None => Some(Duration::ZERO),
+            Some(newest) if self.under_way.len() < UNDER_WAY_MAX => Some(*newest + SLOW),
+            Some(_) => None,
         }
-        // If no proposal has arrived for a quarter of the linger, no more are expected.
-        let quiet = self.last_at + (self.linger / 4).max(LINGER_MIN);
-        Some(room.max(quiet.min(self.first_at + self.linger)))
     }
 
     /// Removes and returns the oldest proposals, up to the limits of a batch, but at least one.
@@ -130,25 +100,13 @@ impl<T> ProposalBatcher<T> {
             .count()
             .max(1);
         let rest = self.waiting.split_off(fit);
-        let round = std::mem::replace(&mut self.waiting, rest);
-        self.waiting_bytes -= round.iter().map(|(bytes, _)| bytes.len()).sum::<usize>();
-        round
-    }
-
-    fn adapt(&mut self, proposals: usize) {
-        self.linger = if proposals >= SHARED {
-            (self.linger * 2).clamp(LINGER_MIN, LINGER_MAX)
-        } else if self.linger > LINGER_MIN {
-            self.linger / 2
-        } else {
-            Duration::ZERO
-        };
+        std::mem::replace(&mut self.waiting, rest)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BatchDecision, BatchId, LINGER_MAX, ProposalBatcher, SLOW};
+    use super::{BatchDecision, BatchId, ProposalBatcher, SLOW};
     use crate::limits::{ROUND_BYTES, ROUND_PROPOSALS_MAX};
     use bytes::Bytes;
     use proptest::prelude::*;
@@ -171,17 +129,17 @@ mod tests {
     fn the_first_proposal_does_not_wait() {
         let mut rounds = ProposalBatcher::default();
         assert_eq!(rounds.next(at(0)), BatchDecision::Wait);
-        rounds.push(at(3), Bytes::from_static(b"x"), 1);
+        rounds.push(Bytes::from_static(b"x"), 1);
         assert_eq!(callers(rounds.next(at(3))), [1]);
     }
 
     #[test]
     fn proposals_during_a_round_share_the_next_one() {
         let mut rounds = ProposalBatcher::default();
-        rounds.push(at(0), Bytes::from_static(b"x"), 1);
+        rounds.push(Bytes::from_static(b"x"), 1);
         assert_eq!(callers(rounds.next(at(0))), [1]);
-        rounds.push(at(1), Bytes::from_static(b"x"), 2);
-        rounds.push(at(2), Bytes::from_static(b"x"), 3);
+        rounds.push(Bytes::from_static(b"x"), 2);
+        rounds.push(Bytes::from_static(b"x"), 3);
         assert_eq!(rounds.next(at(2)), BatchDecision::WaitUntil(SLOW));
         rounds.done(BatchId(at(0)));
         assert_eq!(callers(rounds.next(at(3))), [2, 3]);
@@ -191,7 +149,7 @@ mod tests {
     fn a_slow_round_is_joined_by_one_more_and_no_third() {
         let mut rounds = ProposalBatcher::default();
         for caller in 0..3 {
-            rounds.push(at(0), Bytes::from(vec![0; ROUND_BYTES]), caller);
+            rounds.push(Bytes::from(vec![0; ROUND_BYTES]), caller);
         }
         assert_eq!(callers(rounds.next(at(0))), [0]);
         assert_eq!(rounds.next(at(4)), BatchDecision::WaitUntil(SLOW));
@@ -226,7 +184,7 @@ mod tests {
             for client in 0..clients {
                 if sent[client as usize].is_none() && ready[client as usize] <= now {
                     sent[client as usize] = Some(now);
-                    rounds.push(now, Bytes::from_static(b"x"), client);
+                    rounds.push(Bytes::from_static(b"x"), client);
                 }
             }
             while let BatchDecision::Propose(begun, round) = rounds.next(now) {
@@ -245,10 +203,11 @@ mod tests {
     }
 
     #[test]
-    fn many_callers_make_few_rounds() {
-        let (rounds, longest) = closed_loop(200, at(1), Duration::from_micros(300));
-        assert!(rounds < 400, "{rounds} rounds a second");
-        assert!(longest < 2 * LINGER_MAX, "{longest:?}");
+    fn many_callers_share_rounds_and_wait_for_one_other_round_at_most() {
+        let round_trip = Duration::from_micros(300);
+        let (rounds, longest) = closed_loop(200, at(1), round_trip);
+        assert!(rounds < 1_000, "{rounds} rounds a second");
+        assert!(longest <= 2 * round_trip, "{longest:?}");
     }
 
     proptest! {
@@ -272,7 +231,7 @@ mod tests {
             };
             for (wait, bytes, finish) in steps {
                 now += at(wait) + Duration::from_nanos(1);
-                rounds.push(now, Bytes::from(vec![0; bytes]), pushed);
+                rounds.push(Bytes::from(vec![0; bytes]), pushed);
                 pushed += 1;
                 if finish && !open.is_empty() {
                     rounds.done(open.remove(0));
@@ -280,7 +239,7 @@ mod tests {
                 note(rounds.next(now), &mut open)?;
             }
             for _ in 0..400 {
-                now += LINGER_MAX;
+                now += SLOW;
                 if !open.is_empty() {
                     rounds.done(open.remove(0));
                 }

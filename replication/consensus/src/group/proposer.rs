@@ -65,9 +65,9 @@ impl Proposer {
                 Some(begun) = under_way.next() => rounds.done(begun),
                 submission = submissions.recv() => {
                     let Some(submission) = submission else { break };
-                    rounds.push(monotonic_clock::now(), submission.bytes, submission.waiting);
+                    rounds.push(submission.bytes, submission.waiting);
                     while let Ok(more) = submissions.try_recv() {
-                        rounds.push(monotonic_clock::now(), more.bytes, more.waiting);
+                        rounds.push(more.bytes, more.waiting);
                     }
                 }
                 () = tokio::time::sleep(wake), if wake < Duration::MAX => {}
