@@ -33,8 +33,18 @@ pub(super) enum Confirmation {
     Confirmed(ReadPoint),
     /// No further report can confirm the leader that this member knows.
     Failed,
-    /// The reports of these peers may still confirm it.
-    Needs(Vec<u64>),
+    /// Further reports may still confirm it.
+    Needs(AwaitedReports),
+}
+
+/// The reports that may still confirm a leader.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct AwaitedReports {
+    /// The leader, unless its report is there.
+    pub(super) leader: Option<u64>,
+    pub(super) followers: BTreeSet<u64>,
+    /// Any `spare` of these followers may stay silent, if the others agree.
+    pub(super) spare: usize,
 }
 
 /// `own` is the report of `node`, from after the read's arrival.
@@ -86,18 +96,24 @@ pub(super) fn confirm<'a>(
             }),
         };
     }
-    let others = voters
-        .iter()
-        .flatten()
-        .copied()
-        .filter(|id| !is_quorum && *id != leader);
-    let awaited = others
-        .chain([leader])
-        .filter(|id| matches!(report(*id), PeerReport::Awaited));
-    match awaited.collect::<Vec<_>>() {
-        awaited if awaited.is_empty() => Confirmation::Failed,
-        awaited => Confirmation::Needs(awaited),
+    let is_awaited = |id: u64| matches!(report(id), PeerReport::Awaited);
+    let others = voters.iter().flatten().copied();
+    let spare_in = |set: &BTreeSet<u64>| {
+        let may_agree = |id: &&u64| **id == leader || agrees(**id) || is_awaited(**id);
+        let possible = set.iter().filter(may_agree).count();
+        possible.saturating_sub(set.len() / 2 + 1)
+    };
+    let awaited = AwaitedReports {
+        leader: Some(leader).filter(|id| is_awaited(*id)),
+        followers: others
+            .filter(|id| !is_quorum && *id != leader && is_awaited(*id))
+            .collect(),
+        spare: voters.iter().map(spare_in).min().unwrap_or(0),
+    };
+    if awaited.leader.is_none() && awaited.followers.is_empty() {
+        return Confirmation::Failed;
     }
+    Confirmation::Needs(awaited)
 }
 
 #[cfg(test)]
@@ -111,6 +127,14 @@ mod tests {
         term: 5,
         leader: 1,
     });
+
+    fn needs(leader: Option<u64>, followers: &[u64], spare: usize) -> Confirmation {
+        Needs(AwaitedReports {
+            leader,
+            followers: followers.iter().copied().collect(),
+            spare,
+        })
+    }
 
     /// Node 1 leads in term 5. `terms` has the peers that have answered; term 0 stands for an unavailable one.
     fn decide(
@@ -147,15 +171,21 @@ mod tests {
         let decide = |node, sets, terms| decide(node, sets, terms, |_, _| {});
         let three: &[&[u64]] = &[&[1, 2, 3]];
         assert_eq!(decide(1, &[&[1]], &[]), CONFIRMED);
-        assert_eq!(decide(1, three, &[]), Needs(vec![2, 3]));
+        assert_eq!(decide(1, three, &[]), needs(None, &[2, 3], 1));
+        assert_eq!(decide(1, three, &[(2, 0)]), needs(None, &[3], 0));
         assert_eq!(decide(1, three, &[(3, 5)]), CONFIRMED);
         assert_eq!(decide(1, three, &[(2, 6), (3, 0), (4, 5)]), Failed);
-        assert_eq!(decide(2, three, &[]), Needs(vec![1]));
+        assert_eq!(decide(2, three, &[]), needs(Some(1), &[], 1));
         assert_eq!(decide(2, three, &[(1, 5)]), CONFIRMED);
         assert_eq!(decide(2, three, &[(1, 6), (3, 5)]), Failed);
-        assert_eq!(decide(4, three, &[(1, 5)]), Needs(vec![2, 3]));
+        assert_eq!(decide(4, three, &[(1, 5)]), needs(None, &[2, 3], 1));
         let joint: &[&[u64]] = &[&[1, 2, 3], &[3, 4, 5]];
-        assert_eq!(decide(2, joint, &[(1, 5), (3, 0), (4, 5)]), Needs(vec![5]));
+        assert_eq!(
+            decide(2, joint, &[(1, 5), (3, 0), (4, 5)]),
+            needs(None, &[5], 0)
+        );
+        let five: &[&[u64]] = &[&[1, 2, 3, 4, 5]];
+        assert_eq!(decide(2, five, &[]), needs(Some(1), &[3, 4, 5], 2));
         assert_eq!(decide(2, joint, &[(1, 5), (4, 5), (5, 5)]), CONFIRMED);
     }
 

@@ -11,9 +11,11 @@
 //! 3. The commit index is of the leader's own term, so it covers all that earlier leaders have committed.
 //! 4. The leader reports a commit index before any member can apply it. So it covers all that other reads have seen.
 //!
-//! Each peer has one poll in flight. A silent peer delays only the reads that need its report.
+//! A read asks only as many peers as a majority needs. If one of them is late, it asks the next, and later reads prefer that one.
+//! Each peer has one poll in flight. A silent peer delays a read for a few milliseconds, unless the read needs its report.
 
 mod confirm;
+mod peer_choice;
 mod poller;
 pub(crate) mod report;
 

@@ -11,8 +11,10 @@ use batchkv_simulation::mutant::{self, Mutant};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep};
 
 use super::confirm::{Confirmation, PeerReport, ReadPoint, confirm};
+use super::peer_choice::PeerChoice;
 use super::report::Report;
 use crate::rpc::Rpc;
 use crate::transport::Lane;
@@ -20,6 +22,9 @@ use crate::wire::{Reply, Request};
 
 /// A peer that is silent for this long counts as unavailable.
 const POLL_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The time between two checks for late peers. A peer is late if one poll is in flight at both.
+const CHECK_TIME: Duration = Duration::from_millis(3);
 
 /// Gets read indexes from any thread. All peers must know polls: others close their connection.
 #[derive(Debug, Clone)]
@@ -78,10 +83,16 @@ impl ReadPoller {
     /// Serves reads on the consensus thread.
     pub(crate) async fn run(&self, node: u64, rpc: Rc<Rpc>) {
         let (mut rounds, mut in_flight) = (Rounds::default(), FuturesUnordered::new());
+        // One timer for all polls: a timer for each would cost a system call.
+        let mut check = std::pin::pin!(sleep(CHECK_TIME));
         loop {
             tokio::select! {
                 biased;
                 Some(answered) = in_flight.next() => rounds.receive(answered),
+                () = &mut check, if !rounds.open.is_empty() => {
+                    rounds.check_for_late_peers();
+                    check.as_mut().reset(Instant::now() + CHECK_TIME);
+                }
                 () = self.0.notify.notified() => {}
             }
             rounds.begin(
@@ -125,6 +136,9 @@ struct Rounds {
     open: Vec<Round>,
     /// The peers with a poll in flight, each with the latest round before that poll.
     polled: BTreeMap<u64, u64>,
+    /// The peers whose poll was already in flight at the last check.
+    checked: BTreeSet<u64>,
+    choice: PeerChoice,
     /// By peer and group: the last report, with the latest round before its poll.
     reports: BTreeMap<(u64, u32), (u64, Option<Report>)>,
 }
@@ -154,7 +168,17 @@ impl Rounds {
         }
     }
 
+    fn check_for_late_peers(&mut self) {
+        let in_flight = self.polled.keys().copied().collect();
+        let late = std::mem::replace(&mut self.checked, in_flight);
+        self.choice.note_late(late);
+    }
+
     fn receive(&mut self, (peer, reports): PollAnswer) {
+        self.checked.remove(&peer);
+        if reports.iter().all(|(_, report)| report.is_none()) {
+            self.choice.note_late([peer]);
+        }
         let round = self.polled.remove(&peer).unwrap_or(0);
         #[cfg(feature = "mutants")]
         let round = if mutant::is(Mutant::EarlierConfirmation) {
@@ -187,8 +211,10 @@ impl Rounds {
                 match own(group).map_or(Confirmation::Failed, |own| confirm(node, &own, peers)) {
                     Confirmation::Confirmed(point) => _ = round.points.insert(group, point),
                     Confirmation::Failed => {}
-                    Confirmation::Needs(peers) => {
-                        for peer in peers
+                    Confirmation::Needs(awaited) => {
+                        for peer in self
+                            .choice
+                            .choose(node, awaited)
                             .into_iter()
                             .filter(|peer| !self.polled.contains_key(peer))
                         {
@@ -237,6 +263,41 @@ mod tests {
             is_current_leader: node == leader,
             voters: [[0, 1, 2].into()].into(),
         })
+    }
+
+    #[test]
+    fn a_leader_polls_one_follower_and_changes_to_the_other_if_it_is_late() {
+        let mut rounds = Rounds::default();
+        let read = |rounds: &mut Rounds| {
+            let (reply, points) = oneshot::channel();
+            let groups = vec![0];
+            rounds.begin(vec![WaitingRead { groups, reply }]);
+            points
+        };
+        let polled = |rounds: &mut Rounds| {
+            let polls = rounds.advance(0, |group| report(0, group));
+            Vec::from_iter(polls.into_keys())
+        };
+        let mut first = read(&mut rounds);
+        assert_eq!(polled(&mut rounds), [1]);
+        rounds.check_for_late_peers();
+        assert_eq!(polled(&mut rounds), []);
+        rounds.check_for_late_peers();
+        assert_eq!(polled(&mut rounds), [2]);
+        rounds.receive((2, vec![(0, report(2, 0))]));
+        rounds.receive((1, vec![(0, report(1, 0))]));
+        assert_eq!(polled(&mut rounds), []);
+        assert!(first.try_recv().unwrap()[0].is_some());
+
+        let mut second = read(&mut rounds);
+        assert_eq!(polled(&mut rounds), [2]);
+        rounds.receive((2, vec![(0, None)]));
+        assert_eq!(polled(&mut rounds), [1]);
+        rounds.receive((1, vec![(0, report(1, 0))]));
+        assert_eq!(polled(&mut rounds), []);
+        assert!(second.try_recv().unwrap()[0].is_some());
+        let _third = read(&mut rounds);
+        assert_eq!(polled(&mut rounds), [1]);
     }
 
     #[test]
