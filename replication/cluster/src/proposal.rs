@@ -230,6 +230,11 @@ impl<'a> Proposal<'a> {
     }
 }
 
+/// Whether these bytes begin as a proposal of writes, with or without a time.
+pub(crate) fn is_of_writes(bytes: &[u8]) -> bool {
+    matches!(bytes, [FORMAT, 1 | 4, ..])
+}
+
 fn check_length(bytes: &[u8]) -> Result<(), Malformed> {
     within("length of a proposal", bytes.len(), 0, PROPOSAL_BYTES_MAX)
 }

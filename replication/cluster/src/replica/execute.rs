@@ -19,6 +19,7 @@ pub(super) struct Execution<'e, E> {
     partition: u32,
     state: &'e mut ReplicaState,
     snapshots: &'e mut SnapshotCursors,
+    value_bytes_max: &'e mut usize,
     /// The values of a window's puts as they are stored, each with its version.
     values: Vec<u8>,
     /// The old and the computed value of an update.
@@ -34,12 +35,14 @@ impl<'e, E: Engine> Execution<'e, E> {
         partition: u32,
         state: &'e mut ReplicaState,
         snapshots: &'e mut SnapshotCursors,
+        value_bytes_max: &'e mut usize,
     ) -> Self {
         Self {
             engine,
             partition,
             state,
             snapshots,
+            value_bytes_max,
             buffers: Default::default(),
             returned_bytes: 0,
             values: Vec::new(),
@@ -94,6 +97,7 @@ impl<'e, E: Engine> Execution<'e, E> {
                     }
                     Effect::Write(record) => {
                         self.state.version = self.state.version.max(record.meta.version);
+                        *self.value_bytes_max = record.value.len().max(*self.value_bytes_max);
                         let stored = stored_as(record, values);
                         self.snapshots.stored(key, stored);
                         Effect::Write(stored)
@@ -149,6 +153,7 @@ impl<'e, E: Engine> Execution<'e, E> {
         for write in writes {
             self.state.version += u64::from(!matches!(write, Write::Get { .. }));
             if let Some(value) = write.value() {
+                *self.value_bytes_max = value.len().max(*self.value_bytes_max);
                 self.values.extend_from_slice(value);
                 self.values
                     .extend_from_slice(&self.state.version.to_le_bytes());

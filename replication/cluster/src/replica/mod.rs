@@ -92,6 +92,8 @@ pub struct Replica<E> {
     fault: Option<ReplicaFault>,
     /// The digest at the last consistency marker that was applied here; not part of the state.
     marked: Option<Digest>,
+    /// No value of the partition is longer; not part of the state.
+    value_bytes_max: usize,
 }
 
 /// The state except for the records.
@@ -110,10 +112,15 @@ impl<E: Engine> Replica<E> {
     /// An empty replica, before the first entry. `engine` has no record of `partition`.
     #[must_use]
     pub fn new(engine: Arc<E>, partition: u32) -> Self {
-        Self::with_state(engine, partition, ReplicaState::default())
+        Self::with_state(engine, partition, ReplicaState::default(), 0)
     }
 
-    fn with_state(engine: Arc<E>, partition: u32, state: ReplicaState) -> Self {
+    fn with_state(
+        engine: Arc<E>,
+        partition: u32,
+        state: ReplicaState,
+        value_bytes_max: usize,
+    ) -> Self {
         Self {
             engine,
             partition,
@@ -121,6 +128,7 @@ impl<E: Engine> Replica<E> {
             snapshots: SnapshotCursors::default(),
             fault: None,
             marked: None,
+            value_bytes_max,
         }
     }
 
@@ -142,6 +150,11 @@ impl<E: Engine> Replica<E> {
         self.state.time
     }
 
+    /// An upper bound on the length of the partition's values.
+    pub(crate) fn value_bytes_max(&self) -> usize {
+        self.value_bytes_max
+    }
+
     /// Why the replica has stopped, if it has.
     #[must_use]
     pub fn fault(&self) -> Option<&ReplicaFault> {
@@ -160,7 +173,12 @@ impl<E: Engine> Replica<E> {
             sessions: ClientSessions::default(),
             time: self.state.time,
         };
-        Self::with_state(Arc::clone(&self.engine), self.partition, state)
+        Self::with_state(
+            Arc::clone(&self.engine),
+            self.partition,
+            state,
+            self.value_bytes_max,
+        )
     }
 
     /// The digest at the last consistency marker that was applied here.
@@ -280,6 +298,7 @@ impl<E: Exportable> Replica<E> {
             self.partition,
             &mut self.state,
             &mut self.snapshots,
+            &mut self.value_bytes_max,
         )
         .run(writes)
     }

@@ -37,6 +37,7 @@ pub struct ReplicaImport<E> {
     /// The start of a part that has not arrived completely.
     begun: Vec<u8>,
     time: u64,
+    value_bytes_max: usize,
     state: Option<ReplicaState>,
 }
 
@@ -51,6 +52,7 @@ impl<E: Exportable> ReplicaImport<E> {
             expected: Expected::Begin,
             begun: Vec::new(),
             time: 0,
+            value_bytes_max: 0,
             state: None,
         }
     }
@@ -67,6 +69,9 @@ impl<E: Exportable> ReplicaImport<E> {
         while let Some((part, part_bytes)) = snapshot::read(self.expected, &bytes[at..])? {
             at += part_bytes;
             self.expected = Expected::Record;
+            if let Part::Stored { stored, .. } = &part {
+                self.value_bytes_max = self.value_bytes_max.max(stored.len());
+            }
             match part {
                 Part::Begin => {}
                 Part::Time(time) => self.time = time,
@@ -123,7 +128,12 @@ impl<E: Exportable> ReplicaImport<E> {
     /// When the snapshot is incomplete.
     pub fn finish(self) -> Result<Replica<E>, ImportError> {
         let state = self.state.ok_or(ImportError::Unfinished)?;
-        Ok(Replica::with_state(self.engine, self.partition, state))
+        Ok(Replica::with_state(
+            self.engine,
+            self.partition,
+            state,
+            self.value_bytes_max,
+        ))
     }
 
     fn store_expiring(&self, key: &[u8], value: &[u8], deadline: u64) -> Result<(), ImportError> {

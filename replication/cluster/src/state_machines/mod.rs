@@ -1,12 +1,14 @@
 //! Adapters that let consensus apply entries to the crate's state machines, and the worker threads that do the work.
 //!
-//! A node's consensus thread executes no operations. It passes a partition's entries to the one worker that the
-//! partition belongs to. While it waits for the answers, it continues with other groups.
+//! A node's consensus thread passes a partition's entries to the one worker that the partition belongs to. While it waits for the
+//! answers, it continues with other groups. It applies only short entries itself, if that worker is idle.
 
 mod directory;
 mod import_memory;
+mod inline_apply;
 mod partition;
 mod partition_slots;
+mod worker_state;
 #[cfg_attr(feature = "simulation", path = "workers_simulation.rs")]
 mod workers;
 

@@ -1,6 +1,7 @@
 //! A partition's replica as a state machine of its Raft group.
 
 use super::import_memory::{ImportMemory, RunningImport};
+use super::inline_apply::are_quick;
 use super::partition_slots::PartitionSlots;
 use super::workers::Workers;
 use crate::mutex::Mutex;
@@ -15,14 +16,20 @@ use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// The context that a proposer attaches to its proposal. The partition's worker completes it when it applies the
-/// proposal, before it applies anything later in the log. So a connection's operations take effect in their order.
+/// The context that a proposer attaches to its proposal. It is completed when the proposal is applied,
+/// before anything later in the log. So a connection's operations take effect in their order.
 pub trait ProposalContext: Send + 'static {
     /// The proposer's answer.
     type Done: Send + 'static;
 
     /// The proposal is in this leader's log; it may still be lost with this member.
     fn appended(&mut self) {}
+
+    /// The number of gets that [`applied`](Self::applied) executes, if it does nothing else that takes time. The consensus thread
+    /// may then apply the proposal in place of the worker.
+    fn waiting_gets(&self) -> Option<usize> {
+        None
+    }
 
     /// The proposal was applied on this member.
     fn applied(self, answer: ProposalAnswer, place: AppliedPosition) -> Self::Done;
@@ -46,6 +53,10 @@ pub struct AppliedPosition {
 impl ProposalContext for () {
     type Done = ProposalAnswer;
 
+    fn waiting_gets(&self) -> Option<usize> {
+        Some(0)
+    }
+
     fn applied(self, answer: ProposalAnswer, _: AppliedPosition) -> ProposalAnswer {
         answer
     }
@@ -56,6 +67,10 @@ impl ProposalContext for () {
 /// An optional context.
 impl<P: ProposalContext> ProposalContext for Option<P> {
     type Done = Option<P::Done>;
+
+    fn waiting_gets(&self) -> Option<usize> {
+        self.as_ref().map_or(Some(0), P::waiting_gets)
+    }
 
     fn appended(&mut self) {
         if let Some(context) = self {
@@ -74,7 +89,7 @@ impl<P: ProposalContext> ProposalContext for Option<P> {
     }
 }
 
-/// One member of a partition's group: a [`Replica`] whose entries are applied by workers.
+/// One member of a partition's group: a [`Replica`] whose entries are applied by workers, unless they are few and short.
 #[derive(Debug)]
 pub struct PartitionMachine<E, P = ()> {
     member: Arc<ReplicaMember<E>>,
@@ -282,22 +297,20 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
         if let Some(last) = entries.last() {
             self.member.newest.fetch_max(last.index, Ordering::Relaxed);
         }
+        if let Some(_worker) = self.member.workers.hold_idle(self.member.partition) {
+            let mut replica = self.member.replica.lock();
+            if are_quick(&entries, replica.value_bytes_max()) {
+                return apply_all(&mut replica, entries, slot, &self.member.time);
+            }
+        }
         let proposals = entries.iter().flat_map(|entry| &entry.proposals);
         let of_others = proposals.filter(|it| it.context.is_none());
         let bytes = of_others.map(|it| it.bytes.len() as u64).sum();
         let _until_applied = self.reservations.reserve(bytes, u64::MAX, 1);
         let member = Arc::clone(&self.member);
-        let work = move |replica: &mut Replica<E>| {
-            let mut done = Vec::new();
-            let applied = entries
-                .into_iter()
-                .map(|entry| apply(replica, entry, slot, &member.time, &mut done))
-                .fold(Ok(()), Result::and);
-            applied.map(|()| done)
-        };
+        let work = move |replica: &mut Replica<E>| apply_all(replica, entries, slot, &member.time);
         let applied = self.member.work(work).await;
-        let applied = applied.ok_or_else(|| "the partition's worker has ended".to_owned())?;
-        applied.map_err(|fault| fault.to_string())
+        applied.ok_or_else(|| "the partition's worker has ended".to_owned())?
     }
 
     fn appended(context: &mut P) {
@@ -349,6 +362,21 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
         drop(arrived);
         installed.ok_or_else(|| "the partition's worker has ended".to_owned())?
     }
+}
+
+/// Applies entries, and answers their proposers also after a fault.
+fn apply_all<E: Exportable, P: ProposalContext>(
+    replica: &mut Replica<E>,
+    entries: Vec<CommittedEntry<P>>,
+    slot: u32,
+    published_time: &AtomicU64,
+) -> Result<Vec<P::Done>, String> {
+    let mut done = Vec::new();
+    let applied = entries
+        .into_iter()
+        .map(|entry| apply(replica, entry, slot, published_time, &mut done))
+        .fold(Ok(()), Result::and);
+    applied.map(|()| done).map_err(|fault| fault.to_string())
 }
 
 /// Applies an entry and answers its proposers. If the replica has stopped, the outcome is unknown.

@@ -1,8 +1,9 @@
 //! Threads for work that must not run on the consensus thread. With the feature `simulation`, the module
 //! `workers_simulation` replaces this one.
 
+use super::worker_state::WorkerState;
 use std::io;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::{Builder, JoinHandle};
 use tokio::sync::oneshot;
 
@@ -14,6 +15,7 @@ type Job = Box<dyn FnOnce() + Send>;
 #[derive(Debug)]
 pub struct Workers {
     queues: Vec<mpsc::Sender<Job>>,
+    states: Vec<Arc<WorkerState>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -25,6 +27,7 @@ impl Workers {
     pub fn start(threads: usize) -> io::Result<Self> {
         let mut workers = Self {
             queues: Vec::new(),
+            states: Vec::new(),
             threads: Vec::new(),
         };
         for number in 0..threads.max(1) {
@@ -33,6 +36,7 @@ impl Workers {
             let work = move || jobs.iter().for_each(|job| job());
             workers.threads.push(Builder::new().name(name).spawn(work)?);
             workers.queues.push(queue);
+            workers.states.push(Arc::default());
         }
         Ok(workers)
     }
@@ -45,11 +49,22 @@ impl Workers {
         W: FnOnce() -> T + Send + 'static,
     {
         let (done, result) = oneshot::channel();
-        let queue = &self.queues[partition as usize % self.queues.len()];
-        let _ended = queue.send(Box::new(move || {
-            let _left = done.send(work());
+        let worker = self.worker_of(partition);
+        let state = Arc::clone(&self.states[worker]);
+        state.add_job();
+        let _ended = self.queues[worker].send(Box::new(move || {
+            let _left = done.send(state.run(work));
         }));
         async { result.await.ok() }
+    }
+
+    /// A guard, if the partition's worker is idle. The caller may act in its place while the guard lives.
+    pub(super) fn hold_idle(&self, partition: u32) -> Option<impl Sized> {
+        self.states[self.worker_of(partition)].hold_idle()
+    }
+
+    fn worker_of(&self, partition: u32) -> usize {
+        partition as usize % self.queues.len()
     }
 }
 

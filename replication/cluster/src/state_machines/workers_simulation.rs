@@ -1,7 +1,9 @@
 //! Replaces `workers` under the feature `simulation`: tasks instead of threads, with occasional delays.
 
+use super::worker_state::WorkerState;
 use batchkv_simulation::{below, up_to};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -16,6 +18,7 @@ const LATE_TIME_MAX: Duration = Duration::from_millis(150);
 #[derive(Debug)]
 pub struct Workers {
     queues: Vec<mpsc::UnboundedSender<Job>>,
+    states: Vec<Arc<WorkerState>>,
 }
 
 impl Workers {
@@ -30,7 +33,8 @@ impl Workers {
             queue
         };
         let queues = (0..count.max(1)).map(start).collect();
-        Ok(Self { queues })
+        let states = (0..count.max(1)).map(|_| Arc::default()).collect();
+        Ok(Self { queues, states })
     }
 
     /// Runs `work` on the partition's worker, after the jobs already queued there. It runs even if the returned future
@@ -41,11 +45,25 @@ impl Workers {
         W: FnOnce() -> T + Send + 'static,
     {
         let (done, result) = oneshot::channel();
-        let queue = &self.queues[partition as usize % self.queues.len()];
-        let _ended = queue.send(Box::new(move || {
-            let _left = done.send(work());
+        let worker = self.worker_of(partition);
+        let state = Arc::clone(&self.states[worker]);
+        state.add_job();
+        let _ended = self.queues[worker].send(Box::new(move || {
+            let _left = done.send(state.run(work));
         }));
         async { result.await.ok() }
+    }
+
+    /// A guard, if the partition's worker is idle. Every other call finds it busy, because simulated entries are nearly all short.
+    pub(super) fn hold_idle(&self, partition: u32) -> Option<impl Sized> {
+        if below(2) == 0 {
+            return None;
+        }
+        self.states[self.worker_of(partition)].hold_idle()
+    }
+
+    fn worker_of(&self, partition: u32) -> usize {
+        partition as usize % self.queues.len()
     }
 }
 

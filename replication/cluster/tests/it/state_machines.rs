@@ -15,9 +15,12 @@ use batchkv_consensus::{
     StateMachine,
 };
 use batchkv_protocol::{Answer as Wire, AnswerSink, Counters, Operation, Position};
-use batchkv_store::{Engine, Partitioned, WindowOperation};
+use batchkv_store::{Engine, Exportable, Partitioned, WindowOperation};
 use bytes::Bytes;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::thread::{self, ThreadId};
 
 const PARTITIONS: u32 = 4;
 const PARTITION: u32 = 3;
@@ -303,4 +306,83 @@ fn the_directory_answers_publishes_changes_and_is_copied() {
     let mut nonsense = other.import();
     wait(nonsense.take(Bytes::from_static(&[9]))).unwrap();
     assert!(wait(other.install(nonsense)).is_err());
+}
+
+/// A context that tells the thread which has applied its proposal, after so many waiting gets.
+struct ThreadProbe(Option<usize>);
+
+impl ProposalContext for ThreadProbe {
+    type Done = ThreadId;
+
+    fn waiting_gets(&self) -> Option<usize> {
+        self.0
+    }
+
+    fn applied(self, _: ProposalAnswer, _: AppliedPosition) -> ThreadId {
+        thread::current().id()
+    }
+
+    fn refused(self, _: &ProposeError) {}
+}
+
+/// Whether the calling thread applies the proposal itself, as the next entry.
+fn is_inline(server: &mut Server<ThreadProbe>, bytes: Bytes, gets: Option<usize>) -> bool {
+    let index = server.machine.watch().newest() + 1;
+    let entries = vec![entry(index, vec![(bytes, Some(ThreadProbe(gets)))])];
+    wait(server.machine.apply(entries)).unwrap() == [thread::current().id()]
+}
+
+#[test]
+fn only_entries_that_are_quick_for_certain_are_applied_without_the_worker() {
+    let mut server = server();
+    let short = || put(b"key", b"value");
+    assert!(is_inline(&mut server, short(), Some(100)));
+    assert!(!is_inline(&mut server, short(), Some(10_000)));
+    assert!(!is_inline(&mut server, short(), None));
+    let marker = Proposal::ConsistencyMarker.encode().unwrap();
+    assert!(!is_inline(&mut server, marker.into(), Some(0)));
+    let timed = Proposal::TimedWrites {
+        time: 1,
+        sequence: None,
+        writes: vec![Write::Delete { key: b"key" }],
+    };
+    assert!(is_inline(
+        &mut server,
+        timed.encode().unwrap().into(),
+        Some(0)
+    ));
+
+    // From now on each get may copy a long value, here and in a copy of the replica.
+    assert!(!is_inline(
+        &mut server,
+        put(b"long", &[0; 100_000]),
+        Some(0)
+    ));
+    let mut copy = self::server();
+    let mut snapshot = server.machine.snapshot();
+    let mut import = copy.machine.import();
+    while let Some(chunk) = wait(snapshot.next()) {
+        wait(import.take(chunk)).unwrap();
+    }
+    wait(copy.machine.install(import)).unwrap();
+    for server in [&mut server, &mut copy] {
+        assert!(is_inline(server, short(), Some(0)));
+        assert!(!is_inline(server, short(), Some(100)));
+    }
+}
+
+#[test]
+fn a_short_entry_waits_for_the_job_of_its_worker() {
+    let mut server = server::<ThreadProbe>();
+    let view = server.machine.watch();
+    let (finish, finished) = std::sync::mpsc::channel();
+    let context = &mut Context::from_waker(Waker::noop());
+    let mut job = pin!(view.on_worker(move || finished.recv().unwrap()));
+    assert!(job.as_mut().poll(context).is_pending());
+    let proposal = (put(b"key", b"value"), Some(ThreadProbe(Some(0))));
+    let mut applied = pin!(server.machine.apply(vec![entry(1, vec![proposal])]));
+    assert!(applied.as_mut().poll(context).is_pending());
+    assert_eq!(server.engine.records(server.slots.of(PARTITION)), 0);
+    finish.send(()).unwrap();
+    assert_ne!(wait(applied).unwrap(), [thread::current().id()]);
 }

@@ -40,6 +40,8 @@ pub struct ProposedGroup<E: Exportable> {
     positions: Vec<u16>,
     /// Gets that are answered by writes of the same group.
     answered_gets: Vec<(u16, u16)>,
+    /// The gets that are executed when the writes are applied; `None` if a listing waits, too.
+    waiting_gets: Option<usize>,
     options: GroupOptions,
     /// Whether the group is answered when it is appended.
     is_acked_by_leader: bool,
@@ -101,6 +103,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
         let twin = group.detached();
         std::mem::replace(&mut group, twin).store_all();
     }
+    let waiting_gets = waiting_gets(&group, &positions);
     if is_all_proposed(&group, &positions) {
         // The next group gets this memory, which is still in the CPU's cache.
         group.drop_operations();
@@ -109,6 +112,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
         group: Some(group),
         positions,
         answered_gets,
+        waiting_gets,
         options,
         is_acked_by_leader,
         early: None,
@@ -129,6 +133,17 @@ fn only_stores<E: Exportable>(group: &PendingReplicated<E>) -> bool {
 /// Whether no get of the group is left to be executed; `positions` are those of the proposed operations.
 fn is_all_proposed<E: Exportable>(group: &PendingReplicated<E>, positions: &[u16]) -> bool {
     positions.len() == usize::from(group.group().header.operations)
+}
+
+/// See [`ProposedGroup::waiting_gets`].
+fn waiting_gets<E: Exportable>(group: &PendingReplicated<E>, positions: &[u16]) -> Option<usize> {
+    let group = group.group();
+    let others = usize::from(group.header.operations).saturating_sub(positions.len());
+    let is_listing = |operation| matches!(operation, Operation::List { .. });
+    if others > 0 && group.operations().any(is_listing) {
+        return None;
+    }
+    Some(others)
 }
 
 /// The encoded proposal, the position in the group of each write, and the gets that writes answer.
@@ -199,6 +214,10 @@ fn needs_this_disk<S: StateMachine>(group: &GroupHandle<S>) -> bool {
 
 impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
     type Done = ();
+
+    fn waiting_gets(&self) -> Option<usize> {
+        self.waiting_gets
+    }
 
     fn appended(&mut self) {
         if !self.is_acked_by_leader {
