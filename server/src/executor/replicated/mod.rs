@@ -5,7 +5,7 @@
 //!  submit   connection_order: after the connection's earlier groups of the partition
 //!             | it writes                                | it only reads
 //!           its writes are proposed, its gets stay      a read index, one for all waiting groups; then applied up to it
-//!             | applied, by the partition's worker       |
+//!             | applied                                  |
 //!           answered                                    resume: executed by the connection's thread
 //! ```
 //!
@@ -41,7 +41,6 @@ use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::{Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 
 use crate::executor::admin_api::AdminApi;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
@@ -102,7 +101,7 @@ struct ReplicatedPartition<E: Exportable> {
     order: Mutex<ConnectionOrder<PendingReplicated<E>>>,
     /// Number of groups that were acknowledged when they were appended and are not applied yet.
     early: AtomicUsize,
-    reads: mpsc::UnboundedSender<(PendingReplicated<E>, QueueTurn<E>)>,
+    reads: Arc<ReadIndexQueue<E>>,
 }
 
 /// A group's turn in its connection's queue. When it is dropped, the next groups continue.
@@ -124,7 +123,7 @@ pub struct Resumption<E: Exportable> {
 
 impl<E: Exportable> ReplicatedExecutor<E> {
     /// Executes operations on the partitions that `member` holds and leads according to `map`. Reads get their read
-    /// index by `read_by`. The tasks that wait for them run in the current runtime. `max_memory_bytes` is the store's
+    /// index by `read_by`. Its background tasks run in the current runtime. `max_memory_bytes` is the store's
     /// bound; puts are refused before they reach it.
     #[must_use]
     pub fn new(
@@ -163,17 +162,14 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             partitions,
         ));
         let partition = |number| {
-            let (queue, groups) = mpsc::unbounded_channel();
-            let partition = Arc::new(ReplicatedPartition {
+            let reads = ReadIndexQueue::new(Arc::clone(&shared), number, read_by);
+            Arc::new(ReplicatedPartition {
                 number,
                 shared: Arc::clone(&shared),
                 order: Mutex::default(),
                 early: AtomicUsize::new(0),
-                reads: queue,
-            });
-            let reader = ReadIndexQueue::new(Arc::clone(&shared), number, read_by);
-            tokio::spawn(reader.run(groups));
-            partition
+                reads: Arc::new(reads),
+            })
         };
         Self {
             partitions: (0..partitions).map(partition).collect(),
@@ -377,7 +373,7 @@ impl<E: Exportable> ReplicatedPartition<E> {
         self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a new group to its connection's queue, and starts it if it is its turn.
+    /// Adds a new group to its connection's queue, and starts it if it is its turn. It runs on the connection's thread.
     fn enter(self: Arc<Self>, group: PendingReplicated<E>) {
         let kind = match writes(&group.group()) {
             true => GroupKind::Write,
@@ -385,11 +381,14 @@ impl<E: Exportable> ReplicatedPartition<E> {
         };
         let entered = self.order().enter(group.connection(), kind, group);
         if let Some(group) = entered {
-            self.dispatch(kind, group);
+            let own_runtime = Handle::try_current();
+            let runtime = own_runtime.as_ref().unwrap_or(&self.shared.runtime);
+            self.dispatch(kind, group, runtime);
         }
     }
 
-    fn dispatch(self: &Arc<Self>, kind: GroupKind, group: PendingReplicated<E>) {
+    /// Starts a group. A read waits for its read index in `runtime`.
+    fn dispatch(self: &Arc<Self>, kind: GroupKind, group: PendingReplicated<E>, runtime: &Handle) {
         let turn = QueueTurn {
             partition: Arc::clone(self),
             connection: group.connection(),
@@ -398,10 +397,7 @@ impl<E: Exportable> ReplicatedPartition<E> {
             GroupKind::Write => writes::propose(group, turn),
             GroupKind::Read => match group.group().options().any {
                 Some(seen) => any_replica_reads::read(group, turn, seen),
-                None => {
-                    // If the reader has ended, the server has stopped, and the group is dropped with its connection.
-                    let _ended = self.reads.send((group, turn));
-                }
+                None => self.reads.push(group, turn, runtime),
             },
         }
     }
@@ -431,7 +427,8 @@ impl<E: Exportable> Drop for QueueTurn<E> {
     fn drop(&mut self) {
         let next = self.partition.order().leave(self.connection);
         for (kind, group) in next {
-            self.partition.dispatch(kind, group);
+            self.partition
+                .dispatch(kind, group, &self.partition.shared.runtime);
         }
     }
 }

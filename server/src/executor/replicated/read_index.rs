@@ -1,6 +1,10 @@
-//! Read indexes: the server obtains one at a time, for all waiting groups of the partition.
+//! Read indexes: a connection obtains one at a time, for all its waiting groups of a partition. So its reads keep their order.
+//!
+//! The task that waits runs on the connection's thread, which executes the reads afterwards. All connections share the polls.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_cluster::node::{LocalGroup, PartitionGroup};
@@ -11,7 +15,7 @@ use batchkv_protocol::{Answer, Refusal};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::Exportable;
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::expiry::UpkeepError;
@@ -29,6 +33,47 @@ pub(super) struct ReadIndexQueue<E: Exportable> {
     shared: Arc<ReplicatedShared<E>>,
     partition: u32,
     read_by: LeaderCheck,
+    /// The reads that need the next read index. A connection has an entry as long as its task runs.
+    waiting: Mutex<HashMap<u64, Vec<WaitingRead<E>>>>,
+}
+
+type WaitingRead<E> = (PendingReplicated<E>, QueueTurn<E>);
+
+/// The task of one connection. If it is dropped with its runtime, the waiting reads end with it.
+struct ReadTask<E: Exportable> {
+    queue: Arc<ReadIndexQueue<E>>,
+    connection: u64,
+    has_entry: bool,
+}
+
+impl<E: Exportable> ReadTask<E> {
+    async fn run(mut self) {
+        while let Some(groups) = self.take() {
+            self.queue.serve(groups).await;
+        }
+    }
+
+    /// The waiting reads. If there is none, the next read starts a new task.
+    fn take(&mut self) -> Option<Vec<WaitingRead<E>>> {
+        let mut waiting = self.queue.waiting();
+        let groups = std::mem::take(waiting.get_mut(&self.connection)?);
+        if groups.is_empty() {
+            waiting.remove(&self.connection);
+            self.has_entry = false;
+            return None;
+        }
+        Some(groups)
+    }
+}
+
+impl<E: Exportable> Drop for ReadTask<E> {
+    fn drop(&mut self) {
+        if self.has_entry {
+            // Their turns may start further reads, so they are dropped outside the lock.
+            let abandoned = self.queue.waiting().remove(&self.connection);
+            drop(abandoned);
+        }
+    }
 }
 
 impl<E: Exportable> ReadIndexQueue<E> {
@@ -41,45 +86,60 @@ impl<E: Exportable> ReadIndexQueue<E> {
             shared,
             partition,
             read_by,
+            waiting: Mutex::default(),
         }
     }
 
-    pub(super) async fn run(
-        self,
-        mut queue: mpsc::UnboundedReceiver<(PendingReplicated<E>, QueueTurn<E>)>,
+    /// Adds a read. If its connection has no task, one starts in `runtime`.
+    pub(super) fn push(
+        self: &Arc<Self>,
+        group: PendingReplicated<E>,
+        turn: QueueTurn<E>,
+        runtime: &Handle,
     ) {
-        while let Some(first) = queue.recv().await {
-            let mut groups = vec![first];
-            while let Ok(more) = queue.try_recv() {
-                groups.push(more);
-            }
-            let led = self.point().await;
-            let mut is_time_committed = true;
-            if let Some((_, replica)) = &led
-                && let Err(error) = self.commit_time(replica, &groups).await
-            {
-                error.log("a read of expired records");
-                is_time_committed = false;
-            }
-            for (group, turn) in groups {
-                // A group of an earlier epoch may follow writes of its connection that were refused.
-                match &led {
-                    Some((_, replica))
-                        if !is_time_committed && self.needs_time(replica, &group) =>
-                    {
-                        group.refuse(Answer::Refused(Refusal::Busy));
-                    }
-                    Some((epoch, replica)) if *epoch == group.group().header.epoch => {
-                        let versions = group.group().options().versions;
-                        group.resume(Resumption {
-                            _turn: turn,
-                            versions,
-                            replica: replica.clone(),
-                            any: None,
-                        });
-                    }
-                    _ => self.shared.send_away(group),
+        let connection = turn.connection;
+        match self.waiting().entry(connection) {
+            Entry::Occupied(entry) => return entry.into_mut().push((group, turn)),
+            Entry::Vacant(entry) => entry.insert(vec![(group, turn)]),
+        };
+        let task = ReadTask {
+            queue: Arc::clone(self),
+            connection,
+            has_entry: true,
+        };
+        runtime.spawn(task.run());
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, HashMap<u64, Vec<WaitingRead<E>>>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Resumes or refuses reads that share a read index.
+    async fn serve(&self, groups: Vec<WaitingRead<E>>) {
+        let led = self.point().await;
+        let mut is_time_committed = true;
+        if let Some((_, replica)) = &led
+            && let Err(error) = self.commit_time(replica, &groups).await
+        {
+            error.log("a read of expired records");
+            is_time_committed = false;
+        }
+        for (group, turn) in groups {
+            // A group of an earlier epoch may follow writes of its connection that were refused.
+            match &led {
+                Some((_, replica)) if !is_time_committed && self.needs_time(replica, &group) => {
+                    group.refuse(Answer::Refused(Refusal::Busy));
                 }
+                Some((epoch, replica)) if *epoch == group.group().header.epoch => {
+                    let versions = group.group().options().versions;
+                    group.resume(Resumption {
+                        _turn: turn,
+                        versions,
+                        replica: replica.clone(),
+                        any: None,
+                    });
+                }
+                _ => self.shared.send_away(group),
             }
         }
     }
@@ -88,7 +148,7 @@ impl<E: Exportable> ReadIndexQueue<E> {
     async fn commit_time(
         &self,
         replica: &PartitionView<E>,
-        groups: &[(PendingReplicated<E>, QueueTurn<E>)],
+        groups: &[WaitingRead<E>],
     ) -> Result<(), UpkeepError> {
         let reads = groups
             .iter()
