@@ -52,6 +52,7 @@ mod processes;
 mod record_model;
 mod redis;
 mod redis_port;
+mod round_costs;
 mod server;
 mod sim_cluster;
 mod single_server;

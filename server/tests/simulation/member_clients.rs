@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use batchkv_client::{Batch, Outcome};
+use batchkv_consensus::LeaderCheck;
 use batchkv_consensus::transport::memory::Faults;
 use batchkv_protocol::Refusal;
 use batchkv_simulation::mutant::Mutant;
@@ -182,22 +183,30 @@ fn each_broken_rule_of_reads_is_caught() {
 }
 
 /// A key of this partition.
-fn key_of(number: u32) -> [u8; 1] {
+pub(crate) fn key_of(number: u32) -> [u8; 1] {
     (0..)
         .map(|byte| [byte])
         .find(|key| partition(key) == number)
         .unwrap()
 }
 
-/// Runs a scenario on three servers without faults.
-fn holds(scenario: impl AsyncFn(&Rc<SimCluster>)) {
-    let run = run_as(0, None, (Some(3), false), async |world| {
-        world.found().await?;
-        sleep(BALANCE_TIME).await;
-        scenario(world).await;
-        Ok(())
-    });
-    assert_eq!(run.outcome, Ok(()));
+/// Runs a scenario on three servers without faults and without leases.
+pub(crate) fn holds(scenario: impl AsyncFn(&Rc<SimCluster>)) {
+    let has_run = |seed| {
+        let mut has_run = false;
+        let run = run_as(seed, None, (Some(3), false), async |world| {
+            if world.read_by == LeaderCheck::Confirm {
+                world.found().await?;
+                sleep(BALANCE_TIME).await;
+                scenario(world).await;
+                has_run = true;
+            }
+            Ok(())
+        });
+        assert_eq!(run.outcome, Ok(()));
+        has_run
+    };
+    assert!((0..20).any(has_run));
 }
 
 #[test]
