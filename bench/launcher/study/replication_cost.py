@@ -28,7 +28,7 @@ ROWS: dict[str, tuple[str | None, str]] = {"one server, 1 replica, B": (None, f"
     for name, store, flags in (
         ("static", None, STANDARD_JOB),
         ("3 servers, 3 replicas", None, f"--servers 3 --replicas 3 {STANDARD_JOB}"),
-        ("3 replicas, equal load", None, f"--servers 3 --replicas 3 {EQUAL_JOB} --tasks 4"),
+        ("3 replicas, equal load", None, f"--servers 3 --replicas 3 {EQUAL_JOB} --tasks 1"),
         ("redis, WAIT 1", "redis-replicated", f"{EQUAL_JOB} --target-options wait=1,multi"),
         ("etcd", "etcd-replicated", EQUAL_JOB),
     )

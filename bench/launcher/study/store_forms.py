@@ -12,7 +12,8 @@ from bench.launcher.study.store_catalog import Form, Store
 
 # Near the 50 of redis-benchmark; by default the client makes one for each thread.
 CONNECTIONS_MANY = 32
-TASKS_FEW = 4
+# Each task sends a wave of its own to a cluster.
+TASKS_FEW = (4, 1)
 # The share of an open loop's offered rate from which latency decides between forms.
 RATE_REACHED = 0.99
 
@@ -28,7 +29,7 @@ def choices(store: Store, cores: int, flags: Sequence[str]) -> Choices:
     is_native_cluster = store.members > 1 and store.client.startswith("--hosts")
     found: Choices = {
         "has_multi": [False, True] if store.has_multi and is_open("--target-options") else [],
-        "tasks": [None, TASKS_FEW] if is_native_cluster and is_open("--tasks", "--numClients", "--threads") else [],
+        "tasks": [None, *TASKS_FEW] if is_native_cluster and is_open("--tasks", "--numClients", "--threads") else [],
         "threads": store.thread_counts(cores),
         "connections": [None, CONNECTIONS_MANY] if is_open("--connections", "--threads") else [],
     }

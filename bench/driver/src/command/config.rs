@@ -19,6 +19,7 @@ use crate::command::args::{HostsArgs, RunArgs};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::command::load_size::{LoadOrigin, LoadSize};
 use crate::command::offered_load::OfferedLoad;
+use crate::command::wave_load::WaveLoad;
 use crate::terminal::{counted, grouped};
 
 /// The number of records in the closing part of a run that checks histories.
@@ -66,6 +67,11 @@ pub(crate) struct Config {
     pub(crate) batch_size: usize,
     /// The requests that a task may have in flight to each server.
     pub(crate) window: usize,
+    /// The tasks and the window for the steps before and after the workload, which `in_flight` does not bound.
+    pub(crate) loading_tasks: u32,
+    pub(crate) loading_window: usize,
+    /// The load instead, if the servers turn out to be a cluster.
+    wave_load: Option<WaveLoad>,
     /// The operations that all tasks together may have generated and unanswered.
     pub(crate) in_flight: Option<usize>,
     /// Present in an open loop.
@@ -137,6 +143,7 @@ impl Config {
         if hosts.len() > 1 && spec.mix().share(Kind::Scan) > 0.0 {
             return Err(wrong("workload", args.workload, SCANS_NEED));
         }
+        let window = args.window.unwrap_or(1);
         Ok(Self {
             hosts,
             target,
@@ -146,7 +153,10 @@ impl Config {
             load_origin: load.origin,
             tasks: load.tasks,
             batch_size: load.batch_size,
-            window: args.window.unwrap_or(1),
+            window,
+            loading_tasks: load.tasks,
+            loading_window: window,
+            wave_load: WaveLoad::new(args, load.tasks, threads),
             in_flight: load.in_flight,
             offer: args.rate.map(|ops_per_sec| OfferedLoad {
                 ops_per_sec,
@@ -238,6 +248,18 @@ impl Config {
             flags.push(("shares-machine", "true".into()));
         }
         flags
+    }
+
+    /// The settings for a cluster, if they differ from these.
+    pub(crate) fn for_cluster(&self) -> Option<Self> {
+        let load = self.wave_load?;
+        Some(Self {
+            tasks: load.tasks,
+            threads: load.threads,
+            window: load.window,
+            wave_load: None,
+            ..self.clone()
+        })
     }
 
     /// The size of this client's load, for the terminal.

@@ -12,4 +12,5 @@ pub(crate) mod lookup;
 pub(crate) mod offered_load;
 mod property_syntax;
 pub(crate) mod verify;
+mod wave_load;
 pub(crate) mod ycsb;

@@ -178,7 +178,10 @@ async fn follow_commands(
                     links.give_up();
                     pumps.abort_all();
                 }
-                Some(Command::SetTasks(tasks)) => config.tasks = tasks,
+                Some(Command::SetTasks(tasks)) => {
+                    config.tasks = tasks;
+                    config.loading_tasks = tasks;
+                }
                 Some(command) => obey(command, &config, (worker, links), &mut tasks, &mut sources),
             },
             Some(_) = tasks.join_next() => if tasks.is_empty() {
@@ -243,6 +246,7 @@ fn obey(
 ) {
     let index = worker.index();
     let numbers = (index as u32..config.tasks).step_by(config.threads);
+    let loaders = (index as u32..config.loading_tasks).step_by(config.threads);
     let mut spawn = |number, source, pacing, extent| {
         let (worker, links) = (Rc::clone(worker), Rc::clone(links));
         let task = Task::new(
@@ -272,7 +276,7 @@ fn obey(
                 .into_iter()
                 .chain(counters(config, index, StepKind::Load))
             {
-                for number in numbers.clone() {
+                for number in loaders.clone() {
                     spawn(number, source.clone(), Pacing::Closed, Extent::Unlimited);
                 }
             }
@@ -315,7 +319,7 @@ fn obey(
                 .into_iter()
                 .chain(counters(config, index, StepKind::CounterGet))
             {
-                for number in numbers.clone() {
+                for number in loaders.clone() {
                     spawn(number, source.clone(), Pacing::Closed, Extent::Unlimited);
                 }
             }

@@ -41,8 +41,12 @@ pub(crate) struct Task {
     pacing: Pacing,
     extent: Extent,
     buffers: Vec<Buffer>,
+    /// Most unanswered requests to each destination.
+    window: usize,
     /// Present with `--in-flight`, in the warm-up and the window.
     budget: Option<Rc<InflightBudget>>,
+    /// Since when incomplete requests wait for their wave.
+    gathering_since: Option<Instant>,
     /// Steps that make a buffer full.
     full_steps: usize,
     /// Some operations are two steps.
@@ -84,8 +88,12 @@ impl Task {
             Source::ReadBack(_) => worker.batch_size,
         };
         let is_run = matches!(source, Source::Run(_));
-        let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
-        let budget = config.in_flight.filter(|_| is_run).map(share);
+        let share = |operations| InflightBudget::share(operations, task, config.tasks);
+        let mut budget = config.in_flight.filter(|_| is_run).map(share);
+        if links.cluster.is_some() && matches!(pacing, Pacing::Closed) {
+            budget = budget.map(InflightBudget::in_waves);
+        }
+        let budget = budget.map(Rc::new);
         let is_unlimited = budget.is_none() && matches!(extent, Extent::Unlimited);
         let draws_late = is_run && is_unlimited && can_draw_late(config, &links);
         // A cluster's partitions are many, and groups short.
@@ -104,7 +112,13 @@ impl Task {
             pacing,
             extent,
             buffers: (0..links.destinations()).map(buffer).collect(),
+            window: if is_run {
+                config.window
+            } else {
+                config.loading_window
+            },
             budget,
+            gathering_since: None,
             full_steps,
             pairs,
             puts_follow: is_run
@@ -231,7 +245,7 @@ impl Task {
         let Pacing::Open(open) = &self.pacing else {
             return;
         };
-        let window = self.worker.window;
+        let window = self.window;
         let overdue = |buffer: &Buffer| open.is_overdue(buffer.first(), now);
         let ready = |buffer: &Buffer| overdue(buffer) && buffer.inflight.has_room(window);
         if let Some(server) = self.buffers.iter().position(ready) {
@@ -279,11 +293,25 @@ impl Task {
     }
 
     /// The budget is used up at `now`, so no buffer can grow: sends those whose windows have room, and waits for a request's
-    /// end. The other buffers grow while their servers answer.
+    /// end. The other buffers grow while their servers answer. So do all buffers, until their wave is due.
     async fn send_partial(&mut self, now: Instant) {
+        let gathered = self.buffers.iter().map(|it| it.steps.len()).sum();
+        if let Some(budget) = self.budget.as_ref().filter(|_| gathered > 0) {
+            let since = *self.gathering_since.get_or_insert(now);
+            let departure = budget.departure(now, gathered, since);
+            if now < departure {
+                tokio::select! {
+                    biased;
+                    () = budget.available() => {}
+                    () = sleep_until(departure.into()) => {}
+                }
+                return;
+            }
+        }
+        self.gathering_since = None;
         for server in 0..self.buffers.len() {
             let buffer = &self.buffers[server];
-            if !buffer.steps.is_empty() && buffer.inflight.has_room(self.worker.window) {
+            if !buffer.steps.is_empty() && buffer.inflight.has_room(self.window) {
                 self.send(server, now).await;
             }
         }
@@ -308,7 +336,7 @@ impl Task {
     /// Sends a buffer, in a closed loop full at `full`, once its server's window has room; a worker that
     /// stops sends nothing.
     async fn send(&mut self, server: usize, full: Instant) {
-        let room = self.buffers[server].inflight.room(self.worker.window);
+        let room = self.buffers[server].inflight.room(self.window);
         if !self.in_time(room).await || self.worker.is_stopping() {
             return;
         }
@@ -343,8 +371,9 @@ impl Task {
         };
         let buffer = &mut self.buffers[server];
         let mut memory = self.worker.spare.borrow_mut().pop().unwrap_or_default();
-        if self.budget.is_some() {
-            memory.charged = buffer.steps.iter().filter(|it| it.is_operation()).count();
+        if let Some(budget) = &self.budget {
+            let operations = buffer.steps.iter().filter(|it| it.is_operation()).count();
+            memory.charge = budget.leave(full, operations);
         }
         self.worker
             .group(&mut buffer.steps, &mut buffer.intended, &mut memory);

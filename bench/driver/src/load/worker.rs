@@ -59,7 +59,6 @@ pub(crate) struct Worker {
     pub(crate) client: u32,
     pub(crate) run: u16,
     pub(crate) batch_size: usize,
-    pub(crate) window: usize,
     pub(crate) verify: bool,
     /// Operations arrive by a schedule, at which tasks are woken.
     pub(crate) timer: Option<Rc<PreciseTimer>>,
@@ -128,7 +127,6 @@ impl Worker {
             client: config.member.client,
             run,
             batch_size: config.batch_size,
-            window: config.window,
             verify: config.verify,
             timer: None,
             writer: RefCell::new(Writer::new(run, writer)),

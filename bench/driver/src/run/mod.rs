@@ -77,7 +77,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
         }
     }
     let metrics = bind_metrics(&config).await?;
-    let mut run = Run::start(Arc::clone(&config), id, signals, barrier)?;
+    let mut run = Run::new(Arc::clone(&config), id, signals, barrier);
     if let Some(listener) = metrics {
         let has_tls = config.access.certificate_end().is_some();
         let scheme = if has_tls { "https" } else { "http" };
@@ -141,24 +141,11 @@ struct Run {
 }
 
 impl Run {
-    fn start(
-        config: Arc<Config>,
-        id: u64,
-        signals: EndSignals,
-        barrier: Barrier,
-    ) -> anyhow::Result<Self> {
-        let (report, reports) = unbounded_channel();
-        let presence = presence(&config).map(Arc::new);
-        let roster = Arc::new(ServerRegistry::new(&config.hosts));
-        let start = |index| {
-            let config = Arc::clone(&config);
-            let shared = (presence.clone(), Arc::clone(&roster));
-            control::start(config, id, index, shared, report.clone())
-        };
-        let workers = (0..config.threads).map(start).collect::<Result<_, _>>();
-        Ok(Self {
-            workers: workers.context("a worker's thread cannot be started")?,
-            reports,
+    /// A run without workers.
+    fn new(config: Arc<Config>, id: u64, signals: EndSignals, barrier: Barrier) -> Self {
+        Self {
+            workers: Vec::new(),
+            reports: unbounded_channel().1,
             signals,
             barrier,
             intervals: IntervalAggregator::new(config.threads),
@@ -170,14 +157,34 @@ impl Run {
             last_answer: Instant::now(),
             outcome: RunOutcome {
                 run: id,
-                roster,
                 ..RunOutcome::default()
             },
             config,
-        })
+        }
     }
 
-    async fn connect(&mut self) -> anyhow::Result<()> {
+    /// Starts new workers for `config`. Earlier ones end.
+    fn start_workers(&mut self, config: Arc<Config>) -> anyhow::Result<()> {
+        let (report, reports) = unbounded_channel();
+        let presence = presence(&config).map(Arc::new);
+        let roster = Arc::new(ServerRegistry::new(&config.hosts));
+        let start = |index| {
+            let config = Arc::clone(&config);
+            let shared = (presence.clone(), Arc::clone(&roster));
+            control::start(config, self.outcome.run, index, shared, report.clone())
+        };
+        let workers = (0..config.threads).map(start).collect::<Result<_, _>>();
+        self.workers = workers.context("a worker's thread cannot be started")?;
+        self.reports = reports;
+        self.intervals = IntervalAggregator::new(config.threads);
+        self.exposition().connections = 0;
+        self.done = 0;
+        self.outcome.roster = roster;
+        self.config = config;
+        Ok(())
+    }
+
+    async fn wait_for_connections(&mut self) -> anyhow::Result<()> {
         self.all_done(None).await;
         if let Some(failure) = self.outcome.failures.first() {
             if self.wrong_hosts {
@@ -187,6 +194,18 @@ impl Run {
         }
         if self.outcome.interrupted {
             bail!("interrupted before the run began");
+        }
+        Ok(())
+    }
+
+    async fn connect(&mut self) -> anyhow::Result<()> {
+        self.start_workers(Arc::clone(&self.config))?;
+        self.wait_for_connections().await?;
+        if self.outcome.roster.is_of_cluster()
+            && let Some(config) = self.config.for_cluster()
+        {
+            self.start_workers(Arc::new(config))?;
+            self.wait_for_connections().await?;
         }
         let connections = self.exposition().connections as usize;
         let addresses = self.outcome.roster.addresses();

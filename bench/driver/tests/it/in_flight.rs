@@ -45,6 +45,37 @@ fn the_bound_holds_for_a_cluster() {
 }
 
 #[test]
+fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
+    let world = FakeCluster::start(3, |_, _, _| Act::Serve);
+    let server = Server::start(0, 1);
+    for (host, flags, expected) in [
+        (&world.addresses[0], "--in-flight 1024", ["1", "1", "1024"]),
+        (&world.addresses[0], "--in-flight 1M", ["2", "2", "1024"]),
+        (
+            &world.addresses[0],
+            "--in-flight 1024 --tasks 4",
+            ["4", "2", "1024"],
+        ),
+        (
+            &world.addresses[0],
+            "--in-flight 1024 --window 1",
+            ["128", "2", "1"],
+        ),
+        (&server.address, "--in-flight 1024", ["128", "2", "1"]),
+    ] {
+        let scratch = Scratch::new("in-flight");
+        let output = scratch.path().display();
+        let job = "--threads 2 --records 2000 --batch-size 64 --operations 3000";
+        let (code, text, complaints) =
+            client(&format!("--hosts {host} {job} {flags} --output {output}"));
+        assert_eq!(code, 0, "{flags}: {text}{complaints}");
+        let summary = scratch.summary("");
+        let found = ["tasks", "threads", "window"].map(|name| &summary["flags"][name]);
+        assert_eq!(found, expected, "{flags}");
+    }
+}
+
+#[test]
 fn a_bound_of_one_leaves_one_task_and_carries_a_read_modify_write() {
     let server = Server::start(0, 1);
     let summary = run(&server.address, "--in-flight 1 --workload F");
