@@ -141,8 +141,8 @@ impl Client {
     /// outcomes of the operations that it carried say so, and [`Answers::lost`] returns the cause. The call waits up to
     /// [`Options::deadline`] for a connection that is being made again, and for the next owner of a partition.
     ///
-    /// In a cluster, a batch with writes may wait up to 30 ms for others, while more than four such batches are in progress.
-    /// Sent together they share rounds of consensus.
+    /// In a cluster, a small batch with writes may wait for others, while more than four such batches are in progress. Sent
+    /// together they share rounds of consensus. It waits at most 30 ms, or a tenth of the deadline.
     ///
     /// Dropping the future does not cancel the batch: requests that were submitted are executed.
     ///

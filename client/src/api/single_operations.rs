@@ -55,6 +55,7 @@ pub struct VersionedValue {
 /// # Single operations
 /// Any number of tasks may call these methods on clones of one client. Their operations travel together: those that are asked
 /// for while a request is under way leave with the next one. An operation that finds nothing under way leaves at once.
+/// A write to a cluster travels as a small [batch](Client::execute) does.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -6,7 +6,7 @@ use super::group_sender::GroupSender;
 use super::outbox::{Caller, filling_bytes};
 use super::shared_group::{PartSender, SharedGroup};
 use super::wave_sender::WaveSender;
-use super::waves::WAIT_TIME_MAX;
+use super::waves::wait_time_max;
 use crate::api::answers::Answers;
 use crate::api::batch::Batch;
 use crate::api::options::Options;
@@ -22,14 +22,13 @@ use tokio::time::{Instant, timeout_at};
 /// batch stops waiting for those.
 const PATIENCE_TIME: Duration = Duration::from_millis(10);
 
-/// With a shorter deadline, batches do not wait for a wave: that could take more than a tenth of it.
-const WAITING_DEADLINE_MIN: Duration = WAIT_TIME_MAX.saturating_mul(10);
-
 /// Sends batches to a cluster.
 #[derive(Debug)]
 pub(crate) struct ExactlyOnce {
     sender: Arc<PartSender>,
     waves: Arc<WaveSender>,
+    /// For batches that need a silent partition. They gather apart, so that no other batch waits for them.
+    stalled_waves: Arc<WaveSender>,
 }
 
 impl ExactlyOnce {
@@ -38,6 +37,7 @@ impl ExactlyOnce {
         let sender = PartSender::new(pool, options);
         Self {
             waves: WaveSender::new(Arc::clone(&sender), partitions),
+            stalled_waves: WaveSender::new(Arc::clone(&sender), partitions),
             sender,
         }
     }
@@ -55,19 +55,31 @@ impl ExactlyOnce {
         let deadline = self.sender.options.deadline;
         let bytes = batch.encoded_bytes_min();
         let is_small = bytes < filling_bytes(partitioning.partitions());
-        let may_wait = batch.has_writes() && is_small && deadline >= WAITING_DEADLINE_MIN;
+        let may_wait = batch.has_writes() && is_small;
         let (execution, finished) = Execution::new(batch, partitioning);
-        let now = Instant::now();
         let mut patience = deadline + PATIENCE_TIME;
         let _place;
-        if may_wait && !self.sender.silence.has_any(now, execution.partitions()) {
-            _place = self.waves.join(now, caller, execution.first_parts(), bytes);
-            patience += WAIT_TIME_MAX;
+        if may_wait {
+            _place = self
+                .waves_for(&execution)
+                .join(caller, execution.first_parts(), bytes);
+            patience += wait_time_max(deadline);
         } else {
             self.sender.send(execution.first_parts().collect());
         }
         wait_while_parts_end(&execution, finished, patience).await;
         execution.answers(|partition| self.sender().no_answer(partition, deadline))
+    }
+
+    fn waves_for(&self, execution: &Execution) -> &Arc<WaveSender> {
+        if self
+            .sender
+            .silence
+            .has_any(Instant::now(), execution.partitions())
+        {
+            return &self.stalled_waves;
+        }
+        &self.waves
     }
 
     /// See [`Client::execute_together`](crate::Client::execute_together). No batch is empty.
@@ -106,6 +118,7 @@ impl ExactlyOnce {
     /// See [`Client::close`](crate::Client::close).
     pub(crate) async fn close(&self) -> Result<Vec<FinalCounts>, Arc<ConnectionError>> {
         self.waves.flush();
+        self.stalled_waves.flush();
         self.sender().pool().close().await
     }
 }

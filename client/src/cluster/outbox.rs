@@ -24,11 +24,12 @@ pub(crate) enum Caller {
     Remote,
 }
 
-/// The wave that gathers.
+/// The wave that gathers. The times that its methods get never fall.
 #[derive(Debug)]
 pub(super) struct Outbox<P> {
     waves: Waves,
     parts: Vec<P>,
+    /// Those that still wait for their answers.
     callers: usize,
     bytes: usize,
     full_bytes: usize,
@@ -55,6 +56,8 @@ pub(super) enum OutboxStep<P> {
     Send(Vec<P>),
     /// Call [`Outbox::check`] at this time.
     CheckAt(Instant),
+    /// Call [`Outbox::check`] as soon as the present task has let others run.
+    CheckSoon,
     Nothing,
 }
 
@@ -64,9 +67,9 @@ pub(super) fn filling_bytes(partitions: u32) -> usize {
 }
 
 impl<P> Outbox<P> {
-    pub(super) fn new(now: Instant, partitions: u32) -> Self {
+    pub(super) fn new(now: Instant, partitions: u32, deadline: Duration) -> Self {
         Self {
-            waves: Waves::new(now),
+            waves: Waves::new(now, deadline),
             parts: Vec::new(),
             callers: 0,
             bytes: 0,
@@ -85,9 +88,10 @@ impl<P> Outbox<P> {
         parts: impl Iterator<Item = P>,
         bytes: usize,
     ) -> (OutboxTicket, OutboxStep<P>) {
-        if self.callers == 0 {
+        if self.parts.is_empty() {
             self.since = now;
         }
+        self.waves.note_arrival(now);
         if caller == Caller::Remote {
             self.waves.count_return();
         }
@@ -102,11 +106,14 @@ impl<P> Outbox<P> {
     pub(super) fn end(&mut self, now: Instant, ticket: &OutboxTicket) -> OutboxStep<P> {
         let Some(wave) = ticket.wave.get() else {
             self.callers -= 1;
-            return OutboxStep::Send(self.take(now));
+            return OutboxStep::Nothing;
         };
         self.waves.answer(now, *wave, 1);
         if ticket.caller == Caller::Remote {
             self.waves.expect_return(now);
+        } else if !self.parts.is_empty() && self.departure(now) <= now {
+            // The caller may come back at once, and then leaves with this wave.
+            return OutboxStep::CheckSoon;
         }
         self.check(now)
     }
@@ -118,10 +125,10 @@ impl<P> Outbox<P> {
 
     /// Lets the wave leave if it is due.
     pub(super) fn check(&mut self, now: Instant) -> OutboxStep<P> {
-        if self.callers == 0 {
+        if self.parts.is_empty() {
             return OutboxStep::Nothing;
         }
-        let departure = self.waves.departure(now, self.callers, self.since);
+        let departure = self.departure(now);
         if departure <= now || self.bytes >= self.full_bytes {
             return OutboxStep::Send(self.take(now));
         }
@@ -131,6 +138,10 @@ impl<P> Outbox<P> {
         }
         self.timer = Some(departure);
         OutboxStep::CheckAt(departure)
+    }
+
+    fn departure(&self, now: Instant) -> Instant {
+        self.waves.departure(now, self.callers, self.since)
     }
 
     /// Lets the wave leave.
@@ -144,8 +155,9 @@ impl<P> Outbox<P> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::waves::WAIT_TIME_MAX;
     use super::*;
+    use crate::DEADLINE;
+    use crate::cluster::waves::wait_time_max;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
@@ -162,7 +174,7 @@ mod tests {
         fn new() -> Self {
             let now = Instant::now();
             Self {
-                outbox: Outbox::new(now, 2),
+                outbox: Outbox::new(now, 2, DEADLINE),
                 now,
                 timers: BTreeSet::new(),
                 waves: Vec::new(),
@@ -173,10 +185,11 @@ mod tests {
             match step {
                 OutboxStep::Send(parts) => {
                     assert!(parts.is_sorted());
-                    assert!(self.now <= parts[0] + WAIT_TIME_MAX + TIMER_STEP);
+                    assert!(self.now <= parts[0] + wait_time_max(DEADLINE) + TIMER_STEP);
                     self.waves.push(parts.len());
                 }
                 OutboxStep::CheckAt(time) => _ = self.timers.insert(time),
+                OutboxStep::CheckSoon => _ = self.timers.insert(self.now),
                 OutboxStep::Nothing => {}
             }
         }
@@ -208,10 +221,16 @@ mod tests {
 
     #[test]
     fn callers_in_a_closed_loop_leave_together() {
-        for caller in [Caller::Local, Caller::Remote] {
+        let cases = [
+            (Caller::Local, 6, 6),
+            (Caller::Local, 32, 29),
+            (Caller::Remote, 6, 6),
+            (Caller::Remote, 32, 29),
+        ];
+        for (caller, callers, together) in cases {
             let mut timed = TimedOutbox::new();
-            let mut tickets: Vec<_> = (0..32).map(|_| timed.add(caller, 100)).collect();
-            assert_eq!(timed.waves, [1, 1, 1, 1, 28]);
+            let mut tickets: Vec<_> = (0..callers).map(|_| timed.add(caller, 100)).collect();
+            assert_eq!(timed.waves, [1; 4]);
             for _ in 0..10 {
                 timed.pass(Duration::from_millis(2));
                 let answered: Vec<_> = tickets
@@ -224,11 +243,15 @@ mod tests {
                     }
                 }
                 // Remote callers come back after all have their answers.
-                while tickets.len() < 32 {
+                while tickets.len() < callers {
                     tickets.push(timed.add(caller, 100));
                 }
             }
-            assert_eq!(timed.waves[5..], [28; 10], "{caller:?}");
+            assert_eq!(
+                timed.waves[timed.waves.len() - 8..],
+                [together; 8],
+                "{caller:?}"
+            );
         }
     }
 
@@ -262,7 +285,7 @@ mod tests {
                     _ => timed.pass(Duration::from_micros(amount)),
                 }
             }
-            timed.pass(WAIT_TIME_MAX + TIMER_STEP);
+            timed.pass(wait_time_max(DEADLINE) + TIMER_STEP);
             prop_assert_eq!(timed.waves.iter().sum::<usize>(), added);
         }
     }

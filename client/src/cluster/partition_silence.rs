@@ -1,4 +1,4 @@
-//! Notices partitions that answer no writes, so that no [wave](super::waves) waits for them.
+//! Notices partitions that answer no writes, so that no [wave](super::waves) of other partitions waits for them.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

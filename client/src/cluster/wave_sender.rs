@@ -24,9 +24,10 @@ pub(super) struct WavePlace<'a> {
 
 impl WaveSender {
     pub(super) fn new(sender: Arc<PartSender>, partitions: u32) -> Arc<Self> {
+        let outbox = Outbox::new(Instant::now(), partitions, sender.options.deadline);
         Arc::new(Self {
             sender,
-            outbox: Mutex::new(Outbox::new(Instant::now(), partitions)),
+            outbox: Mutex::new(outbox),
             runtime: Handle::current(),
         })
     }
@@ -34,12 +35,11 @@ impl WaveSender {
     /// Sends the parts of a batch that has this many `bytes` with the next wave.
     pub(super) fn join(
         self: &Arc<Self>,
-        now: Instant,
         caller: Caller,
         parts: impl Iterator<Item = DuePart>,
         bytes: usize,
     ) -> WavePlace<'_> {
-        let (ticket, step) = self.outbox().add(now, caller, parts, bytes);
+        let (ticket, step) = self.outbox().add(Instant::now(), caller, parts, bytes);
         self.take_step(step);
         WavePlace {
             waves: self,
@@ -64,21 +64,23 @@ impl WaveSender {
                 let _runtime = self.runtime.enter();
                 self.sender.send(parts);
             }
-            OutboxStep::CheckAt(time) => {
-                let waves = Arc::downgrade(self);
-                self.runtime.spawn(async move {
-                    sleep_until(time).await;
-                    if let Some(waves) = waves.upgrade() {
-                        let step = waves.outbox().check(Instant::now());
-                        waves.take_step(step);
-                    }
-                });
-            }
+            OutboxStep::CheckAt(time) => self.check_after(async move { sleep_until(time).await }),
+            OutboxStep::CheckSoon => self.check_after(async {}),
             OutboxStep::Nothing => {}
         }
     }
 
-    /// Nothing is sent under this lock, because a group may end at once.
+    /// The task keeps the sender alive, because the wave leaves also if its batches and their client are dropped.
+    fn check_after(self: &Arc<Self>, wait: impl Future<Output = ()> + Send + 'static) {
+        let waves = Arc::clone(self);
+        self.runtime.spawn(async move {
+            wait.await;
+            let step = waves.outbox().check(Instant::now());
+            waves.take_step(step);
+        });
+    }
+
+    /// Nothing is sent under this lock, because a group may end at once. The clock is read under it.
     fn outbox(&self) -> MutexGuard<'_, Outbox<DuePart>> {
         self.outbox
             .lock()

@@ -5,9 +5,9 @@
 //!
 //! 1. A few callers never wait. They would hardly find each other in a partition.
 //! 2. Otherwise callers gather until few others are absent. Absent callers are in flight, or on their way back from an answer.
-//! 3. While single gets dominate, a wave waits on: the readers will come with writes, and need the servers' time meanwhile.
-//! 4. No caller waits longer than the *patience*, which is twice the time that recent waves took.
-//! 5. A wave that is older than the patience is overdue. Nobody waits for its callers.
+//! 3. While single gets dominate, a wave waits as long as writes keep coming: they come from the readers.
+//! 4. No caller waits longer than the *wait limit*, which is twice the time that recent waves took.
+//! 5. A wave that is older than this limit is overdue. Nobody waits for its callers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Up to this many callers never wait.
 const FEW_CALLERS: usize = 4;
-/// A wave leaves with seven eighths of the callers. With three quarters, the rate of 32 batches in flight was a fifth lower.
+/// A wave leaves with more than seven eighths of the callers. With three quarters, 32 batches in flight were a fifth slower.
 const GATHERED_PER_ABSENT: usize = 7;
 /// Gets dominate above this ratio.
 const GETS_PER_WRITE: usize = 4;
@@ -23,7 +23,14 @@ const GETS_PER_WRITE: usize = 4;
 /// Timers have steps of a millisecond.
 const WAIT_TIME_MIN: Duration = Duration::from_millis(1);
 /// No caller waits longer for others.
-pub(super) const WAIT_TIME_MAX: Duration = Duration::from_millis(30);
+const WAIT_TIME_MAX: Duration = Duration::from_millis(30);
+/// Nor longer than this part of its deadline.
+const WAITS_PER_DEADLINE: u32 = 10;
+
+/// The longest wait of a caller with this `deadline`.
+pub(super) fn wait_time_max(deadline: Duration) -> Duration {
+    WAIT_TIME_MAX.min(deadline / WAITS_PER_DEADLINE)
+}
 
 /// The callers that have left and may come back with further writes.
 #[derive(Debug)]
@@ -36,6 +43,9 @@ pub struct Waves {
     return_end: Instant,
     /// Single gets that were answered since the last wave has left.
     gets: usize,
+    /// When a caller has come last.
+    last_arrival: Instant,
+    wait_time_max: Duration,
     /// How long recent waves took. It rises at once, and falls by halves.
     wave_time: Duration,
 }
@@ -45,14 +55,16 @@ pub struct Waves {
 pub struct Wave(Instant);
 
 impl Waves {
-    /// No caller is absent.
+    /// No caller is absent. The callers' requests have this `deadline`.
     #[must_use]
-    pub fn new(now: Instant) -> Self {
+    pub fn new(now: Instant, deadline: Duration) -> Self {
         Self {
             in_flight: BTreeMap::new(),
             returning: 0,
             return_end: now,
             gets: 0,
+            last_arrival: now,
+            wait_time_max: wait_time_max(deadline),
             wave_time: WAIT_TIME_MAX,
         }
     }
@@ -61,22 +73,26 @@ impl Waves {
     /// A time up to `now` means at once.
     #[must_use]
     pub fn departure(&self, now: Instant, gathered: usize, since: Instant) -> Instant {
-        let patience = self.patience();
-        let recent = self.in_flight.iter().rev();
-        let recent = recent.take_while(|(wave, _)| now < wave.0 + patience);
+        let limit = self.wait_limit();
+        let waves = self.in_flight.iter().rev();
+        let mut recent = waves
+            .take_while(|(wave, _)| now < wave.0 + limit)
+            .peekable();
+        let all_overdue = recent.peek().map_or(now, |(newest, _)| newest.0 + limit);
         let in_flight: usize = recent.map(|(_, callers)| callers).sum();
-        let do_gets_dominate = self.gets > GETS_PER_WRITE * gathered;
-        let may_leave_without = |absent: usize| {
-            let is_complete = gathered >= GATHERED_PER_ABSENT * absent && !do_gets_dominate;
-            is_complete || gathered + absent <= FEW_CALLERS
-        };
+        let are_few = |absent: usize| gathered + absent <= FEW_CALLERS;
+        let may_leave_without = |absent| are_few(absent) || gathered > GATHERED_PER_ABSENT * absent;
+
+        let mut departure = now;
         if !may_leave_without(in_flight) {
-            return since + patience;
+            departure = all_overdue;
+        } else if !may_leave_without(in_flight + self.returning) {
+            departure = self.return_end;
         }
-        if !may_leave_without(in_flight + self.returning) {
-            return self.return_end.min(since + patience);
+        if !are_few(in_flight) && self.gets > GETS_PER_WRITE * gathered {
+            departure = departure.max(self.last_arrival + self.pause());
         }
-        now
+        departure.min(since + limit)
     }
 
     /// These `callers` leave.
@@ -107,13 +123,18 @@ impl Waves {
         self.gets = self.gets.saturating_add(gets);
     }
 
-    /// An answer goes to a caller in another process. That caller is absent until it comes back, for half a wave's time at most.
+    /// An answer goes to a caller in another process. That caller is absent until it comes back, or a pause is over.
     pub(super) fn expect_return(&mut self, now: Instant) {
         if now >= self.return_end {
             self.returning = 0;
         }
         self.returning += 1;
-        self.return_end = now + (self.wave_time / 2).max(WAIT_TIME_MIN);
+        self.return_end = now + self.pause();
+    }
+
+    /// A caller has come.
+    pub(super) fn note_arrival(&mut self, now: Instant) {
+        self.last_arrival = now;
     }
 
     /// A caller in another process has come.
@@ -121,8 +142,15 @@ impl Waves {
         self.returning = self.returning.saturating_sub(1);
     }
 
-    fn patience(&self) -> Duration {
-        (2 * self.wave_time).clamp(WAIT_TIME_MIN, WAIT_TIME_MAX)
+    fn wait_limit(&self) -> Duration {
+        (2 * self.wave_time)
+            .max(WAIT_TIME_MIN)
+            .min(self.wait_time_max)
+    }
+
+    /// After this time without a caller, no further one is expected.
+    fn pause(&self) -> Duration {
+        (self.wave_time / 2).max(WAIT_TIME_MIN)
     }
 }
 
@@ -131,12 +159,12 @@ mod tests {
     use super::*;
 
     const WAVE_TIME: Duration = Duration::from_millis(4);
-    const PATIENCE: Duration = WAVE_TIME.saturating_mul(2);
+    const LIMIT: Duration = WAVE_TIME.saturating_mul(2);
 
     /// Waves that have taken `WAVE_TIME`, and the time after the last.
     fn warm() -> (Waves, Instant) {
         let mut now = Instant::now();
-        let mut waves = Waves::new(now);
+        let mut waves = Waves::new(now, crate::DEADLINE);
         for _ in 0..4 {
             let wave = waves.leave(now, 1);
             now += WAVE_TIME;
@@ -153,51 +181,64 @@ mod tests {
             assert_eq!(waves.departure(now, 1, now), now);
             waves.leave(now, 1);
         }
-        assert_eq!(waves.departure(now, 1, now), now + PATIENCE);
+        assert_eq!(waves.departure(now, 1, now), now + LIMIT);
     }
 
     #[test]
     fn a_wave_leaves_when_most_callers_have_gathered() {
         let (mut waves, now) = warm();
         let wave = waves.leave(now, 32);
-        waves.answer(now, wave, 27);
-        assert_eq!(waves.departure(now, 27, now), now + PATIENCE);
+        waves.answer(now, wave, 28);
+        assert_eq!(waves.departure(now, 28, now), now + LIMIT);
         waves.answer(now, wave, 1);
-        assert_eq!(waves.departure(now, 28, now), now);
+        assert_eq!(waves.departure(now, 29, now), now);
+    }
+
+    #[test]
+    fn a_short_deadline_shortens_the_wait() {
+        let now = Instant::now();
+        let mut waves = Waves::new(now, Duration::from_millis(50));
+        waves.leave(now, 32);
+        assert_eq!(waves.departure(now, 1, now), now + Duration::from_millis(5));
     }
 
     #[test]
     fn an_overdue_wave_delays_nobody_and_its_late_answer_is_soon_forgotten() {
         let (mut waves, began) = warm();
         let stuck = waves.leave(began, 100);
-        let mut now = began + PATIENCE;
+        let mut now = began + LIMIT;
+        let earlier = began + WAVE_TIME;
+        assert_eq!(waves.departure(earlier, 1, earlier), now);
         assert_eq!(waves.departure(now, 1, now), now);
         now += Duration::from_secs(10);
         waves.answer(now, stuck, 100);
-        assert_eq!(waves.patience(), WAIT_TIME_MAX);
+        assert_eq!(waves.wait_limit(), WAIT_TIME_MAX);
         for _ in 0..3 {
             let wave = waves.leave(now, 1);
             waves.answer(now + WAVE_TIME, wave, 1);
         }
-        assert_eq!(waves.patience(), PATIENCE);
+        assert_eq!(waves.wait_limit(), LIMIT);
     }
 
     #[test]
     fn remote_callers_get_half_the_time_of_a_wave_to_come_back() {
         let (mut waves, now) = warm();
         (0..16).for_each(|_| waves.expect_return(now));
-        (0..13).for_each(|_| waves.count_return());
-        assert_eq!(waves.departure(now, 13, now), now + WAVE_TIME / 2);
+        (0..14).for_each(|_| waves.count_return());
+        assert_eq!(waves.departure(now, 14, now), now + WAVE_TIME / 2);
         waves.count_return();
-        assert_eq!(waves.departure(now, 14, now), now);
+        assert_eq!(waves.departure(now, 15, now), now);
     }
 
     #[test]
-    fn a_wave_waits_while_gets_dominate() {
+    fn a_wave_waits_while_gets_dominate_and_writes_keep_coming() {
         let (mut waves, now) = warm();
         waves.count_gets(40);
-        assert_eq!(waves.departure(now, 9, now), now + PATIENCE);
+        waves.note_arrival(now);
+        assert_eq!(waves.departure(now, 9, now), now + WAVE_TIME / 2);
         assert_eq!(waves.departure(now, 10, now), now);
+        waves.note_arrival(now + LIMIT);
+        assert_eq!(waves.departure(now, 9, now), now + LIMIT);
         waves.leave(now, 0);
         assert_eq!(waves.departure(now, 9, now), now);
     }

@@ -227,7 +227,17 @@ async fn a_busy_client_sends_batches_in_shared_groups() {
 }
 
 #[tokio::test]
-async fn a_batch_that_waits_in_vain_is_sent_after_a_while_or_when_it_is_dropped_or_closed() {
+async fn batches_that_are_executed_together_share_groups() {
+    let (world, groups) = announcing_cluster();
+    let client = connect(&world).await;
+    for answers in client.execute_together(vec![deletes(), deletes()]) {
+        assert!(answers.await.lost().is_none());
+    }
+    assert_eq!(groups.len() as u32, PARTITIONS);
+}
+
+#[tokio::test]
+async fn a_batch_that_waits_in_vain_is_sent_also_if_it_is_dropped_or_its_client_closed() {
     for ending in ["time", "drop", "close"] {
         let (world, mut groups) = announcing_cluster();
         let client = connect(&world).await;

@@ -105,8 +105,8 @@ fn a_silent_follower_fails_no_get() {
 fn a_crowd_behind_a_silent_leader_delays_no_put_of_another_partition() {
     holds(async |world: &Rc<SimCluster>| {
         let client = warm_client(world).await;
-        let quickest_put = async |crowd: &mut JoinSet<_>, crowd_size| {
-            let mut quickest = Duration::MAX;
+        let slowest_put = async |crowd: &mut JoinSet<_>, crowd_size| {
+            let mut slowest = Duration::ZERO;
             for _ in 0..5 {
                 for _ in 0..crowd_size {
                     let client = client.clone();
@@ -115,17 +115,17 @@ fn a_crowd_behind_a_silent_leader_delays_no_put_of_another_partition() {
                 tokio::task::yield_now().await;
                 let began = Instant::now();
                 client.put(key_of(1), b"").await.unwrap();
-                quickest = quickest.min(began.elapsed());
+                slowest = slowest.max(began.elapsed());
             }
-            quickest
+            slowest
         };
         let mut crowd = JoinSet::new();
-        let alone = quickest_put(&mut crowd, 0).await;
+        let alone = slowest_put(&mut crowd, 0).await;
         cut_off(world, world.leader(0).unwrap().0.member.id());
         let first = client.clone();
         crowd.spawn(async move { first.put(key_of(0), b"").await });
         sleep(Duration::from_millis(110)).await;
-        assert_eq!(quickest_put(&mut crowd, 10).await, alone);
+        assert_eq!(slowest_put(&mut crowd, 10).await, alone);
         assert!(crowd.try_join_next().is_none());
     });
 }

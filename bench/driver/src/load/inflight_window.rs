@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use crate::load::inflight_budget::{Charge, InflightBudget};
+use crate::load::inflight_budget::InflightBudget;
 
 /// How many of a task's requests to a server are unanswered, and who waits for there to be fewer.
 #[derive(Debug)]
@@ -63,10 +63,10 @@ impl InflightWindow {
         self.room_since.get()
     }
 
-    /// A request ended at `now`, with this `charge` on the budget.
-    pub(crate) fn leave(&self, now: Instant, charge: Charge) {
+    /// A request ended at `now`, whose operations were `charged` to the budget.
+    pub(crate) fn leave(&self, now: Instant, charged: usize) {
         if let Some(budget) = &self.budget {
-            budget.refund(now, charge);
+            budget.refund(charged);
         }
         self.unanswered.set(self.unanswered.get() - 1);
         if let Some(waiting) = self.waiting.take() {

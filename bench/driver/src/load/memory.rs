@@ -5,7 +5,6 @@ use std::time::Instant;
 use batchkv_report::history::value::ValueId;
 use batchkv_workload::{Certainty, Floor};
 
-use crate::load::inflight_budget::Charge;
 use crate::load::start_times::StartTimes;
 use crate::load::step::{Step, StepKind};
 
@@ -61,8 +60,8 @@ pub(crate) struct RequestMemory {
     pub(crate) intended: Vec<u64>,
     /// An open loop's: steps whose answers came since the last frame's end.
     pub(crate) fresh: Vec<u32>,
-    /// With `--in-flight`.
-    pub(crate) charge: Charge,
+    /// With `--in-flight`: the number of operations, where a read-modify-write is one.
+    pub(crate) charged: usize,
 }
 
 /// In the place of a step's time once its latency was noted.
@@ -75,7 +74,7 @@ impl RequestMemory {
         self.versions.clear();
         self.starts.clear();
         self.intended.clear();
-        self.charge = Charge::default();
+        self.charged = 0;
         self.clear_progress();
     }
 

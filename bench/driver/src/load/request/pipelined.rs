@@ -292,7 +292,7 @@ impl Request {
     fn leave(mut self) {
         let now = Instant::now();
         self.worker.mark_over(now, false);
-        self.inflight.leave(now, self.memory.charge);
+        self.inflight.leave(now, self.memory.charged);
         self.memory.clear();
         self.worker.spare.borrow_mut().push(self.memory);
     }
