@@ -37,6 +37,8 @@ use batchkv_protocol::{Key, Operation, Sequence};
 use wincode::{SchemaRead, SchemaWrite};
 
 const FORMAT: u8 = 1;
+const WRITES_TAG: u8 = 1;
+const TIMED_WRITES_TAG: u8 = 4;
 
 const _: () = assert!(OPERATIONS_PER_GROUP_MAX * size_of::<Write<'_>>() <= RESERVE_BYTES_MAX);
 
@@ -232,7 +234,7 @@ impl<'a> Proposal<'a> {
 
 /// Whether these bytes begin as a proposal of writes, with or without a time.
 pub(crate) fn is_of_writes(bytes: &[u8]) -> bool {
-    matches!(bytes, [FORMAT, 1 | 4, ..])
+    matches!(bytes, [FORMAT, WRITES_TAG | TIMED_WRITES_TAG, ..])
 }
 
 fn check_length(bytes: &[u8]) -> Result<(), Malformed> {

@@ -92,7 +92,7 @@ pub struct Replica<E> {
     fault: Option<ReplicaFault>,
     /// The digest at the last consistency marker that was applied here; not part of the state.
     marked: Option<Digest>,
-    /// No value of the partition is longer; not part of the state.
+    /// The longest value that this replica has ever had; not part of the state.
     value_bytes_max: usize,
 }
 

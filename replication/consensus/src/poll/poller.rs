@@ -133,6 +133,8 @@ async fn poll(rpc: &Rpc, peer: u64, groups: Vec<u32>) -> PollAnswer {
 struct Rounds {
     /// The number of the latest round.
     latest: u64,
+    /// The latest round before the last poll.
+    last_polled: u64,
     open: Vec<Round>,
     /// The peers with a poll in flight, each with the latest round before that poll.
     polled: BTreeMap<u64, u64>,
@@ -144,6 +146,7 @@ struct Rounds {
 }
 
 /// Reads that no poll separates.
+#[derive(Default)]
 struct Round {
     number: u64,
     reads: Vec<WaitingRead>,
@@ -153,19 +156,24 @@ struct Round {
 
 impl Rounds {
     fn begin(&mut self, reads: Vec<WaitingRead>) {
-        if !reads.is_empty() {
-            self.latest += 1;
-            self.open.push(Round {
-                number: self.latest,
-                undecided: reads
-                    .iter()
-                    .flat_map(|read| &read.groups)
-                    .copied()
-                    .collect(),
-                points: BTreeMap::new(),
-                reads,
-            });
+        if reads.is_empty() {
+            return;
         }
+        let unpolled = self.open.pop_if(|round| round.number > self.last_polled);
+        let mut round = unpolled.unwrap_or_else(|| {
+            self.latest += 1;
+            Round {
+                number: self.latest,
+                ..Round::default()
+            }
+        });
+        for group in reads.iter().flat_map(|read| &read.groups) {
+            // An earlier decision may be older than this read.
+            round.points.remove(group);
+            round.undecided.insert(*group);
+        }
+        round.reads.extend(reads);
+        self.open.push(round);
     }
 
     fn check_for_late_peers(&mut self) {
@@ -243,6 +251,9 @@ impl Rounds {
         if self.open.is_empty() {
             self.reports.clear();
         }
+        if !polls.is_empty() {
+            self.last_polled = self.latest;
+        }
         self.polled
             .extend(polls.keys().map(|peer| (*peer, self.latest)));
         polls
@@ -319,6 +330,8 @@ mod tests {
         assert_eq!(first.len(), 2);
         let mut late = read(&mut rounds, vec![0, 1]);
         assert!(advance(&mut rounds).is_empty());
+        let _later = read(&mut rounds, vec![1]);
+        assert_eq!(rounds.open.len(), 2);
 
         rounds.receive(answer(&first[&1]));
         let second = advance(&mut rounds);
