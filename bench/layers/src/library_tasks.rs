@@ -147,8 +147,8 @@ fn key(record: u64) -> [u8; KEY_BYTES] {
 }
 
 fn check(value: Option<&[u8]>) -> io::Result<()> {
-    match value == Some(&VALUE[..]) {
-        true => Ok(()),
-        false => Err(io::Error::other("an operation failed, or a value is wrong")),
+    if value != Some(&VALUE[..]) {
+        return Err(io::Error::other("an operation failed, or a value is wrong"));
     }
+    Ok(())
 }

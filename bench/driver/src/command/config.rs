@@ -70,6 +70,8 @@ pub(crate) struct Config {
     /// The tasks and the window for the steps before and after the workload, which `in_flight` does not bound.
     pub(crate) loading_tasks: u32,
     pub(crate) loading_window: usize,
+    /// Whether the tasks of the workload send their requests in waves.
+    pub(crate) has_waves: bool,
     /// The load instead, if the servers turn out to be a cluster.
     wave_load: Option<WaveLoad>,
     /// The operations that all tasks together may have generated and unanswered.
@@ -156,6 +158,7 @@ impl Config {
             window,
             loading_tasks: load.tasks,
             loading_window: window,
+            has_waves: false,
             wave_load: WaveLoad::new(args, load.tasks, threads),
             in_flight: load.in_flight,
             offer: args.rate.map(|ops_per_sec| OfferedLoad {
@@ -257,6 +260,7 @@ impl Config {
             tasks: load.tasks,
             threads: load.threads,
             window: load.window,
+            has_waves: true,
             wave_load: None,
             ..self.clone()
         })

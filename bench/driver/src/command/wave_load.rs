@@ -31,10 +31,11 @@ impl WaveLoad {
             window: REQUESTS_UNANSWERED_MAX,
         };
         if args.tasks.is_none() && args.num_clients.is_none() {
-            load.threads = (in_flight / WAVE_OPERATIONS_MIN).clamp(1, threads);
-            // A task uses one connection to each server.
-            let connections = args.connections.unwrap_or(0);
-            load.tasks = connections.clamp(load.threads, tasks as usize) as u32;
+            let for_bound = (in_flight / WAVE_OPERATIONS_MIN).clamp(1, threads);
+            // A task uses one thread, and one connection to each server.
+            let named = args.threads.max(args.connections).unwrap_or(0);
+            load.tasks = for_bound.max(named).min(tasks as usize) as u32;
+            load.threads = threads.min(load.tasks as usize);
         }
         Some(load)
     }

@@ -24,5 +24,6 @@ pub(crate) mod start_times;
 pub(crate) mod step;
 pub(crate) mod task;
 mod update_state;
+mod wave_queue;
 pub(crate) mod worker;
 pub(crate) mod worker_stats;

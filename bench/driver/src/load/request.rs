@@ -29,6 +29,7 @@ use crate::load::inflight_window::InflightWindow;
 use crate::load::memory::{Frame, RecordedWrite, RequestMemory, TAKEN};
 use crate::load::source::Run;
 use crate::load::step::{Step, StepKind};
+use crate::load::wave_queue::WaveTicket;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::{StatsDelta, WorkerStats};
 
@@ -104,6 +105,8 @@ pub(crate) struct Request {
     is_fill: bool,
     /// Present if conditional puts or fills may follow.
     pub(crate) submit: Option<Submit>,
+    /// Present if it has left with a wave.
+    pub(crate) wave: Option<WaveTicket>,
 }
 
 impl Request {
@@ -140,6 +143,7 @@ impl Request {
             late: None,
             is_fill: false,
             submit: None,
+            wave: None,
         }
     }
 

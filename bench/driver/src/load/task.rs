@@ -22,6 +22,7 @@ use crate::load::pacing::{Open, Pacing};
 use crate::load::request::{LazyGeneration, Request};
 use crate::load::source::{CLOSING_BATCH_SIZE, Source};
 use crate::load::step::StepKind;
+use crate::load::wave_queue::WaveQueue;
 use crate::load::worker::Worker;
 
 /// Least operations in a request of the load: small batches are for latencies, which nobody measures
@@ -45,8 +46,8 @@ pub(crate) struct Task {
     window: usize,
     /// Present with `--in-flight`, in the warm-up and the window.
     budget: Option<Rc<InflightBudget>>,
-    /// Since when incomplete requests wait for their wave.
-    gathering_since: Option<Instant>,
+    /// Present if requests leave in waves. Each has the number of its connection.
+    wave: Option<WaveQueue<(usize, Request)>>,
     /// Steps that make a buffer full.
     full_steps: usize,
     /// Some operations are two steps.
@@ -88,12 +89,8 @@ impl Task {
             Source::ReadBack(_) => worker.batch_size,
         };
         let is_run = matches!(source, Source::Run(_));
-        let share = |operations| InflightBudget::share(operations, task, config.tasks);
-        let mut budget = config.in_flight.filter(|_| is_run).map(share);
-        if links.cluster.is_some() && matches!(pacing, Pacing::Closed) {
-            budget = budget.map(InflightBudget::in_waves);
-        }
-        let budget = budget.map(Rc::new);
+        let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
+        let budget = config.in_flight.filter(|_| is_run).map(share);
         let is_unlimited = budget.is_none() && matches!(extent, Extent::Unlimited);
         let draws_late = is_run && is_unlimited && can_draw_late(config, &links);
         // A cluster's partitions are many, and groups short.
@@ -118,7 +115,7 @@ impl Task {
                 config.loading_window
             },
             budget,
-            gathering_since: None,
+            wave: (is_run && config.has_waves).then(|| WaveQueue::new(Instant::now())),
             full_steps,
             pairs,
             puts_follow: is_run
@@ -145,6 +142,7 @@ impl Task {
                 break;
             }
             match filled {
+                FillOutcome::Full(server) if self.wave.is_some() => self.send(server, to).await,
                 FillOutcome::Full(server) => self.send_full(server, to).await,
                 FillOutcome::AllDue => self.idle(to).await,
                 FillOutcome::Limited => self.send_partial(to).await,
@@ -160,6 +158,7 @@ impl Task {
                 self.send(server, Instant::now()).await;
             }
         }
+        self.send_wave();
         self.give_up();
         for buffer in &self.buffers {
             buffer.inflight.room(1).await;
@@ -295,26 +294,21 @@ impl Task {
     /// The budget is used up at `now`, so no buffer can grow: sends those whose windows have room, and waits for a request's
     /// end. The other buffers grow while their servers answer. So do all buffers, until their wave is due.
     async fn send_partial(&mut self, now: Instant) {
-        let gathered = self.buffers.iter().map(|it| it.steps.len()).sum();
-        if let Some(budget) = self.budget.as_ref().filter(|_| gathered > 0) {
-            let since = *self.gathering_since.get_or_insert(now);
-            let departure = budget.departure(now, gathered, since);
+        if let (Some(wave), Some(budget)) = (&mut self.wave, &self.budget) {
+            let buffered = self.buffers.iter().map(|it| it.steps.len()).sum();
+            let departure = wave.departure(now, buffered);
             if now < departure {
-                tokio::select! {
-                    biased;
-                    () = budget.available() => {}
-                    () = sleep_until(departure.into()) => {}
-                }
+                let _is_due = timeout_at(departure.into(), budget.available()).await;
                 return;
             }
         }
-        self.gathering_since = None;
         for server in 0..self.buffers.len() {
             let buffer = &self.buffers[server];
             if !buffer.steps.is_empty() && buffer.inflight.has_room(self.window) {
                 self.send(server, now).await;
             }
         }
+        self.send_wave();
         // A worker that stops has sent nothing to wait for.
         if let Some(budget) = self.budget.as_ref().filter(|_| !self.worker.is_stopping()) {
             self.in_time(budget.available()).await;
@@ -334,8 +328,12 @@ impl Task {
     }
 
     /// Sends a buffer, in a closed loop full at `full`, once its server's window has room; a worker that
-    /// stops sends nothing.
+    /// stops sends nothing. With waves, the request joins the next one.
     async fn send(&mut self, server: usize, full: Instant) {
+        if !self.buffers[server].inflight.has_room(self.window) {
+            // The window may be full of requests that wait for their wave.
+            self.send_wave();
+        }
         let room = self.buffers[server].inflight.room(self.window);
         if !self.in_time(room).await || self.worker.is_stopping() {
             return;
@@ -347,6 +345,7 @@ impl Task {
         let inflight = Rc::clone(&self.buffers[server].inflight);
         inflight.enter();
         let link = inflight.link;
+        let steps = self.buffers[server].steps.len();
         let mut request = match &self.source {
             Source::Run(run) if self.draws_late => {
                 let late = LazyGeneration {
@@ -360,7 +359,24 @@ impl Task {
         if self.puts_follow {
             request.submit = Some(self.links.submitter());
         }
-        self.links.submit(link, request);
+        let Some(wave) = &mut self.wave else {
+            return self.links.submit(link, request);
+        };
+        wave.push((link, request), steps);
+        if wave.is_full() {
+            self.send_wave();
+        }
+    }
+
+    /// Sends the requests that wait for their wave.
+    fn send_wave(&mut self) {
+        let Some(wave) = &mut self.wave else {
+            return;
+        };
+        for ((link, mut request), ticket) in wave.take(Instant::now()) {
+            request.wave = Some(ticket);
+            self.links.submit(link, request);
+        }
     }
 
     /// A request of what is in a server's buffer.
@@ -371,9 +387,8 @@ impl Task {
         };
         let buffer = &mut self.buffers[server];
         let mut memory = self.worker.spare.borrow_mut().pop().unwrap_or_default();
-        if let Some(budget) = &self.budget {
-            let operations = buffer.steps.iter().filter(|it| it.is_operation()).count();
-            memory.charge = budget.leave(full, operations);
+        if self.budget.is_some() {
+            memory.charged = buffer.steps.iter().filter(|it| it.is_operation()).count();
         }
         self.worker
             .group(&mut buffer.steps, &mut buffer.intended, &mut memory);

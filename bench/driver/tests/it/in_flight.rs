@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::fake_cluster::{Act, FakeCluster};
+use crate::fake_cluster::{Act, FakeCluster, PARTITIONS};
 use crate::harness::proxy::{is_answer, proxy};
 use crate::harness::{Scratch, Server, client};
 
@@ -48,24 +48,34 @@ fn the_bound_holds_for_a_cluster() {
 fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
     let world = FakeCluster::start(3, |_, _, _| Act::Serve);
     let server = Server::start(0, 1);
+    let cluster = &world.addresses[0];
     for (host, flags, expected) in [
-        (&world.addresses[0], "--in-flight 1024", ["1", "1", "1024"]),
-        (&world.addresses[0], "--in-flight 1M", ["2", "2", "1024"]),
+        (cluster, "--in-flight 1024", ["1", "1", "1024"]),
         (
-            &world.addresses[0],
-            "--in-flight 1024 --tasks 4",
+            cluster,
+            "--in-flight 9000 --batch-size 1 --operations 10000",
+            ["1", "1", "1024"],
+        ),
+        (cluster, "--in-flight 1024 --threads 2", ["2", "2", "1024"]),
+        (
+            cluster,
+            "--in-flight 1024 --threads 2 --tasks 4",
             ["4", "2", "1024"],
         ),
         (
-            &world.addresses[0],
-            "--in-flight 1024 --window 1",
+            cluster,
+            "--in-flight 1024 --threads 2 --window 1",
             ["128", "2", "1"],
         ),
-        (&server.address, "--in-flight 1024", ["128", "2", "1"]),
+        (
+            &server.address,
+            "--in-flight 1024 --threads 2",
+            ["128", "2", "1"],
+        ),
     ] {
         let scratch = Scratch::new("in-flight");
         let output = scratch.path().display();
-        let job = "--threads 2 --records 2000 --batch-size 64 --operations 3000";
+        let job = "--records 2000 --batch-size 64 --operations 3000";
         let (code, text, complaints) =
             client(&format!("--hosts {host} {job} {flags} --output {output}"));
         assert_eq!(code, 0, "{flags}: {text}{complaints}");
@@ -73,6 +83,28 @@ fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
         let found = ["tasks", "threads", "window"].map(|name| &summary["flags"][name]);
         assert_eq!(found, expected, "{flags}");
     }
+}
+
+#[test]
+fn a_wave_has_one_group_of_writes_for_each_partition() {
+    let write_groups = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&write_groups);
+    let world = FakeCluster::start(3, move |_, _, options| {
+        counted.fetch_add(options.sequence.is_some().into(), Ordering::Relaxed);
+        Act::Serve
+    });
+    let groups_of = |operations| {
+        // The reads fill several requests in each partition, and the writes none.
+        let job =
+            "--records 100 --chooser uniform --batch-size 100 --in-flight 1000 --warmup-secs 0";
+        let host = &world.addresses[0];
+        let (code, text, complaints) =
+            client(&format!("--hosts {host} {job} --operations {operations}"));
+        assert_eq!(code, 0, "{text}{complaints}");
+        write_groups.swap(0, Ordering::Relaxed)
+    };
+    // Both runs load the records and end with the same checks.
+    assert!(groups_of(1000) <= groups_of(1) + PARTITIONS);
 }
 
 #[test]

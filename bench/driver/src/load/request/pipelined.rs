@@ -292,6 +292,9 @@ impl Request {
     fn leave(mut self) {
         let now = Instant::now();
         self.worker.mark_over(now, false);
+        if let Some(wave) = self.wave {
+            wave.end(now);
+        }
         self.inflight.leave(now, self.memory.charged);
         self.memory.clear();
         self.worker.spare.borrow_mut().push(self.memory);

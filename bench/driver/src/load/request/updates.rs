@@ -155,7 +155,15 @@ impl Request {
             self.ready,
             self.schedule_begin,
         );
-        submit(puts.inflight.link, Self { is_fill, ..puts });
+        let wave = self.wave;
+        submit(
+            puts.inflight.link,
+            Self {
+                is_fill,
+                wave,
+                ..puts
+            },
+        );
     }
 
     /// Takes the final value of a counter.
