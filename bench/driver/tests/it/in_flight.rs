@@ -95,11 +95,11 @@ fn a_wave_has_one_group_of_writes_for_each_partition() {
     });
     let groups_of = |operations| {
         // The reads fill several requests in each partition, and the writes none.
-        let job =
-            "--records 100 --chooser uniform --batch-size 100 --in-flight 1000 --no-verify";
+        let job = "--records 100 --chooser uniform --batch-size 100 --in-flight 1000 --no-verify";
         let host = &world.addresses[0];
-        let (code, text, complaints) =
-            client(&format!("--hosts {host} {job} --warmup-secs 0 --operations {operations}"));
+        let (code, text, complaints) = client(&format!(
+            "--hosts {host} {job} --warmup-secs 0 --operations {operations}"
+        ));
         assert_eq!(code, 0, "{text}{complaints}");
         write_groups.swap(0, Ordering::Relaxed)
     };
