@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::oneshot;
 
+use crate::apply_backlog::BacklogReserver;
 use crate::error::ProposeError;
 use crate::proposal_bytes::ProposalBytes;
 use crate::state_machine::{
@@ -52,6 +53,8 @@ impl<S: StateMachine> ProposalCaller for ProposalReply<S> {
 
 /// A [`StateMachine`] that answers its callers itself.
 pub(crate) trait DynStateMachine {
+    fn backlog_reserver(&self) -> Option<BacklogReserver>;
+
     fn apply(
         &mut self,
         entries: Vec<CommittedEntry<Box<dyn ProposalCaller>>>,
@@ -69,6 +72,10 @@ pub(crate) trait DynStateMachine {
 }
 
 impl<S: StateMachine> DynStateMachine for S {
+    fn backlog_reserver(&self) -> Option<BacklogReserver> {
+        StateMachine::backlog_reserver(self)
+    }
+
     fn apply(
         &mut self,
         entries: Vec<CommittedEntry<Box<dyn ProposalCaller>>>,

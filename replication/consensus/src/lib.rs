@@ -40,6 +40,7 @@
 
 #![forbid(unsafe_code)]
 
+mod apply_backlog;
 mod config;
 mod dyn_state_machine;
 mod error;
@@ -76,6 +77,7 @@ pub mod transport;
 mod types;
 mod wire;
 
+pub use apply_backlog::BacklogReserver;
 pub use config::Config;
 pub use error::{ChangeError, ProposeError, ReadError, StartError};
 pub use group::{GroupHandle, LeaderCheck, MemberStatus, Role, Status};

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 
+use crate::apply_backlog::ApplyBacklog;
 use crate::journal::{GroupJournal, PersistentState, Record};
 use crate::limits::APPEND_BYTES;
 use crate::log_clock::LogClock;
@@ -42,6 +43,7 @@ pub(crate) struct SharedLog {
     shared: Rc<Cell<u64>>,
     single_voter: Rc<SingleVoter>,
     pub(crate) reporter: Rc<Reporter>,
+    pub(crate) backlog: Rc<RefCell<ApplyBacklog>>,
     has_diverged: Rc<Cell<bool>>,
 }
 
@@ -74,6 +76,7 @@ impl SharedLog {
             shared: Rc::default(),
             single_voter: Rc::new(single_voter),
             reporter: Rc::new(reporter),
+            backlog: Rc::default(),
             has_diverged: Rc::default(),
         };
         log.observe(persistent.time_millis);
@@ -140,6 +143,7 @@ impl SharedLog {
         self.committed.set(self.committed.get().max(Some(last)));
         self.single_voter.applied(self.vote.get(), last, members);
         self.reporter.applied(last, members);
+        self.backlog.borrow_mut().release(last.index);
     }
 
     /// The member's state for a poll; `None` if it has no vote, or has diverged.
@@ -273,7 +277,13 @@ impl RaftLogStorage<Types> for SharedLog {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        let start = self.committed_below();
         self.committed.set(committed);
+        let end = self.committed_below();
+        if start < end {
+            let entries = self.log.borrow().read(start, end, usize::MAX);
+            self.backlog.borrow_mut().add(&entries);
+        }
         Ok(())
     }
 

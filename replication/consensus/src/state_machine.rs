@@ -7,6 +7,7 @@ use std::future::Future;
 
 use bytes::Bytes;
 
+use crate::apply_backlog::BacklogReserver;
 use crate::error::ProposeError;
 
 /// One entry of the log that a majority has stored.
@@ -70,6 +71,12 @@ pub trait StateMachine: 'static {
     /// the caller gets the same error, on the thread that detects it.
     fn refused(context: Self::Context, error: &ProposeError) {
         let _ = (context, error);
+    }
+
+    /// Returns a function that is called with the bytes of each entry of another leader, as soon as the entry is committed. Its
+    /// result is dropped when the entry is applied. A slow machine thus knows of the entries that it has not been given yet.
+    fn backlog_reserver(&self) -> Option<BacklogReserver> {
+        None
     }
 
     /// Returns a snapshot of the current state, between two calls of `apply`. Later entries must not change its chunks.

@@ -12,6 +12,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, S
 use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::watch;
 
+use crate::apply_backlog::ApplyBacklog;
 use crate::dyn_state_machine::{DynSnapshot, DynSnapshotImport, DynStateMachine, ProposalCaller};
 use crate::journal::{Record, SnapshotPosition, SnapshotReceiver};
 use crate::limits::APPEND_BYTES;
@@ -76,6 +77,8 @@ impl StateMachineAdapter {
         tickets: WaitingRounds,
         applied_index: watch::Sender<u64>,
     ) -> Self {
+        log.backlog
+            .replace(ApplyBacklog::new(machine.backlog_reserver()));
         let mut adapter = Self {
             machine,
             log,

@@ -7,7 +7,7 @@ use super::workers::Workers;
 use crate::mutex::Mutex;
 use crate::replica::{self, ProposalAnswer, Replica, ReplicaFault, SnapshotId};
 use batchkv_consensus::{
-    CommittedEntry, ProposeError, SnapshotImport, SnapshotStream, StateMachine,
+    BacklogReserver, CommittedEntry, ProposeError, SnapshotImport, SnapshotStream, StateMachine,
 };
 use batchkv_store::Exportable;
 use batchkv_store::memory_limit::Reservations;
@@ -167,7 +167,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
         self
     }
 
-    /// Makes other leaders' proposals count as puts in flight while they wait for a worker. Otherwise this server would give their
+    /// Makes other leaders' proposals count as puts in flight until they are applied. Otherwise this server would give their
     /// room to its own partitions, too.
     #[must_use]
     pub(crate) fn reserving_in(self, reservations: Reservations) -> Self {
@@ -303,14 +303,17 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
                 return apply_all(&mut replica, entries, slot, &self.member.time);
             }
         }
-        let proposals = entries.iter().flat_map(|entry| &entry.proposals);
-        let of_others = proposals.filter(|it| it.context.is_none());
-        let bytes = of_others.map(|it| it.bytes.len() as u64).sum();
-        let _until_applied = self.reservations.reserve(bytes, u64::MAX, 1);
         let member = Arc::clone(&self.member);
         let work = move |replica: &mut Replica<E>| apply_all(replica, entries, slot, &member.time);
         let applied = self.member.work(work).await;
         applied.ok_or_else(|| "the partition's worker has ended".to_owned())?
+    }
+
+    fn backlog_reserver(&self) -> Option<BacklogReserver> {
+        let reservations = self.reservations.clone();
+        Some(Box::new(move |bytes| {
+            Box::new(reservations.reserve(bytes, u64::MAX, 1))
+        }))
     }
 
     fn appended(context: &mut P) {
