@@ -68,6 +68,8 @@ class Peer:
 NORMAL_EVENTS = ("records read from", "reading the data directory")
 # One test exceeds the limit of pipelines.
 NORMAL_EVENTS += ("closed for lack of buffers",)
+# Some tests fill the store. The server says so if one of its periodic checks comes before their end.
+NORMAL_EVENTS += ("the store is full with",)
 
 
 class Address(NamedTuple):

@@ -60,9 +60,8 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
 }
 # The seed changes with the repetition, and the launcher chooses as many partitions as the load needs.
 FREE = ("seed", "partitions")
-# On a cluster the client fits these to --in-flight, which then decides the load. Its default window tells that it has.
+# On a cluster the client fits these to --in-flight, which then decides the load.
 WAVE_SETTINGS = ("tasks", "threads", "window")
-WAVE_WINDOW = "1024"
 
 
 class Mislabelled(UsageError):
@@ -187,7 +186,7 @@ def check_no_more(first: Labelled, second: Labelled, allowed: Iterable[str] = ()
         # The client fits its default load to its threads and to the servers.
         labelled += ["tasks", "batch-size"]
     labelled += FREE
-    fitted = WAVE_SETTINGS if _has_waves(first.description) or _has_waves(second.description) else ()
+    fitted = WAVE_SETTINGS if "waves" in first.description | second.description else ()
     for name in differing(first.description, second.description):
         if name in fitted:
             continue
@@ -197,10 +196,6 @@ def check_no_more(first: Labelled, second: Labelled, allowed: Iterable[str] = ()
                 f"{first.name} ran with {name} {first.description[name]} and {second.name} with {second.description[name]}, "
                 f"but no label says so: run both with the same {name}"
             )
-
-
-def _has_waves(description: Settings) -> bool:
-    return description.get("in-flight", "none") != "none" and description.get("window") == WAVE_WINDOW
 
 
 def check_differ(first: Labelled, second: Labelled) -> None:

@@ -6,7 +6,7 @@
 //! 1. A few callers never wait. They would hardly find each other in a partition.
 //! 2. Otherwise callers gather until few others are absent. Absent callers are in flight, or on their way back from an answer.
 //! 3. While single gets dominate, a wave waits as long as writes keep coming: they come from the readers.
-//! 4. No caller waits longer than the *wait limit*, which is twice the time that recent waves took.
+//! 4. No caller waits longer than the *wait limit*, which is twice the time that recent waves took, within fixed bounds.
 //! 5. A wave that is older than this limit is overdue. Nobody waits for its callers.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ const GETS_PER_WRITE: usize = 4;
 const WAIT_TIME_MIN: Duration = Duration::from_millis(1);
 /// No caller waits longer for others.
 const WAIT_TIME_MAX: Duration = Duration::from_millis(30);
-/// Nor longer than this part of its deadline.
+/// A caller's deadline is at least this many times its wait.
 const WAITS_PER_DEADLINE: u32 = 10;
 
 /// The longest wait of a caller with this `deadline`.

@@ -102,7 +102,7 @@ fn a_silent_follower_fails_no_get() {
 }
 
 #[test]
-fn a_crowd_behind_a_silent_leader_delays_no_put_of_another_partition() {
+fn puts_to_a_silent_leader_delay_no_put_of_another_partition() {
     holds(async |world: &Rc<SimCluster>| {
         let client = warm_client(world).await;
         let slowest_put = async |crowd: &mut JoinSet<_>, crowd_size| {

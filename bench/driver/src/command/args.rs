@@ -192,8 +192,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "BYTES", default_value_t, allow_negative_numbers = true, value_parser = value_sizes, help_heading = help::WORKLOAD)]
     pub(crate) value_bytes: ValueSizes,
     /// Number of concurrent tasks in this client; each has its own buffers and windows [default: as few as keep threads and
-    /// servers busy; 128 if --batch-size, --window, --in-flight or --rate names a load; on a cluster, one for each 16,384
-    /// of --in-flight, up to the threads]
+    /// servers busy; 128 if --batch-size, --window, --in-flight or --rate names a load; with waves (see --window), one
+    /// for each 16,384 of --in-flight, up to the cores]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
     pub(crate) tasks: Option<u32>,
     /// Operations per request [default: 2048; 8192 with --dedup-answers, or if --tasks, --window, --in-flight or --rate names

@@ -241,6 +241,9 @@ impl Config {
         if self.load_origin == LoadOrigin::Default {
             flags.push(("default-load", "true".into()));
         }
+        if self.has_waves {
+            flags.push(("waves", "true".into()));
+        }
         if self.cache {
             flags.push(("cache", "true".into()));
         }

@@ -7,7 +7,7 @@ use batchkv_protocol::limits::REQUESTS_UNANSWERED_MAX;
 
 use crate::command::args::RunArgs;
 
-/// The least share of the bound for which a further task pays.
+/// By default each task gets at least this much of the bound. Smaller waves are slower.
 const WAVE_OPERATIONS_MIN: usize = 16_384;
 
 /// See the fields of the same names in `Config`.

@@ -142,6 +142,7 @@ impl Task {
                 break;
             }
             match filled {
+                // The writes beside a full buffer leave with the wave, in one group.
                 FillOutcome::Full(server) if self.wave.is_some() => self.send(server, to).await,
                 FillOutcome::Full(server) => self.send_full(server, to).await,
                 FillOutcome::AllDue => self.idle(to).await,
@@ -298,7 +299,7 @@ impl Task {
             let buffered = self.buffers.iter().map(|it| it.steps.len()).sum();
             let departure = wave.departure(now, buffered);
             if now < departure {
-                let _is_due = timeout_at(departure.into(), budget.available()).await;
+                let _refund_or_departure = timeout_at(departure.into(), budget.available()).await;
                 return;
             }
         }
@@ -328,7 +329,7 @@ impl Task {
     }
 
     /// Sends a buffer, in a closed loop full at `full`, once its server's window has room; a worker that
-    /// stops sends nothing. With waves, the request joins the next one.
+    /// stops makes no further request. With waves, the request joins the next one.
     async fn send(&mut self, server: usize, full: Instant) {
         if !self.buffers[server].inflight.has_room(self.window) {
             // The window may be full of requests that wait for their wave.
@@ -365,6 +366,8 @@ impl Task {
         wave.push((link, request), steps);
         if wave.is_full() {
             self.send_wave();
+            // The connections run on this thread, and write nothing while the task generates operations.
+            tokio::task::yield_now().await;
         }
     }
 

@@ -198,6 +198,7 @@ impl Run {
         Ok(())
     }
 
+    /// Only the servers tell whether they are a cluster. If its load differs, new workers connect again.
     async fn connect(&mut self) -> anyhow::Result<()> {
         self.start_workers(Arc::clone(&self.config))?;
         self.wait_for_connections().await?;

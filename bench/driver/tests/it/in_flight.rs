@@ -56,6 +56,11 @@ fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
             "--in-flight 9000 --batch-size 1 --operations 10000",
             ["1", "1", "1024"],
         ),
+        (
+            cluster,
+            "--in-flight 70000 --threads 2 --operations 140000",
+            ["2", "2", "1024"],
+        ),
         (cluster, "--in-flight 1024 --threads 2", ["2", "2", "1024"]),
         (
             cluster,
@@ -82,11 +87,13 @@ fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
         let summary = scratch.summary("");
         let found = ["tasks", "threads", "window"].map(|name| &summary["flags"][name]);
         assert_eq!(found, expected, "{flags}");
+        let has_waves = summary["flags"]["waves"] == "true";
+        assert_eq!(has_waves, expected[2] == "1024", "{flags}");
     }
 }
 
 #[test]
-fn a_wave_has_one_group_of_writes_for_each_partition() {
+fn full_requests_of_reads_take_no_writes_out_of_their_wave() {
     let write_groups = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&write_groups);
     let world = FakeCluster::start(3, move |_, _, options| {

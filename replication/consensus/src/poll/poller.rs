@@ -312,6 +312,31 @@ mod tests {
     }
 
     #[test]
+    fn a_read_that_joins_a_round_gets_no_earlier_read_index() {
+        let mut rounds = Rounds::default();
+        let read = |rounds: &mut Rounds, groups| {
+            let (reply, points) = oneshot::channel();
+            rounds.begin(vec![WaitingRead { groups, reply }]);
+            points
+        };
+        // Group 0 has one voter, so it needs no poll. The poll for group 1 is in flight.
+        let own = |group| {
+            let mut own = report(0, group)?;
+            if group == 0 {
+                own.voters = [[0].into()].into();
+            }
+            Some(own)
+        };
+        let _first = read(&mut rounds, vec![1]);
+        assert_eq!(rounds.advance(0, own).len(), 1);
+        let _second = read(&mut rounds, vec![0, 1]);
+        assert!(rounds.advance(0, own).is_empty());
+        let mut third = read(&mut rounds, vec![0]);
+        rounds.advance(0, |group| own(group).filter(|_| group != 0));
+        assert_eq!(third.try_recv().unwrap(), [None]);
+    }
+
+    #[test]
     fn reads_share_a_later_poll_and_wait_only_for_their_own_leaders() {
         let mut rounds = Rounds::default();
         let read = |rounds: &mut Rounds, groups| {
