@@ -7,12 +7,11 @@ use super::partition::ProposalContext;
 use crate::proposal::is_of_writes;
 use batchkv_consensus::CommittedEntry;
 
-/// The longest entries, with the reads that wait for them.
-const INLINE_BYTES_MAX: usize = 16 << 10;
+/// The longest entries, with the reads that wait for them. On a busy machine, longer ones take time that heartbeats need.
+const INLINE_BYTES_MAX: usize = 4 << 10;
 /// The shortest operation: a tag, a key's length, and a key.
 const OPERATION_BYTES_MIN: usize = 3;
-/// Each operation may read, move or free the partition's longest value. Together these may have this many bytes. An entry
-/// that writes a longer value and reads it again and again can touch up to 22 MiB, once.
+/// Each operation may read, move or free the partition's longest value. Together these may have this many bytes.
 const TOUCHED_BYTES_MAX: usize = 4 << 20;
 
 /// Whether the entries are applied within milliseconds, in a partition without values above `value_bytes_max`.
