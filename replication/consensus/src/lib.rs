@@ -70,6 +70,8 @@ mod snapshot_throttle;
 mod snapshot_transfer;
 mod state_machine;
 mod state_machine_adapter;
+#[cfg(test)]
+mod state_machine_adapter_tests;
 mod task;
 #[cfg_attr(feature = "simulation", path = "thread_simulation.rs")]
 mod thread;

@@ -146,6 +146,11 @@ impl SharedLog {
         self.backlog.borrow_mut().release(last.index);
     }
 
+    /// Whether entries after `applied` are committed.
+    pub(crate) fn is_committed_after(&self, applied: Option<LogId>) -> bool {
+        self.committed.get() > applied
+    }
+
     /// The member's state for a poll; `None` if it has no vote, or has diverged.
     pub(crate) fn report(&self) -> Option<Report> {
         let vote = self.vote.get().filter(|_| !self.has_diverged())?;

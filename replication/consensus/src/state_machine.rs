@@ -73,7 +73,7 @@ pub trait StateMachine: 'static {
         let _ = (context, error);
     }
 
-    /// Returns a function that is called with the bytes of each entry of another leader, as soon as the entry is committed. Its
+    /// Returns a function that is called with the bytes of each entry without callers here, as soon as it is committed. Its
     /// result is dropped when the entry is applied. A slow machine thus knows of the entries that it has not been given yet.
     fn backlog_reserver(&self) -> Option<BacklogReserver> {
         None

@@ -77,8 +77,10 @@ impl StateMachineAdapter {
         tickets: WaitingRounds,
         applied_index: watch::Sender<u64>,
     ) -> Self {
+        let waiting = Rc::clone(&tickets);
+        let has_callers = move |ticket| waiting.borrow().contains_key(&ticket);
         log.backlog
-            .replace(ApplyBacklog::new(machine.backlog_reserver()));
+            .replace(ApplyBacklog::new(machine.backlog_reserver(), has_callers));
         let mut adapter = Self {
             machine,
             log,
@@ -179,6 +181,10 @@ impl StateMachineAdapter {
         for responder in responders {
             responder.send(());
         }
+        if self.log.is_committed_after(self.applied) {
+            // A machine may apply without waiting. Its backlog must not keep the thread from its sockets and timers.
+            tokio::task::yield_now().await;
+        }
         Ok(())
     }
 
@@ -189,6 +195,13 @@ impl StateMachineAdapter {
         }
         self.applied_index
             .send_replace(applied.map_or(0, |id| id.index));
+    }
+}
+
+impl Drop for StateMachineAdapter {
+    /// The log outlives a machine that has failed, but nothing applies its entries any more.
+    fn drop(&mut self) {
+        self.log.backlog.take();
     }
 }
 

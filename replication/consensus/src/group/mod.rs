@@ -232,7 +232,6 @@ impl RunningGroup {
         }
         let _already_stopped = self.raft.shutdown().await;
         proposer::give_up_all(&self.tickets);
-        self.log.backlog.borrow_mut().release(u64::MAX);
         self.log.left()
     }
 
