@@ -370,6 +370,11 @@ pub trait Exportable: Engine {
     /// The number of records of `partition`; exact while no operation is being applied to it.
     fn records(&self, partition: u32) -> u64;
 
+    /// Whether the time of a write depends at present on its own record: it moves few others, and waits for no scan.
+    fn are_writes_brief(&self) -> bool {
+        false
+    }
+
     /// Announces deletes of most records. The engine may keep their memory until [`end_mass_delete`](Self::end_mass_delete).
     fn begin_mass_delete(&self) {}
 

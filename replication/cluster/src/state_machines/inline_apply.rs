@@ -1,7 +1,8 @@
 //! Decides which entries the consensus thread applies itself.
 //!
 //! The way to a worker and back takes longer than a few writes. But all groups of the server stand still meanwhile, so the work
-//! must be short for certain.
+//! must be short. The caller also needs an idle worker and an engine [whose writes are brief](batchkv_store::Exportable::are_writes_brief).
+//! Such an engine's locks are held for one record at a time.
 
 use super::partition::ProposalContext;
 use crate::proposal::is_of_writes;

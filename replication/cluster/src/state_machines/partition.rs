@@ -297,11 +297,12 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
         if let Some(last) = entries.last() {
             self.member.newest.fetch_max(last.index, Ordering::Relaxed);
         }
-        if let Some(_worker) = self.member.workers.hold_idle(self.member.partition) {
-            let mut replica = self.member.replica.lock();
-            if are_quick(&entries, replica.value_bytes_max()) {
-                return apply_all(&mut replica, entries, slot, &self.member.time);
-            }
+        if self.member.engine.are_writes_brief()
+            && let Some(_worker) = self.member.workers.hold_idle(self.member.partition)
+            && let Some(mut replica) = self.member.replica.try_lock()
+            && are_quick(&entries, replica.value_bytes_max())
+        {
+            return apply_all(&mut replica, entries, slot, &self.member.time);
         }
         let member = Arc::clone(&self.member);
         let work = move |replica: &mut Replica<E>| apply_all(replica, entries, slot, &member.time);
@@ -312,6 +313,7 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
     fn backlog_reserver(&self) -> Option<BacklogReserver> {
         let reservations = self.reservations.clone();
         Some(Box::new(move |bytes| {
+            // Unbounded room refuses nothing.
             Box::new(reservations.reserve(bytes, u64::MAX, 1))
         }))
     }

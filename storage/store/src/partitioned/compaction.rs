@@ -19,6 +19,8 @@ const FREE_SHARE: u64 = 2 * UNCOMPACTED_SHARE as u64;
 const FREE_BYTES_MIN: u64 = 512;
 /// The most buckets that one put or delete sweeps.
 const STEP_BUCKETS_MAX: u64 = 4096;
+/// Even a whole pass is short if the store has at most so many live bytes.
+const SHORT_PASS_BYTES: u64 = 4 << 20;
 
 /// The progress of the present pass.
 #[derive(Debug, Default)]
@@ -50,7 +52,7 @@ impl Partitioned {
     /// Sweeps the number of buckets that is due for `freed_bytes`, up to `buckets_max`. Returns the bytes for which a sweep is still
     /// due. The caller has locked no bucket.
     pub(super) fn compact(&self, freed_bytes: usize, buckets_max: u64) -> usize {
-        if !self.compaction.is_running.load(Relaxed) && !self.is_fragmented() {
+        if !self.needs_compaction() {
             return 0;
         }
         let pass_bytes = self.slab.taken_bytes().div_ceil(FREE_SHARE) as f64;
@@ -67,6 +69,16 @@ impl Partitioned {
             table.compact(&self.slab, buckets, &mut relocation);
         }
         (due.saturating_sub(buckets_max) as f64 * bucket_bytes) as usize
+    }
+
+    /// Whether the next write may move many bytes.
+    pub(super) fn may_compact_long(&self) -> bool {
+        self.needs_compaction() && self.slab.taken_bytes() > SHORT_PASS_BYTES
+    }
+
+    /// Whether a pass is under way or due.
+    fn needs_compaction(&self) -> bool {
+        self.compaction.is_running.load(Relaxed) || self.is_fragmented()
     }
 
     fn is_fragmented(&self) -> bool {

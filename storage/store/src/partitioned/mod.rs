@@ -275,6 +275,10 @@ impl Exportable for Partitioned {
         Table::records_of(self.tables_of(partition))
     }
 
+    fn are_writes_brief(&self) -> bool {
+        !self.may_compact_long()
+    }
+
     fn begin_mass_delete(&self) {
         self.slab.begin_mass_delete();
     }

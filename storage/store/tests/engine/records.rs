@@ -241,6 +241,24 @@ fn a_mass_delete_leaves_compact_memory_and_the_other_records() {
 }
 
 #[test]
+fn writes_are_brief_unless_they_may_compact_or_rehash() {
+    assert!(!Dashmap::new(1, None).are_writes_brief());
+    let engine = Partitioned::new(1, None);
+    let keys = || (0..40_000_u32).map(u32::to_le_bytes);
+    for key in keys().chain(keys()) {
+        engine.import(0, &key, &key.repeat(100)).unwrap();
+        assert!(engine.are_writes_brief());
+    }
+    engine.begin_mass_delete();
+    for key in keys().step_by(2) {
+        take(&engine, &key, Effect::Remove);
+    }
+    assert!(!engine.are_writes_brief());
+    engine.end_mass_delete();
+    assert!(engine.are_writes_brief());
+}
+
+#[test]
 fn the_memory_of_versions_from_reads_is_allowed_only_while_they_last() {
     fn check(engine: &impl Exportable, value: &[u8]) {
         let of_read = Meta {
