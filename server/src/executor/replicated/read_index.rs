@@ -23,8 +23,10 @@ use super::{PendingReplicated, ProposedGroup, QueueTurn, ReplicatedShared, Resum
 
 /// How long a leader may take to be confirmed before its reads are refused: the length of an election.
 const POINT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two attempts meanwhile.
+/// The shortest pause between two attempts meanwhile.
 const POINT_STEP: Duration = Duration::from_millis(5);
+/// A pause grows to this part of the time since the first attempt, because each connection makes its own attempts.
+const POINT_STEP_PART: u32 = 4;
 /// How long committed entries may take to be applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -200,7 +202,7 @@ impl<E: Exportable> ReadIndexQueue<E> {
                 Err(ReadError::NoQuorum)
                     if group.status().role == Role::Leader && began.elapsed() < POINT_TIMEOUT =>
                 {
-                    sleep(POINT_STEP).await;
+                    sleep(POINT_STEP.max(began.elapsed() / POINT_STEP_PART)).await;
                 }
                 Err(_) => return None,
             }
