@@ -60,8 +60,8 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
 }
 # The seed changes with the repetition, and the launcher chooses as many partitions as the load needs.
 FREE = ("seed", "partitions")
-# On a cluster the client fits these to --in-flight, which then decides the load.
-WAVE_SETTINGS = ("tasks", "threads", "window")
+# On a cluster the client fits these to --in-flight or --rate, which then decides the load.
+CLUSTER_SETTINGS = ("tasks", "threads", "window")
 
 
 class Mislabelled(UsageError):
@@ -186,7 +186,7 @@ def check_no_more(first: Labelled, second: Labelled, allowed: Iterable[str] = ()
         # The client fits its default load to its threads and to the servers.
         labelled += ["tasks", "batch-size"]
     labelled += FREE
-    fitted = WAVE_SETTINGS if "waves" in first.description | second.description else ()
+    fitted = CLUSTER_SETTINGS if "cluster-load" in first.description | second.description else ()
     for name in differing(first.description, second.description):
         if name in fitted:
             continue

@@ -119,11 +119,12 @@ def test_each_repetition_is_checked_against_its_own_seed() -> None:
 def test_a_client_may_fit_its_tasks_to_a_bound_on_a_cluster() -> None:
     bound = {"in-flight": "1024"}
     single = run("", tasks="128", window="1", **bound)
-    check(single, run("", tasks="1", window="1024", waves="true", **bound))
+    fitted = {"cluster-load": "true"}
+    check(single, run("", tasks="1", window="1024", **bound, **fitted))
     with pytest.raises(Mislabelled, match="with tasks 128"):
         check(single, run("", tasks="1", window="1024", **bound))
     with pytest.raises(Mislabelled, match="with in-flight 1024"):
-        check(single, run("", tasks="1", window="1024", waves="true", **{"in-flight": "512"}))
+        check(single, run("", tasks="1", window="1024", **{"in-flight": "512"}, **fitted))
 
 
 def test_only_a_default_load_may_change_with_the_point() -> None:

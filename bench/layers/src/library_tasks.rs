@@ -54,7 +54,8 @@ pub(crate) async fn sample(
     call: Call,
     time: Duration,
 ) -> io::Result<Sample> {
-    let (start, cpu) = (Instant::now(), process_cpu());
+    let start = Instant::now();
+    let cpu = process_cpu();
     let end = start + time;
     let tasks: Vec<_> = (0..tasks as u32)
         .map(|task| {

@@ -192,8 +192,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "BYTES", default_value_t, allow_negative_numbers = true, value_parser = value_sizes, help_heading = help::WORKLOAD)]
     pub(crate) value_bytes: ValueSizes,
     /// Number of concurrent tasks in this client; each has its own buffers and windows [default: as few as keep threads and
-    /// servers busy; 128 if --batch-size, --window, --in-flight or --rate names a load; with waves (see --window), one
-    /// for each 16,384 of --in-flight, up to the cores]
+    /// servers busy; 128 if --batch-size, --window, --in-flight or --rate names a load. On a cluster without --window: one
+    /// per thread with --rate, else one for each 16,384 of --in-flight, up to the cores]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
     pub(crate) tasks: Option<u32>,
     /// Operations per request [default: 2048; 8192 with --dedup-answers, or if --tasks, --window, --in-flight or --rate names
@@ -207,8 +207,8 @@ pub(crate) struct RunArgs {
     /// As --batch-size, for the same load
     #[arg(long = "batchSize", value_name = "B", overrides_with = "batch_size", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
     pub(crate) course_batch_size: Option<usize>,
-    /// Requests that a task may have in flight to each server [default: 1; on a cluster, a closed loop with --in-flight has 1024
-    /// and sends in waves]
+    /// Requests that a task may have in flight to each server [default: 1. On a cluster: a closed loop with --in-flight has 1024
+    /// and sends in waves; with --rate and without --tasks, the tasks share 128]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX), help_heading = help::LOAD)]
     pub(crate) window: Option<usize>,
     /// Operations that this client may have generated and unanswered, for all tasks, servers and partitions together. Requests

@@ -16,10 +16,10 @@ use batchkv_workload::{Kind, Options, Spec, SpecError, WatchList, WorkerPosition
 
 use crate::command::address::{ClientPosition, Hosts};
 use crate::command::args::{HostsArgs, RunArgs};
+use crate::command::cluster_load::ClusterLoad;
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::command::load_size::{LoadOrigin, LoadSize};
 use crate::command::offered_load::OfferedLoad;
-use crate::command::wave_load::WaveLoad;
 use crate::terminal::{counted, grouped};
 
 /// The number of records in the closing part of a run that checks histories.
@@ -67,13 +67,17 @@ pub(crate) struct Config {
     pub(crate) batch_size: usize,
     /// The requests that a task may have in flight to each server.
     pub(crate) window: usize,
+    /// The part of the window that batches may use which leave after `--linger`, before they are full.
+    pub(crate) partial_window: usize,
     /// The tasks and the window for the steps before and after the workload, which `in_flight` does not bound.
     pub(crate) loading_tasks: u32,
     pub(crate) loading_window: usize,
     /// Whether the tasks of the workload send their requests in waves.
     pub(crate) has_waves: bool,
     /// The load instead, if the servers turn out to be a cluster.
-    wave_load: Option<WaveLoad>,
+    cluster_load: Option<ClusterLoad>,
+    /// Whether that load has replaced the first one.
+    has_cluster_load: bool,
     /// The operations that all tasks together may have generated and unanswered.
     pub(crate) in_flight: Option<usize>,
     /// Present in an open loop.
@@ -156,10 +160,12 @@ impl Config {
             tasks: load.tasks,
             batch_size: load.batch_size,
             window,
+            partial_window: window,
             loading_tasks: load.tasks,
             loading_window: window,
             has_waves: false,
-            wave_load: WaveLoad::new(args, load.tasks, threads),
+            cluster_load: ClusterLoad::new(args, load.tasks, threads),
+            has_cluster_load: false,
             in_flight: load.in_flight,
             offer: args.rate.map(|ops_per_sec| OfferedLoad {
                 ops_per_sec,
@@ -241,8 +247,8 @@ impl Config {
         if self.load_origin == LoadOrigin::Default {
             flags.push(("default-load", "true".into()));
         }
-        if self.has_waves {
-            flags.push(("waves", "true".into()));
+        if self.has_cluster_load {
+            flags.push(("cluster-load", "true".into()));
         }
         if self.cache {
             flags.push(("cache", "true".into()));
@@ -258,13 +264,15 @@ impl Config {
 
     /// The settings for a cluster, if they differ from these.
     pub(crate) fn for_cluster(&self) -> Option<Self> {
-        let load = self.wave_load?;
+        let load = self.cluster_load?;
         Some(Self {
             tasks: load.tasks,
-            threads: load.threads,
+            threads: self.threads.min(load.tasks as usize),
             window: load.window,
-            has_waves: true,
-            wave_load: None,
+            partial_window: load.partial_window,
+            has_waves: load.has_waves,
+            cluster_load: None,
+            has_cluster_load: true,
             ..self.clone()
         })
     }

@@ -67,6 +67,22 @@ fn the_flags_decide_the_size_of_the_load() {
 }
 
 #[test]
+fn an_open_loop_on_a_cluster_keeps_half_of_its_window_for_full_batches() {
+    for (threads, expected) in [(2, (2, 64, 32)), (48, (48, 3, 2)), (200, (128, 1, 1))] {
+        let config = config(&format!("--rate 1000 --threads {threads}")).unwrap();
+        let config = config.for_cluster().unwrap();
+        assert_eq!(
+            (config.tasks, config.window, config.partial_window),
+            expected
+        );
+        assert!(!config.has_waves);
+    }
+    let named = config("--rate 1000 --window 4").unwrap();
+    assert_eq!(named.partial_window, 4);
+    assert!(named.for_cluster().is_none());
+}
+
+#[test]
 fn the_default_load_fills_10_gbe_with_a_twentieth_of_the_standard_job() {
     const OPERATIONS_PER_MILLI: usize = 9_500;
     for threads in 1..=24 {

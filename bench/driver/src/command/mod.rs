@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod args;
+mod cluster_load;
 pub(crate) mod config;
 pub(crate) mod consistency_levels;
 mod help;
@@ -12,5 +13,4 @@ pub(crate) mod lookup;
 pub(crate) mod offered_load;
 mod property_syntax;
 pub(crate) mod verify;
-mod wave_load;
 pub(crate) mod ycsb;

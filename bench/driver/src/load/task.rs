@@ -44,6 +44,8 @@ pub(crate) struct Task {
     buffers: Vec<Buffer>,
     /// Most unanswered requests to each destination.
     window: usize,
+    /// The same for an open loop's buffers that are not full.
+    partial_window: usize,
     /// Present with `--in-flight`, in the warm-up and the window.
     budget: Option<Rc<InflightBudget>>,
     /// Present if requests leave in waves. Each has the number of its connection.
@@ -114,6 +116,7 @@ impl Task {
             } else {
                 config.loading_window
             },
+            partial_window: config.partial_window,
             budget,
             wave: (is_run && config.has_waves).then(|| WaveQueue::new(Instant::now())),
             full_steps,
@@ -142,7 +145,7 @@ impl Task {
                 break;
             }
             match filled {
-                // The writes beside a full buffer leave with the wave, in one group.
+                // Unlike `send_full`, this leaves the partition's writes in their buffer: they need only one group in a wave.
                 FillOutcome::Full(server) if self.wave.is_some() => self.send(server, to).await,
                 FillOutcome::Full(server) => self.send_full(server, to).await,
                 FillOutcome::AllDue => self.idle(to).await,
@@ -245,7 +248,7 @@ impl Task {
         let Pacing::Open(open) = &self.pacing else {
             return;
         };
-        let window = self.window;
+        let window = self.partial_window;
         let overdue = |buffer: &Buffer| open.is_overdue(buffer.first(), now);
         let ready = |buffer: &Buffer| overdue(buffer) && buffer.inflight.has_room(window);
         if let Some(server) = self.buffers.iter().position(ready) {

@@ -45,7 +45,7 @@ fn the_bound_holds_for_a_cluster() {
 }
 
 #[test]
-fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
+fn a_bound_or_a_rate_goes_to_a_cluster_from_few_tasks() {
     let world = FakeCluster::start(3, |_, _, _| Act::Serve);
     let server = Server::start(0, 1);
     let cluster = &world.addresses[0];
@@ -77,6 +77,19 @@ fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
             "--in-flight 1024 --threads 2",
             ["128", "2", "1"],
         ),
+        (cluster, "--rate 1e5 --threads 2", ["2", "2", "64"]),
+        (
+            cluster,
+            "--rate 1e5 --threads 2 --connections 3",
+            ["3", "2", "43"],
+        ),
+        (
+            cluster,
+            "--rate 1e5 --threads 2 --in-flight 8",
+            ["2", "2", "4"],
+        ),
+        (cluster, "--rate 1e5 --threads 2 --tasks 4", ["4", "2", "1"]),
+        (&server.address, "--rate 1e5 --threads 2", ["128", "2", "1"]),
     ] {
         let scratch = Scratch::new("in-flight");
         let output = scratch.path().display();
@@ -87,8 +100,8 @@ fn a_bounded_load_goes_to_a_cluster_from_as_few_tasks_as_fill_their_waves() {
         let summary = scratch.summary("");
         let found = ["tasks", "threads", "window"].map(|name| &summary["flags"][name]);
         assert_eq!(found, expected, "{flags}");
-        let has_waves = summary["flags"]["waves"] == "true";
-        assert_eq!(has_waves, expected[2] == "1024", "{flags}");
+        let has_cluster_load = summary["flags"]["cluster-load"] == "true";
+        assert_eq!(has_cluster_load, expected[2] != "1", "{flags}");
     }
 }
 
