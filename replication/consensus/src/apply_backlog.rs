@@ -38,7 +38,7 @@ impl ApplyBacklog {
         }
     }
 
-    /// These entries are committed now. Callers that still wait here have reserved for theirs.
+    /// These entries are committed now. Callers that still wait here have reserved for theirs, until they time out.
     pub(crate) fn add(&mut self, entries: &[Entry]) {
         let Some(reserve) = &self.reserver else {
             return;

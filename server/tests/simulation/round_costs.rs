@@ -62,8 +62,8 @@ fn concurrent_puts_and_batches_share_their_entries() {
             }
             callers.join_all().await;
             let cost = entries(world).await - before;
-            let one_for_each_call = CALLS * u64::from(PARTITIONS);
-            assert!(cost <= 2 * one_for_each_call, "{cost} entries");
+            let entries_of_full_waves = CALLS * u64::from(PARTITIONS);
+            assert!(cost <= 2 * entries_of_full_waves, "{cost} entries");
         }
     });
 }

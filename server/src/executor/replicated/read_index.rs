@@ -202,7 +202,9 @@ impl<E: Exportable> ReadIndexQueue<E> {
                 Err(ReadError::NoQuorum)
                     if group.status().role == Role::Leader && began.elapsed() < POINT_TIMEOUT =>
                 {
-                    sleep(POINT_STEP.max(began.elapsed() / POINT_STEP_PART)).await;
+                    let waited = began.elapsed();
+                    let pause = POINT_STEP.max(waited / POINT_STEP_PART);
+                    sleep(pause.min(POINT_TIMEOUT.saturating_sub(waited))).await;
                 }
                 Err(_) => return None,
             }
