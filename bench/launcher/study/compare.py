@@ -181,7 +181,7 @@ def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Sum
     """The flags for the larger load, which keeps both sides busy, if their clients chose different ones; else none."""
     is_open = all(default_load.applies([*each.words, *common]) for each in sides.values())
     is_labelled = (LOAD | INDIRECT) & {*description.differing(sides["A"].label, sides["B"].label)}
-    is_bounded = all("in-flight" in run["flags"] for run in probes.values())
+    is_bounded = all({"in-flight", "rate"} & run["flags"].keys() for run in probes.values())
     if not is_open or is_labelled or is_bounded or default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
         return []
     larger = max(probes.values(), key=lambda run: math.prod(int(run["flags"][name]) for name in default_load.SETTINGS))

@@ -179,3 +179,10 @@ def test_a_flag_may_lift_the_bound_of_the_courses_load(flag: str) -> None:
 
 def test_a_cache_is_not_loaded() -> None:
     description.check_no_more(run("", load="true"), run("--cache", load="false"))
+
+
+@pytest.mark.parametrize(("named", "tasks"), [({}, ["--tasks", "128"]), ({"rate": "500"}, []), ({"in-flight": "512"}, [])])
+def test_compare_equalises_the_tasks_only_if_they_decide_the_load(named: dict[str, str], tasks: list[str]) -> None:
+    sides = {name: compare.Side([], dict) for name in "AB"}
+    probes = {name: {"flags": {"tasks": count, "batch-size": "64", **named}} for name, count in (("A", "128"), ("B", "2"))}
+    assert compare.common_load(sides, [], probes)[:2] == tasks

@@ -208,7 +208,7 @@ pub(crate) struct RunArgs {
     #[arg(long = "batchSize", value_name = "B", overrides_with = "batch_size", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
     pub(crate) course_batch_size: Option<usize>,
     /// Requests that a task may have in flight to each server [default: 1. On a cluster: a closed loop with --in-flight has 1024
-    /// and sends in waves; with --rate and without --tasks, the tasks share 128]
+    /// and sends in waves; with --rate, the tasks share 128]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX), help_heading = help::LOAD)]
     pub(crate) window: Option<usize>,
     /// Operations that this client may have generated and unanswered, for all tasks, servers and partitions together. Requests
@@ -228,7 +228,7 @@ pub(crate) struct RunArgs {
     /// thread of the server, and at least one per worker]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, CONNECTIONS_MAX), help_heading = help::LOAD)]
     pub(crate) connections: Option<usize>,
-    /// Number of worker threads [default: one per core]
+    /// Number of worker threads [default: one per core, but not more than tasks]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, THREADS_MAX), help_heading = help::LOAD)]
     pub(crate) threads: Option<usize>,
     /// Length of the measured window in seconds

@@ -6,6 +6,7 @@
 use batchkv_protocol::limits::REQUESTS_UNANSWERED_MAX;
 
 use crate::command::args::RunArgs;
+use crate::command::load_size::STANDARD_TASKS;
 
 /// By default each task gets at least this much of `--in-flight`. Smaller waves are slower.
 const WAVE_OPERATIONS_MIN: usize = 16_384;
@@ -30,8 +31,8 @@ impl ClusterLoad {
         let named = args.threads.max(args.connections).unwrap_or(0);
         let fewest = |needed: usize| needed.max(named).min(tasks as usize) as u32;
         match (args.rate, args.in_flight) {
-            (Some(_), _) if are_tasks_named => None,
-            (Some(_), _) => Some(Self::open_loop(fewest(threads), tasks)),
+            (Some(_), _) if are_tasks_named => Some(Self::open_loop(tasks)),
+            (Some(_), _) => Some(Self::open_loop(fewest(threads))),
             (None, Some(_)) if are_tasks_named => Some(Self::waves(tasks)),
             (None, Some(in_flight)) => {
                 let needed = (in_flight / WAVE_OPERATIONS_MIN).clamp(1, threads);
@@ -51,13 +52,13 @@ impl ClusterLoad {
         }
     }
 
-    /// The tasks together may have so many `requests` in flight to a partition.
-    fn open_loop(tasks: u32, requests: u32) -> Self {
-        let window = requests.div_ceil(tasks) as usize;
+    /// The tasks together may have as many requests in flight as those of the standard job.
+    fn open_loop(tasks: u32) -> Self {
+        let window = STANDARD_TASKS.div_ceil(tasks) as usize;
         Self {
             tasks,
             window,
-            // A full batch without room stops its task. So half is kept for those, and a silent partition stops no other for long.
+            // A full batch without room stops its task. So half is kept for those, and a silent partition stops the others later.
             partial_window: window.div_ceil(2),
             has_waves: false,
         }

@@ -291,7 +291,8 @@ impl Config {
             return text;
         };
         let bound = grouped(bound as u64);
-        format!("{text}, at most {bound} in flight for each client")
+        let waves = if self.has_waves { ", in waves" } else { "" };
+        format!("{text}, at most {bound} in flight for each client{waves}")
     }
 
     /// The pacing of operations, as text.

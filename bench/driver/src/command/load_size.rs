@@ -6,7 +6,7 @@
 use crate::command::args::RunArgs;
 
 /// The standard job. It completes a load of which the user names a part.
-const STANDARD_TASKS: u32 = 128;
+pub(super) const STANDARD_TASKS: u32 = 128;
 const STANDARD_BATCH_SIZE: usize = 8192;
 
 const DEFAULT_BATCH_SIZE: usize = 2048;

@@ -34,6 +34,9 @@ const IDLE_TIME_MAX: Duration = Duration::from_millis(50);
 /// Behind the window's end, and the longest wait for a batch to fill, an open loop has so long to send what
 /// arrived in the window.
 pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
+/// An open loop that catches up lets the connections write after full buffers with so many steps.
+const YIELD_STEPS: usize = 8192;
+
 /// One task.
 pub(crate) struct Task {
     worker: Rc<Worker>,
@@ -60,6 +63,8 @@ pub(crate) struct Task {
     draws_late: bool,
     /// When it had waited for room last, whichever server's.
     room_since: Instant,
+    /// Steps of an open loop's full buffers since the task has yielded.
+    unyielded_steps: usize,
 }
 
 /// Whether a request's operations can be drawn just before it is written. That needs a closed loop to one server, in which
@@ -125,6 +130,7 @@ impl Task {
                 && (config.cache || worker.spec.mix().share(Kind::CompareAndSet) > 0.0),
             draws_late,
             room_since: Instant::now(),
+            unyielded_steps: 0,
             worker,
             links,
         }
@@ -324,6 +330,13 @@ impl Task {
     /// goes along: else rare writes would fill their buffers for seconds.
     async fn send_full(&mut self, server: usize, full: Instant) {
         self.send(server, full).await;
+        if self.window > 1 && matches!(self.pacing, Pacing::Open(_)) {
+            self.unyielded_steps += self.full_steps;
+            if self.unyielded_steps >= YIELD_STEPS {
+                self.unyielded_steps = 0;
+                tokio::task::yield_now().await;
+            }
+        }
         if let (Pacing::Closed, Some(beside)) = (&self.pacing, self.links.beside(server))
             && !self.buffers[beside].steps.is_empty()
         {

@@ -86,9 +86,13 @@ fn a_bound_or_a_rate_goes_to_a_cluster_from_few_tasks() {
         (
             cluster,
             "--rate 1e5 --threads 2 --in-flight 8",
-            ["2", "2", "4"],
+            ["2", "2", "64"],
         ),
-        (cluster, "--rate 1e5 --threads 2 --tasks 4", ["4", "2", "1"]),
+        (
+            cluster,
+            "--rate 1e5 --threads 2 --tasks 4",
+            ["4", "2", "32"],
+        ),
         (&server.address, "--rate 1e5 --threads 2", ["128", "2", "1"]),
     ] {
         let scratch = Scratch::new("in-flight");
@@ -100,6 +104,7 @@ fn a_bound_or_a_rate_goes_to_a_cluster_from_few_tasks() {
         let summary = scratch.summary("");
         let found = ["tasks", "threads", "window"].map(|name| &summary["flags"][name]);
         assert_eq!(found, expected, "{flags}");
+        assert_eq!(text.contains("in waves"), expected[2] == "1024", "{text}");
         let has_cluster_load = summary["flags"]["cluster-load"] == "true";
         assert_eq!(has_cluster_load, expected[2] != "1", "{flags}");
     }

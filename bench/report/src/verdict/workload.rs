@@ -234,7 +234,7 @@ fn longest_wait(offered: &Offered, mean_us: f64) -> String {
     let cure = if longest_us == tardy_us {
         "lower the rate, or use more worker threads (--threads) or clients"
     } else if longest_us == blocked_us {
-        "lower the rate, allow more unanswered batches (--window, --tasks), or look for the bottleneck"
+        "lower the rate, allow more unanswered batches (--window), or look for the bottleneck"
     } else {
         "lower the rate, measure longer (--secs), or look for a slow server"
     };
