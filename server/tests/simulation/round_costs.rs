@@ -51,6 +51,8 @@ fn concurrent_puts_and_batches_share_their_entries() {
             for caller in 0..CALLERS {
                 let client = client.clone();
                 callers.spawn(async move {
+                    // Callers that begin together would stay together without waves.
+                    sleep(Duration::from_millis((caller / PARTITIONS).into())).await;
                     for _ in 0..CALLS {
                         if is_single {
                             client.put(key_of(caller % PARTITIONS), b"").await.unwrap();
@@ -63,7 +65,8 @@ fn concurrent_puts_and_batches_share_their_entries() {
             callers.join_all().await;
             let cost = entries(world).await - before;
             let entries_of_full_waves = CALLS * u64::from(PARTITIONS);
-            assert!(cost <= 2 * entries_of_full_waves, "{cost} entries");
+            // Without waves, single puts cost more than twice that.
+            assert!(cost <= entries_of_full_waves * 7 / 4, "{cost} entries");
         }
     });
 }
