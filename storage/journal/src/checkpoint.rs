@@ -11,6 +11,10 @@ use crate::format::{
 use crate::replay::Replay;
 use std::io;
 
+/// A checkpoint is synced whenever it has this many unsynced bytes. The log's syncs wait for those of the checkpoint, and one
+/// sync of a whole checkpoint would stop them for seconds.
+const SYNC_AFTER_BYTES: u64 = 8 << 20;
+
 /// A checkpoint that is being written. It becomes valid once it is [finished](Self::finish).
 #[derive(Debug)]
 pub struct CheckpointWriter<'a, D: Directory> {
@@ -18,6 +22,8 @@ pub struct CheckpointWriter<'a, D: Directory> {
     file: D::File,
     header: Header,
     end: u64,
+    /// All bytes before this offset are synced.
+    synced: u64,
     blocks: u64,
     body_bytes: u64,
     framed: Vec<u8>,
@@ -43,13 +49,14 @@ impl<'a, D: Directory> CheckpointWriter<'a, D> {
             file,
             header,
             end: HEADER_BYTES as u64,
+            synced: 0,
             blocks: 0,
             body_bytes: 0,
             framed: Vec::new(),
         })
     }
 
-    /// Adds a block of 1 to [`BODY_BYTES_MAX`] bytes.
+    /// Adds a block of 1 to [`BODY_BYTES_MAX`] bytes. It may wait for a sync.
     ///
     /// # Errors
     /// The system's error. The checkpoint must then be dropped.
@@ -58,6 +65,10 @@ impl<'a, D: Directory> CheckpointWriter<'a, D> {
         self.write(FramedRecord { numbers, body })?;
         self.blocks += 1;
         self.body_bytes += body.len() as u64;
+        if self.end - self.synced >= SYNC_AFTER_BYTES {
+            self.file.sync()?;
+            self.synced = self.end;
+        }
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! Tests of crashes, faults and damage: every acknowledged record is recovered, and damaged data is never accepted.
 
 mod backup;
+mod checkpoint;
 mod group_commit;
 mod rotation;
 
