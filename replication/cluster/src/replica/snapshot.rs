@@ -59,9 +59,9 @@ struct SnapshotCursor {
     /// Whether the snapshot has the partition's time.
     has_time: bool,
     is_too_slow: bool,
-    /// Bytes written since the last chunk was fetched.
+    /// Bytes of writes that were not fetched yet, as if each chunk took the writes first.
     written_bytes: usize,
-    /// Whether more than half a chunk was written between the last two fetches.
+    /// Whether writes filled more than half of the last chunk.
     is_falling_behind: bool,
     /// Data for the receiver; the part from `fetched` on was not fetched yet.
     waiting: Vec<u8>,
@@ -149,7 +149,8 @@ impl SnapshotCursor {
     }
 
     fn fetch(&mut self) -> Option<Vec<u8>> {
-        self.is_falling_behind = std::mem::take(&mut self.written_bytes) > CHUNK_BYTES / 2;
+        self.is_falling_behind = self.written_bytes > CHUNK_BYTES / 2;
+        self.written_bytes = self.written_bytes.saturating_sub(CHUNK_BYTES);
         let waiting = &self.waiting[self.fetched..];
         let chunk = waiting[..waiting.len().min(CHUNK_BYTES)].to_vec();
         self.fetched += chunk.len();
@@ -197,8 +198,8 @@ impl<E: Exportable> Replica<E> {
         Ok(chunk)
     }
 
-    /// Whether more than half a chunk was written between the snapshot's last two fetches. If it were fetched more
-    /// slowly, it might never end.
+    /// Whether writes filled more than half of the snapshot's last chunk. A reader must not pause then. So each of its
+    /// pauses follows half a chunk of copied records, and the snapshot ends however much is written during the pauses.
     #[must_use]
     pub fn is_falling_behind(&self, id: SnapshotId) -> bool {
         let snapshot = self.snapshots.snapshots.get(&id);

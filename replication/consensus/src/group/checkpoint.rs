@@ -109,6 +109,9 @@ impl GroupCheckpoint {
 }
 
 /// Copies the chunks of a state. Returns `false` if the copy was aborted because the state changed too fast.
+///
+/// The chunks also carry the writes that arrive during the copy. With a pause after each of them, the copy of a busy group would
+/// grow for as long as the load lasts.
 async fn copy_state(
     group: u32,
     snapshot: &mut dyn DynSnapshot,
@@ -121,7 +124,9 @@ async fn copy_state(
             return Ok(false);
         }
         blocks.write(group, &Record::Chunk(chunk)).await?;
-        if let Some(pause) = pause {
+        if let Some(pause) = pause
+            && !snapshot.is_falling_behind()
+        {
             sleep(pause).await;
         }
     }
@@ -143,4 +148,44 @@ fn in_pieces(entries: Vec<Entry>) -> Vec<Vec<Entry>> {
         }
     }
     pieces
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tokio::time::Instant;
+
+    use super::{CHUNK_PAUSE, CheckpointBlocks, copy_state};
+    use crate::state_machine::SnapshotStream;
+
+    /// Has a chunk for each flag. The flag tells whether the snapshot is falling behind after that chunk.
+    struct Chunks {
+        flags: std::vec::IntoIter<bool>,
+        is_falling_behind: bool,
+    }
+
+    impl SnapshotStream for Chunks {
+        async fn next(&mut self) -> Option<Bytes> {
+            self.is_falling_behind = self.flags.next()?;
+            Some(Bytes::from_static(b"chunk"))
+        }
+
+        fn is_falling_behind(&self) -> bool {
+            self.is_falling_behind
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_pauses_only_after_chunks_that_keep_up_with_the_writes() {
+        let mut chunks = Chunks {
+            flags: vec![false, true, true, true, false].into_iter(),
+            is_falling_behind: false,
+        };
+        let (blocks, mut queue) = CheckpointBlocks::channel();
+        tokio::spawn(async move { while queue.recv().await.is_some() {} });
+        let began = Instant::now();
+        let copied = copy_state(1, &mut chunks, &blocks, Some(CHUNK_PAUSE)).await;
+        assert_eq!(copied, Ok(true));
+        assert_eq!(began.elapsed(), 2 * CHUNK_PAUSE);
+    }
 }

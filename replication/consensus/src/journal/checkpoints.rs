@@ -19,7 +19,7 @@ use super::records::Record;
 use crate::thread::Thread;
 use crate::types::FormerState;
 
-/// The pause after each chunk of a checkpoint, which limits the use of the processor and the disk.
+/// The pause after a chunk of a checkpoint, which limits the use of the processor and the disk.
 pub(crate) const CHUNK_PAUSE: Duration = Duration::from_millis(2);
 
 /// The content of a checkpoint: the groups of a node, which the journal does not know.
@@ -57,6 +57,12 @@ pub(super) struct Checkpoints {
 pub(crate) struct CheckpointBlocks(mpsc::Sender<Option<Vec<u8>>>);
 
 impl CheckpointBlocks {
+    /// Also returns the end for the writing thread.
+    pub(crate) fn channel() -> (Self, mpsc::Receiver<Option<Vec<u8>>>) {
+        let (blocks, queue) = mpsc::channel(1);
+        (Self(blocks), queue)
+    }
+
     pub(crate) async fn write(&self, group: u32, record: &Record) -> Result<(), String> {
         let mut block = Vec::new();
         record.write(group, &mut block);
@@ -106,7 +112,7 @@ impl Checkpoints {
     /// Writes a checkpoint, and returns its length in bytes.
     async fn save(&self, source: &impl CheckpointSource) -> Result<u64, String> {
         let sequence = self.writer.last();
-        let (blocks, queue) = mpsc::channel(1);
+        let (blocks, queue) = CheckpointBlocks::channel();
         let (done, written) = oneshot::channel();
         let (disk, store) = (Arc::clone(&self.disk), self.store);
         let write = move || {
@@ -116,7 +122,9 @@ impl Checkpoints {
         };
         let thread = Thread::start("image".to_owned(), 0, write);
         let _writing = CheckpointThread(thread.map_err(|error| error.to_string())?);
-        let copied = self.copy(source, &CheckpointBlocks(blocks)).await;
+        let copied = self.copy(source, &blocks).await;
+        // If the copy failed, this ends the thread.
+        drop(blocks);
         let written = written.await;
         let written = written.map_err(|_| "its thread ended in a panic".to_owned())?;
         let bytes = written.map_err(|error| error.to_string());

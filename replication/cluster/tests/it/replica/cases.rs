@@ -236,6 +236,36 @@ fn chunks_are_bounded_and_slow_snapshots_are_aborted() {
 }
 
 #[test]
+fn a_snapshot_ends_if_its_reader_pauses_only_while_it_keeps_up() {
+    const RECORDS: u32 = 1_000;
+    const VALUE_BYTES: usize = 1_000;
+    // Without pauses a reader is faster than the writes. With a pause after each second chunk it is slower.
+    let (writes_in_a_fetch, writes_in_a_pause) = (50, 500);
+    let mut replica = replica();
+    let mut index = 0;
+    let mut write = |replica: &mut Replica<Dashmap>, count: u32| {
+        for number in 0..count {
+            index += 1;
+            apply(replica, index, &put(number, VALUE_BYTES));
+        }
+    };
+    write(&mut replica, RECORDS);
+
+    let id = replica.begin_snapshot();
+    let pauses_max = 2 * RECORDS as usize * VALUE_BYTES / CHUNK_BYTES + 2;
+    let mut pauses = 0;
+    while replica.next_chunk(id).unwrap().is_some() {
+        write(&mut replica, writes_in_a_fetch);
+        if !replica.is_falling_behind(id) {
+            write(&mut replica, writes_in_a_pause);
+            pauses += 1;
+            assert!(pauses <= pauses_max, "the snapshot makes no progress");
+        }
+    }
+    assert!(pauses > 1, "{pauses} pauses");
+}
+
+#[test]
 fn truncated_and_foreign_snapshots_are_refused() {
     let mut replica = replica();
     for number in 1..4 {
