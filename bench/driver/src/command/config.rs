@@ -265,6 +265,9 @@ impl Config {
     /// The settings for a cluster, if they differ from these.
     pub(crate) fn for_cluster(&self) -> Option<Self> {
         let load = self.cluster_load?;
+        if (load.tasks, load.window) == (self.tasks, self.window) {
+            return None;
+        }
         Some(Self {
             tasks: load.tasks,
             threads: self.threads.min(load.tasks as usize),

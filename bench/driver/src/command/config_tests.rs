@@ -68,7 +68,7 @@ fn the_flags_decide_the_size_of_the_load() {
 
 #[test]
 fn an_open_loop_on_a_cluster_keeps_half_of_its_window_for_full_batches() {
-    for (threads, expected) in [(2, (2, 64, 32)), (48, (48, 3, 2)), (200, (128, 1, 1))] {
+    for (threads, expected) in [(2, (2, 64, 32)), (48, (48, 3, 2)), (100, (100, 2, 1))] {
         let config = config(&format!("--rate 1000 --threads {threads}")).unwrap();
         let config = config.for_cluster().unwrap();
         assert_eq!(
@@ -80,6 +80,14 @@ fn an_open_loop_on_a_cluster_keeps_half_of_its_window_for_full_batches() {
     let named = config("--rate 1000 --window 4").unwrap();
     assert_eq!(named.partial_window, 4);
     assert!(named.for_cluster().is_none());
+}
+
+#[test]
+fn an_open_loop_with_many_tasks_is_the_same_on_a_cluster() {
+    for flags in ["--tasks 128", "--tasks 500", "--threads 200"] {
+        let config = config(&format!("--rate 1000 {flags}")).unwrap();
+        assert!(config.for_cluster().is_none(), "{flags}");
+    }
 }
 
 #[test]
