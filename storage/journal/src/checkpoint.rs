@@ -11,8 +11,7 @@ use crate::format::{
 use crate::replay::Replay;
 use std::io;
 
-/// A checkpoint is synced whenever it has this many unsynced bytes. The log's syncs wait for those of the checkpoint, and one
-/// sync of a whole checkpoint would stop them for seconds.
+/// Unsynced bytes from which on a sync of a checkpoint is due.
 const SYNC_AFTER_BYTES: u64 = 8 << 20;
 
 /// A checkpoint that is being written. It becomes valid once it is [finished](Self::finish).
@@ -56,7 +55,7 @@ impl<'a, D: Directory> CheckpointWriter<'a, D> {
         })
     }
 
-    /// Adds a block of 1 to [`BODY_BYTES_MAX`] bytes. It may wait for a sync.
+    /// Adds a block of 1 to [`BODY_BYTES_MAX`] bytes.
     ///
     /// # Errors
     /// The system's error. The checkpoint must then be dropped.
@@ -65,6 +64,15 @@ impl<'a, D: Directory> CheckpointWriter<'a, D> {
         self.write(FramedRecord { numbers, body })?;
         self.blocks += 1;
         self.body_bytes += body.len() as u64;
+        Ok(())
+    }
+
+    /// Syncs the blocks so far, if enough of them are unsynced. The log's syncs wait for those of a checkpoint, so one sync of
+    /// a whole checkpoint would stop them for seconds.
+    ///
+    /// # Errors
+    /// The system's error. The checkpoint must then be dropped.
+    pub fn sync_if_due(&mut self) -> io::Result<()> {
         if self.end - self.synced >= SYNC_AFTER_BYTES {
             self.file.sync()?;
             self.synced = self.end;

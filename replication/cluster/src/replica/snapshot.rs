@@ -199,7 +199,7 @@ impl<E: Exportable> Replica<E> {
     }
 
     /// Whether writes filled more than half of the snapshot's last chunk. A reader must not pause then. So each of its
-    /// pauses follows half a chunk of copied records, and the snapshot ends however much is written during the pauses.
+    /// pauses follows half a chunk of copied records, and the size of the state bounds their number.
     #[must_use]
     pub fn is_falling_behind(&self, id: SnapshotId) -> bool {
         let snapshot = self.snapshots.snapshots.get(&id);

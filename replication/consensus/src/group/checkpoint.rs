@@ -111,7 +111,7 @@ impl GroupCheckpoint {
 /// Copies the chunks of a state. Returns `false` if the copy was aborted because the state changed too fast.
 ///
 /// The chunks also carry the writes that arrive during the copy. With a pause after each of them, the copy of a busy group would
-/// grow for as long as the load lasts.
+/// grow for as long as the load lasts. A sync also stops the copy, so syncs happen only in the pauses.
 async fn copy_state(
     group: u32,
     snapshot: &mut dyn DynSnapshot,
@@ -127,6 +127,7 @@ async fn copy_state(
         if let Some(pause) = pause
             && !snapshot.is_falling_behind()
         {
+            blocks.sync_if_due().await?;
             sleep(pause).await;
         }
     }
@@ -152,10 +153,13 @@ fn in_pieces(entries: Vec<Entry>) -> Vec<Vec<Entry>> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use bytes::Bytes;
     use tokio::time::Instant;
 
     use super::{CHUNK_PAUSE, CheckpointBlocks, copy_state};
+    use crate::journal::CheckpointStep;
     use crate::state_machine::SnapshotStream;
 
     /// Has a chunk for each flag. The flag tells whether the snapshot is falling behind after that chunk.
@@ -175,17 +179,34 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_copy_pauses_only_after_chunks_that_keep_up_with_the_writes() {
+    /// Copies five chunks, of which two keep up with the writes. Returns the time in pauses, and the number of offered syncs.
+    async fn pauses_and_syncs(pause: Option<Duration>) -> (Duration, usize) {
         let mut chunks = Chunks {
             flags: vec![false, true, true, true, false].into_iter(),
             is_falling_behind: false,
         };
-        let (blocks, mut queue) = CheckpointBlocks::channel();
-        tokio::spawn(async move { while queue.recv().await.is_some() {} });
+        let (blocks, mut steps) = CheckpointBlocks::channel();
+        let syncs = tokio::spawn(async move {
+            let mut syncs = 0;
+            while let Some(step) = steps.recv().await {
+                syncs += usize::from(step == CheckpointStep::SyncIfDue);
+            }
+            syncs
+        });
         let began = Instant::now();
-        let copied = copy_state(1, &mut chunks, &blocks, Some(CHUNK_PAUSE)).await;
-        assert_eq!(copied, Ok(true));
-        assert_eq!(began.elapsed(), 2 * CHUNK_PAUSE);
+        assert_eq!(copy_state(1, &mut chunks, &blocks, pause).await, Ok(true));
+        drop(blocks);
+        (began.elapsed(), syncs.await.unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_pauses_and_syncs_only_after_chunks_that_keep_up_with_the_writes() {
+        let found = pauses_and_syncs(Some(CHUNK_PAUSE)).await;
+        assert_eq!(found, (2 * CHUNK_PAUSE, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_without_pauses_waits_for_no_sync() {
+        assert_eq!(pauses_and_syncs(None).await, (Duration::ZERO, 0));
     }
 }

@@ -54,11 +54,19 @@ pub(super) struct Checkpoints {
 
 /// Passes the blocks of a checkpoint to the thread that writes them.
 #[derive(Clone)]
-pub(crate) struct CheckpointBlocks(mpsc::Sender<Option<Vec<u8>>>);
+pub(crate) struct CheckpointBlocks(mpsc::Sender<CheckpointStep>);
+
+/// A job of the thread that writes a checkpoint.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum CheckpointStep {
+    Block(Vec<u8>),
+    SyncIfDue,
+    Finish,
+}
 
 impl CheckpointBlocks {
-    /// Also returns the end for the writing thread.
-    pub(crate) fn channel() -> (Self, mpsc::Receiver<Option<Vec<u8>>>) {
+    /// Creates the ends for both threads.
+    pub(crate) fn channel() -> (Self, mpsc::Receiver<CheckpointStep>) {
         let (blocks, queue) = mpsc::channel(1);
         (Self(blocks), queue)
     }
@@ -66,12 +74,16 @@ impl CheckpointBlocks {
     pub(crate) async fn write(&self, group: u32, record: &Record) -> Result<(), String> {
         let mut block = Vec::new();
         record.write(group, &mut block);
-        self.send(Some(block)).await
+        self.send(CheckpointStep::Block(block)).await
     }
 
-    /// `None` ends the checkpoint.
-    async fn send(&self, block: Option<Vec<u8>>) -> Result<(), String> {
-        let sent = self.0.send(block).await;
+    /// Lets the thread [sync a part](CheckpointWriter::sync_if_due) of the checkpoint. Later blocks wait for that.
+    pub(crate) async fn sync_if_due(&self) -> Result<(), String> {
+        self.send(CheckpointStep::SyncIfDue).await
+    }
+
+    async fn send(&self, step: CheckpointStep) -> Result<(), String> {
+        let sent = self.0.send(step).await;
         sent.map_err(|_| "writing it to the disk failed".to_owned())
     }
 }
@@ -122,9 +134,8 @@ impl Checkpoints {
         };
         let thread = Thread::start("image".to_owned(), 0, write);
         let _writing = CheckpointThread(thread.map_err(|error| error.to_string())?);
-        let copied = self.copy(source, &blocks).await;
-        // If the copy failed, this ends the thread.
-        drop(blocks);
+        // The thread runs while `blocks` lives. So the copy owns them, and a cancelled copy drops them before the wait for the thread.
+        let copied = self.copy(source, blocks).await;
         let written = written.await;
         let written = written.map_err(|_| "its thread ended in a panic".to_owned())?;
         let bytes = written.map_err(|error| error.to_string());
@@ -137,7 +148,7 @@ impl Checkpoints {
     async fn copy(
         &self,
         source: &impl CheckpointSource,
-        blocks: &CheckpointBlocks,
+        blocks: CheckpointBlocks,
     ) -> Result<(), String> {
         blocks
             .write(0, &Record::Metadata(source.metadata()))
@@ -158,7 +169,7 @@ impl Checkpoints {
         let last = self.writer.append(0, &Record::Metadata(source.metadata()));
         let durable = self.writer.wait_durable(last).await;
         durable.map_err(|error| error.to_string())?;
-        blocks.send(None).await
+        blocks.send(CheckpointStep::Finish).await
     }
 }
 
@@ -175,14 +186,21 @@ async fn write(
     disk: &Disk,
     store: [u8; 16],
     sequence: u64,
-    mut blocks: mpsc::Receiver<Option<Vec<u8>>>,
+    mut steps: mpsc::Receiver<CheckpointStep>,
 ) -> io::Result<u64> {
     let mut checkpoint = CheckpointWriter::begin(disk, store, sequence)?;
-    while let Some(block) = blocks.recv().await {
-        match block {
-            Some(block) => checkpoint.block(&block)?,
-            None => return checkpoint.finish(),
+    while let Some(step) = steps.recv().await {
+        match step {
+            CheckpointStep::Block(block) => checkpoint.block(&block)?,
+            CheckpointStep::SyncIfDue => checkpoint.sync_if_due()?,
+            CheckpointStep::Finish => return checkpoint.finish(),
         }
     }
     Err(io::Error::other("the checkpoint was aborted"))
 }
+
+// The simulation has no threads to wait for.
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+#[path = "checkpoints_tests.rs"]
+mod tests;

@@ -49,6 +49,8 @@ use crate::types::FormerState;
 
 pub use restore::{RecoveredJournal, Restore, restore};
 
+#[cfg(test)]
+pub(crate) use checkpoints::CheckpointStep;
 pub(crate) use checkpoints::{CHUNK_PAUSE, CheckpointBlocks, CheckpointSource, GroupCopy};
 pub(crate) use group_journal::{GroupJournal, SnapshotReceiver};
 pub(crate) use records::{Boot, Record, SnapshotPosition};

@@ -208,7 +208,9 @@ impl<E: Exportable> DurableStore<E> {
                 if block.len() >= BLOCK_BYTES {
                     checkpoint.block(&block)?;
                     block.clear();
-                    sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
+                    let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+                    checkpoint.sync_if_due()?;
+                    sleep(pause);
                     began = Instant::now();
                 }
             }

@@ -13,10 +13,10 @@ fn a_long_checkpoint_is_synced_in_parts() {
     let mut checkpoint = CheckpointWriter::begin(&disk, OPTIONS.store, 0).unwrap();
     let mut synced_after = Vec::new();
     for blocks in 1..=20 {
-        let before = disk.calls();
         checkpoint.block(&vec![7; BLOCK_BYTES]).unwrap();
-        // The first call is the block's write.
-        if disk.calls() - before > 1 {
+        let before = disk.calls();
+        checkpoint.sync_if_due().unwrap();
+        if disk.calls() > before {
             synced_after.push(blocks);
         }
     }
@@ -32,11 +32,11 @@ fn a_failed_sync_of_a_part_ends_the_checkpoint_and_loses_no_record() {
     let files = disk.files();
 
     let mut checkpoint = CheckpointWriter::begin(&disk, OPTIONS.store, 1).unwrap();
-    for _ in 0..7 {
+    for _ in 0..8 {
         checkpoint.block(&vec![7; BLOCK_BYTES]).unwrap();
     }
     disk.plan(1, Trouble::Error);
-    checkpoint.block(&vec![7; BLOCK_BYTES]).unwrap_err();
+    checkpoint.sync_if_due().unwrap_err();
     drop(checkpoint);
 
     assert_eq!(disk.files(), files);
