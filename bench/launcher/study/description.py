@@ -182,11 +182,15 @@ def _follows(name: str, labelled: Iterable[str]) -> bool:
 def check_no_more(first: Labelled, second: Labelled, allowed: Iterable[str] = ()) -> None:
     """Raises Mislabelled if two runs differ in a setting that follows neither from their labels nor from `allowed`."""
     labelled = [*differing(first.label, second.label), *allowed]
-    if set(labelled) - set(FREE) and "default-load" in first.description | second.description:
+    is_other_point = bool(set(labelled) - set(FREE))
+    if is_other_point and "default-load" in first.description | second.description:
         # The client fits its default load to its threads and to the servers.
         labelled += ["tasks", "batch-size"]
     labelled += FREE
-    fitted = CLUSTER_SETTINGS if "cluster-load" in first.description | second.description else ()
+    fitted_runs = sum("cluster-load" in run.description for run in (first, second))
+    # Two clients that fit the same load to a cluster must agree.
+    may_differ = fitted_runs == 1 or (fitted_runs == 2 and is_other_point)
+    fitted = CLUSTER_SETTINGS if may_differ else ()
     for name in differing(first.description, second.description):
         if name in fitted:
             continue

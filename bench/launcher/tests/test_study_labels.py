@@ -127,6 +127,16 @@ def test_a_client_may_fit_its_tasks_to_a_bound_on_a_cluster() -> None:
         check(single, run("", tasks="1", window="1024", **{"in-flight": "512"}, **fitted))
 
 
+def test_two_fitted_loads_differ_only_between_points() -> None:
+    def fitted(label, tasks, in_flight):
+        return run(label, tasks=tasks, **{"in-flight": in_flight, "cluster-load": "true"})
+
+    small = fitted("--in-flight 1024", "1", "1024")
+    check(small, fitted("--in-flight 32768", "2", "32768"))
+    with pytest.raises(Mislabelled, match="with tasks 1"):
+        check(small, fitted("--in-flight 1024", "2", "1024"))
+
+
 def test_only_a_default_load_may_change_with_the_point() -> None:
     default = {"default-load": "true", "batch-size": "2048"}
     named = {"batch-size": "64", "tasks": "128"}
