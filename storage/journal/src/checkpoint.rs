@@ -11,7 +11,7 @@ use crate::format::{
 use crate::replay::Replay;
 use std::io;
 
-/// Unsynced bytes from which on a sync of a checkpoint is due.
+/// A sync of a checkpoint is due after this many unsynced bytes.
 const SYNC_AFTER_BYTES: u64 = 8 << 20;
 
 /// A checkpoint that is being written. It becomes valid once it is [finished](Self::finish).

@@ -134,12 +134,14 @@ impl Checkpoints {
         };
         let thread = Thread::start("image".to_owned(), 0, write);
         let _writing = CheckpointThread(thread.map_err(|error| error.to_string())?);
-        // The thread runs while `blocks` lives. So the copy owns them, and a cancelled copy drops them before the wait for the thread.
+        // The copy owns `blocks`, so cancelling it ends the thread before `_writing` joins that thread.
         let copied = self.copy(source, blocks).await;
         let written = written.await;
         let written = written.map_err(|_| "its thread ended in a panic".to_owned())?;
-        let bytes = written.map_err(|error| error.to_string());
-        let bytes = copied.and(bytes)?;
+        // An error of the disk also fails the copy, which does not know the cause.
+        let bytes = written.map_err(|error| error.to_string())?;
+        copied?;
+        let bytes = bytes.ok_or("the checkpoint was aborted")?;
         self.writer.purge_through(sequence);
         Ok(bytes)
     }
@@ -182,21 +184,22 @@ impl Drop for CheckpointThread {
     }
 }
 
+/// Returns the length of the checkpoint in bytes; `None` if the steps ended early.
 async fn write(
     disk: &Disk,
     store: [u8; 16],
     sequence: u64,
     mut steps: mpsc::Receiver<CheckpointStep>,
-) -> io::Result<u64> {
+) -> io::Result<Option<u64>> {
     let mut checkpoint = CheckpointWriter::begin(disk, store, sequence)?;
     while let Some(step) = steps.recv().await {
         match step {
             CheckpointStep::Block(block) => checkpoint.block(&block)?,
             CheckpointStep::SyncIfDue => checkpoint.sync_if_due()?,
-            CheckpointStep::Finish => return checkpoint.finish(),
+            CheckpointStep::Finish => return checkpoint.finish().map(Some),
         }
     }
-    Err(io::Error::other("the checkpoint was aborted"))
+    Ok(None)
 }
 
 // The simulation has no threads to wait for.

@@ -1,7 +1,6 @@
 //! Tests of the thread that writes a checkpoint.
 
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -18,7 +17,7 @@ use crate::types::FormerState;
 /// Only ends a test that hangs.
 const HANG_TIME: Duration = Duration::from_secs(60);
 
-/// One group, whose copy never ends.
+/// One group, whose copy ends only with an error.
 #[derive(Default)]
 struct EndlessSource {
     has_begun: Notify,
@@ -44,8 +43,9 @@ impl CheckpointSource for EndlessSource {
     fn copy(&self, _group: u32, blocks: CheckpointBlocks) -> Option<GroupCopy> {
         self.has_begun.notify_one();
         let copy = async move {
-            let _blocks = blocks;
-            pending().await
+            loop {
+                blocks.sync_if_due().await?;
+            }
         };
         Some(copy.boxed_local())
     }
@@ -110,4 +110,14 @@ fn a_cancelled_checkpoint_ends_its_thread_and_leaves_no_file() {
     wait.recv_timeout(HANG_TIME).unwrap();
     assert!(!directory.path().join("image.new").exists());
     Disk::take(directory.path()).unwrap();
+}
+
+#[tokio::test]
+async fn a_failed_checkpoint_names_the_error_of_the_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let checkpoints = checkpoints(directory.path());
+    directory.close().unwrap();
+    let saved = checkpoints.save(&EndlessSource::default()).await;
+    let reason = saved.unwrap_err();
+    assert!(reason.contains("No such file or directory"), "{reason}");
 }
