@@ -208,9 +208,7 @@ impl<E: Exportable> DurableStore<E> {
                 if block.len() >= BLOCK_BYTES {
                     checkpoint.block(&block)?;
                     block.clear();
-                    let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
-                    checkpoint.sync_if_due()?;
-                    sleep(pause);
+                    sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
                     began = Instant::now();
                 }
             }
