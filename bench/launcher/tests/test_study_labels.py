@@ -128,7 +128,7 @@ def test_a_client_may_fit_its_tasks_to_a_bound_on_a_cluster() -> None:
 
 
 def test_two_fitted_loads_differ_only_between_points() -> None:
-    def fitted(label, tasks, in_flight):
+    def fitted(label: str, tasks: str, in_flight: str) -> Labelled:
         return run(label, tasks=tasks, **{"in-flight": in_flight, "cluster-load": "true"})
 
     small = fitted("--in-flight 1024", "1", "1024")
