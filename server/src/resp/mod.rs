@@ -35,7 +35,6 @@ mod keyspace;
 mod lua;
 mod parse;
 mod replies;
-mod script_time;
 mod scripts;
 mod server_state;
 mod session;

@@ -28,11 +28,7 @@ impl Scripts {
         if let Some(script) = self.0.get(sha.as_bytes()) {
             return Ok(script);
         }
-        let script = Arc::new(Script {
-            sha,
-            source: source.to_vec(),
-        });
-        lua::check(&script)?;
+        let script = Arc::new(Script::new(sha, source)?);
         self.0
             .insert(script.sha.clone().into(), Arc::clone(&script), source.len());
         Ok(script)

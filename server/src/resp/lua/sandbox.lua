@@ -1,14 +1,14 @@
 -- The globals of scripts. Returns them, and the function that runs a script.
 --
 -- Scripts of all users share one state, so they can change nothing in it. The time limit cannot interrupt a function in C, so
--- those whose work exceeds the size of their arguments are checked first.
-local redis, check_limits, note_limit, message_of = ...
+-- those whose work exceeds the size of their arguments are replaced, or checked first.
+local redis, cjson, searches, check_limits, note_refusal, text_of = ...
 local gsub, match, rep, insert, sort = string.gsub, string.match, string.rep, table.insert, table.sort
-local REPEATED_BYTES_MAX, PATTERN_BYTES_MAX, PATTERN_STEPS_MAX, INDEX_MAX = 4194304, 256, 2e8, 1e9
+local REPEATED_BYTES_MAX, INDEX_MAX = 4194304, 1e9
 
 local function within(what, number, limit)
   if number <= limit then return end
-  note_limit()
+  note_refusal()
   error(what .. ' is ' .. number .. '; allowed is up to ' .. limit, 0)
 end
 
@@ -16,28 +16,27 @@ local function length(text)
   return type(text) == 'string' and #text or 24
 end
 
--- The worst case of backtracking: the ways to share the text among the repetitions. A final repetition never backtracks.
-local function pattern_steps(bytes, pattern, is_anchored)
-  within('the length of a pattern', #pattern, PATTERN_BYTES_MAX)
-  local items = gsub(pattern, '%%(.)', function(class) return match(class, '[b%d]') and 'x*x' or 'x' end)
-  if not match(pattern, '%%b') then items = gsub(items, '%[^?[^^][^]]*]', 'x') end
-  local _, repetitions = gsub(gsub(items, '[*+]%)*$', ''), '[*+-]', '')
-  local _, optional = gsub(items, '%?', '')
-  local steps = #pattern * 2 ^ optional
-  for count = 1, repetitions + (is_anchored and 0 or 1) do steps = steps * (bytes + count) / count end
-  return steps
+string.find, string.match = searches.find, searches.match
+local next_match, replace = searches.next_match, searches.replace
+
+function string.gmatch(text, pattern)
+  local from = 0
+  local function advance(next_from, ...)
+    if not next_from then return end
+    from = next_from
+    return ...
+  end
+  return function() return advance(next_match(text, pattern, from)) end
 end
 
-for _, name in ipairs { 'find', 'match', 'gmatch', 'gsub' } do
-  local search = string[name]
-  string[name] = function(text, pattern, third, fourth)
-    local steps = length(text) * length(pattern)
-    if type(pattern) == 'string' and not (name == 'find' and fourth) then
-      steps = pattern_steps(length(text), pattern, name ~= 'gmatch' and match(pattern, '^%^'))
-    end
-    within('the worst case of this search, in steps,', steps + length(text) * length(third), PATTERN_STEPS_MAX)
-    return search(text, pattern, third, fourth)
+function string.gsub(text, pattern, replacement, count_max)
+  if type(replacement) == 'table' and getmetatable(replacement) ~= nil then
+    local lookup = replacement
+    replacement = function(key) return lookup[key] end
   end
+  local result, count_or_problem = replace(text, pattern, replacement, count_max)
+  if not result then error(count_or_problem, 0) end
+  return result, count_or_problem
 end
 
 function string.rep(text, count)
@@ -60,7 +59,8 @@ function table.sort(list, is_less)
   end)
 end
 
-string.dump, string.gfind, table.foreach, table.foreachi = nil
+string.gfind = string.gmatch
+string.dump, table.foreach, table.foreachi = nil
 getmetatable('').__metatable = false
 
 function redis.status_reply(text) return { ok = text } end
@@ -83,6 +83,7 @@ local function read_only(fields)
 end
 
 local globals = { redis = read_only(redis), string = read_only(string), table = read_only(table), math = read_only(math) }
+globals.cjson = read_only(cjson)
 globals.server, globals._G = globals.redis, read_only(globals)
 for _, name in ipairs {
   'assert', 'error', 'getmetatable', 'ipairs', 'next', 'pairs', 'rawequal', 'rawget', 'rawset', 'select', 'setmetatable',
@@ -98,8 +99,8 @@ end
 
 local function caught(handler, is_ok, ...)
   if is_ok then return true, ... end
+  local problem = text_of((...)) or ...
   check_limits()
-  local problem = message_of((...)) or ...
   if handler then problem = handler(problem) end
   return false, problem
 end
@@ -108,15 +109,16 @@ function globals.pcall(...) return caught(nil, pcall(...)) end
 function globals.xpcall(body, handler) return caught(handler, pcall(body)) end
 
 local ONLY_IN_REDIS = {
-  bit = true, cjson = true, cmsgpack = true, struct = true,
+  bit = true, cmsgpack = true, struct = true,
   collectgarbage = true, coroutine = true, gcinfo = true, load = true, loadstring = true, os = true,
 }
 
-setmetatable(redis, { __index = function() note_limit() end })
+setmetatable(redis, { __index = function() note_refusal() end })
+setmetatable(cjson, getmetatable(redis))
 
 setmetatable(globals, {
   __index = function(_, name)
-    if ONLY_IN_REDIS[name] then note_limit() end
+    if ONLY_IN_REDIS[name] then note_refusal() end
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
   end,
 })
@@ -128,8 +130,10 @@ local function describe(problem)
   for level = 3, 10 do
     line = line or match(select(2, pcall(error, '', level)), '^user_script:(%d+)')
   end
+  local text, has_code = text_of(problem)
+  if text and has_code then return text end
   local is_text = type(problem) == 'string' or type(problem) == 'number'
-  return message_of(problem) or 'ERR ' .. (is_text and problem or 'unknown error')
+  return 'ERR ' .. (text or is_text and problem or 'unknown error')
 end
 
 return setmetatable({}, { __index = globals, __newindex = refuse_write }), function(script, keys, arguments)
