@@ -3,7 +3,7 @@
 #   docker compose up --detach
 #   docker compose run --rm client put fruit apple
 #   docker compose run --rm client --secs 10            # the benchmark
-#   redis-cli set fruit apple                           # Redis clients connect to port 6379 of this machine
+#   redis-cli set fruit apple                           # Redis clients connect to the ports 6379 to 6381 of this machine
 #   curl localhost:8088/v1/keys/fruit                   # the same for HTTP, and port 50051 for gRPC
 #   docker compose exec kv1 batchkv-admin status
 # Only kv1 builds the image: Docker fails if several services build one tag at once.
@@ -18,17 +18,28 @@ services:
   kv1:
     <<: *server
     build: .
-    command: --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv1:8080 --listen 0.0.0.0:8080 --resp-listen 0.0.0.0:6379 --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051 --data-dir /data
+    command: >-
+      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv1:8080 --listen 0.0.0.0:8080 --data-dir /data
+      --resp-listen 0.0.0.0:6379 --resp-external-listen 0.0.0.0:16379 --resp-advertise 127.0.0.1:6379
+      --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051
     volumes: ["kv1:/data"]
-    ports: ["127.0.0.1:6379:6379", "127.0.0.1:8088:8088", "127.0.0.1:50051:50051"]
+    ports: ["127.0.0.1:6379:16379", "127.0.0.1:8088:8088", "127.0.0.1:50051:50051"]
   kv2:
     <<: *server
-    command: --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv2:8080 --listen 0.0.0.0:8080 --resp-listen 0.0.0.0:6379 --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051 --data-dir /data
+    command: >-
+      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv2:8080 --listen 0.0.0.0:8080 --data-dir /data
+      --resp-listen 0.0.0.0:6379 --resp-external-listen 0.0.0.0:16379 --resp-advertise 127.0.0.1:6380
+      --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051
     volumes: ["kv2:/data"]
+    ports: ["127.0.0.1:6380:16379"]
   kv3:
     <<: *server
-    command: --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv3:8080 --listen 0.0.0.0:8080 --resp-listen 0.0.0.0:6379 --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051 --data-dir /data
+    command: >-
+      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv3:8080 --listen 0.0.0.0:8080 --data-dir /data
+      --resp-listen 0.0.0.0:6379 --resp-external-listen 0.0.0.0:16379 --resp-advertise 127.0.0.1:6381
+      --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051
     volumes: ["kv3:/data"]
+    ports: ["127.0.0.1:6381:16379"]
   client: # only started by `docker compose run`
     <<: *image
     profiles: [client]

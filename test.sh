@@ -15,8 +15,9 @@ Tiers:
   --all-seeds                 --full with 200 seeds of the simulation
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
-                              npm, tcsh, sudo, pgrep, faketime, systemd, containerd, and Prometheus
-                              with its services masked. With micromamba, into .cache/: podman,
+                              npm, tcsh, sudo, pgrep, faketime, systemd, containerd; and, with
+                              their services masked, Prometheus, redis_exporter, HAProxy and
+                              nutcracker. With micromamba, into .cache/: podman,
                               Kubernetes, geni-lib and actionlint. A skipped test then fails
 
 Instead of the tests:
@@ -86,6 +87,9 @@ install_system_packages() {
     install_package chromedriver chromium-driver
     install_package redis-server redis-server
     install_package redis-benchmark redis-tools
+    install_package prometheus-redis-exporter prometheus-redis-exporter prometheus-redis-exporter.service
+    install_package haproxy haproxy haproxy.service
+    install_package nutcracker nutcracker nutcracker.service
     install_package memcached memcached
     install_package etcd etcd-server
     install_package npm npm

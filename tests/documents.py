@@ -37,6 +37,13 @@ def code_lines(text: str) -> list[str]:
     return [line for line in lines if line]
 
 
+def fenced_block(name: str, language: str, containing: str = "") -> str:
+    """The only such block of a document."""
+    blocks = FENCED.findall((CHECKOUT / name).read_text(encoding="utf-8"))
+    (found,) = (block for kind, block in blocks if kind == language and containing in block)
+    return found
+
+
 def readme_commands() -> list[str]:
     """Everything that README tells a user to type, with the commands of other programs."""
     text = (CHECKOUT / "README.md").read_text(encoding="utf-8")

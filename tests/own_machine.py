@@ -113,6 +113,11 @@ class OwnMachine:
         ask = f'exec 3<>/dev/tcp/{host}/6379 && printf "%s\\r\\n" "$0" >&3 && head --lines 1 <&3'
         return self.run("bash", "-c", ask, command).strip()
 
+    def primary(self, host: str, port: int = 6379) -> str:
+        """The address that a member names in Sentinel mode; empty if it names none."""
+        words = self.run("redis-cli", "-h", host, "-p", port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "batchkv").split()
+        return ":".join(words)
+
     def succeeds(self, *words: object, **variables: str) -> bool:
         """Whether a command ends with exit code 0 there."""
         return self._done(*words, **variables).returncode == 0

@@ -97,6 +97,11 @@ def test_compose_keeps_its_data(compose: Compose, tmp_path: Path) -> None:
     compose("up", "--detach")
     compose.wait_for_health()
     compose("run", "--rm", "client", "put", "fruit", "apple")
+    for port, server in enumerate(SERVERS, 6379):
+        until(lambda port=port: compose.machine.primary("127.0.0.1", port) == f"127.0.0.1:{port}", "the published address")
+        inspect = ("podman", "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", f"kv-{server}-1")
+        inside = compose.machine.run(*inspect, **compose.variables).split()[-1]
+        until(lambda inside=inside, server=server: compose.machine.primary(inside) == f"{server}:6379", "the container's name")
     results = tmp_path / "results"
     results.mkdir()
     results.chmod(0o777)  # the image's user writes there

@@ -208,6 +208,8 @@ def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: 
     kubernetes("apply", "--kustomize", DEPLOY)
     wait(kubernetes)
     assert kubernetes.machine.redis("batchkv.default.svc", "SET fruit apple") == "+OK"
+    pod = "batchkv-1.batchkv-peers.default.svc"
+    until(lambda: kubernetes.machine.primary(pod) == f"{pod}:6379", "the pod's name in Sentinel mode")
     results = tmp_path / "results"
     misconfigured = MisconfiguredPods(kubernetes, tmp_path)
     client = load(kubernetes, results)

@@ -386,8 +386,6 @@ def test_peers_that_never_read_cost_little_memory(flags: tuple[str, ...]) -> Non
         good = Peer(address)
         assert good.ask("SET", "k", b"v" * 100_000) == b"+OK\r\n"
         before, connections = info(good, "used_memory_rss"), info(good, "connected_clients")
-        # A member's own client counts, too, and may not have made its second connection yet.
-        connections += bool(flags)
         bad = [Peer(address) for _ in range(50)]
         for peer in bad:
             peer.send(asked)

@@ -75,7 +75,12 @@ def test_scripts_keep_their_limits(peer: Peer) -> None:
         "xpcall(function() while true do end end, function() while true do end end)": b"250 ms",
         "redis.call('set', KEYS[1], 1) local s = ('x'):rep(4e6) return s..s..s..s..s..s..s..s..s": b"memory",
         "return string.rep('', 2e9)": b"allowed is",
-        "return ('a'):rep(999):find('.*.*.*.*b')": b"worst case",
+        "return pcall(string.find, ('a'):rep(999), '.*.*.*.*b')": b"250 ms",
+        "return ('a'):rep(1e6):gsub('', ('b'):rep(1e6))": b"memory",
+        "local t = {} for _ = 1, 99 do t = {t, t} end return cjson.encode(t)": b"The script had no effect",
+        "return cjson.decode(('['):rep(1e6))": b"levels",
+        "local function deeper() return (('a'):gsub('a', deeper)) end return deeper()": b"stack overflow",
+        "redis.call('set', KEYS[1], 1) redis.call('hset', KEYS[1], 1, 2)": b"'hset'",
         "local t = {} t[1] = t return t": b"levels",
         "string.len = nil": b"readonly",
         "return loadfile": b"nonexistent",
@@ -84,6 +89,52 @@ def test_scripts_keep_their_limits(peer: Peer) -> None:
     }.items():
         assert error in peer.ask("EVAL", script, 1, "k"), script
         assert peer.ask("EVAL", "return redis.call('exists', KEYS[1])", 1, "k") == b":0\r\n"
+
+
+@needs_redis
+@pytest.mark.full
+def test_libraries_and_first_lines_of_scripts_are_those_of_redis(tmp_path: Path) -> None:
+    scripts = [
+        "#!lua\nreturn redis.call('set', KEYS[1], 1)",
+        "#!lua flags=no-writes,allow-stale\nreturn {redis.call('get', KEYS[1]), redis.pcall('del', KEYS[1])}",
+        "#!lua flags=\n\nreturn unknown",
+        "#!lua",
+        "#!python\nreturn 1",
+        "#!lua flags=fast\nreturn 1",
+        "#!lua name=x\nreturn 1",
+        r"return cjson.encode({1, 0.1, 1e15, -2^53, 'a/\"\\\n\1\127\255', true, {}, {{a = cjson.null}}, {[2] = 1}, {[1.5] = 1}})",
+        r"""local it = cjson.decode(' {"a": [1e2, null, "\\u00e9\\ud83d\\ude00"], "b": {}} ') return {it.a, type(it.a[2]), #it.b}""",
+        "return {pcall(cjson.encode, {[100] = 1})}",
+        "return {pcall(cjson.encode, {[true] = 1})}",
+        "return {pcall(cjson.encode, type)}",
+        "return {(pcall(cjson.encode, 1 / 0)), (pcall(cjson.decode, '{} x')), (pcall(cjson.decode, ''))}",
+        "local found = ('a'):match('[a') return found",
+        "local found = string.find(false, 'a') return found",
+        "return {pcall(string.gsub, 'a', 'a', function() error('mine', 0) end)}",
+        "return (('ab'):gsub('.', setmetatable({}, {__index = function(_, key) return key:upper() end})))",
+    ]
+    with redis(tmp_path) as path, closing(Peer(path)) as real, serving() as address, closing(Peer(address)) as peer:
+        for script in scripts:
+            for command in ("EVAL", "EVAL_RO"):
+                assert peer.ask(command, script, 1, "k") == real.ask(command, script, 1, "k"), script
+
+
+def test_scripts_search_long_values_and_leave_garbage(peer: Peer) -> None:
+    """These take a small part of the time limit, also without optimisation."""
+    peer.ask("SET", "k", b'1:2:3:4:5 "user": "alice" ' + b"x" * (2**20 - 26))
+    for script, reply in {
+        "return (redis.call('get', KEYS[1]):match('(%d+):(%d+):(%d+):(%d+):(%d+)'))": b"$1\r\n1\r\n",
+        """return (redis.call('get', KEYS[1]):match('"user": "(.-)"'))""": b"$5\r\nalice\r\n",
+        "local value, kept = redis.call('get', KEYS[1]), {} for n = 1, 40 do kept[n % 20] = value .. n end return 1": b":1\r\n",
+        "redis.call('set', KEYS[1], 7) return redis.call('incrby', KEYS[1], -tonumber('0'))": b":7\r\n",
+    }.items():
+        assert peer.ask("EVAL", script, 1, "k") == reply, script
+
+
+def test_a_nested_multi_aborts_nothing_as_in_the_redis_that_info_names(peer: Peer) -> None:
+    assert b"redis_version:7.2." in peer.ask("INFO", "server")
+    replies = [peer.ask(*line.split()) for line in ("MULTI", "MULTI", "INCR k", "EXEC")]
+    assert replies[1:] == [b"-ERR MULTI calls can not be nested\r\n", b"+QUEUED\r\n", b"*1\r\n:1\r\n"]
 
 
 def test_a_scan_survives_cursors_that_the_server_does_not_know(peer: Peer) -> None:

@@ -8,7 +8,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app: batchkv}
-  ports: [{name: kv, port: 8080}]
+  ports: [{name: kv, port: 8080}, {name: redis, port: 6379}]
 ---
 # Clients connect to batchkv:8080, any server that is ready, and learn the others' names from it. Redis clients use batchkv:6379,
 # HTTP clients batchkv:8088, and gRPC clients batchkv:50051.

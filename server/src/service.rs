@@ -117,7 +117,7 @@ pub async fn serve_with<X: Executor>(
     let identity = Arc::new(identity(&config, &map));
     let listeners: Listeners = listeners.into();
     #[cfg(feature = "resp")]
-    let resp = crate::resp::ServerState::new(listeners.has_single_key_transactions);
+    let resp = crate::resp::ServerState::new(&config, &listeners, executor.member())?;
     let Listeners {
         sockets, access, ..
     } = listeners;

@@ -27,6 +27,8 @@
 pub mod answer;
 mod answer_buffer;
 mod answer_sink;
+#[doc(hidden)]
+pub mod availability;
 pub mod buffer;
 pub mod control;
 pub mod frame;

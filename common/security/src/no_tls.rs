@@ -53,6 +53,10 @@ impl TlsSession {
     pub(crate) fn has_certificate(&self) -> bool {
         match *self {}
     }
+
+    pub(crate) fn requested_name(&self) -> Option<&str> {
+        match *self {}
+    }
 }
 
 pub(crate) fn is_no_tls(_: &io::Error) -> bool {

@@ -61,6 +61,11 @@ impl<S> SecureStream<S> {
         session.map_or(0, |session| session.held_bytes())
     }
 
+    /// On a server: the host name that the client has sent in its TLS handshake.
+    pub fn requested_name(&self) -> Option<&str> {
+        self.session.as_ref()?.requested_name()
+    }
+
     /// Whether the peer has shown a certificate.
     pub(crate) fn has_certificate(&self) -> bool {
         let session = self.session.as_ref();

@@ -1,13 +1,15 @@
 //! The announcement: a message beside [gossip](crate::gossip), with the features, the free memory and the wall clock of its sender.
 //!
 //! ```text
-//! announcement := 0x80 | features: u64 | memory limit: u64 | room: u64 | wall clock: u64 | ...          little-endian
+//! announcement := 0x80 | features: u64 | memory limit: u64 | room: u64 | wall clock: u64 | service report          little-endian
 //! ```
 //!
 //! To a server without announcements it is gossip of an unknown format, which shows only that the sender is alive. A receiver
 //! ignores bytes after the fields that it knows, so later versions can add fields.
 
 const FORMAT: u8 = 0x80;
+/// The length with the wall clock. The service report follows.
+pub(crate) const ANNOUNCEMENT_BYTES: usize = 33;
 /// Stands for no memory limit.
 const UNLIMITED: u64 = u64::MAX;
 

@@ -44,6 +44,7 @@ pub mod placement;
 pub mod proposal;
 pub mod replica;
 mod replica_reader;
+mod service_report;
 pub mod state_machines;
 pub mod versioned_values;
 

@@ -15,6 +15,7 @@ mod forwarder;
 mod own_records;
 mod pipeline;
 mod plan;
+mod store_figures;
 mod value_budget;
 
 use std::sync::Arc;
@@ -29,7 +30,9 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
 use self::forwarder::Forwarder;
 pub use self::pipeline::{Drained, Pipeline};
+use self::store_figures::Census;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
+use crate::executor::member_api::MemberApi;
 use crate::executor::{Executor, SendFuture, clock};
 
 /// Tells whether a key is meant.
@@ -79,6 +82,7 @@ pub struct Dispatcher<X> {
     partitioning: Partitioning,
     /// `None` if this server has all records.
     forwarder: Option<Arc<Forwarder>>,
+    census: Census,
     /// Receives the counters of [`Store::execute`], and the number of refusals that are not for lack of memory.
     count: Box<dyn Fn(Counters, u64) + Send + Sync>,
 }
@@ -97,6 +101,7 @@ impl<X: Executor> Dispatcher<X> {
                 .map(|_| Forwarder::start(address, access, partitioning)),
             executor,
             partitioning,
+            census: Census::default(),
             count: Box::new(count),
         })
     }
@@ -107,6 +112,12 @@ impl<X: Executor> Dispatcher<X> {
         self.forwarder
             .is_none()
             .then(|| self.executor.usage().records)
+    }
+
+    /// See [`Executor::member`].
+    #[must_use]
+    pub fn member(&self) -> Option<&dyn MemberApi> {
+        self.executor.member()
     }
 
     async fn execute_batch(self: Arc<Self>, batch: Batch) -> Answers {

@@ -14,6 +14,8 @@ pub mod confirmed_replicas;
 pub mod durable;
 #[doc(hidden)]
 pub mod eviction;
+#[doc(hidden)]
+pub mod member_api;
 pub(crate) mod own_operations;
 pub mod pending;
 #[cfg(feature = "cluster")]
@@ -42,6 +44,7 @@ use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 use crate::executor::eviction::{Eviction, EvictorSlot};
+use crate::executor::member_api::MemberApi;
 use crate::executor::pending::PendingGroup;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 use crate::executor::shared_map::SharedMap;
@@ -299,6 +302,12 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Answers join and operator requests, if the server is a member of a cluster.
     fn admin_api(&self) -> Option<&dyn AdminApi> {
+        None
+    }
+
+    /// The server's cluster, if it is a member of one.
+    #[doc(hidden)]
+    fn member(&self) -> Option<&dyn MemberApi> {
         None
     }
 

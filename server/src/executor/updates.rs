@@ -99,11 +99,13 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
         let versions = self.versions.of(key);
         let _locked = self.log.lock(key);
         let mut outcome = Ok(false);
+        let mut is_expired = false;
         let modified = BUFFERS.with_borrow_mut(|[old, new, encoded]| {
             self.engine.modify(partition, key, old, |stored| {
                 if matches!(update.change, Change::Restore { .. }) {
                     versions.raise_floor();
                 }
+                is_expired = stored.is_some_and(|it| it.meta.is_expired(now));
                 let version = versions.next(stored.map_or(0, |it| it.meta.version));
                 let decided = decide(update, stored, now, version, new);
                 match decided.map(|(effect, decided)| self.with_first_version(effect, decided)) {
@@ -126,7 +128,14 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
         if modified.is_err() && outcome == Ok(true) {
             self.log.correct(partition, key);
         }
-        modified.and(outcome)
+        let outcome = modified.and(outcome);
+        if is_expired
+            && outcome == Ok(true)
+            && let Some(counter) = self.engine.keyspace_counter()
+        {
+            counter.count_expired(partition);
+        }
+        outcome
     }
 
     /// A decision that only gives a plain record its first version gets one of [`read_versions`], or none if nobody sees it.

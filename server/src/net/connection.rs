@@ -145,6 +145,7 @@ pub(crate) async fn serve<X: Executor, P: Protocol<X>>(
     open.dropped = true;
     let mut connection = Connection::<X, P>::new(stream, context);
     connection.session.let_in(peer);
+    connection.session.connected(&connection.stream);
     if let Some(reason) = open.refusal {
         connection.session.refuse_clients(reason);
     }

@@ -44,6 +44,12 @@ pub struct Listeners {
     pub(crate) access: AccessControl,
     /// Whether Redis' clients get an error for a transaction on several keys.
     pub has_single_key_transactions: bool,
+    /// The address that Redis' clients are told in Sentinel mode, as `host:port`. With two listeners for Redis, only the clients of
+    /// the second are told it. Port 0 stands for that listener's port.
+    pub redis_address: Option<String>,
+    /// The address that a member advertises, if it differs from the one on which it listens.
+    #[cfg_attr(not(feature = "resp"), allow(dead_code))]
+    pub(crate) member_address: Option<String>,
 }
 
 impl Listeners {
@@ -60,6 +66,8 @@ impl From<TcpListener> for Listeners {
             sockets: vec![(ProtocolKind::Native, native)],
             access: AccessControl::default(),
             has_single_key_transactions: false,
+            redis_address: None,
+            member_address: None,
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::cluster_args::ClusterArgs;
 use crate::gateway_args::{GatewayArgs, GatewaySettings};
 use crate::logging::LogArgs;
 use crate::member::ClusterSettings;
+use crate::redis_args::{RedisArgs, RedisSettings};
 use crate::{features, help, memory_limit};
 use batchkv_cli::listen_address::address_unless_public;
 use batchkv_cli::{parse_with_config, value_parsers};
@@ -36,12 +37,8 @@ pub(crate) struct Args {
     /// Changes only the port of --listen
     #[arg(long, help_heading = help::LISTENERS)]
     port: Option<u16>,
-    /// Serve clients that speak the protocol of Redis on this address; port 0 picks a free port
-    #[arg(long, value_name = "HOST:PORT", help_heading = help::LISTENERS)]
-    resp_listen: Option<String>,
-    /// Refuse Redis transactions on several keys, which are atomic only for each key
-    #[arg(long, requires = "resp_listen", help_heading = help::LISTENERS)]
-    resp_single_key_transactions: bool,
+    #[command(flatten)]
+    redis: RedisArgs,
     #[command(flatten)]
     gateway: GatewayArgs,
     #[command(flatten)]
@@ -205,8 +202,7 @@ pub(crate) struct ServerSettings {
     pub(crate) listen: SocketAddr,
     /// What a full store evicts, and its limit.
     pub(crate) eviction: Option<(EvictionPolicy, u64)>,
-    pub(crate) resp_listen: Option<SocketAddr>,
-    pub(crate) has_single_key_transactions: bool,
+    pub(crate) redis: RedisSettings,
     pub(crate) gateway: GatewaySettings,
     pub(crate) metrics_listen: Option<SocketAddr>,
     pub(crate) stats_file: Option<PathBuf>,
@@ -230,9 +226,7 @@ pub(crate) fn parse(
 }
 
 fn validate(args: Args) -> Result<ServerSettings, String> {
-    let has_resp = args.resp_listen.is_some();
     features::check("--cluster", args.cluster.cluster, cfg!(feature = "cluster"))?;
-    features::check("--resp-listen", has_resp, cfg!(feature = "resp"))?;
     let access = args.access.validate(args.cluster.cluster)?;
     let mut listen = args.address("--listen", &args.listen)?;
     if let Some(port) = args.port {
@@ -243,12 +237,12 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         text.map(|text| args.address(flag, text)).transpose()
     };
     let metrics_listen = optional("--metrics-listen", &args.metrics_listen)?;
-    let resp_listen = optional("--resp-listen", &args.resp_listen)?;
-    check_has_all_keys("--resp-listen", &args.resp_listen, args.servers)?;
-    let gateway = args.gateway.validate(|flag, text| {
+    let for_all_keys = |flag: &str, text: &Option<String>| {
         check_has_all_keys(flag, text, args.servers)?;
         optional(flag, text)
-    })?;
+    };
+    let redis = args.redis.validate(for_all_keys)?;
+    let gateway = args.gateway.validate(for_all_keys)?;
     let cluster = args.cluster.validate(&args, listen)?;
     let data = DataSettings::of(&args)?;
     let engine = engine(&args, cluster.is_some())?;
@@ -272,8 +266,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         access,
         missing_for_strangers: missing_for_strangers.filter(|_| !args.allow_public),
         listen,
-        resp_listen,
-        has_single_key_transactions: args.resp_single_key_transactions,
+        redis,
         gateway,
         metrics_listen,
         stats_file: args.stats_file,

@@ -14,6 +14,7 @@ mod member;
 mod memory_limit;
 mod metrics;
 mod open_file_limit;
+mod redis_args;
 mod report;
 mod settings_list;
 
@@ -129,8 +130,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             let _started_once = probed.observer.set(observer.clone());
             reporting = Some(report.start(observer.clone(), bound, others));
         };
-        let (config, mut listeners) = (settings.config, listeners.guarded_by(access.clone()));
-        listeners.has_single_key_transactions = settings.has_single_key_transactions;
+        let (config, listeners) = (settings.config, listeners.guarded_by(access.clone()));
         let totals = match (membership, durability) {
             (Some(membership), _) => {
                 let served = member::run_member(config, membership, listeners, started, stopping);
@@ -215,16 +215,25 @@ fn bind_others(
         grpc,
         has_reflection,
     } = settings.gateway;
-    let resp = settings.resp_listen;
+    let redis = &settings.redis;
     let ports: &[(ProtocolKind, Option<SocketAddr>, &str, &str)] = &[
         #[cfg(feature = "resp")]
-        (ProtocolKind::Resp, resp, "resp", "redis "),
+        (ProtocolKind::Resp, redis.listen, "resp", "redis "),
+        #[cfg(feature = "resp")]
+        (
+            ProtocolKind::Resp,
+            redis.external_listen,
+            "resp-external",
+            "redis-external ",
+        ),
         #[cfg(feature = "gateway")]
         (ProtocolKind::Http, http, "http", "http http://"),
         #[cfg(feature = "gateway")]
         (ProtocolKind::Grpc { has_reflection }, grpc, "grpc", "grpc "),
     ];
     let (mut listeners, mut lines) = (Listeners::from(native), Vec::new());
+    listeners.has_single_key_transactions = redis.has_single_key_transactions;
+    listeners.redis_address = redis.advertise.clone();
     for &(protocol, address, flag, label) in ports {
         if let Some((listener, bound)) = bind_optional(address, &format!("--{flag}-listen"))? {
             listeners = listeners.and(protocol, listener);

@@ -17,6 +17,7 @@ use batchkv_server::replicated::{MemberError, Membership};
 
 use crate::args::Args;
 use crate::cluster_args::{ClusterArgs, Reads};
+use crate::redis_args::check_advertise;
 
 const DEAD_TIME_DEFAULT: Duration = Duration::from_secs(5);
 const DRAIN_TIME_DEFAULT: Duration = Duration::from_secs(60);
@@ -204,15 +205,6 @@ impl ClusterArgs {
             }
         }
         Ok(others)
-    }
-}
-
-fn check_advertise(text: &str) -> Result<(), String> {
-    let (host, _) = host_and_port(text)?;
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    match ip.is_ok_and(|ip| ip.is_unspecified()) {
-        true => Err("that address is unreachable; name an address of this server".to_owned()),
-        false => Ok(()),
     }
 }
 

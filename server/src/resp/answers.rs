@@ -8,6 +8,7 @@ use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
 
+use super::client_counters::Lookups;
 use super::replies::{Error, IN_PART, NO_INTEGER, Replies};
 
 /// Space for any reply besides a value: an error is the longest.
@@ -69,6 +70,15 @@ impl Format {
             group,
             operation: self as u32,
         }
+    }
+
+    /// Whether an update with this reply reads its key, for the counts of hits and misses.
+    pub(super) fn is_lookup(self) -> bool {
+        use Format::{DeadlineMillis, DeadlineSecs, TtlMillis, TtlSecs, Value};
+        matches!(
+            self,
+            Value | TtlSecs | TtlMillis | DeadlineSecs | DeadlineMillis
+        )
     }
 
     fn of(tag: Position) -> Self {
@@ -170,6 +180,8 @@ pub(super) struct Tally {
     failure: Option<Failure>,
     /// All refusals of the connection that were not for lack of memory.
     pub(super) ruled_out: u64,
+    /// The connection's lookups that its thread has not counted yet.
+    pub(super) lookups: Lookups,
 }
 
 impl Tally {
@@ -222,6 +234,9 @@ impl ReplySink<'_, '_> {
 
     /// Replies to an update.
     pub(super) fn updated(&mut self, tag: Position, answer: &UpdateAnswer<'_>) {
+        if Format::of(tag).is_lookup() {
+            self.tally.lookups.count(answer.existed);
+        }
         let replies = &mut *self.replies;
         let time = |millis: u64, unit: u64| match (answer.existed, answer.meta.deadline) {
             (false, _) => -2,
@@ -268,9 +283,11 @@ impl ReplySink<'_, '_> {
                 .make_room(STATUS_BYTES_MAX + value_bytes)
                 .then_some(())?;
             self.replies.array(tag.group as usize);
+            self.tally.lookups.count(true);
             return Some(self.replies.value(value_bytes));
         }
         self.replies.make_room(STATUS_BYTES_MAX).then_some(())?;
+        self.tally.lookups.count(true);
         self.status(tag, Ok(Some(value_bytes)));
         // Nothing of the value is copied.
         Some(&mut [])
@@ -278,17 +295,19 @@ impl ReplySink<'_, '_> {
 }
 
 impl AnswerSink for ReplySink<'_, '_> {
-    type Mark = (usize, i64);
+    type Mark = (usize, i64, [u64; 2]);
 
     #[inline(always)]
     fn mark(&self) -> Self::Mark {
-        (self.replies.out.len(), self.tally.records)
+        let Lookups { hits, misses } = self.tally.lookups;
+        (self.replies.out.len(), self.tally.records, [hits, misses])
     }
 
     #[inline(always)]
-    fn rewind(&mut self, (bytes, records): Self::Mark) {
+    fn rewind(&mut self, (bytes, records, [hits, misses]): Self::Mark) {
         self.replies.out.truncate(bytes);
         self.tally.records = records;
+        self.tally.lookups = Lookups { hits, misses };
     }
 
     #[inline]
@@ -324,6 +343,10 @@ impl AnswerSink for ReplySink<'_, '_> {
                 self.tally.ruled_out += u64::from(reason != Refusal::OutOfMemory);
                 self.status(tag, Err(reason.into()));
             }
+            Answer::Missing => {
+                self.tally.lookups.count(false);
+                self.status(tag, Ok(None));
+            }
             other => self.status(tag, Failure::of(other).map_or(Ok(None), Err)),
         }
     }
@@ -349,6 +372,7 @@ impl AnswerSink for ReplySink<'_, '_> {
         self.replies
             .make_room(STATUS_BYTES_MAX + value_bytes)
             .then_some(())?;
+        self.tally.lookups.count(true);
         Some(self.replies.value(value_bytes))
     }
 

@@ -13,6 +13,7 @@ use batchkv_security::Rights;
 use batchkv_simulation::answer_mutant::{self, AnswerMutant};
 
 use super::answers::{Failure, Format, ReplySink, Tally};
+use super::client_counters::Lookups;
 use super::commands::Command;
 use super::replies::{Error, Replies};
 use super::staging::Action;
@@ -53,6 +54,8 @@ pub(super) struct BufferedRecord {
     has_new_value: bool,
     /// Whether a command has failed at the limit on values.
     pub(super) has_met_limit: bool,
+    /// Those of the running job.
+    pub(super) lookups: Lookups,
 }
 
 impl BufferedRecord {
@@ -86,6 +89,7 @@ impl BufferedRecord {
             expiry: None,
             has_new_value: false,
             has_met_limit: false,
+            lookups: Lookups::default(),
         }
     }
 
@@ -121,7 +125,11 @@ impl BufferedRecord {
         let arguments: Vec<_> = arguments.iter().map(AsRef::as_ref).collect();
         self.has_met_limit |= arguments.iter().any(|it| it.len() > VALUE_BYTES_MAX);
         let old = self.value.as_deref().unwrap_or_default();
-        match strings::plan(command, &arguments, rights, &|| self.clock.now())? {
+        let plan = strings::plan(command, &arguments, rights, &|| self.clock.now())?;
+        if plan.is_lookup() {
+            self.lookups.count(self.value.is_some());
+        }
+        match plan {
             Plan::Operation(action, format) => {
                 let (update, format) = match action {
                     Action::Get if format == Format::Plain => (Update::get(), Format::Value),

@@ -8,6 +8,7 @@ use super::answers::Format::{
 };
 use super::parse::{self, Fault};
 use super::replies::{Error, IN_PART};
+use super::sentinel::SubscriptionKind::{self, Channel, Pattern};
 
 /// Most arguments of a command that is executed as a whole. An error names no more either.
 const ARGUMENTS_MAX: usize = 48;
@@ -75,6 +76,10 @@ pub(super) enum Job {
     Discard,
     Watch,
     Unwatch,
+    Sentinel,
+    Role,
+    Subscribe(SubscriptionKind),
+    Unsubscribe(SubscriptionKind),
 }
 
 /// A command as clients know it.
@@ -188,6 +193,12 @@ pub(super) static COMMANDS: &[Command] = &[
     command("discard", Job::Discard, 1, FAST, NO_KEYS),
     command("quit", Job::Quit, -1, FAST, NO_KEYS),
     command("reset", Job::Reset, 1, FAST, NO_KEYS),
+    command("sentinel", Job::Sentinel, -2, FAST, NO_KEYS),
+    command("role", Job::Role, 1, FAST, NO_KEYS),
+    command("subscribe", Job::Subscribe(Channel), -2, FAST, NO_KEYS),
+    command("psubscribe", Job::Subscribe(Pattern), -2, FAST, NO_KEYS),
+    command("unsubscribe", Job::Unsubscribe(Channel), -1, FAST, NO_KEYS),
+    command("punsubscribe", Job::Unsubscribe(Pattern), -1, FAST, NO_KEYS),
 ];
 
 impl Command {

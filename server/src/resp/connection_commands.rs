@@ -1,21 +1,16 @@
-//! Commands about the connection and the server: what clients send when they connect.
+//! Commands about the connection: what clients send when they connect.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use batchkv_security::{LoginFailed, PeerAccess, Rights};
-use batchkv_store::Usage;
-use batchkv_telemetry::kernel_counters::process_memory_bytes;
-use batchkv_version::{COMMIT, VERSION};
 
 use super::answers::Failure;
 use super::commands::{self, COMMANDS, Command, Job, printed};
 use super::database::Database;
+use super::info::REDIS_VERSION;
 use super::replies::{NO_INTEGER, Replies};
 use super::strings::Clock;
-use crate::stats::Stats;
 
-/// The version of Redis whose commands and replies the server has. Some clients decide by it what they send.
-const REDIS_VERSION: &str = "7.2.0";
 /// Longest name that a client can give itself, in bytes.
 const NAME_BYTES_MAX: usize = 256;
 /// The user that clients name if they are given a password alone. A server without users has no other, and accepts any password.
@@ -42,15 +37,6 @@ pub(super) struct ClientState {
     pub(super) peer: PeerAccess,
 }
 
-/// What the server tells about itself.
-pub(super) struct ServerFacts<'a> {
-    pub(super) usage: &'a dyn Fn() -> Usage,
-    pub(super) is_durable: &'a dyn Fn() -> bool,
-    pub(super) records: &'a dyn Fn() -> Option<u64>,
-    pub(super) clock: Clock<'a>,
-    pub(super) stats: &'a Stats,
-}
-
 impl ClientState {
     pub(super) fn new() -> Self {
         Self {
@@ -68,13 +54,13 @@ impl ClientState {
         &mut self,
         job: Job,
         arguments: &[&[u8]],
-        facts: &ServerFacts<'_>,
+        clock: Clock<'_>,
         replies: &mut Replies<'_>,
     ) -> Result<(), LoginFailed> {
         match (job, arguments) {
             (Job::Hello, _) => return self.hello(arguments, replies),
             (Job::Auth, _) => return self.auth(arguments, replies),
-            _ if stateless(job, arguments.first().copied(), facts.clock, replies) => {}
+            _ if stateless(job, arguments.first().copied(), clock, replies) => {}
             (Job::Select, [number]) => self.select(number, replies),
             (Job::Client, [subcommand, rest @ ..]) => self.client(subcommand, rest, replies),
             (Job::Command, _) => command(arguments, replies),
@@ -83,9 +69,6 @@ impl ClientState {
                 true => replies.ok(),
                 false => refuse_subcommand(subcommand, "FUNCTION", replies),
             },
-            (Job::Config, [subcommand, rest @ ..]) => config(subcommand, rest, facts, replies),
-            (Job::Info, _) => replies.text(info(arguments, facts).as_bytes()),
-
             (Job::Reset, _) => {
                 (self.name, self.is_resp3) = (Box::default(), false);
                 (self.database, self.is_database_refused) = (Database::default(), false);
@@ -321,97 +304,4 @@ fn describe(command: &Command, replies: &mut Replies<'_>) {
     // Categories of access, hints, descriptions of the keys, and subcommands.
     replies.set(0);
     (0..3).for_each(|_| replies.array(0));
-}
-
-fn config(subcommand: &[u8], names: &[&[u8]], facts: &ServerFacts<'_>, replies: &mut Replies<'_>) {
-    if !subcommand.eq_ignore_ascii_case(b"get") {
-        return refuse_subcommand(subcommand, "CONFIG", replies);
-    }
-    if names.is_empty() {
-        return replies.error(commands::wrong_count("config|get"));
-    }
-    let appendonly = if (facts.is_durable)() { "yes" } else { "no" };
-    let settings = [
-        ("save", ""),
-        ("appendonly", appendonly),
-        ("databases", "16"),
-    ];
-    let is_asked = |(setting, _): &(&str, &str)| {
-        let mut names = names.iter();
-        names.any(|name| *name == b"*" || name.eq_ignore_ascii_case(setting.as_bytes()))
-    };
-    let asked: Vec<_> = settings.into_iter().filter(is_asked).collect();
-    replies.map(asked.len());
-    for (name, value) in asked {
-        replies.text(name.as_bytes());
-        replies.text(value.as_bytes());
-    }
-}
-
-/// The sections that are asked for, or all.
-fn info(asked: &[&[u8]], facts: &ServerFacts<'_>) -> String {
-    let now = facts.stats.snapshot();
-    let usage = (facts.usage)();
-    let resident = process_memory_bytes().unwrap_or(0);
-    let (gets, hits, records) = (now.counters.gets, now.counters.hits, (facts.records)());
-    let sections = [
-        (
-            "Server",
-            format!(
-                "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nbatchkv_version:{VERSION}\r\nbatchkv_commit:{COMMIT}\r\n"
-            ),
-        ),
-        (
-            "Clients",
-            format!("connected_clients:{}\r\n", now.connections),
-        ),
-        (
-            "Memory",
-            format!(
-                "used_memory:{}\r\nused_memory_rss:{resident}\r\n",
-                usage.memory_bytes
-            ),
-        ),
-        (
-            "Persistence",
-            format!(
-                "loading:0\r\naof_enabled:{}\r\n",
-                u8::from((facts.is_durable)())
-            ),
-        ),
-        (
-            "Stats",
-            format!(
-                "total_commands_processed:{}\r\nkeyspace_hits:{hits}\r\nkeyspace_misses:{}\r\nevicted_keys:{}\r\n",
-                now.frames,
-                gets.saturating_sub(hits),
-                facts.stats.evicted()
-            ),
-        ),
-        (
-            "Replication",
-            "role:master\r\nconnected_slaves:0\r\n".to_owned(),
-        ),
-        (
-            "Keyspace",
-            format!("db0:keys={},expires=0,avg_ttl=0\r\n", records.unwrap_or(0)),
-        ),
-    ];
-    let is_asked = |name: &str| {
-        let all = ["all", "default", "everything", name];
-        let is_among = |one: &&[u8]| {
-            all.iter()
-                .any(|name| name.as_bytes().eq_ignore_ascii_case(one))
-        };
-        asked.is_empty() || asked.iter().any(is_among)
-    };
-    // Clients send INFO when they connect, so it does not wait for a count.
-    let is_known = |name: &str| records.is_some() || name != "Keyspace";
-    let sections = sections
-        .iter()
-        .filter(|(name, _)| is_asked(name) && is_known(name));
-    let sections: Vec<String> = sections
-        .map(|(name, lines)| format!("# {name}\r\n{lines}"))
-        .collect();
-    sections.join("\r\n")
 }

@@ -1,18 +1,13 @@
 //! Databases above 0 are prefixes of keys. Only this protocol hides them.
 
 use batchkv_protocol::limits::KEY_BYTES_MAX;
-use batchkv_store::RESERVED_PREFIX;
+use batchkv_store::{DATABASE_PREFIX, DATABASES};
 
 use super::answers::Failure;
 
 /// The start of all prefixes. Two digits and a colon follow.
-pub(super) const HIDDEN: &[u8] = b"__batchkv_redis_db_";
-const _: () = assert!(matches!(
-    HIDDEN.split_at(RESERVED_PREFIX.len()).0,
-    RESERVED_PREFIX
-));
+pub(super) const HIDDEN: &[u8] = DATABASE_PREFIX;
 const PREFIX_BYTES: usize = HIDDEN.len() + 3;
-const DATABASES: u8 = 16;
 
 /// A database, as its prefix.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,7 +15,7 @@ pub(super) struct Database(Option<[u8; PREFIX_BYTES]>);
 
 impl Database {
     pub(super) fn numbered(number: i32) -> Option<Self> {
-        let number = u8::try_from(number).ok().filter(|it| *it < DATABASES)?;
+        let number = usize::try_from(number).ok().filter(|it| *it < DATABASES)?;
         let prefix = [HIDDEN, format!("{number:02}:").as_bytes()].concat();
         Some(Self(prefix.try_into().ok().filter(|_| number > 0)))
     }

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use super::answers::Failure;
 use super::buffered_record::BufferedRecord;
+use super::client_counters::{ClientCounters, Lookups};
 use super::commands::{Command, Job};
 use super::lua::{self, Invocation};
 use super::replies::{Error, Replies};
@@ -43,14 +44,16 @@ pub(super) struct Caller {
     rights: Rights,
     is_resp3: bool,
     reply_bytes: AtomicUsize,
+    counters: Arc<ClientCounters>,
 }
 
 impl Caller {
-    pub(super) fn new(rights: Rights, is_resp3: bool) -> Arc<Self> {
+    pub(super) fn new(rights: Rights, is_resp3: bool, counters: &Arc<ClientCounters>) -> Arc<Self> {
         Arc::new(Self {
             rights,
             is_resp3,
             reply_bytes: AtomicUsize::new(0),
+            counters: Arc::clone(counters),
         })
     }
 }
@@ -64,6 +67,8 @@ pub(super) struct QueuedJob {
     /// The replies of the last attempt, and their share of the caller's bytes.
     replies: Option<Vec<Vec<u8>>>,
     reply_bytes: usize,
+    /// Those of the last attempt.
+    lookups: Lookups,
     outcome: oneshot::Sender<Outcome>,
 }
 
@@ -79,6 +84,7 @@ impl QueuedJob {
             runs_alone: false,
             replies: None,
             reply_bytes: 0,
+            lookups: Lookups::default(),
             outcome,
         }
     }
@@ -97,6 +103,7 @@ impl QueuedJob {
 
     /// Gives the client the replies of the last attempt, or the failure.
     pub(super) fn finish(self, result: Result<(), Failure>) {
+        self.caller.counters.add(0, self.lookups);
         let _stopped = self.outcome.send(result.map(|()| self.replies));
     }
 
@@ -106,7 +113,9 @@ impl QueuedJob {
             rights,
             is_resp3,
             reply_bytes,
+            ..
         } = &*self.caller;
+        self.lookups = Lookups::default();
         reply_bytes.fetch_sub(std::mem::take(&mut self.reply_bytes), Relaxed);
         self.replies = self
             .job
@@ -133,5 +142,6 @@ impl QueuedJob {
             replies.push(reply);
             slice.check().await;
         }
+        self.lookups = std::mem::take(&mut record.lookups);
     }
 }

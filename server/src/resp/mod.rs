@@ -6,7 +6,7 @@
 //!         +- strings    one operation for a command --'
 //!         +- scripts, transaction, rare commands -> key_queues -> buffered_record, lua -+-> dispatch::Store, in a task
 //!         +- keyspace   SCAN, KEYS, DBSIZE, FLUSHDB ------------------------------------'
-//!         '- connection_commands
+//!         '- connection_commands, info, sentinel
 //! ```
 //!
 //! The table in `commands` drives parsing, rights and `COMMAND`. `strings` defines what each command does to a record.
@@ -23,11 +23,13 @@ mod arguments;
 mod bounded_map;
 mod buffered_record;
 mod bytes;
+mod client_counters;
 mod commands;
 mod connection_commands;
 mod database;
 mod fast_path;
 mod glob;
+mod info;
 mod inline;
 mod key_job;
 mod key_queues;
@@ -36,6 +38,7 @@ mod lua;
 mod parse;
 mod replies;
 mod scripts;
+mod sentinel;
 mod server_state;
 mod session;
 mod staging;
@@ -58,7 +61,8 @@ use crate::native::session::{Progress, WindowBuffer};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::{OutputBuffers, Protocol};
 use batchkv_protocol::Counters;
-use batchkv_security::PeerAccess;
+use batchkv_security::{PeerAccess, SecureStream};
+use tokio::net::TcpStream;
 
 /// The state that the connections of one thread share.
 pub(crate) struct ThreadState {
@@ -87,8 +91,8 @@ impl<X: Executor> Protocol<X> for Session<X> {
     const IS_PIPELINED: bool = true;
 
     fn new(context: &ThreadContext<X>) -> Self {
-        let mut session = Self::new(context.dispatcher.clone(), context.stats.clone());
-        session.server = context.resp.server.clone();
+        let server = Arc::clone(&context.resp.server);
+        let mut session = Self::on_thread(context.dispatcher.clone(), server, context.thread);
         session.identity = Some(context.identity.clone());
         session
     }
@@ -111,6 +115,13 @@ impl<X: Executor> Protocol<X> for Session<X> {
 
     fn let_in(&mut self, peer: PeerAccess) {
         self.let_in(peer);
+    }
+
+    fn connected(&mut self, stream: &SecureStream<TcpStream>) {
+        // A socket without an address is closed already.
+        if let (Some(ports), Ok(local)) = (&self.server.ports, stream.socket().local_addr()) {
+            self.sentinel.route = ports.route(local, stream.requested_name());
+        }
     }
 
     fn is_denied(&self) -> bool {

@@ -111,6 +111,10 @@ impl<'o> Replies<'o> {
         self.raw(if self.is_resp3 { b"_\r\n" } else { b"$-1\r\n" });
     }
 
+    pub(super) fn null_array(&mut self) {
+        self.raw(if self.is_resp3 { b"_\r\n" } else { b"*-1\r\n" });
+    }
+
     pub(super) fn integer(&mut self, number: u64) {
         self.number_line(b':', number);
     }
@@ -152,6 +156,11 @@ impl<'o> Replies<'o> {
             true => self.raw(format!("%{entries}\r\n").as_bytes()),
             false => self.array(2 * entries),
         }
+    }
+
+    /// Begins a message for a subscriber, which is an array in RESP2.
+    pub(super) fn push(&mut self, items: usize) {
+        self.number_line(if self.is_resp3 { b'>' } else { b'*' }, items as u64);
     }
 
     /// Begins a set, which is an array in RESP2.

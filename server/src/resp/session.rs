@@ -1,6 +1,7 @@
 //! One connection's state, from bytes to bytes.
 
 mod execute;
+mod server_commands;
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use batchkv_store::WINDOW_OPERATIONS;
 use super::answers::{ReplySink, Tally};
 use super::arguments::{LongCommand, Next};
 use super::bytes::Bytes;
+use super::client_counters::CountedConnection;
 use super::commands::{self, Command, Job, Words};
 use super::connection_commands::ClientState;
 use super::fast_path;
@@ -19,6 +21,7 @@ use super::inline;
 use super::key_job::KeyJob;
 use super::parse::{self, Fault, LINE_BYTES_MAX};
 use super::replies::{Replies, ValueHeader};
+use super::sentinel::Sentinel;
 use super::server_state::ServerState;
 use super::staging::Staging;
 use super::task::Task;
@@ -46,8 +49,11 @@ pub struct Session<X> {
     task: Option<Arc<Task>>,
     pub(super) identity: Option<Arc<ServerIdentity>>,
     partitioning: Partitioning,
-    stats: Arc<Stats>,
     client: ClientState,
+    pub(super) sentinel: Sentinel,
+    counted: CountedConnection,
+    /// The commands that `counted` lacks.
+    new_commands: u64,
     pub(super) server: Arc<ServerState>,
     /// Commands for the queues of their keys. They start when the pipeline is empty, and nothing enters the pipeline before they end.
     jobs: Vec<KeyJob>,
@@ -72,7 +78,7 @@ pub struct Session<X> {
 /// Why a session uses no more input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SessionEnd {
-    /// The client has asked for the end.
+    /// The client has asked for the end, or must change to another member.
     Quit,
     /// The client's bytes were no commands.
     Fault,
@@ -102,10 +108,21 @@ struct AdvanceContext<'t, 'o, X> {
 }
 
 impl<X: Executor> Session<X> {
-    /// The session of a new connection.
+    /// The session of a connection that shares nothing with others but the store.
     #[must_use]
-    pub fn new(dispatcher: Arc<Dispatcher<X>>, stats: Arc<Stats>) -> Self {
+    pub fn new(dispatcher: Arc<Dispatcher<X>>, _: Arc<Stats>) -> Self {
+        Self::on_thread(dispatcher, Arc::default(), 0)
+    }
+
+    pub(super) fn on_thread(
+        dispatcher: Arc<Dispatcher<X>>,
+        server: Arc<ServerState>,
+        thread: usize,
+    ) -> Self {
         Self {
+            sentinel: Sentinel::new(dispatcher.member().map(|it| it.availability())),
+            counted: CountedConnection::new(Arc::clone(&server.counters[thread])),
+            new_commands: 0,
             partitioning: dispatcher.partitioning(),
             pipeline: Pipeline::new(Arc::clone(&dispatcher)),
             dispatcher,
@@ -114,9 +131,8 @@ impl<X: Executor> Session<X> {
             is_draining: false,
             task: None,
             identity: None,
-            stats,
             client: ClientState::new(),
-            server: Arc::default(),
+            server,
             jobs: Vec::new(),
             transaction: None,
             watch: None,
@@ -137,10 +153,7 @@ impl<X: Executor> Session<X> {
     #[cfg(feature = "simulation")]
     #[must_use]
     pub fn sibling(&self) -> Self {
-        Self {
-            server: Arc::clone(&self.server),
-            ..Self::new(Arc::clone(&self.dispatcher), Arc::clone(&self.stats))
-        }
+        Self::on_thread(Arc::clone(&self.dispatcher), Arc::clone(&self.server), 0)
     }
 
     /// Sets what the client may do. Without this call it may do everything.
@@ -171,17 +184,25 @@ impl<X: Executor> Session<X> {
         self.pipeline.held_bytes() + self.staging.bytes() + self.queued_bytes
     }
 
-    /// Ready when a session that has returned [`Progress::Waiting`] can go on.
+    /// Ready when a session that has returned [`Progress::Waiting`] can go on, or the cluster has changed.
     pub fn completed(&self) -> impl Future<Output = ()> + use<X> {
         let (task, answered) = (
             self.task.clone(),
             (!self.pipeline.is_empty()).then(|| self.pipeline.ready()),
         );
+        let changed = self.sentinel.changed();
         async move {
-            match (task, answered) {
-                (Some(task), _) => task.ended.notified().await,
-                (None, Some(answered)) => answered.await,
-                (None, None) => std::future::pending().await,
+            let completed = async {
+                match (task, answered) {
+                    (Some(task), _) => task.ended.notified().await,
+                    (None, Some(answered)) => answered.await,
+                    (None, None) => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = completed => {}
+                () = changed => {}
             }
         }
     }
@@ -223,6 +244,9 @@ impl<X: Executor> Session<X> {
         out: &mut Bytes,
         bytes: usize,
     ) -> Progress {
+        if self.is_cut_off() {
+            return Progress::Failed;
+        }
         let replies = Replies::begin(out, bytes, self.client.is_resp3, self.header);
         let context = &mut AdvanceContext {
             executor,
@@ -262,7 +286,15 @@ impl<X: Executor> Session<X> {
                     context.replies.error(Fault::NoLogin.text());
                     self.end = Some(SessionEnd::Fault);
                 }
-                Ok(Step::Starved) => break Progress::Idle,
+                Ok(Step::Starved) if !input.held().is_empty() || self.is_mid_command() => {
+                    break Progress::Idle;
+                }
+                Ok(Step::Starved) => {
+                    self.follow_cluster(&mut context.replies);
+                    if self.end.is_none() {
+                        break Progress::Idle;
+                    }
+                }
 
                 Err(fault) => {
                     context.replies.error(fault.text());
@@ -271,6 +303,7 @@ impl<X: Executor> Session<X> {
             }
         };
         self.header = context.replies.header;
+        self.publish_counts();
         progress
     }
 
@@ -405,6 +438,7 @@ impl<X: Executor> Session<X> {
         if applied > 0 {
             input.consume(ends[applied - 1] as usize);
             self.frames += applied as u64;
+            self.new_commands += applied as u64;
         }
         match read {
             0 => None,
@@ -506,6 +540,7 @@ impl<X: Executor> Session<X> {
                         })
                     }
                 }
+                self.new_commands += 1;
                 input.consume(name.end());
                 return Ok(Step::Done);
             }
@@ -519,6 +554,7 @@ impl<X: Executor> Session<X> {
                 if !self.execute(context, command, words) {
                     return Ok(Step::Blocked);
                 }
+                self.new_commands += 1;
             }
             _ if self.drain(context) != Drained::All => return Ok(Step::Blocked),
             Some(Ok(command)) => {

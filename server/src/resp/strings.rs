@@ -21,6 +21,17 @@ pub(super) enum Plan<'a> {
     AddFloat(&'a [u8]),
 }
 
+impl Plan<'_> {
+    /// Whether the command counts as a hit or a miss.
+    pub(super) fn is_lookup(&self) -> bool {
+        match self {
+            Self::Operation(Action::Get, _) | Self::GetRange(..) => true,
+            Self::Operation(_, format) => format.is_lookup(),
+            _ => false,
+        }
+    }
+}
+
 /// Reads the [time of the store's records](crate::executor::Executor::now).
 pub(super) type Clock<'a> = &'a dyn Fn() -> Option<Duration>;
 

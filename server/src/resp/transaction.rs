@@ -107,11 +107,7 @@ impl SplitTransaction {
         let mut steps = Vec::with_capacity(outcomes.len());
         for outcome in outcomes {
             let Some(outcome) = outcome.transpose() else {
-                replies.raw(if replies.is_resp3 {
-                    b"_\r\n"
-                } else {
-                    b"*-1\r\n"
-                });
+                replies.null_array();
                 return Ok(());
             };
             steps.push(outcome.map(Vec::into_iter).map_err(Error::from));

@@ -5,6 +5,7 @@ use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
     WindowOperation, answer_delete, answer_put,
 };
+use crate::keyspace::{Keyspace, KeyspaceCounter};
 use crate::read_versions::{self, ReadVersionBytes};
 use crate::reserved_keys::ReservedKeys;
 use ::dashmap::DashMap;
@@ -68,6 +69,7 @@ pub struct Dashmap {
     memory_bytes_max: u64,
     read_version_bytes: ReadVersionBytes,
     reserved_keys: ReservedKeys,
+    keyspace: KeyspaceCounter,
 }
 
 impl Dashmap {
@@ -85,6 +87,7 @@ impl Dashmap {
             memory_bytes_max: memory_bytes_max.unwrap_or(u64::MAX),
             read_version_bytes: ReadVersionBytes::default(),
             reserved_keys: ReservedKeys::default(),
+            keyspace: KeyspaceCounter::new(partitions),
         }
     }
 
@@ -120,26 +123,31 @@ impl Dashmap {
         fits
     }
 
-    fn put(&self, map: &Map, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
+    fn put(&self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
+        let map = self.map(partition);
         // An overwrite borrows its key; only a new record allocates one.
         if let Some(mut present) = map.get_mut(key) {
-            return self.replace(&mut present, Record::plain(value));
+            return self.replace(partition, key, &mut present, Record::plain(value));
         }
-        self.store(map.entry(key.into()), Record::plain(value))
+        self.store(partition, key, map.entry(key.into()), Record::plain(value))
     }
 
     fn store(
         &self,
+        partition: u32,
+        key: &[u8],
         entry: Entry<'_, Box<[u8]>, OwnedRecord>,
         record: Record<'_>,
     ) -> Result<(), OutOfMemory> {
         match entry {
-            Entry::Occupied(mut present) => self.replace(present.get_mut(), record),
+            Entry::Occupied(mut present) => self.replace(partition, key, present.get_mut(), record),
             Entry::Vacant(vacant) => {
                 self.exchange_bytes(0, record_bytes(vacant.key(), record), self.memory_bytes_max)?;
                 self.read_version_bytes
                     .exchange(0, read_version_bytes(record));
                 self.reserved_keys.note(vacant.key());
+                self.keyspace
+                    .change(partition, key, None, Some(record.meta.deadline));
                 vacant.insert(OwnedRecord::new(record));
                 Ok(())
             }
@@ -147,7 +155,13 @@ impl Dashmap {
     }
 
     #[inline]
-    fn replace(&self, present: &mut OwnedRecord, new: Record<'_>) -> Result<(), OutOfMemory> {
+    fn replace(
+        &self,
+        partition: u32,
+        key: &[u8],
+        present: &mut OwnedRecord,
+        new: Record<'_>,
+    ) -> Result<(), OutOfMemory> {
         let old = present.record();
         let grows = new.value.len() > old.value.len();
         let bytes_max = if grows {
@@ -158,12 +172,20 @@ impl Dashmap {
         self.exchange_bytes(record_bytes(b"", old), record_bytes(b"", new), bytes_max)?;
         self.read_version_bytes
             .exchange(read_version_bytes(old), read_version_bytes(new));
+        self.keyspace.change(
+            partition,
+            key,
+            Some(old.meta.deadline),
+            Some(new.meta.deadline),
+        );
         *present = OwnedRecord::new(new);
         Ok(())
     }
 
     /// Stops counting a removed record, and returns its version and deadline.
-    fn release(&self, key: &[u8], removed: &OwnedRecord) -> Meta {
+    fn release(&self, partition: u32, key: &[u8], removed: &OwnedRecord) -> Meta {
+        self.keyspace
+            .change(partition, key, Some(removed.record().meta.deadline), None);
         self.memory_bytes
             .fetch_sub(record_bytes(key, removed.record()), Relaxed);
         self.read_version_bytes
@@ -221,15 +243,21 @@ impl Engine for Dashmap {
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
         let mut fits = |placed: &WindowOperation<'_>| {
-            let (map, position) = (self.map(placed.partition), placed.position);
+            let WindowOperation {
+                partition,
+                position,
+                ..
+            } = *placed;
             match placed.operation {
                 Operation::Get { key } => self.get(placed, &key, answers, counters, delegate),
-                Operation::Put { key, value } => {
-                    answer_put(position, answers, counters, || self.put(map, &key, value))
-                }
+                Operation::Put { key, value } => answer_put(position, answers, counters, || {
+                    self.put(partition, &key, value)
+                }),
                 Operation::Delete { key } => answer_delete(position, answers, counters, || {
-                    let removed = map.remove(key.bytes());
-                    removed.is_some_and(|(key, old)| !delegate.is_expired(self.release(&key, &old)))
+                    let removed = self.map(partition).remove(key.bytes());
+                    removed.is_some_and(|(key, old)| {
+                        !delegate.is_expired(self.release(partition, &key, &old))
+                    })
                 }),
                 Operation::Update { .. } | Operation::List { .. } => {
                     delegate.execute(placed, answers, counters)
@@ -256,12 +284,12 @@ impl Engine for Dashmap {
         };
         match (decide(old), entry) {
             (Effect::Write(record), entry) => {
-                self.store(entry, record)?;
+                self.store(partition, &key, entry, record)?;
                 self.earliest_deadline(partition)
                     .cover(record.meta.deadline);
             }
             (Effect::Remove, Entry::Occupied(present)) => {
-                self.release(&key, &present.remove());
+                self.release(partition, &key, &present.remove());
             }
             (Effect::Keep | Effect::Remove, _) => {}
         }
@@ -281,6 +309,10 @@ impl Engine for Dashmap {
 
     fn read_version_bytes(&self) -> u64 {
         self.read_version_bytes.get()
+    }
+
+    fn keyspace_counter(&self) -> Option<&KeyspaceCounter> {
+        Some(&self.keyspace)
     }
 }
 
@@ -347,16 +379,20 @@ impl Exportable for Dashmap {
     }
 
     fn import(&self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
-        self.put(self.map(partition), key, value)
+        self.put(partition, key, value)
     }
 
     fn records(&self, partition: u32) -> u64 {
         self.map(partition).len() as u64
     }
 
+    fn keyspace(&self, partition: u32) -> Option<Keyspace> {
+        Some(self.keyspace.keyspace(partition, self.records(partition)))
+    }
+
     fn clear(&self, partition: u32) {
         self.map(partition).retain(|key, value| {
-            self.release(key, value);
+            self.release(partition, key, value);
             false
         });
         self.map(partition).shrink_to_fit();

@@ -1,6 +1,7 @@
 //! The traits that a storage engine implements, and the types that callers pass to it.
 
 use crate::earliest_deadline::EarliestDeadline;
+use crate::keyspace::{Keyspace, KeyspaceCounter};
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
 use std::io;
@@ -112,6 +113,12 @@ pub trait Engine: Send + Sync + 'static {
     /// The memory of versions that reads have assigned. It raises the memory limit by as much.
     fn read_version_bytes(&self) -> u64 {
         0
+    }
+
+    /// Takes the callers' counts of expired records.
+    #[doc(hidden)]
+    fn keyspace_counter(&self) -> Option<&KeyspaceCounter> {
+        None
     }
 }
 
@@ -369,6 +376,13 @@ pub trait Exportable: Engine {
 
     /// The number of records of `partition`; exact while no operation is being applied to it.
     fn records(&self, partition: u32) -> u64;
+
+    /// The same by database, with their deadlines. `None` if only a walk over the keys can tell.
+    #[doc(hidden)]
+    fn keyspace(&self, partition: u32) -> Option<Keyspace> {
+        let _ = partition;
+        None
+    }
 
     /// Whether the time of a write depends at present on its own record: it moves few others, and waits for no scan.
     fn are_writes_brief(&self) -> bool {

@@ -15,6 +15,7 @@ mod earliest_deadline;
 mod engine;
 mod eviction;
 mod key_listing;
+mod keyspace;
 #[cfg(feature = "lsm")]
 mod lsm;
 pub mod memory_limit;
@@ -37,6 +38,8 @@ pub use self::engine::{
 pub use self::eviction::{EvictionPolicy, Evictor};
 #[doc(hidden)]
 pub use self::key_listing::KeyLister;
+#[doc(hidden)]
+pub use self::keyspace::{DATABASE_PREFIX, DATABASES, DatabaseCounts, Keyspace, KeyspaceCounter};
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;

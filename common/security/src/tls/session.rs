@@ -112,6 +112,13 @@ impl TlsSession {
         self.connection.is_handshaking()
     }
 
+    pub(crate) fn requested_name(&self) -> Option<&str> {
+        match &self.connection {
+            Connection::Server(connection) => connection.server_name(),
+            Connection::Client(_) => None,
+        }
+    }
+
     /// Whether the peer has shown a certificate, which was checked.
     pub(crate) fn has_certificate(&self) -> bool {
         self.connection.peer_certificates().is_some()

@@ -4,6 +4,7 @@ use super::announcer::Announcer;
 use super::cluster_view::ClusterView;
 use super::events::Events;
 use super::reconcile::{Action, DirectoryChange};
+use super::service_reporter::ServiceReporter;
 use super::shared::{EndReason, NodeShared};
 use super::{directory_recovery, group_start};
 use crate::announcement::Announcement;
@@ -14,6 +15,7 @@ use crate::incarnation;
 use crate::mutex::Mutex;
 use crate::ownership;
 use crate::placement::ServerState;
+use crate::service_report::ServiceReport;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::{ChangeError, GroupHandle, Role, StartError, StateMachine, Status};
 use batchkv_journal::notice;
@@ -44,6 +46,7 @@ pub(super) struct EventLoop<E: Exportable, P: ProposalContext> {
     shared: Arc<NodeShared<E, P>>,
     last_reconciled: Duration,
     announcer: Announcer<E, P>,
+    reporter: ServiceReporter<E, P>,
     /// The version of the directory whose servers were last published.
     published_version: u64,
     /// Groups that an action is already running for.
@@ -60,6 +63,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     pub(super) fn new(shared: Arc<NodeShared<E, P>>, bootstrapped: BTreeSet<(u32, u64)>) -> Self {
         Self {
             announcer: Announcer::new(Arc::clone(&shared)),
+            reporter: ServiceReporter::new(Arc::clone(&shared)),
             shared,
             last_reconciled: Duration::ZERO,
             published_version: 0,
@@ -130,6 +134,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
     fn receive(&mut self, from: u64, message: &[u8]) {
         let shared = &self.shared;
         if let Some(announcement) = Announcement::decode(message) {
+            self.reporter.receive(from, ServiceReport::after(message));
             return self.announcer.receive(from, announcement);
         }
         let Ok(message) = GossipMessage::decode(message) else {
@@ -238,6 +243,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             shared.is_ready.store(true, Ordering::Relaxed);
         }
         let events = self.events.since_last_look(&cluster_view);
+        self.reporter.update(&cluster_view);
         drop(peers);
         for event in events {
             if event.is_fault {
@@ -288,7 +294,11 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
 
     /// Sends this server's state to all other servers.
     fn send_heartbeats(&self) {
-        let announcement = Bytes::from(self.announcer.announcement().encode());
+        let announcement = [
+            self.announcer.announcement().encode(),
+            self.reporter.own.encode(),
+        ];
+        let announcement = Bytes::from(announcement.concat());
         let shared = &self.shared;
         let directory = shared.directory();
         let local = shared.local_replicas();

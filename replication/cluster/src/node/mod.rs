@@ -19,12 +19,14 @@
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts | `room` |
 //! | agree on time and features | `announcer`, `member_clocks`, `upgrade` |
+//! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
 //! | stop | `drain`, `leader_transfer` |
 
 mod admin;
 mod admission;
 mod announcer;
+mod availability;
 mod backup;
 mod backup_snapshots;
 mod cluster_view;
@@ -49,6 +51,8 @@ mod readiness;
 pub mod reconcile;
 mod restore;
 mod room;
+mod service_facts;
+mod service_reporter;
 mod settings;
 mod shared;
 mod start;
@@ -63,6 +67,8 @@ pub use self::consistency_check::COUNT_ONLY;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
 pub use self::room::Room;
+#[doc(hidden)]
+pub use self::service_facts::{ClusterTotals, ServiceFacts};
 pub use self::settings::{JoinMode, NodeSettings};
 pub use self::shared::{DROPPED_WHILE_JOINING, EndReason, OwnershipListener};
 pub use self::start_error::StartError;
@@ -170,6 +176,13 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     #[must_use]
     pub fn room(&self) -> &Arc<Room<E>> {
         &self.shared.room
+    }
+
+    /// The facts for a Redis port.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn service(&self) -> &Arc<ServiceFacts> {
+        &self.shared.service
     }
 
     /// The ids of the servers whose memory is full, as far as this server knows.

@@ -7,6 +7,7 @@ use super::identity::Identity;
 use super::local_groups::LocalGroups;
 use super::peer_liveness::PeerLiveness;
 use super::room::Room;
+use super::service_facts::ServiceFacts;
 use super::settings::Notice;
 use super::system::WallClock;
 use crate::cluster_clock::ClusterClock;
@@ -68,6 +69,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) identity: Mutex<Identity>,
     pub(super) engine: Arc<E>,
     pub(super) room: Arc<Room<E>>,
+    pub(super) service: Arc<ServiceFacts>,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) wall_clock: WallClock,
     pub(super) slots: Arc<PartitionSlots>,

@@ -70,6 +70,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         directory_receiver,
         identity: Mutex::new(identity),
         room: Arc::new(Room::new(Arc::clone(&store.engine), partitions)),
+        service: Arc::default(),
         clock: Arc::new(ClusterClock::new(has_updates)),
         wall_clock: system::WallClock::of(settings.machine),
         engine: store.engine,

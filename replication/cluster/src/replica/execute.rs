@@ -89,7 +89,14 @@ impl<'e, E: Engine> Execution<'e, E> {
                     });
                 self.outcomes
                     .push(outcome(write, decided.map(|(_, answer)| answer), values));
-                match decided.map_or(Effect::Keep, |(effect, _)| effect) {
+                let effect = decided.map_or(Effect::Keep, |(effect, _)| effect);
+                if stored.is_some_and(|it| it.meta.is_expired(now))
+                    && effect != Effect::Keep
+                    && let Some(counter) = self.engine.keyspace_counter()
+                {
+                    counter.count_expired(self.partition);
+                }
+                match effect {
                     Effect::Keep => Effect::Keep,
                     Effect::Remove => {
                         self.snapshots.removed(key);

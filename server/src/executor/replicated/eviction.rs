@@ -166,6 +166,7 @@ impl<E: Exportable> ReplicatedShared<E> {
             self.commit_updates(partition, now, &keys, &evictor.removal())
                 .await?;
             evictor.count_evicted(keys.len() as u64);
+            self.service.count_evicted(keys.len() as u64);
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ mod eviction;
 mod expiry;
 mod host_load;
 mod mass_deletes;
+mod member_facts;
 mod read_index;
 mod replica_reads;
 mod service;
@@ -31,7 +32,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use batchkv_cluster::ReplicaReader;
-use batchkv_cluster::node::{ClusterClock, LocalGroup, LocalGroups, Node, Room};
+use batchkv_cluster::node::{ClusterClock, LocalGroup, LocalGroups, Node, Room, ServiceFacts};
 use batchkv_cluster::state_machines::{PartitionSlots, PartitionView};
 use batchkv_consensus::{LeaderCheck, ReadPoller};
 use batchkv_protocol::group_options;
@@ -45,6 +46,7 @@ use tokio::runtime::Handle;
 use crate::executor::admin_api::AdminApi;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 use crate::executor::eviction::EvictorSlot;
+use crate::executor::member_api::MemberApi;
 use crate::executor::pending::PendingGroup;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::{Executor, Group, GroupDecision, SendFuture, owner_check};
@@ -85,6 +87,7 @@ struct ReplicatedShared<E: Exportable> {
     map: Arc<SharedMap>,
     server_index: u32,
     room: Arc<Room<E>>,
+    service: Arc<ServiceFacts>,
     clock: Arc<ClusterClock>,
     lister: KeyLister,
     eviction: LeaderEviction,
@@ -144,6 +147,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             map,
             server_index,
             room: Arc::clone(member.room()),
+            service: Arc::clone(member.service()),
             clock: Arc::clone(member.clock()),
             poller: member.poller(),
             eviction: LeaderEviction::default(),
@@ -302,6 +306,10 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
 
     fn admin_api(&self) -> Option<&dyn AdminApi> {
         Some(&self.admin_handler)
+    }
+
+    fn member(&self) -> Option<&dyn MemberApi> {
+        Some(&*self.shared)
     }
 }
 

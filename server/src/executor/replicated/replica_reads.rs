@@ -17,7 +17,7 @@ use crate::executor::confirmed_replicas::ConfirmedReplicas;
 const APPLY_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl<E: Exportable> ReplicatedShared<E> {
-    fn generation(&self) -> u64 {
+    pub(super) fn generation(&self) -> u64 {
         self.groups.generation() + self.slots.generation()
     }
 

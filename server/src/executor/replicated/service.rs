@@ -119,10 +119,11 @@ async fn join_and_serve<E: Exportable>(
 ) -> Result<Option<Snapshot>, MemberError> {
     let Startup {
         mut config,
-        listeners,
+        mut listeners,
         started,
         mut shutdown,
     } = startup;
+    listeners.member_address = membership.address.clone();
     let (read_by, drain_within) = (membership.read_by, membership.drain_within);
     let member = tokio::select! {
         member = become_member(&membership, &listeners, config.threads, engine) => Arc::new(member?),

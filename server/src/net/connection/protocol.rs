@@ -8,7 +8,8 @@ use std::cell::Cell;
 use std::time::Instant;
 
 use batchkv_protocol::{Counters, ReceiveBuffer, SendBuffer};
-use batchkv_security::PeerAccess;
+use batchkv_security::{PeerAccess, SecureStream};
+use tokio::net::TcpStream;
 
 use crate::executor::Executor;
 use crate::native::open_requests::FinishedRequest;
@@ -87,6 +88,9 @@ pub(crate) trait Protocol<X: Executor>: Sized {
     /// Sets what the peer may do. Without this call it may do everything.
     fn let_in(&mut self, peer: PeerAccess);
 
+    /// Shows the session by which address and name the peer has come.
+    fn connected(&mut self, _stream: &SecureStream<TcpStream>) {}
+
     /// Whether [`Progress::Failed`] means that the peer may not do what it has asked for.
     fn is_denied(&self) -> bool;
 
@@ -115,7 +119,7 @@ pub(crate) trait Protocol<X: Executor>: Sized {
     /// Whether a request is used in part.
     fn is_mid_frame(&self) -> bool;
 
-    /// Whether [`Progress::Failed`] means that the peer has asked for the end of the connection.
+    /// Whether [`Progress::Failed`] means an orderly end: the peer has asked for it, or must change servers.
     fn has_quit(&self) -> bool {
         false
     }

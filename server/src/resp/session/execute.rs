@@ -13,7 +13,6 @@ use crate::executor::Executor;
 use crate::resp::answers::Failure;
 use crate::resp::bytes::Bytes;
 use crate::resp::commands::{self, Command, Job, Words};
-use crate::resp::connection_commands::ServerFacts;
 use crate::resp::database::Database;
 use crate::resp::key_job::{self, Caller, KeyJob, Outcome};
 use crate::resp::key_queues::ROUND_KEYS;
@@ -57,6 +56,8 @@ impl<X: Executor> Session<X> {
             | Job::Keys
             | Job::Hello
             | Job::Auth
+            | Job::Subscribe(_)
+            | Job::Unsubscribe(_)
                 if self.transaction.is_some() =>
             {
                 Err("ERR Command not allowed inside a transaction".into())
@@ -152,6 +153,9 @@ impl<X: Executor> Session<X> {
             (Job::Quit, _) => self.end = Some(SessionEnd::Quit),
             _ => {}
         }
+        if job == Job::Reset {
+            self.sentinel.unsubscribe_all();
+        }
         match job {
             Job::Multi | Job::Discard | Job::Unwatch | Job::Quit => replies.ok(),
             Job::Exec => self.exec(executor)?,
@@ -176,26 +180,16 @@ impl<X: Executor> Session<X> {
                 );
                 self.start(async move { search.scan(&server.cursors, cursor, count).await });
             }
+            Job::Info => self.info(executor, arguments),
+            Job::Config | Job::Sentinel | Job::Role | Job::Subscribe(_) | Job::Unsubscribe(_) => {
+                self.describe_server(executor, job, arguments, replies)?;
+            }
+            Job::Ping if self.sentinel.is_subscribed() && !self.client.is_resp3 => {
+                self.describe_server(executor, job, arguments, replies)?;
+            }
             _ => {
-                let details = self.identity.as_ref().and_then(|it| it.details.get());
-                let facts = ServerFacts {
-                    usage: &|| executor.usage(),
-                    // Only a server with a data directory has the setting `sync`.
-                    is_durable: &|| {
-                        executor.commit_wait().is_some()
-                            || details.is_some_and(|it| {
-                                it.0().settings.iter().any(|(name, _)| name == "sync")
-                            })
-                    },
-                    records: &|| self.dispatcher.known_records(),
-                    clock: &|| executor.now(None),
-                    stats: &self.stats,
-                };
-                if self
-                    .client
-                    .execute(job, arguments, &facts, replies)
-                    .is_err()
-                {
+                let clock = &|| executor.now(None);
+                if self.client.execute(job, arguments, clock, replies).is_err() {
                     self.end = Some(SessionEnd::Denied);
                 }
             }
@@ -207,7 +201,10 @@ impl<X: Executor> Session<X> {
         self.dispatcher.clone()
     }
 
-    fn start(&mut self, work: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static) {
+    pub(super) fn start(
+        &mut self,
+        work: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
+    ) {
         self.task = Some(Task::start(work));
     }
 
@@ -298,7 +295,11 @@ impl<X: Executor> Session<X> {
         Arc::clone(&self.server.queues).run(
             self.store(),
             jobs,
-            Caller::new(self.client.peer.rights(), self.client.is_resp3),
+            Caller::new(
+                self.client.peer.rights(),
+                self.client.is_resp3,
+                &self.counted.0,
+            ),
         )
     }
 
@@ -375,6 +376,10 @@ impl<X: Executor> Session<X> {
             } else if is_local(&call) {
                 let arguments: Vec<_> = call.arguments.iter().map(Vec::as_slice).collect();
                 split.add_reply(Replies::collect(is_resp3, |replies| {
+                    if call.command.job == Job::Info {
+                        self.known_info(executor, &arguments, replies);
+                        return Ok(());
+                    }
                     self.execute_alone(executor, call.command.job, &arguments, replies)
                 }));
             } else {

@@ -44,6 +44,7 @@ use crate::engine::{
     Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
     WindowOperation,
 };
+use crate::keyspace::KeyspaceCounter;
 
 /// The most bytes of records that one call reads for a page of keys.
 const PAGE_READ_BYTES_MAX: usize = 1 << 20;
@@ -88,6 +89,8 @@ pub struct Lsm {
     unflushed_bytes: AtomicU64,
     unflushed_bytes_max: u64,
     compactor: Compactor,
+    /// It counts only expiries, because a put does not read the record that it replaces.
+    keyspace: KeyspaceCounter,
 }
 
 /// The engine's memory limits.
@@ -155,6 +158,7 @@ impl Lsm {
             blocks,
             unflushed_bytes: AtomicU64::new(0),
             unflushed_bytes_max: memory.unflushed_bytes,
+            keyspace: KeyspaceCounter::new(partitions),
         })
     }
 
@@ -437,6 +441,10 @@ impl Engine for Lsm {
                 + self.recent.bytes()
                 + self.blocks.size(),
         }
+    }
+
+    fn keyspace_counter(&self) -> Option<&KeyspaceCounter> {
+        Some(&self.keyspace)
     }
 }
 

@@ -127,6 +127,16 @@ impl Locator {
         }
     }
 
+    /// The record's deadline, or 0. It reads nothing of a plain record.
+    #[inline(always)]
+    pub(super) fn deadline(self, slab: &Slab, key_words: usize) -> u64 {
+        if self.has_meta() {
+            self.record(slab, key_words).0.deadline
+        } else {
+            0
+        }
+    }
+
     /// The memory that the record takes only because a read has given it a version. No other thread may change the record.
     #[inline(always)]
     pub(super) fn read_version_bytes(self, slab: &Slab) -> u64 {

@@ -72,6 +72,7 @@ use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, MemoryUse, OutOfMemory, PlainOnly, Usage,
     WINDOW_OPERATIONS, WindowOperation,
 };
+use crate::keyspace::{DATABASE_PREFIX, Keyspace, KeyspaceCounter};
 use crate::reserved_keys::ReservedKeys;
 use crate::system::TABLES_MIN;
 use batchkv_cpu::with_best_instructions;
@@ -98,6 +99,7 @@ pub struct Partitioned {
     compaction: Compaction,
     deadlines: Box<[EarliestDeadline]>,
     reserved_keys: ReservedKeys,
+    keyspace: KeyspaceCounter,
 }
 
 impl Partitioned {
@@ -120,6 +122,7 @@ impl Partitioned {
             compaction: Compaction::default(),
             deadlines: EarliestDeadline::for_each(partitions, None),
             reserved_keys: ReservedKeys::default(),
+            keyspace: KeyspaceCounter::new(partitions),
         }
     }
 
@@ -221,6 +224,10 @@ impl Engine for Partitioned {
     fn read_version_bytes(&self) -> u64 {
         self.slab.read_version_bytes()
     }
+
+    fn keyspace_counter(&self) -> Option<&KeyspaceCounter> {
+        Some(&self.keyspace)
+    }
 }
 
 impl Exportable for Partitioned {
@@ -275,6 +282,10 @@ impl Exportable for Partitioned {
         Table::records_of(self.tables_of(partition))
     }
 
+    fn keyspace(&self, partition: u32) -> Option<Keyspace> {
+        Some(self.keyspace.keyspace(partition, self.records(partition)))
+    }
+
     fn are_writes_brief(&self) -> bool {
         !self.may_compact_long()
     }
@@ -289,8 +300,16 @@ impl Exportable for Partitioned {
 
     fn clear(&self, partition: u32) {
         self.begin_mass_delete();
+        let mut buffer = Vec::new();
         for table in self.tables_of(partition) {
-            table.clear(&self.slab);
+            table.clear(&self.slab, |content| {
+                // Reading a key costs a cache miss, and most records are not counted.
+                if content.1.has_meta() || !self.reserved_keys.rules_out(DATABASE_PREFIX) {
+                    let (key, meta) = self.read_key(content, &mut buffer);
+                    self.keyspace
+                        .change(partition, key, Some(meta.deadline), None);
+                }
+            });
         }
         self.end_mass_delete();
     }

@@ -77,7 +77,9 @@ impl Partitioned {
         let (table, key) = (lookup.table, lookup.key);
         if let Finding::Present(slot) = lookup.finding {
             let version_bytes = slot.locator.read_version_bytes(&self.slab);
+            let old_deadline = slot.locator.deadline(&self.slab, key.block_words());
             let old = self.replace(&key, &slot, record, written)?;
+            self.count_change(lookup, Some(old_deadline), Some(record.meta.deadline));
             self.slab.exchange_read_version_bytes(version_bytes, 0);
             drop(guard);
             if old.is_some() {
@@ -97,6 +99,7 @@ impl Partitioned {
             return Err(error);
         }
         let is_growth_due = table.record_added();
+        self.count_change(lookup, None, Some(record.meta.deadline));
         self.count_read_version(record, content.1);
         drop(guard);
         if is_growth_due {
@@ -156,6 +159,13 @@ impl Partitioned {
         self.count_read_version(record, locator);
     }
 
+    /// See [`KeyspaceCounter::change`](crate::KeyspaceCounter).
+    #[inline(always)]
+    fn count_change(&self, lookup: &Lookup<'_, '_>, old: Option<u64>, new: Option<u64>) {
+        let partition = (lookup.table.number() >> self.table_bits) as u32;
+        self.keyspace.change(partition, lookup.key.bytes, old, new);
+    }
+
     /// Counts the version of a record that was just written to `locator`, if a read has assigned it.
     #[inline(always)]
     fn count_read_version(&self, record: Record<'_>, locator: Locator) {
@@ -200,6 +210,7 @@ impl Partitioned {
         let version_bytes = slot.locator.read_version_bytes(&self.slab);
         self.slab.exchange_read_version_bytes(version_bytes, 0);
         bucket::remove(&self.slab, lookup.head, &slot);
+        self.count_change(lookup, Some(meta.deadline), None);
         drop(guard);
         if lookup.table.record_removed() {
             lookup.table.shrink(&self.slab);

@@ -50,6 +50,12 @@ impl RecordCount {
         })
     }
 
+    /// The table's number in its store.
+    #[inline]
+    pub(super) fn table(&self) -> usize {
+        self.table
+    }
+
     /// Exact while no thread changes it. Otherwise it may also count records that are removed during the call.
     pub(super) fn get(&self) -> u64 {
         self.sum(1)

@@ -76,7 +76,11 @@ impl Partitioned {
 
     /// The key of a slot, with its record's version and deadline. If the bucket has changed, they may be anything.
     #[inline]
-    fn read_key<'b>(&self, (word, locator): Content, buffer: &'b mut Vec<u8>) -> (&'b [u8], Meta) {
+    pub(super) fn read_key<'b>(
+        &self,
+        (word, locator): Content,
+        buffer: &'b mut Vec<u8>,
+    ) -> (&'b [u8], Meta) {
         if locator.form() > 0 {
             buffer.resize(WORD_BYTES, 0);
             buffer.copy_from_slice(&word.to_le_bytes());

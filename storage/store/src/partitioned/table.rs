@@ -82,6 +82,12 @@ impl Table {
         self.buckets.load(Ordering::Acquire)
     }
 
+    /// Its number in its store.
+    #[inline]
+    pub(super) fn number(&self) -> usize {
+        self.records.table()
+    }
+
     pub(super) fn records(&self) -> u64 {
         self.records.get()
     }
@@ -149,7 +155,8 @@ impl Table {
     }
 
     /// Removes the records of every bucket, and then the buckets. No split or merge moves a record meanwhile.
-    pub(super) fn clear(&self, slab: &Slab) {
+    /// `removed` sees each record before its block is freed.
+    pub(super) fn clear(&self, slab: &Slab, mut removed: impl FnMut(Content)) {
         let scratch = self.resizing.lock();
         let scratch = &mut *scratch.expect("a panic interrupted a change of this table");
         for index in 0..self.buckets() {
@@ -159,6 +166,7 @@ impl Table {
             bucket::refill(slab, head, iter::empty(), lines);
             drop(guard);
             self.records.change(0, contents.len() as u64);
+            contents.iter().copied().for_each(&mut removed);
             let version_bytes = contents
                 .iter()
                 .map(|(_, locator)| locator.read_version_bytes(slab));

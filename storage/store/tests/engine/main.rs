@@ -7,6 +7,7 @@ mod conformance;
 #[cfg(feature = "lsm")]
 mod flips;
 mod harness;
+mod keyspace;
 #[cfg(feature = "lsm")]
 mod lsm;
 mod memory;

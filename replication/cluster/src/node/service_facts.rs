@@ -1,0 +1,67 @@
+//! The facts that a member and its Redis port exchange.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use batchkv_protocol::availability::{AvailabilityView, RedisAddresses};
+use batchkv_store::Keyspace;
+use tokio::sync::watch;
+
+use crate::mutex::Mutex;
+
+/// Shared by the event loop and all connections.
+#[derive(Default)]
+pub struct ServiceFacts {
+    pub(super) view: watch::Sender<AvailabilityView>,
+    pub(super) totals: Mutex<ClusterTotals>,
+    pub(super) redis_addresses: OnceLock<RedisAddresses>,
+    pub(super) has_failover_clients: AtomicBool,
+    pub(super) evicted: AtomicU64,
+}
+
+/// The whole cluster's figures, by its leaders' last reports. Each is `None` while this member lacks reports.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterTotals {
+    /// The records.
+    pub keyspace: Option<Keyspace>,
+    /// The records that have expired. It never falls while this member runs.
+    pub expired: Option<u64>,
+    /// The same for evicted records.
+    pub evicted: Option<u64>,
+}
+
+impl ServiceFacts {
+    /// Which members applications should use.
+    #[must_use]
+    pub fn availability(&self) -> watch::Receiver<AvailabilityView> {
+        self.view.subscribe()
+    }
+
+    /// The latest figures.
+    #[must_use]
+    pub fn totals(&self) -> ClusterTotals {
+        *self.totals.lock()
+    }
+
+    /// Tells the other members this one's Redis port. Only the first call counts.
+    pub fn announce_redis(&self, addresses: RedisAddresses) {
+        self.redis_addresses.get_or_init(|| addresses);
+    }
+
+    /// A client has asked for the primary. From now on a member that stops serving dismisses its clients.
+    pub fn note_failover_client(&self) {
+        self.has_failover_clients.store(true, Relaxed);
+    }
+
+    /// Counts records that this member has evicted as their leader.
+    pub fn count_evicted(&self, records: u64) {
+        self.evicted.fetch_add(records, Relaxed);
+    }
+}
+
+impl std::fmt::Debug for ServiceFacts {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.view.borrow().fmt(formatter)
+    }
+}

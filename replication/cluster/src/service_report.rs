@@ -1,0 +1,104 @@
+//! The service report: the end of an [announcement](crate::announcement), with the facts for Redis' Sentinel mode and `INFO`.
+//!
+//! Format 1: the fields of [`ServiceReport`] in their order. Servers of earlier releases send none, and ignore it.
+
+use batchkv_store::{DatabaseCounts, Keyspace};
+use wincode::{SchemaRead, SchemaWrite};
+
+use crate::announcement::ANNOUNCEMENT_BYTES;
+use crate::codec;
+
+const FORMAT: u8 = 1;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub(crate) struct ServiceReport {
+    /// Whether applications should use the sender.
+    pub(crate) is_serving: bool,
+    /// Whether a client has asked the sender for the primary.
+    pub(crate) has_failover_clients: bool,
+    /// The servers that the sender has not heard lately.
+    pub(crate) silent: Vec<u64>,
+    /// The internal and the external address of its Redis port.
+    pub(crate) redis_addresses: Option<(String, String)>,
+    /// The partitions that it leads.
+    pub(crate) led: Vec<u32>,
+    /// Their records, for each database that has some.
+    pub(crate) databases: Vec<DatabaseReport>,
+    /// The records that have expired, and that were evicted, under its leadership since its start.
+    pub(crate) expired: u64,
+    pub(crate) evicted: u64,
+}
+
+/// A database's number with its [`DatabaseCounts`].
+#[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub(crate) struct DatabaseReport {
+    number: u8,
+    records: u64,
+    expiring: u64,
+    deadline_sum: u64,
+}
+
+impl ServiceReport {
+    /// The bytes that follow the announcement.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        codec::encode(FORMAT, self)
+    }
+
+    /// The report at the end of an announcement. `None` if there is none of a known format.
+    pub(crate) fn after(announcement: &[u8]) -> Option<Self> {
+        codec::decode(
+            "service report",
+            FORMAT,
+            announcement.get(ANNOUNCEMENT_BYTES..)?,
+        )
+        .ok()
+    }
+
+    pub(crate) fn set_keyspace(&mut self, keyspace: &Keyspace) {
+        let filled = (0..)
+            .zip(keyspace.databases)
+            .filter(|(_, counts)| counts.records > 0);
+        let report = |(number, counts): (u8, DatabaseCounts)| DatabaseReport {
+            number,
+            records: counts.records,
+            expiring: counts.expiring,
+            deadline_sum: counts.deadline_sum,
+        };
+        self.databases = filled.map(report).collect();
+    }
+
+    pub(crate) fn keyspace(&self) -> Keyspace {
+        let mut keyspace = Keyspace::default();
+        for report in &self.databases {
+            if let Some(counts) = keyspace.databases.get_mut(usize::from(report.number)) {
+                counts.records = report.records;
+                counts.expiring = report.expiring;
+                counts.deadline_sum = report.deadline_sum;
+            }
+        }
+        keyspace
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::announcement::Announcement;
+
+    #[test]
+    fn a_report_follows_an_announcement_and_leaves_it_readable() {
+        let announcement = Announcement {
+            features: 3,
+            memory: None,
+            unix_nanos: Some(7),
+        };
+        let mut keyspace = Keyspace::default();
+        keyspace.add(b"__batchkv_redis_db_03:key", 1 << 40);
+        let mut report = ServiceReport::default();
+        report.set_keyspace(&keyspace);
+        let message = [announcement.encode(), report.encode()].concat();
+        assert_eq!(Announcement::decode(&message), Some(announcement));
+        assert_eq!(ServiceReport::after(&message).unwrap().keyspace(), keyspace);
+        assert_eq!(ServiceReport::after(&announcement.encode()), None);
+    }
+}

@@ -1,0 +1,28 @@
+//! The cluster as a member's Redis port shows it to applications and to monitoring.
+
+use batchkv_protocol::availability::{AvailabilityView, RedisAddresses};
+use batchkv_store::Keyspace;
+use tokio::sync::watch;
+
+use super::confirmed_replicas::ConfirmedReplicas;
+
+/// It hides the engine's type, and the crates that a server without clusters lacks.
+pub trait MemberApi: Send + Sync {
+    /// Which members applications should use.
+    fn availability(&self) -> watch::Receiver<AvailabilityView>;
+
+    /// Tells the other members this one's Redis port.
+    fn announce_redis(&self, addresses: RedisAddresses);
+
+    /// A client has asked for the primary. From now on a member that stops serving dismisses its clients.
+    fn note_failover_client(&self);
+
+    /// The cluster's records: by `replicas` if they are all partitions, else by the leaders' last reports.
+    fn keyspace(&self, replicas: &ConfirmedReplicas) -> Option<Keyspace>;
+
+    /// The cluster's expired records so far, if all members report them.
+    fn expired(&self) -> Option<u64>;
+
+    /// The same for evicted records.
+    fn evicted(&self) -> Option<u64>;
+}

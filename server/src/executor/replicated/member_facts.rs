@@ -1,0 +1,46 @@
+//! Answers the Redis port's questions about the cluster.
+
+use batchkv_protocol::availability::{AvailabilityView, RedisAddresses};
+use batchkv_store::{Exportable, Keyspace};
+use tokio::sync::watch;
+
+use super::ReplicatedShared;
+use crate::executor::confirmed_replicas::ConfirmedReplicas;
+use crate::executor::member_api::MemberApi;
+
+impl<E: Exportable> ReplicatedShared<E> {
+    fn own_keyspace(&self, replicas: &ConfirmedReplicas) -> Option<Keyspace> {
+        let mut keyspace = Keyspace::default();
+        for partition in 0..self.map.live().partitioning().partitions() {
+            keyspace += &self.engine.keyspace(replicas.slot(partition)?)?;
+        }
+        (self.generation() == replicas.generation).then_some(keyspace)
+    }
+}
+
+impl<E: Exportable> MemberApi for ReplicatedShared<E> {
+    fn availability(&self) -> watch::Receiver<AvailabilityView> {
+        self.service.availability()
+    }
+
+    fn announce_redis(&self, addresses: RedisAddresses) {
+        self.service.announce_redis(addresses);
+    }
+
+    fn note_failover_client(&self) {
+        self.service.note_failover_client();
+    }
+
+    fn keyspace(&self, replicas: &ConfirmedReplicas) -> Option<Keyspace> {
+        self.own_keyspace(replicas)
+            .or_else(|| self.service.totals().keyspace)
+    }
+
+    fn expired(&self) -> Option<u64> {
+        self.service.totals().expired
+    }
+
+    fn evicted(&self) -> Option<u64> {
+        self.service.totals().evicted
+    }
+}

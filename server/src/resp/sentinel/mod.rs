@@ -1,0 +1,356 @@
+//! Redis' Sentinel mode, by which an application survives the death of its member.
+//!
+//! Each member is a sentinel, and names itself as the primary while it serves. Libraries then change members in three ways:
+//!
+//! - They ask the next member after their connection has failed.
+//! - A member that stops serving closes its connections, so they ask again.
+//! - Some never ask again, but subscribe to `+switch-master`. Each member publishes that when another one stops serving.
+
+mod own_address;
+mod subscriptions;
+
+use batchkv_protocol::availability::{Availability, AvailabilityView, RedisAddresses};
+use tokio::sync::watch;
+
+pub(crate) use self::own_address::RedisPorts;
+use self::own_address::{ClientRoute, Endpoint};
+pub(super) use self::subscriptions::SubscriptionKind;
+use self::subscriptions::Subscriptions;
+use super::commands;
+use super::replies::{Error, Replies};
+
+const SERVICE_NAME: &str = "batchkv";
+
+/// A member with its address for this client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Instance {
+    id: u64,
+    address: Endpoint,
+}
+
+/// One connection's part in failovers.
+#[derive(Default)]
+pub(super) struct Sentinel {
+    pub(super) route: ClientRoute,
+    /// `None` outside a cluster.
+    changes: Option<watch::Receiver<AvailabilityView>>,
+    /// The member's count when the connection began.
+    dismissals: u64,
+    is_dismissed: bool,
+    subscriptions: Subscriptions,
+    /// For a subscriber: the other members that have served at its last look.
+    known: Vec<Instance>,
+}
+
+impl Sentinel {
+    pub(super) fn new(mut changes: Option<watch::Receiver<AvailabilityView>>) -> Self {
+        Self {
+            dismissals: changes
+                .as_mut()
+                .map_or(0, |it| it.borrow_and_update().dismissals),
+            changes,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn availability(&self) -> Availability {
+        let changes = self.changes.as_ref();
+        changes.map_or(Availability::Serving, |it| it.borrow().own)
+    }
+
+    /// The member's state, if it has stopped serving since the connection began and does not serve again.
+    #[inline]
+    pub(super) fn dismissal(&mut self) -> Option<Availability> {
+        let changes = self.changes.as_mut()?;
+        if changes.has_changed().unwrap_or(false) {
+            let view = changes.borrow_and_update();
+            if view.own == Availability::Serving {
+                self.dismissals = view.dismissals;
+            }
+            self.is_dismissed = view.dismissals != self.dismissals;
+        }
+        self.is_dismissed.then(|| self.availability())
+    }
+
+    /// Ready when the view has changed since the last call of [`dismissal`](Self::dismissal).
+    pub(super) fn changed(&self) -> impl Future<Output = ()> + use<> {
+        let changes = self.changes.clone();
+        async move {
+            if let Some(mut changes) = changes
+                && changes.changed().await.is_ok()
+            {
+                return;
+            }
+            std::future::pending().await
+        }
+    }
+
+    /// The other members that serve, as far as this client can tell them from this one.
+    fn others(&self) -> Vec<Instance> {
+        let Some(changes) = &self.changes else {
+            return Vec::new();
+        };
+        let instance = |(id, addresses): &(u64, RedisAddresses)| {
+            let address = self.route.address_of(addresses)?;
+            (address != self.route.own).then_some(Instance { id: *id, address })
+        };
+        changes
+            .borrow()
+            .others
+            .iter()
+            .filter_map(instance)
+            .collect()
+    }
+
+    /// A draining member names another one, because some libraries ask only the first sentinel that they reach.
+    fn primary(&self) -> Option<Instance> {
+        match self.availability() {
+            Availability::Serving => Some(Instance {
+                id: self.changes.as_ref().map_or(0, |it| it.borrow().id),
+                address: self.route.own.clone(),
+            }),
+            Availability::Draining => self.others().into_iter().next(),
+            _ => None,
+        }
+    }
+
+    /// Answers `SENTINEL`.
+    pub(super) fn command(
+        &self,
+        subcommand: &[u8],
+        arguments: &[&[u8]],
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Error> {
+        let lower = subcommand.to_ascii_lowercase();
+        let name = || match arguments {
+            [name] => Ok(*name),
+            _ => Err(commands::wrong_count(&format!(
+                "sentinel|{}",
+                lower.escape_ascii()
+            ))),
+        };
+        match lower.as_slice() {
+            b"get-master-addr-by-name" | b"get-primary-addr-by-name" => {
+                let is_ours = name()? == SERVICE_NAME.as_bytes();
+                match self.primary().filter(|_| is_ours) {
+                    Some(Instance { address, .. }) => {
+                        replies.array(2);
+                        replies.text(address.host.as_bytes());
+                        replies.text(address.port.to_string().as_bytes());
+                    }
+                    None => replies.null_array(),
+                }
+            }
+            b"masters" | b"primaries" => {
+                let primary = self.primary();
+                replies.array(primary.iter().count());
+                primary
+                    .iter()
+                    .for_each(|it| self.describe_primary(it, replies));
+            }
+            b"master" | b"primary" => {
+                check_name(name()?)?;
+                let primary = self.primary().ok_or(
+                    "ERR No such master with that name: this member does not serve at present; ask another one",
+                )?;
+                self.describe_primary(&primary, replies);
+            }
+            b"sentinels" => {
+                check_name(name()?)?;
+                let others = self.others();
+                replies.array(others.len());
+                for other in others {
+                    describe(&other, &run_id(other.id), "sentinel", &[], replies);
+                }
+            }
+            // The other members are no read-only copies.
+            b"replicas" | b"slaves" => {
+                check_name(name()?)?;
+                replies.array(0);
+            }
+            _ => return Err(commands::unknown_subcommand(subcommand, "SENTINEL")),
+        }
+        Ok(())
+    }
+
+    fn describe_primary(&self, primary: &Instance, replies: &mut Replies<'_>) {
+        let fields = [
+            ("role-reported", "master"),
+            ("config-epoch", "0"),
+            ("num-slaves", "0"),
+            ("num-other-sentinels", &self.others().len().to_string()),
+            ("quorum", "1"),
+        ];
+        describe(primary, SERVICE_NAME, "master", &fields, replies);
+    }
+
+    /// Answers `ROLE`. Libraries leave a server that calls itself a replica, here one without a primary.
+    pub(super) fn role(&self, replies: &mut Replies<'_>) {
+        if self.availability() == Availability::Serving {
+            replies.raw(b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n");
+        } else {
+            replies.raw(b"*5\r\n$5\r\nslave\r\n$1\r\n?\r\n:0\r\n$7\r\nconnect\r\n:-1\r\n");
+        }
+    }
+
+    pub(super) fn subscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[&[u8]],
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Error> {
+        if !self.is_subscribed() {
+            self.known = self.others();
+        }
+        self.subscriptions.add(kind, names, replies)
+    }
+
+    pub(super) fn unsubscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[&[u8]],
+        replies: &mut Replies<'_>,
+    ) {
+        self.subscriptions.remove(kind, names, replies);
+    }
+
+    pub(super) fn unsubscribe_all(&mut self) {
+        self.subscriptions = Subscriptions::default();
+    }
+
+    #[inline]
+    pub(super) fn is_subscribed(&self) -> bool {
+        !self.subscriptions.is_empty()
+    }
+
+    /// Tells a subscriber of the members that have stopped serving. No reply may be unfinished.
+    #[cold]
+    pub(super) fn publish(&mut self, replies: &mut Replies<'_>) {
+        let Some(Instance { address: new, .. }) = self.primary() else {
+            return;
+        };
+        let others = self.others();
+        for Instance { address: old, .. } in self.known.iter().filter(|it| !others.contains(it)) {
+            let message = format!(
+                "{SERVICE_NAME} {} {} {} {}",
+                old.host, old.port, new.host, new.port
+            );
+            self.subscriptions.publish_switch(&message, replies);
+        }
+        self.known = others;
+    }
+}
+
+fn check_name(name: &[u8]) -> Result<(), Error> {
+    if name == SERVICE_NAME.as_bytes() {
+        return Ok(());
+    }
+    Err(format!("ERR No such master with that name: the service's name is {SERVICE_NAME}").into())
+}
+
+fn run_id(id: u64) -> String {
+    format!("{id:040x}")
+}
+
+fn describe(
+    instance: &Instance,
+    name: &str,
+    flags: &str,
+    more: &[(&str, &str)],
+    replies: &mut Replies<'_>,
+) {
+    let fields = [
+        ("name", name),
+        ("ip", &instance.address.host),
+        ("port", &instance.address.port.to_string()),
+        ("runid", &run_id(instance.id)),
+        ("flags", flags),
+    ];
+    replies.map(fields.len() + more.len());
+    for (name, value) in fields.iter().chain(more) {
+        replies.text(name.as_bytes());
+        replies.text(value.as_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A connection to the member `kv1`, and that member's side of its view.
+    fn connect() -> (Sentinel, watch::Sender<AvailabilityView>) {
+        let other = |id| {
+            (
+                id,
+                RedisAddresses::new(format!("kv{id}:6379"), format!("localhost:700{id}")),
+            )
+        };
+        let mut view = AvailabilityView::default();
+        view.own = Availability::Serving;
+        view.others = vec![other(2), other(3)];
+        let (member, changes) = watch::channel(view);
+        let mut sentinel = Sentinel::new(Some(changes));
+        sentinel.route.own = Endpoint::parse("kv1:6379").unwrap();
+        (sentinel, member)
+    }
+
+    /// The replies' words without their lengths.
+    fn words(write: impl FnOnce(&mut Replies<'_>) -> Result<(), Error>) -> String {
+        let replies = String::from_utf8(Replies::collect(false, write)).unwrap();
+        let words = replies.lines().filter(|line| !line.starts_with(['*', '$']));
+        words.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_primary_is_this_member_or_another_or_none() {
+        let (sentinel, member) = connect();
+        let ask = |subcommand: &str, name: &str| {
+            words(|replies| sentinel.command(subcommand.as_bytes(), &[name.as_bytes()], replies))
+        };
+        assert!(ask("MASTER", "mymaster").ends_with("the service's name is batchkv"));
+        for (own, address) in [
+            (Availability::Serving, "kv1 6379"),
+            (Availability::Draining, "kv2 6379"),
+            (Availability::CutOff, ""),
+        ] {
+            member.send_modify(|view| view.own = own);
+            assert_eq!(ask("get-master-addr-by-name", "batchkv"), address);
+            assert_eq!(ask("get-master-addr-by-name", "mymaster"), "");
+            assert_eq!(
+                ask("master", "batchkv").starts_with("-ERR"),
+                address.is_empty()
+            );
+        }
+    }
+
+    #[test]
+    fn a_subscriber_hears_once_of_each_member_that_stops() {
+        let (mut sentinel, member) = connect();
+        let subscribed = words(|replies| {
+            sentinel.subscribe(SubscriptionKind::Channel, &[b"+switch-master"], replies)
+        });
+        assert_eq!(subscribed, "subscribe +switch-master :1");
+        member.send_modify(|view| _ = view.others.remove(0));
+        for expected in ["message +switch-master batchkv kv2 6379 kv1 6379", ""] {
+            let published = words(|replies| {
+                sentinel.publish(replies);
+                Ok(())
+            });
+            assert_eq!(published, expected);
+        }
+        let refused =
+            words(|replies| sentinel.subscribe(SubscriptionKind::Channel, &[b"news"], replies));
+        assert!(refused.starts_with("-ERR unknown command 'subscribe'"));
+    }
+
+    #[test]
+    fn only_earlier_connections_are_dismissed_and_only_while_the_member_does_not_serve() {
+        let (mut earlier, member) = connect();
+        member.send_modify(|view| (view.own, view.dismissals) = (Availability::Draining, 1));
+        let mut later = Sentinel::new(Some(member.subscribe()));
+        assert_eq!(earlier.dismissal(), Some(Availability::Draining));
+        assert_eq!(later.dismissal(), None);
+        member.send_modify(|view| view.own = Availability::Serving);
+        assert_eq!(earlier.dismissal(), None);
+    }
+}

@@ -1,0 +1,144 @@
+//! The commands that describe the server, and a connection's part in a failover.
+
+use std::sync::Arc;
+
+use batchkv_protocol::availability::Availability;
+
+use super::{Session, SessionEnd};
+use crate::executor::Executor;
+use crate::resp::client_counters::ClientTotals;
+use crate::resp::commands::Job;
+use crate::resp::info::{self, Figures, Settings};
+use crate::resp::replies::{Error, Replies, SYNTAX};
+
+impl<X: Executor> Session<X> {
+    /// Answers `INFO`. It may wait for a new count of the records.
+    pub(super) fn info(&mut self, executor: &X, arguments: &[&[u8]]) {
+        let (mut sections, now) = self.info_sections(executor, arguments);
+        let has_keyspace = info::is_asked("keyspace", arguments);
+        let dispatcher = Arc::clone(&self.dispatcher);
+        self.start(async move {
+            if has_keyspace && let Some(keyspace) = dispatcher.keyspace().await {
+                sections.push(info::keyspace_section(&keyspace, now));
+            }
+            Ok(Replies::collect(false, |replies| {
+                replies.text(sections.join("\r\n").as_bytes());
+                Ok(())
+            }))
+        });
+    }
+
+    /// Answers `INFO` at once, as a transaction needs it.
+    pub(super) fn known_info(
+        &mut self,
+        executor: &X,
+        arguments: &[&[u8]],
+        replies: &mut Replies<'_>,
+    ) {
+        let (mut sections, now) = self.info_sections(executor, arguments);
+        if info::is_asked("keyspace", arguments)
+            && let Some(keyspace) = self.dispatcher.known_keyspace()
+        {
+            sections.push(info::keyspace_section(&keyspace, now));
+        }
+        replies.text(sections.join("\r\n").as_bytes());
+    }
+
+    /// Also returns the time by which records expire.
+    fn info_sections(
+        &mut self,
+        executor: &X,
+        arguments: &[&[u8]],
+    ) -> (Vec<String>, Option<std::time::Duration>) {
+        self.publish_counts();
+        let figures = Figures {
+            settings: self.settings(executor),
+            uptime: self.server.started.elapsed(),
+            port: self.sentinel.route.local_port,
+            memory_bytes: executor.usage().memory_bytes,
+            clients: ClientTotals::of(&self.server.counters),
+            expired: self.dispatcher.expired(),
+            evicted: self.dispatcher.evicted(),
+            availability: self.sentinel.availability(),
+        };
+        (info::sections(arguments, &figures), executor.now(None))
+    }
+
+    fn settings(&self, executor: &X) -> Settings {
+        let details = self.identity.as_ref().and_then(|it| it.details.get());
+        // Only a server with a data directory has the setting `sync`.
+        let has_sync =
+            || details.is_some_and(|it| it.0().settings.iter().any(|(name, _)| name == "sync"));
+        let evictor = executor.evictor().and_then(|slot| slot.get());
+        Settings {
+            is_durable: executor.commit_wait().is_some() || has_sync(),
+            max_memory_bytes: self.identity.as_ref().and_then(|it| it.max_memory_bytes),
+            eviction: evictor.map(|it| it.policy()),
+            max_connections: self.server.max_connections,
+        }
+    }
+
+    /// Answers `CONFIG`, and the commands of Sentinel's clients.
+    pub(super) fn describe_server(
+        &mut self,
+        executor: &X,
+        job: Job,
+        arguments: &[&[u8]],
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Error> {
+        match (job, arguments) {
+            (Job::Config, [subcommand, rest @ ..]) => {
+                info::config(subcommand, rest, &self.settings(executor), replies)?;
+            }
+            (Job::Sentinel, [subcommand, rest @ ..]) => {
+                if let Some(member) = executor.member() {
+                    member.note_failover_client();
+                }
+                self.sentinel.command(subcommand, rest, replies)?;
+            }
+            (Job::Role, _) => self.sentinel.role(replies),
+            (Job::Subscribe(kind), _) => self.sentinel.subscribe(kind, arguments, replies)?,
+            (Job::Unsubscribe(kind), _) => self.sentinel.unsubscribe(kind, arguments, replies),
+            // A subscriber of RESP2 expects only arrays.
+            (Job::Ping, _) => {
+                replies.array(2);
+                replies.text(b"pong");
+                replies.text(arguments.first().copied().unwrap_or_default());
+            }
+            _ => return Err(SYNTAX.into()),
+        }
+        Ok(())
+    }
+
+    /// Adds the connection's commands and lookups to its thread's counters.
+    #[inline]
+    pub(super) fn publish_counts(&mut self) {
+        let commands = std::mem::take(&mut self.new_commands);
+        self.counted
+            .0
+            .add(commands, std::mem::take(&mut self.tally.lookups));
+    }
+
+    /// A member that is cut off ends the connection at once, because its pending commands would only wait.
+    #[inline]
+    pub(super) fn is_cut_off(&mut self) -> bool {
+        let is_cut_off = self.sentinel.dismissal() == Some(Availability::CutOff);
+        if is_cut_off {
+            self.end = Some(SessionEnd::Quit);
+        }
+        is_cut_off
+    }
+
+    /// Acts on the cluster's changes, when all input is used and answered. A draining member lets a transaction end first.
+    #[inline]
+    pub(super) fn follow_cluster(&mut self, replies: &mut Replies<'_>) {
+        let dismissal = self.sentinel.dismissal();
+        if self.sentinel.is_subscribed() {
+            self.sentinel.publish(replies);
+        }
+        let is_between = self.transaction.is_none() && self.watch.is_none();
+        if dismissal == Some(Availability::CutOff) || dismissal.is_some() && is_between {
+            self.end = Some(SessionEnd::Quit);
+        }
+    }
+}
