@@ -218,7 +218,7 @@ fn explained_certificate(reason: &CertificateError) -> String {
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            format!("its certificate is signed with SHA-1 or with an unsupported kind of key: {KEY_KINDS}")
+            format!("its certificate is signed with SHA-1, with ECDSA and SHA-512, or with an unsupported kind of key: {KEY_KINDS}")
         }
         reason if reason.to_string().contains("UnsupportedCertVersion") => {
             "its certificate has X.509 version 1: create one with extensions, such as subjectAltName".to_owned()
