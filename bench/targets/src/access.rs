@@ -1,14 +1,16 @@
 //! Connects to a store, and to what is left of it after it has lost a server.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_security::Credentials;
 use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
 use crate::endpoint::Endpoint;
-use crate::relay::StoreConnection;
+use crate::relay::{Opener, StoreConnection};
 use crate::store::{Fault, Received, StoreProtocol, StoreStream};
 
 /// Time for a connection to the store and its login. The driver waits for a hello a little longer.
@@ -23,11 +25,23 @@ const WATCH_PAUSE: Duration = Duration::from_millis(500);
 /// The address of a store, and what it takes to use it.
 pub(crate) struct StoreAccess {
     pub(crate) endpoint: Endpoint,
-    pub(crate) options: Vec<String>,
-    pub(crate) credentials: Credentials,
+    options: Vec<String>,
+    credentials: Credentials,
+    /// The optional commands that the store does not take. They are found once, so that a server that dies is not taken for one
+    /// that lacks them.
+    missing: OnceCell<Arc<[&'static str]>>,
 }
 
 impl StoreAccess {
+    pub(crate) fn new(endpoint: Endpoint, options: Vec<String>, credentials: Credentials) -> Self {
+        Self {
+            endpoint,
+            options,
+            credentials,
+            missing: OnceCell::new(),
+        }
+    }
+
     /// Connects to all servers that hold a part of the keys.
     pub(crate) async fn open<P: StoreProtocol>(&self) -> Result<Vec<StoreConnection<P>>, Fault> {
         let first = self.open_first::<P>().await?;
@@ -37,7 +51,7 @@ impl StoreAccess {
         }
         let mut all = Vec::with_capacity(servers.len());
         for server in &servers {
-            all.push(self.open_one(first.protocol.clone(), server).await?);
+            all.push(self.open_server(first.protocol.clone(), server).await?);
         }
         Ok(all)
     }
@@ -63,13 +77,15 @@ impl StoreAccess {
         })
     }
 
-    /// Completes when the store names other servers than these: one that hangs or is cut off closes no connection.
-    pub(crate) async fn moved<P: StoreProtocol>(&self, servers: &[String]) {
+    /// Completes when the store no longer names one of these servers: one that hangs or is cut off closes no connection.
+    /// Returns a protocol that knows the new ones.
+    pub(crate) async fn moved<P: StoreProtocol>(&self, servers: &[String]) -> P {
         loop {
             sleep(WATCH_PAUSE).await;
-            let first = self.open_first::<P>().await;
-            if first.is_ok_and(|first| first.protocol.servers() != servers) {
-                return;
+            if let Ok(StoreConnection { protocol, .. }) = self.open_first::<P>().await
+                && servers.iter().any(|it| !protocol.servers().contains(it))
+            {
+                return protocol;
             }
         }
     }
@@ -83,7 +99,13 @@ impl StoreAccess {
         let protocol = P::new(&self.options).map_err(Fault::new)?;
         let mut opened = Err(Fault::new("its address is empty"));
         for host in &self.endpoint.hosts {
-            opened = self.open_one(protocol.clone(), host).await;
+            let missing = self
+                .missing
+                .get_or_try_init(|| self.find_missing(&protocol, host));
+            opened = match missing.await {
+                Ok(_) => self.open_server(protocol.clone(), host).await,
+                Err(fault) => Err(fault),
+            };
             if opened.is_ok() {
                 break;
             }
@@ -91,41 +113,79 @@ impl StoreAccess {
         opened
     }
 
-    async fn open_one<P: StoreProtocol>(
+    /// Tries each optional command. Whatever a server does instead of answering one, it must then answer a get again.
+    async fn find_missing<P: StoreProtocol>(
         &self,
-        mut protocol: P,
+        protocol: &P,
         host: &str,
-    ) -> Result<StoreConnection<P>, Fault> {
+    ) -> Result<Arc<[&'static str]>, Fault> {
+        let commands = protocol.optional_commands();
+        if commands.is_empty() {
+            return Ok(Arc::default());
+        }
+        let begin = || {
+            in_time::<P, _>(host, async {
+                let mut stream = self.connect(host).await?;
+                protocol.begin_probes(&self.endpoint, &mut stream).await?;
+                Ok(stream)
+            })
+        };
+        let mut stream = begin().await?;
+        let mut missing = Vec::new();
+        for command in commands {
+            let probed = timeout(OPEN_TIME, protocol.probe(command, &mut stream)).await;
+            if probed != Ok(Ok(true)) {
+                missing.push(command);
+                drop(stream);
+                stream = begin().await?;
+            }
+        }
+        Ok(missing.into())
+    }
+
+    async fn connect(&self, host: &str) -> Result<StoreStream, Fault> {
+        let socket = TcpStream::connect(host).await;
+        let socket = socket.map_err(|error| {
+            let cure = "start the store, or correct the address";
+            Fault::new(format!("nothing to connect to at {host}: {error}; {cure}"))
+        })?;
+        socket.set_nodelay(true)?;
+        let socket = self.credentials.secure(host, socket).await;
+        Ok(StoreStream {
+            host: host.to_owned(),
+            socket: socket.map_err(handshake_fault)?,
+            received: Received::default(),
+            missing: self.missing.get().cloned().unwrap_or_default(),
+        })
+    }
+}
+
+impl<P: StoreProtocol> Opener<P> for StoreAccess {
+    async fn open_server(&self, mut protocol: P, host: &str) -> Result<StoreConnection<P>, Fault> {
         let opening = async {
-            let socket = TcpStream::connect(host).await;
-            let socket = socket.map_err(|error| {
-                let cure = "start the store, or correct the address";
-                Fault::new(format!("nothing to connect to at {host}: {error}; {cure}"))
-            })?;
-            socket.set_nodelay(true)?;
-            let mut stream = StoreStream {
-                host: host.to_owned(),
-                socket: self
-                    .credentials
-                    .secure(host, socket)
-                    .await
-                    .map_err(handshake_fault)?,
-                received: Received::default(),
-            };
+            let mut stream = self.connect(host).await?;
             protocol.open(&self.endpoint, &mut stream).await?;
             Ok(StoreConnection::new(stream, protocol))
         };
-        let opened = timeout(OPEN_TIME, opening).await;
-        let opened = opened.unwrap_or_else(|_| {
-            let secs = OPEN_TIME.as_secs();
-            Err(Fault::lost(format!("no answer within {secs} s")))
-        });
-        // Other programs do not answer, or close the connection.
-        opened.map_err(|fault| match fault.is_loss {
-            true => Fault::new(format!("{fault}: is {host} the port of {}?", P::SCHEME)),
-            false => fault,
-        })
+        in_time::<P, _>(host, opening).await
     }
+}
+
+/// Bounds the time for opening a connection to `host`.
+async fn in_time<P: StoreProtocol, T>(
+    host: &str,
+    opening: impl Future<Output = Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let opened = timeout(OPEN_TIME, opening).await;
+    let opened = opened.unwrap_or_else(|_| {
+        let secs = OPEN_TIME.as_secs();
+        Err(Fault::lost(format!("no answer within {secs} s")))
+    });
+    // Other programs do not answer, or close the connection.
+    opened.map_err(|fault| match fault.is_loss {
+        true => Fault::new(format!("{fault}: is {host} the port of {}?", P::SCHEME)),
+        false => fault,
+    })
 }
 
 /// The store has answered, so the port is right.

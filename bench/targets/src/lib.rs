@@ -7,8 +7,10 @@
 //!
 //! - `target`: the interface for the driver.
 //! - `listener`: listens for the driver on the loopback interface, says hello and reports the store's status.
-//! - `relay`: translates operations and answers, and moves the bytes. `regrouping` sorts them for multi-key commands.
-//! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover.
+//! - `relay`: translates operations and answers, and moves the bytes. It follows a store that moves its keys.
+//! - `regrouping`: sorts operations for multi-key commands. `held_answers` keeps the answers until their turn.
+//! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover, and finds
+//!   out which optional commands the store takes.
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.
 //!
 //! A relay is a future in the driver's own threads. So the driver's checks of its own load include it.
@@ -19,6 +21,7 @@ mod access;
 pub mod address;
 mod connection;
 mod endpoint;
+mod held_answers;
 mod listener;
 mod regrouping;
 mod relay;

@@ -1,20 +1,25 @@
 //! Accepts the driver's connections, answers their hello and their status requests, and starts their relays.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use batchkv_protocol::control::FEATURE_STATUS;
 use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, Status};
 use tokio::net::TcpListener;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::access::StoreAccess;
 use crate::connection::DriverStream;
-use crate::relay::{LastRefusal, Relay, StoreConnection};
+use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
 
 /// Pause after a connection could not be accepted, which happens when this process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+/// Time for the operations under way at a redirect. The driver waits a little longer for an answer.
+const REDIRECT_TIME: Duration = Duration::from_secs(20);
+/// Time for a server that the store no longer names to give its last replies. It may hang, or just have lost its keys.
+const LEAVE_TIME: Duration = Duration::from_secs(2);
 
 /// The state that a target shares with its connections.
 pub(crate) struct TargetState {
@@ -22,6 +27,8 @@ pub(crate) struct TargetState {
     pub(crate) last_refusal: LastRefusal,
     /// The records that the store had removed when it was first asked, and when it was last asked.
     removed: Mutex<Option<[Removed; 2]>>,
+    /// Whether the store has moved keys. Its first servers then count only a part of the operations.
+    has_moved_keys: AtomicBool,
 }
 
 impl TargetState {
@@ -30,6 +37,7 @@ impl TargetState {
             access,
             last_refusal: LastRefusal::default(),
             removed: Mutex::new(None),
+            has_moved_keys: AtomicBool::new(false),
         }
     }
 
@@ -89,25 +97,22 @@ async fn converse<P: StoreProtocol>(
         .say_hello(offered, stores[0].protocol.threads())
         .await?;
     match offered & FEATURE_STATUS {
-        0 => relay(access, Relay::new(driver, stores, &target.last_refusal)).await,
+        0 => relay(target, Relay::new(driver, stores, &target.last_refusal)).await,
         _ => send_status(target, driver, stores).await,
     }
 }
 
 /// Relays operations until the driver closes the connection. If the store loses a server and can go on, so does the relay.
 async fn relay<P: StoreProtocol>(
-    access: &StoreAccess,
+    target: &TargetState,
     mut relay: Relay<'_, P>,
 ) -> Result<(), Fault> {
+    let access = &target.access;
     loop {
         let (servers, answered) = (relay.servers().to_vec(), relay.answered());
-        let ended = tokio::select! {
-            ended = relay.run() => ended,
-            () = access.moved::<P>(&servers), if access.endpoint.fails_over() => {
-                Err(Fault::lost("it has another primary now"))
-            }
-        };
-        match ended {
+        match relay_until_pause(target, &mut relay).await {
+            Ok(Pause::Closed) => return Ok(()),
+            Ok(_) => target.has_moved_keys.store(true, Ordering::Relaxed),
             // A server that answers nothing is none to go on with, unless others have named it.
             Err(fault)
                 if fault.is_loss
@@ -117,9 +122,46 @@ async fn relay<P: StoreProtocol>(
                 relay.leave_unsettled().await?;
                 relay.resume(access.reopen().await?);
             }
-            ended => return ended,
+            Err(fault) => return Err(fault),
         }
     }
+}
+
+/// Relays operations until the next pause, and follows the keys if the store has moved some.
+async fn relay_until_pause<P: StoreProtocol>(
+    target: &TargetState,
+    relay: &mut Relay<'_, P>,
+) -> Result<Pause, Fault> {
+    let access = &target.access;
+    let servers = relay.servers().to_vec();
+    let (pause, mut newer) = tokio::select! {
+        pause = relay.run() => (pause?, None),
+        newer = access.moved::<P>(&servers), if access.endpoint.fails_over() => (Pause::ServerLeft, Some(newer)),
+    };
+    let replaced = || Fault::lost("it has another primary now");
+    match pause {
+        Pause::Closed => return Ok(pause),
+        Pause::Redirected => {
+            let followed = timeout(REDIRECT_TIME, relay.follow(access, None)).await;
+            let secs = REDIRECT_TIME.as_secs();
+            followed.map_err(|_| {
+                Fault::lost(format!(
+                    "it redirected operations, and did not answer them within {secs} s"
+                ))
+            })??;
+        }
+        Pause::ServerLeft if !relay.redirects() => return Err(replaced()),
+        Pause::ServerLeft => {
+            if newer.is_none() {
+                let moved = timeout(LEAVE_TIME, access.moved::<P>(&servers)).await;
+                newer =
+                    Some(moved.map_err(|_| Fault::lost("the store has closed the connection"))?);
+            }
+            let followed = timeout(LEAVE_TIME, relay.follow(access, newer)).await;
+            followed.map_err(|_| replaced())??;
+        }
+    }
+    Ok(pause)
 }
 
 async fn send_status<P: StoreProtocol>(
@@ -130,12 +172,7 @@ async fn send_status<P: StoreProtocol>(
     while let Some(asked) = driver.control().await? {
         let answer = match asked {
             Control::StatusRequest => {
-                let mut sum = StoreStatus::default();
-                for store in &mut stores {
-                    sum.add(store.protocol.status(&mut store.stream).await?);
-                }
-                target.note(sum.removed);
-                Control::DetailedStatus(detailed(sum))
+                Control::DetailedStatus(detailed(status(target, &mut stores).await?))
             }
             Control::CountersRequest => Control::Counters(Counters::default()),
             _ => {
@@ -147,6 +184,29 @@ async fn send_status<P: StoreProtocol>(
         driver.say(&answer).await?;
     }
     Ok(())
+}
+
+/// The status of all servers together.
+async fn status<P: StoreProtocol>(
+    target: &TargetState,
+    stores: &mut [StoreConnection<P>],
+) -> Result<StoreStatus, Fault> {
+    let (first, others) = stores.split_first_mut().expect("a store has a server");
+    let mut sum = first.protocol.status(&mut first.stream).await?;
+    for store in others {
+        sum.add(store.protocol.status(&mut store.stream).await?);
+    }
+    if !first.stream.missing.is_empty() {
+        let commands = first.stream.missing.join(", ");
+        sum.settings.push(("missing commands".into(), commands));
+    }
+    if target.has_moved_keys.load(Ordering::Relaxed) {
+        sum.counters = Counters::default();
+    }
+    if let Some(removed) = sum.removed {
+        target.note(removed);
+    }
+    Ok(sum)
 }
 
 /// The status as a server of batchkv tells it. No store tells its machine.

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use batchkv_protocol::{Answer, Operation};
 
+use crate::held_answers::{AnswerBytes, HeldAnswer, append};
 use crate::store::{Fault, Received, Reply, StoreProtocol};
 use crate::update::untranslatable;
 
@@ -36,7 +37,7 @@ pub(crate) struct Regrouping {
     due: VecDeque<Vec<u16>>,
     /// The answers to the oldest window as they came, and their values. `given` of them were passed on.
     answers: Vec<HeldAnswer>,
-    answer_bytes: Vec<u8>,
+    answer_bytes: AnswerBytes,
     given: usize,
 }
 
@@ -50,13 +51,6 @@ struct Asked {
     is_update: bool,
 }
 
-#[derive(Debug)]
-enum HeldAnswer {
-    Value(Range<usize>),
-    Updated(Range<usize>),
-    Other(Answer<'static>),
-}
-
 impl Regrouping {
     pub(crate) fn new() -> Self {
         Self {
@@ -66,7 +60,7 @@ impl Regrouping {
             value_bytes_max: 0,
             due: VecDeque::new(),
             answers: Vec::new(),
-            answer_bytes: Vec::new(),
+            answer_bytes: AnswerBytes::default(),
             given: 0,
         }
     }
@@ -146,38 +140,24 @@ impl Regrouping {
                 None => return Ok(None),
                 Some(Reply::Nothing) => {}
                 Some(Reply::Confirmed) => return Ok(Some(Reply::Confirmed)),
+                Some(Reply::Redirected) => {
+                    unreachable!("a protocol that redirects joins no operations")
+                }
                 Some(Reply::Answer(answer)) => self.hold(answer),
             }
         }
         let place = self.due[0][self.given];
         self.given += 1;
-        let answer = match &self.answers[usize::from(place)] {
-            HeldAnswer::Value(value) => Answer::Value(&self.answer_bytes[value.clone()]),
-            HeldAnswer::Updated(bytes) => Answer::Updated(&self.answer_bytes[bytes.clone()]),
-            HeldAnswer::Other(answer) => *answer,
-        };
+        let answer = self.answer_bytes.answer(&self.answers[usize::from(place)]);
         Ok(Some(Reply::Answer(answer)))
     }
 
     fn hold(&mut self, answer: Answer<'_>) {
-        self.answers.push(match answer {
-            Answer::Value(value) => {
-                self.value_bytes_max = self.value_bytes_max.max(value.len());
-                HeldAnswer::Value(append(value, &mut self.answer_bytes))
-            }
-            Answer::Updated(bytes) => HeldAnswer::Updated(append(bytes, &mut self.answer_bytes)),
-            Answer::Stored => HeldAnswer::Other(Answer::Stored),
-            Answer::Deleted { existed } => HeldAnswer::Other(Answer::Deleted { existed }),
-            Answer::Refused(reason) => HeldAnswer::Other(Answer::Refused(reason)),
-            // Stores give no other answers.
-            _ => HeldAnswer::Other(Answer::Missing),
-        });
+        if let Answer::Value(value) = answer {
+            self.value_bytes_max = self.value_bytes_max.max(value.len());
+        }
+        self.answers.push(self.answer_bytes.hold(answer));
     }
-}
-
-fn append(bytes: &[u8], all: &mut Vec<u8>) -> Range<usize> {
-    all.extend_from_slice(bytes);
-    all.len() - bytes.len()..all.len()
 }
 
 /// Fibonacci hashing, a byte at a time.

@@ -3,8 +3,12 @@
 //! The driver always reads. So the relay may stop reading from the store while answers wait for the driver, and may stop
 //! reading requests while commands wait for the store, and neither side waits for the other forever.
 
+mod redirects;
+mod sent_frames;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll};
@@ -16,9 +20,11 @@ use batchkv_protocol::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+pub(crate) use self::redirects::Opener;
+use self::sent_frames::SentFrames;
 use crate::connection::DriverStream;
 use crate::regrouping::Regrouping;
-use crate::store::{Fault, Reply, StoreProtocol, StoreStream};
+use crate::store::{Fault, Redirect, Reply, StoreProtocol, StoreStream};
 
 /// The relay reads no requests while a store has not taken this many bytes of commands.
 const COMMAND_BYTES: usize = 64 << 10;
@@ -73,6 +79,15 @@ impl<P: StoreProtocol> StoreConnection<P> {
         }
     }
 
+    fn take_redirect(&mut self) -> Option<Redirect> {
+        let mut redirect = self.protocol.take_redirect()?;
+        if redirect.host.starts_with(':') && !redirect.host.starts_with("::") {
+            let (name, _) = self.stream.host.rsplit_once(':')?;
+            redirect.host.insert_str(0, name);
+        }
+        Some(redirect)
+    }
+
     fn has_room(&self) -> bool {
         self.commands.len() - self.sent < COMMAND_BYTES
     }
@@ -121,12 +136,27 @@ struct Group {
     is_last: bool,
 }
 
+/// Why a relay does not go on by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pause {
+    /// The driver has closed the connection.
+    Closed,
+    /// The relay must [follow](Relay::follow) a redirect.
+    Redirected,
+    /// A server has closed a connection on which no reply was due. It may have left the store.
+    ServerLeft,
+}
+
 /// See the module.
 pub(crate) struct Relay<'a, P> {
     driver: &'a mut DriverStream,
+    /// Knows the store's servers and their keys. It has sent nothing, so new connections get copies of it.
+    router: P,
+    /// First those to the servers of `router`, in their order.
     stores: Vec<StoreConnection<P>>,
-    /// Of several stores: which one answers each operation, in order.
+    /// If the store redirects: which connection answers each operation, in order, and the frames of these operations.
     order: VecDeque<u16>,
+    sent: SentFrames,
     /// In the order of their operations.
     groups: VecDeque<Group>,
     /// The number of the next group of the request that is being read.
@@ -147,8 +177,10 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     ) -> Self {
         Self {
             driver,
+            router: stores[0].protocol.clone(),
             stores,
             order: VecDeque::new(),
+            sent: SentFrames::default(),
             groups: VecDeque::new(),
             next_group: 0,
             unconfirmed: SendBuffer::default(),
@@ -158,17 +190,22 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
         }
     }
 
-    /// Serves the driver until it closes the connection.
+    /// Serves the driver until the next pause.
     ///
     /// # Errors
     /// When the store fails or answers wrongly.
-    pub(crate) async fn run(&mut self) -> Result<(), Fault> {
+    pub(crate) async fn run(&mut self) -> Result<Pause, Fault> {
         poll_fn(|context| self.advance(context)).await
     }
 
     /// The servers that the store has named.
     pub(crate) fn servers(&self) -> &[String] {
-        self.stores[0].protocol.servers()
+        self.router.servers()
+    }
+
+    /// Whether the store may move keys between its servers.
+    pub(crate) fn redirects(&self) -> bool {
+        self.router.redirects()
     }
 
     /// The number of operations that the store has executed.
@@ -184,8 +221,15 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// Answers all operations that the store has not answered, or not confirmed: they may have taken effect, or not. They are not
     /// sent again, since a write that takes effect twice can undo a later one.
     pub(crate) async fn leave_unsettled(&mut self) -> Result<(), Fault> {
-        let unsettled = Answer::Refused(Refusal::Unsettled);
-        let confirms = self.stores[0].protocol.confirms();
+        self.answer_all(|| Answer::Refused(Refusal::Unsettled));
+        self.driver.flush().await
+    }
+
+    /// Gives the driver the `next` answer for each operation that has none, in order.
+    fn answer_all<'b>(&mut self, mut next: impl FnMut() -> Answer<'b>) {
+        let confirms = self.router.confirms();
+        // The answer that did not fit its frame.
+        let mut left_over = None;
         let groups = { self.unconfirmed_groups.drain(..) }.chain(self.groups.drain(..));
         for mut group in groups {
             if confirms {
@@ -193,9 +237,13 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             }
             while group.next.operation < group.operations {
                 let mut frame = AnswerWriter::begin(&mut self.driver.answers, group.request);
-                while group.next.operation < group.operations && frame.answer(group.next, unsettled)
-                {
-                    count(&unsettled, &mut self.counters);
+                while group.next.operation < group.operations {
+                    let answer = left_over.take().unwrap_or_else(&mut next);
+                    if !frame.answer(group.next, answer) {
+                        left_over = Some(answer);
+                        break;
+                    }
+                    count(&answer, &mut self.counters);
                     group.next.operation += 1;
                 }
                 frame.finish(group.is_last && group.next.operation == group.operations);
@@ -203,15 +251,15 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
         }
         self.unconfirmed = SendBuffer::default();
         self.order.clear();
-        self.driver.flush().await
     }
 
     /// Goes on with other connections to the store.
     pub(crate) fn resume(&mut self, stores: Vec<StoreConnection<P>>) {
+        self.router = stores[0].protocol.clone();
         self.stores = stores;
     }
 
-    fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Fault>> {
+    fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<Pause, Fault>> {
         loop {
             let mut has_moved = false;
             while self.stores.iter().all(StoreConnection::has_room) {
@@ -221,7 +269,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                 }
                 match self.read_requests(context)? {
                     Poll::Pending => break,
-                    Poll::Ready(0) => return Poll::Ready(Ok(())),
+                    Poll::Ready(0) => return Poll::Ready(Ok(Pause::Closed)),
                     Poll::Ready(_) => {}
                 }
             }
@@ -229,7 +277,10 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                 has_moved |= store.send(context)?;
             }
             if self.driver.answers.pending().len() < ANSWER_BYTES {
-                has_moved |= self.read_replies(context)?;
+                match self.read_replies(context)? {
+                    ControlFlow::Continue(has_read) => has_moved |= has_read,
+                    ControlFlow::Break(pause) => return Poll::Ready(Ok(pause)),
+                }
             }
             has_moved |= self.send_answers(context)?;
             if !has_moved {
@@ -261,6 +312,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             Kind::Request => {
                 let frame = RequestFrame::parse(body)?;
                 let mut cursor = frame.cursor();
+                let (redirects, earlier) = (self.router.redirects(), self.order.len());
                 while let Some(header) = cursor.next_group(body)? {
                     if header.flags != 0 {
                         return Err(Fault::new(
@@ -268,11 +320,9 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                         ));
                     }
                     while let Some(operation) = cursor.next_operation(body)? {
-                        let server = match self.stores.len() {
-                            1 => 0,
-                            _ => self.stores[0].protocol.server_of(&operation.key()),
-                        };
-                        if self.stores.len() > 1 {
+                        let mut server = 0;
+                        if redirects {
+                            server = self.router.server_of(&operation.key());
                             self.order.push_back(server as u16);
                         }
                         self.stores[server].ask(operation)?;
@@ -287,6 +337,10 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                         is_last: false,
                     });
                     self.next_group += 1;
+                }
+                if redirects {
+                    let unanswered = self.order.len();
+                    self.sent.keep(body, unanswered - earlier, unanswered);
                 }
                 if frame.last {
                     self.next_group = 0;
@@ -309,31 +363,54 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
         Ok(true)
     }
 
-    /// Reads from each store once, and translates the complete replies. Returns whether anything was read.
-    fn read_replies(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+    /// Reads from each store once, and translates the complete replies. Continues with whether anything was read.
+    fn read_replies(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Result<ControlFlow<Pause, bool>, Fault> {
         let mut has_read = false;
-        let mut outcome = Ok(());
-        for StoreConnection { stream, .. } in &mut self.stores {
+        let mut failed = None;
+        for (index, StoreConnection { stream, .. }) in self.stores.iter_mut().enumerate() {
             match stream.received.poll_read(&mut stream.socket, context) {
                 Poll::Pending => {}
                 Poll::Ready(Ok(())) => has_read = true,
-                Poll::Ready(Err(fault)) => outcome = Err(fault),
+                Poll::Ready(Err(fault)) => failed = Some((index, fault)),
             }
         }
         // The last replies may say why the store has closed the connection.
-        let translated = self.translate_replies();
-        // Before the driver has the answers.
+        let is_redirected = self.translate_replies();
+        self.note_refusals();
+        if is_redirected? {
+            return Ok(ControlFlow::Break(Pause::Redirected));
+        }
+        let Some((index, fault)) = failed else {
+            return Ok(ControlFlow::Continue(has_read));
+        };
+        if !self.router.redirects() || self.order.contains(&(index as u16)) {
+            return Err(fault);
+        }
+        if index < self.router.servers().len() {
+            return Ok(ControlFlow::Break(Pause::ServerLeft));
+        }
+        // Only `follow` uses the connections to servers outside the map.
+        self.stores.remove(index);
+        Ok(ControlFlow::Continue(true))
+    }
+
+    /// Call it before the driver has the answers.
+    fn note_refusals(&mut self) {
         for store in &mut self.stores {
             if let Some(reason) = store.protocol.take_refusal() {
                 *self.last_refusal.lock() = Some(reason);
             }
         }
-        translated.and(outcome).map(|()| has_read)
     }
 
-    fn translate_replies(&mut self) -> Result<(), Fault> {
+    /// Returns whether it has stopped at a redirect.
+    fn translate_replies(&mut self) -> Result<bool, Fault> {
         let Self {
             driver,
+            router,
             stores,
             order,
             groups,
@@ -342,15 +419,18 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             counters,
             ..
         } = self;
-        let confirms = stores[0].protocol.confirms();
-        let mut next = next_reply(stores, order)?;
+        let (confirms, redirects) = (router.confirms(), router.redirects());
+        let mut next = next_reply(stores, redirects.then_some(order))?;
         while let Some(reply) = next {
+            if matches!(reply, Reply::Redirected) {
+                return Ok(true);
+            }
             if !matches!(reply, Reply::Answer(_)) {
                 if reply == Reply::Confirmed {
                     driver.answers.append(unconfirmed);
                     unconfirmed_groups.clear();
                 }
-                next = next_reply(stores, order)?;
+                next = next_reply(stores, redirects.then_some(order))?;
                 continue;
             }
             let out = match confirms {
@@ -373,7 +453,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                     unconfirmed_groups.extend(answered.filter(|_| confirms));
                 }
                 order.pop_front();
-                next = next_reply(stores, order).unwrap_or_else(|fault| {
+                next = next_reply(stores, redirects.then_some(order)).unwrap_or_else(|fault| {
                     outcome = Err(fault);
                     None
                 });
@@ -381,7 +461,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             frame.finish(is_last);
             outcome?;
         }
-        Ok(())
+        Ok(false)
     }
 
     fn send_answers(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
@@ -401,15 +481,15 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     }
 }
 
-/// The next reply of the store whose turn it is; `None` if it is incomplete.
+/// The next reply of the store whose turn it is; `None` if it is incomplete. Without an `order` there is one store.
 fn next_reply<'a, P: StoreProtocol>(
     stores: &'a mut [StoreConnection<P>],
-    order: &VecDeque<u16>,
+    order: Option<&VecDeque<u16>>,
 ) -> Result<Option<Reply<'a>>, Fault> {
-    let turn = match (stores.len(), order.front()) {
-        (1, _) => 0,
-        (_, Some(server)) => usize::from(*server),
-        (_, None) => return Ok(None),
+    let turn = match order.map(VecDeque::front) {
+        None => 0,
+        Some(Some(server)) => usize::from(*server),
+        Some(None) => return Ok(None),
     };
     stores[turn].reply()
 }

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use crate::endpoint::Endpoint;
 /// A connection to a store, plain or by TLS.
 pub(crate) type StoreSocket = SecureStream<TcpStream>;
 
+/// The key with which the relay tries a store's reads. It never writes it.
+pub(crate) const ABSENT_KEY: &str = "batchkv-probe";
 /// Most bytes of one read from a store.
 const READ_BYTES: usize = 64 << 10;
 /// No store's line of control text is longer.
@@ -79,6 +82,18 @@ pub(crate) enum Reply<'a> {
     Nothing,
     /// The store has confirmed all answers before. Only protocols that [confirm](StoreProtocol::confirms) send this.
     Confirmed,
+    /// The next operation was not executed, and another server has its key. Only protocols that
+    /// [redirect](StoreProtocol::redirects) send this.
+    Redirected,
+}
+
+/// The server that has the key of an operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Redirect {
+    /// `host:port`.
+    pub(crate) host: String,
+    /// Whether the store's map has changed. If not, the key is still moving.
+    pub(crate) is_lasting: bool,
 }
 
 /// What a store tells of itself. A field that it does not tell is empty.
@@ -92,7 +107,7 @@ pub(crate) struct StoreStatus {
     pub(crate) counters: Counters,
     /// Version and settings, each with its name.
     pub(crate) settings: Vec<(String, String)>,
-    pub(crate) removed: Removed,
+    pub(crate) removed: Option<Removed>,
 }
 
 impl StoreStatus {
@@ -104,8 +119,10 @@ impl StoreStatus {
         if self.settings.is_empty() {
             self.settings = other.settings;
         }
-        self.removed.evicted += other.removed.evicted;
-        self.removed.expired += other.removed.expired;
+        self.removed = self.removed.zip(other.removed).map(|(own, other)| Removed {
+            evicted: own.evicted + other.evicted,
+            expired: own.expired + other.expired,
+        });
     }
 }
 
@@ -118,9 +135,9 @@ pub(crate) struct Removed {
     pub(crate) expired: u64,
 }
 
-/// The protocol of a store on one connection: operations become commands, and replies become answers, in the same order. Only
-/// [`open`](Self::open) and [`status`](Self::status) wait for the store.
-pub(crate) trait StoreProtocol: Clone + Send + 'static {
+/// The protocol of a store on one connection: operations become commands, and replies become answers, in the same order. Only the
+/// methods that return futures wait for the store.
+pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
     /// The beginning of the store's addresses.
     const SCHEME: &'static str;
     /// The store's usual port.
@@ -133,6 +150,29 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
     /// # Errors
     /// When the store has no such option. The text names the allowed ones.
     fn new(options: &[String]) -> Result<Self, String>;
+
+    /// The commands that the protocol can do without, in the order in which they are [probed](Self::probe).
+    fn optional_commands(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    /// Logs in on a new connection for probes, and makes sure that the store answers a get.
+    fn begin_probes(
+        &self,
+        _endpoint: &Endpoint,
+        _store: &mut StoreStream,
+    ) -> impl Future<Output = Result<(), Fault>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Whether the store takes an optional command. Only after `Ok(true)` the connection is still usable.
+    fn probe(
+        &self,
+        _command: &'static str,
+        _store: &mut StoreStream,
+    ) -> impl Future<Output = Result<bool, Fault>> + Send {
+        async { Ok(true) }
+    }
 
     /// Logs in on a new connection, and makes sure that the store speaks this protocol.
     fn open(
@@ -169,6 +209,27 @@ pub(crate) trait StoreProtocol: Clone + Send + 'static {
     /// The index in [`servers`](Self::servers) of the server that holds `key`.
     fn server_of(&self, _key: &[u8]) -> usize {
         0
+    }
+
+    /// Whether the store may move keys between its [`servers`](Self::servers), and then sends [`Reply::Redirected`].
+    fn redirects(&self) -> bool {
+        false
+    }
+
+    /// The redirect that the last reply had, once. An empty host name stands for that of this connection.
+    fn take_redirect(&mut self) -> Option<Redirect> {
+        None
+    }
+
+    /// Appends what must precede the command for a key that is still moving.
+    fn announce_redirected(&mut self, _commands: &mut Vec<u8>) {}
+
+    /// Asks a server again which servers have which keys.
+    fn read_map(
+        &mut self,
+        _store: &mut StoreStream,
+    ) -> impl Future<Output = Result<(), Fault>> + Send {
+        async { Ok(()) }
     }
 
     /// Whether answers must wait for [`Reply::Confirmed`].
@@ -279,9 +340,15 @@ pub(crate) struct StoreStream {
     pub(crate) host: String,
     pub(crate) socket: StoreSocket,
     pub(crate) received: Received,
+    /// The [optional commands](StoreProtocol::optional_commands) that the store does not take.
+    pub(crate) missing: Arc<[&'static str]>,
 }
 
 impl StoreStream {
+    pub(crate) fn lacks(&self, command: &str) -> bool {
+        self.missing.contains(&command)
+    }
+
     /// Sends commands, and takes what `parse` makes of the reply once that is complete. For what is asked seldom.
     ///
     /// # Errors

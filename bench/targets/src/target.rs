@@ -45,11 +45,8 @@ impl Target {
                 "{TLS_NAME}NAME needs a name, and an address with TLS, like rediss://"
             ));
         }
-        let access = StoreAccess {
-            endpoint: address.endpoint.clone(),
-            options: own,
-            credentials: credentials.for_other_store(name),
-        };
+        let credentials = credentials.for_other_store(name);
+        let access = StoreAccess::new(address.endpoint.clone(), own, credentials);
         Ok(Self {
             address: address.clone(),
             options: options.join(","),
@@ -97,6 +94,12 @@ impl Target {
     #[must_use]
     pub fn last_refusal(&self) -> Option<String> {
         self.state.last_refusal.lock().clone()
+    }
+
+    /// Whether the store has told how many records it evicts.
+    #[must_use]
+    pub fn counts_evictions(&self) -> bool {
+        self.state.removed().is_some()
     }
 
     /// What the store did since it was first asked that makes the figures wrong, as sentences.

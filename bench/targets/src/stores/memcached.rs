@@ -1,7 +1,8 @@
 //! memcached's text protocol, pipelined: <https://github.com/memcached/memcached/blob/master/doc/protocol.txt>.
 //!
 //! Each operation is a meta command: `mg`, `ms` or `md`. With the option `multi`, consecutive gets share a `get`, and writes are
-//! `set` and `delete`. Old versions get these classic commands, too. Updates are always classic: `set`, `incr`, `gets`, `cas`, `add`.
+//! `set` and `delete`. Old versions and stores without meta commands get these classic commands, too.
+//! Updates are always classic: `set`, `incr`, `gets`, `cas`, `add`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,8 +12,8 @@ use batchkv_protocol::{Answer, Counters, Operation, Refusal};
 
 use crate::endpoint::Endpoint;
 use crate::store::{
-    Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number,
-    put_number, value,
+    ABSENT_KEY, Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream, line,
+    number, put_number, value,
 };
 use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
@@ -20,6 +21,15 @@ const NAME: &str = "memcached";
 const KEY_BYTES_MAX: usize = 250;
 /// The settings that decide about speed, as `stats settings` calls them.
 const SETTINGS: [&str; 3] = ["num_threads", "maxbytes", "reqs_per_event"];
+/// A store that lacks one of these counts only a part of the operations.
+const COUNTERS: [&str; 6] = [
+    "get_hits",
+    "get_misses",
+    "cmd_set",
+    "incr_hits",
+    "delete_hits",
+    "delete_misses",
+];
 /// Earlier versions have no meta commands, or `ms` in another form.
 const META_VERSION_MIN: [u64; 3] = [1, 6, 10];
 /// An item has these bytes besides key and value: its header, and the ends of key and value.
@@ -28,6 +38,12 @@ const ITEM_OVERHEAD_BYTES: usize = 48 + 1 + 2;
 const CAS_BYTES: usize = 8;
 /// Commands up to this length fit one TLS record, and memcached's read buffer of 16 KiB.
 const SINGLE_READ_BYTES: usize = 8 << 10;
+/// The commands that the protocol can do without.
+const NO_OPERATION: &str = "mn";
+const META_GET: &str = "mg";
+const STATS: &str = "stats";
+const STATS_SETTINGS: &str = "stats settings";
+const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated";
 const LOGIN_CURE: &str = "give user and password as memcached://USER:PASSWORD@HOST:PORT";
 
 /// See the module.
@@ -84,20 +100,51 @@ impl StoreProtocol for Memcached {
         })
     }
 
+    fn optional_commands(&self) -> Vec<&'static str> {
+        vec![NO_OPERATION, META_GET, STATS, STATS_SETTINGS]
+    }
+
+    async fn begin_probes(
+        &self,
+        endpoint: &Endpoint,
+        store: &mut StoreStream,
+    ) -> Result<(), Fault> {
+        match &*ask_logged_in(endpoint, store, &format!("get {ABSENT_KEY}")).await? {
+            "END" => Ok(()),
+            other => Err(fault(other.as_bytes())),
+        }
+    }
+
+    async fn probe(&self, command: &'static str, store: &mut StoreStream) -> Result<bool, Fault> {
+        let arguments = if command == META_GET {
+            format!(" {ABSENT_KEY} v")
+        } else {
+            String::new()
+        };
+        // If the store ignores the command, the first reply is the get's.
+        let commands = format!("{command}{arguments}\r\nget {ABSENT_KEY}\r\n");
+        let is_taken = match command {
+            NO_OPERATION => store.ask(commands.as_bytes(), text_line).await? == "MN",
+            META_GET => store.ask(commands.as_bytes(), text_line).await? == "EN",
+            _ => !store.ask(commands.as_bytes(), statistics).await?.is_empty(),
+        };
+        Ok(is_taken && store.ask(b"", text_line).await? == "END")
+    }
+
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
         self.has_tls = endpoint.has_tls;
-        let mut probed = store.ask(b"mn\r\n", text_line).await?;
-        // A login is a `set`, so a store that needs none would keep the password as a record.
-        if probed == "CLIENT_ERROR unauthenticated" {
-            log_in(endpoint, store).await?;
-            probed = store.ask(b"mn\r\n", text_line).await?;
+        let (command, expected) = match store.lacks(NO_OPERATION) {
+            true => (format!("get {ABSENT_KEY}"), "END"),
+            false => (NO_OPERATION.to_owned(), "MN"),
+        };
+        let reply = ask_logged_in(endpoint, store, &command).await?;
+        if reply != expected {
+            return Err(fault(reply.as_bytes()));
         }
-        if probed != "MN" && probed != "ERROR" {
-            return Err(fault(probed.as_bytes()));
-        }
-        let told = store.ask(b"stats\r\n", statistics).await?;
-        self.is_classic |= probed != "MN" || told.get("version").is_some_and(|it| is_old(it));
-        let settings = settings(store).await?;
+        let told = ask_statistics(store, STATS).await?;
+        let is_new = told.get("version").is_some_and(|version| !is_old(version));
+        self.is_classic |= !is_new || store.lacks(NO_OPERATION) || store.lacks(META_GET);
+        let settings = ask_statistics(store, STATS_SETTINGS).await?;
         let count = |name| settings.get(name)?.parse::<usize>().ok();
         self.threads = count("num_threads").unwrap_or(1) as u32;
         let has_cas = settings.get("cas_enabled").is_none_or(|it| it != "no");
@@ -107,7 +154,7 @@ impl StoreProtocol for Memcached {
     }
 
     async fn status(&mut self, store: &mut StoreStream) -> Result<StoreStatus, Fault> {
-        let told = store.ask(b"stats\r\n", statistics).await?;
+        let told = ask_statistics(store, STATS).await?;
         let count = |name: &str| {
             told.get(name)
                 .and_then(|count| count.parse().ok())
@@ -115,7 +162,7 @@ impl StoreProtocol for Memcached {
         };
         let version = told.get("version").map_or("not told", String::as_str);
         let mut named = vec![("store".into(), format!("{NAME} {version}"))];
-        let settings = settings(store).await?;
+        let settings = ask_statistics(store, STATS_SETTINGS).await?;
         for name in SETTINGS {
             let value = settings.get(name);
             named.extend(value.map(|value| (name.into(), value.clone())));
@@ -126,22 +173,29 @@ impl StoreProtocol for Memcached {
             (false, false) => "pipelined mg and ms",
         };
         named.push(("operations".into(), operations.into()));
+        let counters = Counters {
+            // Some stores count a multi-key get as one `cmd_get`.
+            gets: count("get_hits") + count("get_misses"),
+            hits: count("get_hits"),
+            puts: count("cmd_set") + count("incr_hits"),
+            deletes: count("delete_hits") + count("delete_misses"),
+            ..Counters::default()
+        };
+        let has_counters = COUNTERS.iter().all(|name| told.contains_key(*name));
         Ok(StoreStatus {
             // The store's clock has whole seconds only, and it tells no thread's CPU time.
             unix_nanos: 0,
             threads_cpu_micros: Vec::new(),
-            counters: Counters {
-                gets: count("cmd_get"),
-                hits: count("get_hits"),
-                puts: count("cmd_set") + count("incr_hits"),
-                deletes: count("delete_hits") + count("delete_misses"),
-                ..Counters::default()
+            counters: if has_counters {
+                counters
+            } else {
+                Counters::default()
             },
             settings: named,
-            removed: Removed {
+            removed: told.contains_key("evictions").then(|| Removed {
                 evicted: count("evictions"),
                 expired: count("expired_unfetched"),
-            },
+            }),
         })
     }
 
@@ -406,7 +460,7 @@ fn fault(received: &[u8]) -> Fault {
 /// Logs in at a memcached with `-Y`.
 async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
     let (Some(user), Some(password)) = (&endpoint.user, &endpoint.password) else {
-        let text = format!("it answers \"CLIENT_ERROR unauthenticated\": {LOGIN_CURE}");
+        let text = format!("it answers {UNAUTHENTICATED:?}: {LOGIN_CURE}");
         return Err(Fault::new(text));
     };
     let login = format!("{user} {password}");
@@ -431,8 +485,33 @@ fn text_line(received: &[u8]) -> Parsed<String> {
     Ok(line(received)?.map(|(head, used)| (used, text(head))))
 }
 
-async fn settings(store: &mut StoreStream) -> Result<BTreeMap<String, String>, Fault> {
-    store.ask(b"stats settings\r\n", statistics).await
+/// Empty if the store does not take the command.
+async fn ask_statistics(
+    store: &mut StoreStream,
+    command: &str,
+) -> Result<BTreeMap<String, String>, Fault> {
+    if store.lacks(command) {
+        return Ok(BTreeMap::new());
+    }
+    store
+        .ask(format!("{command}\r\n").as_bytes(), statistics)
+        .await
+}
+
+/// Sends a command of one line, after a login if the store asks for one. Returns the first line of the reply.
+async fn ask_logged_in(
+    endpoint: &Endpoint,
+    store: &mut StoreStream,
+    command: &str,
+) -> Result<String, Fault> {
+    let command = format!("{command}\r\n");
+    let reply = store.ask(command.as_bytes(), text_line).await?;
+    // A login is a `set`, so a store that needs none would keep the password as a record.
+    if reply != UNAUTHENTICATED {
+        return Ok(reply);
+    }
+    log_in(endpoint, store).await?;
+    store.ask(command.as_bytes(), text_line).await
 }
 
 /// The lines `STAT NAME VALUE` up to `END`; `None` if they are incomplete.

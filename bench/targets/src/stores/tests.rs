@@ -46,7 +46,7 @@ fn answers(protocol: &mut impl StoreProtocol, pieces: &[&[u8]]) -> Result<Vec<St
             match reply {
                 Reply::Answer(answer) => answers.push(format!("{answer:?}")),
                 Reply::Confirmed => answers.push("confirmed".into()),
-                Reply::Nothing => {}
+                Reply::Nothing | Reply::Redirected => {}
             }
             received.drain(..used);
         }
@@ -93,6 +93,8 @@ fn redis() {
         joined,
         "*2\r\n$5\r\nsweet\r\n$-1\r\n+OK\r\n:1\r\n",
     );
+    let joined = commands.replace("*2 $3 GET $3 nut *2 $3 GET", "*3 $4 MGET $3 nut");
+    speaks::<Redis>(&["mget"], &joined, &format!("*2\r\n{replies}"));
 }
 
 #[test]
@@ -138,7 +140,7 @@ fn errors_of_redis_have_their_reason_and_outcome() {
             "REDISCLI_AUTH",
         ),
         ("MISCONF Errors writing to the AOF file", "Refused", ""),
-        ("MOVED 3999 kv2:6379", "Refused", "moved slots"),
+        ("MOVED 3999 kv2:6379", "Refused", "CLUSTER SLOTS"),
         ("UNBLOCKED force unblock", "lost", ""),
         ("ERR Connection timed out", "unknown", ""),
     ] {

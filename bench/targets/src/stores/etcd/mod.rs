@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use self::errors::COMPACTION;
 use crate::endpoint::Endpoint;
-use crate::store::{Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream};
+use crate::store::{Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream};
 use crate::update::untranslatable;
 
 const NAME: &str = "etcd";
@@ -234,6 +234,8 @@ impl StoreProtocol for Etcd {
                     format!("transactions of up to {}", self.operations_max),
                 ),
             ],
+            // It neither evicts nor expires records by itself.
+            removed: Some(Removed::default()),
             ..StoreStatus::default()
         })
     }

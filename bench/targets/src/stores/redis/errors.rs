@@ -2,7 +2,7 @@
 
 use batchkv_protocol::Refusal;
 
-use crate::store::Fault;
+use crate::store::{Fault, Redirect};
 
 /// batchkv's nearest reason for an error that leaves the records unchanged. After any other error, such as a proxy's timeout,
 /// the outcome is unknown.
@@ -17,6 +17,27 @@ pub(super) fn refusal(error: &[u8]) -> Option<Refusal> {
     }
 }
 
+/// Whether an error is about the server's state or the key, and not about a command that the store lacks or forbids.
+pub(super) fn is_of_state(error: &str) -> bool {
+    match error.split(' ').next() {
+        Some("ERR" | "CROSSSLOT") => false,
+        Some("NOPERM") => error.contains(" key"),
+        _ => refusal(error.as_bytes()).is_some(),
+    }
+}
+
+/// The server in a reply like `-MOVED 3999 kv2:6379`.
+pub(super) fn redirect(reply: &[u8]) -> Option<Redirect> {
+    let mut words = str::from_utf8(reply).ok()?.split(' ');
+    let is_lasting = match words.next()? {
+        "-MOVED" => true,
+        "-ASK" => false,
+        _ => return None,
+    };
+    let host = words.nth(1)?.to_owned();
+    Some(Redirect { host, is_lasting })
+}
+
 /// An error reply, with what to do.
 pub(super) fn fault(error: &[u8]) -> Fault {
     let error = String::from_utf8_lossy(error);
@@ -27,7 +48,8 @@ pub(super) fn fault(error: &[u8]) -> Fault {
         }
         "NOPERM" => ": allow it by ACL SETUSER, or log in as another user",
         "OOM" => ": raise its maxmemory, or store less",
-        "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" => {
+        "MOVED" | "ASK" => ": it is in a cluster, so let this client send CLUSTER SLOTS",
+        "TRYAGAIN" | "CLUSTERDOWN" => {
             ": the cluster moved slots or lost a server while it was measured"
         }
         "CROSSSLOT" => ": leave out the option multi",

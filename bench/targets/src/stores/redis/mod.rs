@@ -2,15 +2,17 @@
 //! <https://redis.io/docs/latest/develop/reference/protocol-spec/>.
 //!
 //! Operations are pipelined, each as a `GET`, `SET` or `DEL`. With the option `multi`, consecutive gets and puts share an `MGET` or
-//! `MSET`. With `wait=N`, `WAIT N` ends each batch with writes, and its answers wait for that many replicas. Sentinels name the
-//! primary that has the records.
+//! `MSET`, and with `mget` only gets do. With `wait=N`, `WAIT N` ends each batch with writes, and its answers wait for that many
+//! replicas. Sentinels name the primary that has the records.
 //!
 //! Updates are `SET` with `PX`, `INCR`, and a script for conditional puts. Redis has no versions, so the last eight bytes of a value
 //! stand for its version: the workload makes them different for each write.
 
 mod errors;
+mod optional;
 mod sentinels;
 mod slots;
+mod status;
 mod value;
 
 use std::collections::VecDeque;
@@ -21,12 +23,14 @@ use std::time::Duration;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Operation, Refusal};
 
-use self::errors::{fault, refusal};
+use self::errors::{fault, is_of_state, refusal};
+use self::optional::{MGET, MSET, PING, ask_optional};
 use self::slots::Slots;
-use self::value::{Value, ask};
+use self::value::{Value, ask, put_head, put_word};
 use crate::endpoint::Endpoint;
 use crate::store::{
-    Fault, Parsed, Reply, StoreProtocol, StoreStatus, StoreStream, line, number, put_number, value,
+    Fault, Parsed, Redirect, Reply, StoreProtocol, StoreStatus, StoreStream, line, number,
+    put_number, value,
 };
 use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
@@ -44,7 +48,9 @@ const SCRIPT_SHA1: &str = "ec56c24bb62b2dc0247cba19e728dac668c69e8b";
 /// See the module.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Redis {
-    has_multi: bool,
+    /// Whether gets, and puts, share a command: as the options ask, and after `open` as far as the store allows.
+    joins_gets: bool,
+    joins_puts: bool,
     /// Replicas that must have a batch's writes; 0: the primary alone.
     replicas: u64,
     threads: u32,
@@ -62,6 +68,7 @@ pub(crate) struct Redis {
     /// Whether the address has other servers to go on with.
     fails_over: bool,
     refusal: Option<String>,
+    redirect: Option<Redirect>,
     /// Whether this connection has sent the [`SCRIPT`].
     has_script: bool,
     answer: AnswerBuffer,
@@ -75,6 +82,8 @@ enum Command {
     MGet,
     MSet,
     Wait,
+    /// Precedes the command for a key that is moving to this server.
+    Asking,
     VersionedGet,
     Incr,
     /// A put with a time to live or a condition.
@@ -186,7 +195,8 @@ impl StoreProtocol for Redis {
         let mut redis = Self::default();
         for option in options {
             match option.split_once('=') {
-                None if option == "multi" => redis.has_multi = true,
+                None if option == "multi" => (redis.joins_gets, redis.joins_puts) = (true, true),
+                None if option == "mget" => redis.joins_gets = true,
                 Some(("wait", replicas)) => {
                     let replicas = replicas
                         .parse()
@@ -195,10 +205,30 @@ impl StoreProtocol for Redis {
                     redis.replicas =
                         replicas.ok_or("wait needs a number of replicas, like wait=1")?;
                 }
-                _ => return Err("redis has the options multi and wait=REPLICAS".into()),
+                _ => return Err("redis has the options mget, multi and wait=REPLICAS".into()),
             }
         }
         Ok(redis)
+    }
+
+    fn optional_commands(&self) -> Vec<&'static str> {
+        let mut commands = optional::QUESTIONS.to_vec();
+        commands.extend(self.joins_gets.then_some(MGET));
+        commands.extend(self.joins_puts.then_some(MSET));
+        commands
+    }
+
+    async fn begin_probes(
+        &self,
+        endpoint: &Endpoint,
+        store: &mut StoreStream,
+    ) -> Result<(), Fault> {
+        let login = log_in(endpoint, store).await?;
+        optional::probe_get(store, login).await
+    }
+
+    async fn probe(&self, command: &'static str, store: &mut StoreStream) -> Result<bool, Fault> {
+        optional::probe(store, command).await
     }
 
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
@@ -211,7 +241,7 @@ impl StoreProtocol for Redis {
                 return Ok(());
             }
             login.accepted("the login")?;
-            if let Some(database) = database {
+            if let Some(database) = database.filter(|it| *it != "0") {
                 let selected = ask(store, &["SELECT", database]).await?;
                 selected.accepted(&format!("database {database}"))?;
             }
@@ -221,12 +251,21 @@ impl StoreProtocol for Redis {
             let write = ask(store, &["SETRANGE", "0", "0", ""]).await?;
             write.accepted("a write")?;
         }
-        ask(store, &["PING"]).await?.accepted("PING")?;
-        let threads = value::setting(store, "io-threads").await?;
+        let pong = ask_optional(store, PING, &[]).await?;
+        if matches!(&pong, Value::Error(error) if is_of_state(error)) {
+            pong.accepted(PING)?;
+        }
+        self.joins_gets &= !store.lacks(MGET);
+        self.joins_puts &= !store.lacks(MSET);
+        let threads = status::setting(store, "io-threads").await?;
         self.threads = threads
             .and_then(|threads| threads.parse().ok())
             .unwrap_or(1);
-        if self.slots.is_none() && self.primary.is_none() {
+        if self.slots.is_some() {
+            // An `EVAL` that is redirected leaves no script behind.
+            let loaded = ask_optional(store, optional::SCRIPT, &["LOAD", SCRIPT]).await?;
+            self.has_script = loaded.text() == SCRIPT_SHA1;
+        } else if self.primary.is_none() {
             self.slots = Slots::of(store).await?.map(Arc::new);
         }
         match (&self.slots, self.replicas) {
@@ -237,18 +276,40 @@ impl StoreProtocol for Redis {
         }
     }
 
-    async fn warnings(&mut self, _: &mut StoreStream) -> Result<Vec<String>, Fault> {
-        let text = "The option multi has no effect: in a Redis Cluster, an MGET or MSET may have keys of one slot only.";
-        Ok(Vec::from_iter(
-            (self.has_multi && !self.joins()).then(|| text.into()),
-        ))
+    async fn warnings(&mut self, store: &mut StoreStream) -> Result<Vec<String>, Fault> {
+        let wanted = self.replicas;
+        if wanted > 0
+            && let Some(replicas) = status::replicas(store).await?
+            && replicas < wanted
+        {
+            return Err(Fault::new(format!(
+                "wait={wanted} needs that many replicas, and it has {replicas}: connect more, or lower or leave out the option"
+            )));
+        }
+        let mut warnings = Vec::new();
+        if self.slots.is_some() && (self.joins_gets || self.joins_puts) {
+            let text = "The options multi and mget have no effect: in a Redis Cluster, an MGET or MSET may have keys of one slot only.";
+            warnings.push(text.to_owned());
+        } else {
+            let missing = [MGET, MSET]
+                .into_iter()
+                .filter(|command| store.lacks(command));
+            warnings.extend(missing.map(|command| {
+                format!(
+                    "The store does not take {command}, so the run sends single commands instead."
+                )
+            }));
+        }
+        Ok(warnings)
     }
 
     async fn status(&mut self, store: &mut StoreStream) -> Result<StoreStatus, Fault> {
-        let mut status = value::status(store, self.joins()).await?;
-        let operations = match self.joins() {
-            true => "MGET and MSET",
-            false => "pipelined GET and SET",
+        let mut status = status::status(store, self.joins()).await?;
+        let operations = match (self.joins(), self.joins_gets, self.joins_puts) {
+            (true, true, true) => "MGET and MSET",
+            (true, true, false) => "MGET and pipelined SET",
+            (true, false, _) => "pipelined GET and MSET",
+            (false, ..) => "pipelined GET and SET",
         };
         status
             .settings
@@ -288,13 +349,36 @@ impl StoreProtocol for Redis {
         self.slots.as_ref().map_or(0, |slots| slots.server_of(key))
     }
 
+    fn redirects(&self) -> bool {
+        self.slots.is_some()
+    }
+
+    fn take_redirect(&mut self) -> Option<Redirect> {
+        self.redirect.take()
+    }
+
+    fn announce_redirected(&mut self, commands: &mut Vec<u8>) {
+        commands.extend_from_slice(b"*1\r\n$6\r\nASKING\r\n");
+        self.expect(Command::Asking, 1);
+    }
+
+    async fn read_map(&mut self, store: &mut StoreStream) -> Result<(), Fault> {
+        match Slots::of(store).await {
+            Ok(Some(slots)) => self.slots = Some(Arc::new(slots)),
+            Err(fault) if fault.is_loss => return Err(fault),
+            // A new server may not know all slots yet. Redirects correct the old map.
+            Ok(None) | Err(_) => {}
+        }
+        Ok(())
+    }
+
     fn confirms(&self) -> bool {
         self.replicas > 0
     }
 
     fn joins(&self) -> bool {
         // An MGET or MSET in a cluster may have keys of one slot only.
-        self.has_multi && self.slots.is_none()
+        (self.joins_gets || self.joins_puts) && self.slots.is_none()
     }
 
     fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
@@ -305,16 +389,20 @@ impl StoreProtocol for Redis {
                 self.ask_update(&key, StoreUpdate::decode(update)?, commands);
                 return Ok(());
             }
-            Operation::Get { key } if joins => self.join(Command::MGet, &[&key], commands),
-            Operation::Put { key, value } if joins => {
+            Operation::Get { key } if joins && self.joins_gets => {
+                self.join(Command::MGet, &[&key], commands)
+            }
+            Operation::Put { key, value } if joins && self.joins_puts => {
                 self.join(Command::MSet, &[&key, value], commands);
             }
             Operation::Get { key } => {
+                self.end_joined(commands);
                 commands.extend_from_slice(b"*2\r\n$3\r\nGET\r\n");
                 put_word(&key, commands);
                 self.expect(Command::Get, 1);
             }
             Operation::Put { key, value } => {
+                self.end_joined(commands);
                 commands.extend_from_slice(b"*3\r\n$3\r\nSET\r\n");
                 put_word(&key, commands);
                 put_word(value, commands);
@@ -363,6 +451,24 @@ impl StoreProtocol for Redis {
             };
             self.due.pop_front();
             return Ok(Some((used, Reply::Confirmed)));
+        }
+        if self.slots.is_some()
+            && (due.command == Command::Asking || received.starts_with(b"-"))
+            && let Some((head, used)) = line(received)?
+        {
+            self.redirect = errors::redirect(head);
+            // If `ASKING` fails, the reply to the next command says what that means.
+            let reply = match due.command {
+                Command::Asking => Some(Reply::Nothing),
+                _ => self.redirect.is_some().then_some(Reply::Redirected),
+            };
+            if let Some(reply) = reply {
+                due.left -= 1;
+                if due.left == 0 {
+                    self.due.pop_front();
+                }
+                return Ok(Some((used, reply)));
+            }
         }
         let refused = |error: &[u8]| match (refusal(error), fault(error)) {
             (Some(refusal), fault) if !(fault.is_loss && self.fails_over) => {
@@ -481,19 +587,4 @@ fn confirmed(received: &[u8], replicas: u64) -> Result<Option<usize>, Fault> {
         Some((b'-', error)) => Err(fault(error)),
         _ => Err(Fault::foreign(NAME, received)),
     }
-}
-
-/// Begins a command of so many words.
-fn put_head(words: usize, commands: &mut Vec<u8>) {
-    commands.push(b'*');
-    put_number(words, commands);
-    commands.extend_from_slice(b"\r\n");
-}
-
-fn put_word(word: &[u8], commands: &mut Vec<u8>) {
-    commands.push(b'$');
-    put_number(word.len(), commands);
-    commands.extend_from_slice(b"\r\n");
-    commands.extend_from_slice(word);
-    commands.extend_from_slice(b"\r\n");
 }

@@ -1,5 +1,6 @@
 //! Sentinels, which watch primaries and name them: <https://redis.io/docs/latest/develop/reference/sentinel-clients/>.
 
+use super::optional::{INFO_SENTINEL, ask_optional};
 use super::value::ask;
 use crate::store::{Fault, StoreStream};
 
@@ -9,7 +10,7 @@ pub(super) async fn primary(
     store: &mut StoreStream,
     name: Option<&str>,
 ) -> Result<Option<String>, Fault> {
-    let info = ask(store, &["INFO", "sentinel"]).await?;
+    let info = ask_optional(store, INFO_SENTINEL, &[]).await?;
     let watched = watched(info.text());
     let name = match (name, &watched[..]) {
         (_, []) => return Ok(None),

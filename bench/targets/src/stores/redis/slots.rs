@@ -1,6 +1,6 @@
 //! The slots of a Redis Cluster: <https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/>.
 
-use super::value::ask;
+use super::optional::{CLUSTER_SLOTS, ask_optional};
 use crate::store::{Fault, StoreStream};
 
 const SLOTS: usize = 16_384;
@@ -17,7 +17,7 @@ pub(super) struct Slots {
 impl Slots {
     /// The slots of the cluster that a server belongs to; `None` if it is in none.
     pub(super) async fn of(store: &mut StoreStream) -> Result<Option<Self>, Fault> {
-        let told = ask(store, &["CLUSTER", "SLOTS"]).await?;
+        let told = ask_optional(store, CLUSTER_SLOTS, &[]).await?;
         // Elsewhere the command is an error, or there are no slots.
         if told.items().is_empty() {
             return Ok(None);

@@ -1,0 +1,93 @@
+//! The commands that the relay can do without, and how it finds out whether a store takes them. A proxy may close the connection
+//! at a command that it does not know.
+
+use super::errors::{is_of_state, refusal};
+use super::value::{Value, ask, encoded};
+use crate::store::{ABSENT_KEY, Fault, StoreStream};
+
+pub(super) const PING: &str = "PING";
+pub(super) const INFO_SENTINEL: &str = "INFO sentinel";
+pub(super) const INFO_ALL: &str = "INFO all";
+pub(super) const CONFIG_GET: &str = "CONFIG GET";
+pub(super) const CLUSTER_SLOTS: &str = "CLUSTER SLOTS";
+pub(super) const TIME: &str = "TIME";
+pub(super) const SCRIPT: &str = "SCRIPT";
+pub(super) const MGET: &str = "MGET";
+pub(super) const MSET: &str = "MSET";
+/// The key with which the relay tries `MSET`.
+const WRITTEN_KEY: &str = "batchkv-probe-mset";
+/// Those that only ask. An error is an answer to these, which tells nothing.
+pub(super) const QUESTIONS: [&str; 7] = [
+    PING,
+    INFO_SENTINEL,
+    INFO_ALL,
+    CONFIG_GET,
+    CLUSTER_SLOTS,
+    TIME,
+    SCRIPT,
+];
+
+/// The reply to an optional command; [`Value::Nothing`] if the store does not take it.
+pub(super) async fn ask_optional(
+    store: &mut StoreStream,
+    command: &str,
+    arguments: &[&str],
+) -> Result<Value, Fault> {
+    if store.lacks(command) {
+        return Ok(Value::Nothing);
+    }
+    ask(store, &words(command, arguments)).await
+}
+
+/// Makes sure that the server speaks the protocol and lets this client in. `login` is its reply to `AUTH`.
+pub(super) async fn probe_get(store: &mut StoreStream, login: Value) -> Result<(), Fault> {
+    let reply = ask(store, &["GET", ABSENT_KEY]).await?;
+    match &reply {
+        Value::Error(error) if error.starts_with("NOAUTH") => login.accepted("the login")?,
+        // A sentinel has no `GET`, and another server of a cluster may have the key.
+        Value::Error(error) if refusal(error.as_bytes()).is_some() => return Ok(()),
+        _ => login,
+    };
+    reply.accepted("GET").map(drop)
+}
+
+/// Whether the store takes an optional command. After `false` the connection is unusable.
+pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool, Fault> {
+    let arguments: &[&str] = match command {
+        CONFIG_GET => &["io-threads"],
+        SCRIPT => &["EXISTS", "0"],
+        MGET => &[ABSENT_KEY, WRITTEN_KEY],
+        MSET => &[WRITTEN_KEY, "0"],
+        _ => &[],
+    };
+    // If the store ignores the command, the first reply is the get's. If it hangs up after an error, there is no second.
+    let commands = [
+        encoded(&words(command, arguments)),
+        encoded(&["GET", ABSENT_KEY]),
+    ];
+    let reply = store.ask(&commands.concat(), Value::parse).await?;
+    if reply == Value::Nothing {
+        return Ok(false);
+    }
+    let got = store.ask(b"", Value::parse).await?;
+    // A sentinel tells nothing of its primary's commands.
+    let is_sentinel = matches!(got, Value::Error(error) if error.starts_with("ERR"));
+    match reply {
+        Value::Error(error) => {
+            Ok(QUESTIONS.contains(&command) || is_sentinel || is_of_state(&error))
+        }
+        _ if command == MSET => {
+            // A store without `DEL` keeps the key. No other probe follows on this connection.
+            let _ = ask(store, &["DEL", WRITTEN_KEY]).await;
+            Ok(true)
+        }
+        _ => Ok(true),
+    }
+}
+
+fn words<'a>(command: &'a str, arguments: &[&'a str]) -> Vec<&'a str> {
+    command
+        .split(' ')
+        .chain(arguments.iter().copied())
+        .collect()
+}
