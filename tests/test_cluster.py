@@ -243,3 +243,10 @@ def test_a_client_waits_for_servers_that_are_starting() -> None:
                     other.kill()
         finally:
             alone.kill()
+
+
+def test_hosts_of_two_clusters_are_refused(hosts: list[str]) -> None:
+    with server("--bootstrap", "--replicas", "1") as other:
+        for words in (("put", "k", "v"), ("--records", "100", "--operations", "100")):
+            said = run("batchkv-client", *words, "--hosts", f"{hosts[0]},{other}", code=2)
+            assert f"{hosts[0]} and {other} are members of different clusters" in said

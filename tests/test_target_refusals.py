@@ -27,9 +27,10 @@ ETCD = (
 
 
 @contextmanager
-def store(command: str, directory: Path) -> Iterator[str]:
+def store(command: str, directory: Path, port: int | None = None) -> Iterator[str]:
     """Runs a store in a directory, and yields its address."""
-    port, peer = local_ports(2)
+    free, peer = local_ports(2)
+    port = port or free
     words = command.format(port=port, peer=peer).split()
     if not shutil.which(words[0]):
         pytest.skip(f"{words[0]} is not installed")
@@ -144,3 +145,47 @@ def test_memcached_answers_pipelines_of_several_tls_records(options: str, tmp_pa
     with store(f"{MEMCACHED} -Z -o ssl_chain_cert=pem,ssl_key=key", tmp_path) as address:
         target = f"--target memcacheds://{address} --tls-ca {tmp_path}/pem --target-options {options}"
         client(f"{SHORT} {target} --records 20000 --batch-size 512 --workload A")
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
+@pytest.mark.parametrize(
+    ("words", "is_self_signed", "refusal"),
+    [
+        ("-multivalue-rdn -subj /O=x+CN=kv1", True, None),
+        ("-subj /CN=kv1 -addext extendedKeyUsage=serverAuth", True, None),
+        ("-subj /CN=kv1 -addext extendedKeyUsage=clientAuth", True, "lacks the extended key usage serverAuth"),
+        ("-subj /CN=kv1 -addext 1.2.3.4=critical,DER:05:00", True, "CriticalExtension"),
+        ("-subj /CN=kv1 -sha512", True, "ECDSA and SHA-512"),
+        ("-subj /CN=kv1 -sha512 -addext basicConstraints=CA:false", False, "ECDSA and SHA-512"),
+    ],
+)
+def test_a_certificate_is_refused_for_its_true_reason(words: str, is_self_signed: bool, refusal: str | None, tmp_path: Path) -> None:
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    signer = "" if is_self_signed else "-CA ca.pem -CAkey ca.key"
+    for line in (f"{new} -subj /CN=ca -keyout ca.key -out ca.pem", f"{new} {words} {signer} -keyout key -out pem"):
+        subprocess.run(line.split(), cwd=tmp_path, capture_output=True, check=True)
+    with store(f"{REDIS} --port 0 --tls-port {{port}} --tls-auth-clients no --tls-cert-file pem --tls-key-file key", tmp_path) as address:
+        authority = tmp_path / ("pem" if is_self_signed else "ca.pem")
+        said = client(f"put k v --target rediss://{address} --tls-ca {authority} --target-options tls-name=kv1", int(bool(refusal)))
+    assert (refusal or "") in said
+
+
+@pytest.mark.parametrize("options", ["", "--target-options multi"])
+@pytest.mark.parametrize(("scheme", "command"), [("redis", REDIS), ("memcached", MEMCACHED)])
+def test_stores_behind_a_proxy_are_measured(scheme: str, command: str, options: str, tmp_path: Path) -> None:
+    port, statistics = local_ports(2)
+    with store(command, tmp_path) as first, store(command, tmp_path) as second:
+        pool = f"pool:\n  listen: 127.0.0.1:{port}\n  redis: {str(scheme == 'redis').lower()}\n"
+        (tmp_path / "pool.yml").write_text(f"{pool}  servers:\n   - {first}:1\n   - {second}:1\n")
+        with store(f"nutcracker -c pool.yml -a 127.0.0.1 -s {statistics}", tmp_path, port) as proxy:
+            said = client(f"{SHORT} --target {scheme}://{proxy} {options} --workload A --audit --check-linearizability 1 --details")
+    assert "Not checked: evictions" in said
+    assert "does not take" not in said
+
+
+def test_the_properties_of_a_binding_name_the_store(tmp_path: Path) -> None:
+    with store(f"{REDIS} --requirepass sesame@", tmp_path) as address:
+        binding = f"-p redis.host=127.0.0.1 -p redis.port={address.partition(':')[2]} -p redis.password=sesame@"
+        said = client(f"{binding} -p recordcount=100 -p operationcount=100 -threads 4 -s")
+    assert f"connected to redis://{address}" in said
+    assert "at most 4 in flight" in said

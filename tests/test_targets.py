@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import csv
 import json
+import signal
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -65,8 +67,9 @@ def test_a_store_that_evicts_is_named(tmp_path: Path) -> None:
     assert "evicted" in summary["reasons"][0]
 
 
-@needs("redis")
-def test_a_redis_cluster(tmp_path: Path) -> None:
+@pytest.fixture
+def redis_cluster(tmp_path: Path) -> Iterator[list[str]]:
+    """The addresses of three primaries."""
     ports = local_ports(6)
     addresses = [f"127.0.0.1:{port}" for port in ports[:3]]
     running = []
@@ -81,12 +84,38 @@ def test_a_redis_cluster(tmp_path: Path) -> None:
         for port in map(str, ports[:3]):
             info = ["redis-cli", "-p", port, "cluster", "info"]
             until(lambda info=info: "cluster_state:ok" in subprocess.check_output(info, text=True), "the cluster")
-        summary = measured(tmp_path, "--target", f"redis://{addresses[1]}", *CHECKS)
+        yield addresses
     finally:
         for server in running:
             server.kill()
+
+
+@needs("redis")
+def test_a_redis_cluster(redis_cluster: list[str], tmp_path: Path) -> None:
+    summary = measured(tmp_path, "--target", f"redis://{redis_cluster[1]}", *CHECKS)
     assert summary["verdict"] == "QUALIFIED", summary["reasons"]
     assert summary["per_server"][0]["settings"]["primaries"] == "3"
+
+
+@needs("redis")
+@pytest.mark.parametrize(("seeds", "mix"), [(1, "read=0.5,update=0.5"), (3, "read=0.4,update=0.2,incr=0.2,cas=0.2")])
+def test_a_redis_cluster_that_moves_slots(redis_cluster: list[str], seeds: int, mix: str, tmp_path: Path) -> None:
+    ids = [subprocess.check_output(["redis-cli", "-u", f"redis://{it}", "cluster", "myid"], text=True).strip() for it in redis_cluster]
+    move = f"--cluster reshard {redis_cluster[0]} --cluster-from {ids[0]} --cluster-to {ids[2]} --cluster-slots 100 --cluster-yes"
+    target = f"redis://{','.join(redis_cluster[:seeds])}"
+    words = [*SHORT, "--secs", "600", "--chooser", "uniform", "--mix", mix, "--target", target, "--output", tmp_path]
+    with subprocess.Popen([PROGRAMS / "batchkv-client", *words], stdout=subprocess.PIPE, text=True) as client:
+        try:
+            assert any(line.startswith("measuring") for line in client.stdout)
+            subprocess.run(["redis-cli", *move.split()], check=True, timeout=RUN_SECS_MAX, capture_output=True)
+            # Each line is a second, and a run needs a full one.
+            assert any("ops/s" in line for line in client.stdout)
+        finally:
+            client.send_signal(signal.SIGINT)
+        said = client.stdout.read()
+    assert client.returncode == 130, said
+    errors = subprocess.check_output(["redis-cli", "-u", f"redis://{redis_cluster[0]}", "info", "errorstats"], text=True)
+    assert "MOVED" in errors
 
 
 @needs("redis")
@@ -121,7 +150,9 @@ def test_equal_programs_are_compared_and_stores_have_a_table(tmp_path: Path) -> 
         said = study(tmp_path, "compare", server.words[1], server.words[1], "--rounds", "2")
         assert "smallest detectable difference" in said.splitlines()[-1]
         assert said.count(" ops/s  QUALIFIED") == 8
-    said = study(tmp_path, "stores", "batchkv", "redis", "--rounds", "1")
+        said = study(tmp_path, "stores", "batchkv", "redis", server.words[1], "--rounds", "1")
+    assert f"| {server.words[1]} | Redis " in said
+    assert "MGET and pipelined SET" in said
     assert "| redis | Redis " in said
     assert (tmp_path / "stores/report.html").is_file()
 

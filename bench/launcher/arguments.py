@@ -146,10 +146,11 @@ def _take_properties(
     client_args: tuple[str, ...], passed_on: list[tuple[str, ...]]
 ) -> tuple[tuple[str, ...], tuple[str, ...], list[tuple[str, ...]]]:
     """YCSB's properties as `-p` words, and both arguments without them."""
-    files, pairs, others = properties.split(client_args)
+    are_given = properties.are_given([*client_args, *(word for words in passed_on for word in words)])
+    files, pairs, others = properties.split(client_args, are_given)
     left: list[tuple[str, ...]] = []
     for words in passed_on:
-        more_files, more_pairs, rest = properties.split(words)
+        more_files, more_pairs, rest = properties.split(words, are_given)
         files, pairs = files + more_files, pairs + more_pairs
         left += [tuple(rest)] if rest else []
     return properties.expand(files, pairs, lambda name: _located(Path(name).expanduser())), tuple(others), left
@@ -293,5 +294,6 @@ def _refuse(flag: str, words: tuple[str, ...], reserved: tuple[str, ...]) -> Non
         if long_form.partition("=")[0] in reserved:
             where = f" in {flag}" if flag else ""
             if long_form.partition("=")[0] == "--target":
-                raise UsageError(f"--target{where}: {RUN_NAME} starts batchkv's servers; use batchkv-client or {STUDY_NAME} stores")
+                cure = f"use batchkv-client or {STUDY_NAME} stores for another store, and --rate for YCSB's -target"
+                raise UsageError(f"--target{where}: {RUN_NAME} starts batchkv's servers; {cure}")
             raise UsageError(f"{word!r}{where} is set by {RUN_NAME} itself: leave it out")

@@ -13,7 +13,7 @@ from bench.launcher.terminal import say, warn
 
 def repeatable(argv: list[str], config: Config) -> str:
     """The command with YCSB's properties in place of their files, which may change."""
-    _, _, others = properties.split(argv)
+    _, _, others = properties.split(argv, bool(config.properties))
     return shlex.join([*installation.RUN.split(), *others, *config.properties])
 
 

@@ -86,6 +86,7 @@ class EventRunner:
         self._over = threading.Event()
         self._given_up = threading.Event()
         self._ended: list[int] = []  # servers that events have ended and that are still down
+        self._paused: dict[int, Outcome] = {}  # the event that pauses each server
         # Restarts of servers that the cluster has replaced.
         self._replaced: list[tuple[threading.Thread, Outcome]] = []
         # The number of active cuts on each link. The last cut to end joins the link. After a `heal`, the earlier cuts
@@ -256,6 +257,8 @@ class EventRunner:
 
     def _pause(self, outcome: Outcome, server: int) -> None:
         node = self._servers[server].node
+        if self._paused.setdefault(server, outcome) is not outcome:
+            raise LaunchError(f"an earlier event still pauses server {server}")
         before = self._supervisor.suspensions(node)
         self._supervisor.signal(node, "STOP")
         since = time.monotonic()
@@ -266,6 +269,7 @@ class EventRunner:
             self._hold(outcome, since)
         finally:
             self._supervisor.signal(node, "CONT")
+            del self._paused[server]
             outcome.end_secs = self._now()
 
     def _hold(self, outcome: Outcome, since: float) -> None:

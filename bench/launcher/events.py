@@ -25,7 +25,7 @@ import random
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import astuple, dataclass, fields
-from itertools import permutations
+from itertools import combinations, permutations
 
 from bench.launcher.errors import LaunchError, UsageError
 
@@ -191,6 +191,7 @@ def check(
     """Raises a UsageError about the first event that is impossible in a run with this many clients and servers, not
     counting added servers.
     """
+    check_pauses(events)
     ended = False
     for event in sorted(events, key=lambda event: event.at_secs):
         if event.at_secs + (event.secs or 0) >= window_secs:
@@ -213,6 +214,16 @@ def check(
                 raise _wrong(event.text, "restart takes a server's number, or no target")
         ended = ended or event.action in ("kill", "stop", "drain")
         servers += event.action == "add"
+
+
+def check_pauses(events: Collection[Event]) -> None:
+    """Raises a UsageError if a server is paused twice at a time: the first pause to end would end both."""
+    pauses = sorted((event for event in events if event.action == "pause"), key=lambda event: event.at_secs)
+    for first, second in combinations(pauses, 2):
+        # A role may stand for another server the second time.
+        is_same = first.target == second.target and first.target not in ROLES
+        if is_same and second.at_secs <= first.at_secs + (first.secs or 0):
+            raise _wrong(second.text, f"{first.text!r} still pauses that server: give one longer pause, or begin this one later")
 
 
 def cut_clients(events: Collection[Event]) -> bool:

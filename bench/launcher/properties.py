@@ -6,41 +6,66 @@ The syntax is that of `java.util.Properties.load`; the client decides what the p
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from bench.launcher import text_file
 from bench.launcher.errors import UsageError
 
-FILE_FLAGS = ("-P", "--properties", "-properties")
-PAIR_FLAGS = ("-p", "--property", "-property")
+FILE_FLAGS = ("-P", "--properties", "-properties", "--property_file")
+PAIR_FLAGS = ("-p", "--property", "-property", "--prop")
 BLANKS = " \t\f"
 PAIR = re.compile(r"((?:\\.|[^\\=: \t\f])*)[ \t\f]*[=:]?[ \t\f]*(.*)")
 ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
-# The client uses no such property. Those of a database's binding, like db.passwd, must not get into commands and logs.
-PRIVATE_KEY = re.compile(r"[._-]|pass|secret|token|credential|auth|key|url|uri", re.IGNORECASE)
+# The properties of a database's binding, like db.passwd, must not get into commands and logs. The launcher chooses the store itself.
+PRIVATE_KEY = re.compile(r"[._-]|pass|secret|token|credential|auth|key|url|uri|host|^db$", re.IGNORECASE)
+# Properties of the load whose keys look private.
+PUBLIC_KEYS = ("batch.size", "keyprefix")
+STORE_KEYS = ("db", "redis.host", "redis.port", "redis.addr", "memcached.hosts", "etcd.endpoints")
+# Flags of YCSB and go-ycsb that are short for a property. Without properties, -threads and -target are the client's own.
+SHORT_FLAGS = {"-threads": "threadcount", "-target": "target", "--target": "target", "-db": "db"}
 
 
-def split(words: Iterable[str]) -> tuple[list[str], list[str], list[str]]:
-    """Sorts words into the names of property files, the `KEY=VALUE` of single properties, and all others."""
+def are_given(words: Iterable[str]) -> bool:
+    """Whether a command line has properties."""
+    return any(word.startswith("-P") or word.partition("=")[0] in FILE_FLAGS + PAIR_FLAGS for word in words)
+
+
+def split(words: Sequence[str], has_properties: bool = False) -> tuple[list[str], list[str], list[str]]:
+    """Sorts words into the names of property files, the `KEY=VALUE` of single properties, and all others.
+
+    `has_properties` says that another part of the command line has some.
+    """
+    short_flags = SHORT_FLAGS if has_properties or are_given(words) else {}
     files: list[str] = []
     pairs: list[str] = []
     others: list[str] = []
-    rest = iter(words)
-    for word in rest:
+    rest = deque(words)
+    while rest:
+        word = rest.popleft()
         flag, equals, attached = re.sub(r"^-P(?=[^=])", "-P=", word).partition("=")
+        value = attached if equals else next(iter(rest), "")
+        is_short = flag in short_flags and "://" not in value
         # A word with blanks holds several flags.
-        if flag not in FILE_FLAGS + PAIR_FLAGS or " " in word:
+        if not (is_short or flag in FILE_FLAGS + PAIR_FLAGS) or " " in word:
             others.append(word)
-        elif value := attached if equals else next(rest, ""):
-            (files if flag in FILE_FLAGS else pairs).append(value)
-        else:
+            continue
+        if not value:
             raise UsageError(f"{flag} needs a value")
+        if not equals:
+            rest.popleft()
+        if is_short:
+            pairs.append(f"{short_flags[flag]}={value}")
+        else:
+            (files if flag in FILE_FLAGS else pairs).append(value)
     return files, pairs, others
 
 
 def expand(files: list[str], pairs: list[str], locate: Callable[[str], Path]) -> tuple[str, ...]:
     """The `-p` words of all properties. Later files win, and single properties win over all files."""
+    refuse_stores(pairs)
     found: dict[str, str] = {}
     for name in files:
         try:
@@ -53,6 +78,19 @@ def expand(files: list[str], pairs: list[str], locate: Callable[[str], Path]) ->
             raise UsageError(f"-p is {pair!r}, but must be KEY=VALUE; -P takes a file")
         found[key.strip()] = value
     return tuple(word for key, value in found.items() for word in ("-p", _word(key, value)))
+
+
+def refuse_stores(pairs: list[str]) -> None:
+    """Raises a UsageError if a single property names another store than the launcher's. A file may serve many stores."""
+    for key, _, value in (pair.partition("=") for pair in pairs):
+        if value and key.strip() in STORE_KEYS:
+            raise UsageError(f"the property {key} names another store: measure it with batchkv-client, or give a study its URL or --target")
+
+
+def value_of(words: Sequence[str], key: str) -> str | None:
+    """The value of a property among the `-p` words that `expand` has made."""
+    pairs = (pair.partition("=") for flag, pair in pairwise(words) if flag == "-p")
+    return {name: value for name, _, value in pairs}.get(key)
 
 
 def parse(text: str) -> dict[str, str]:
@@ -85,5 +123,5 @@ def _unescaped(text: str, line_number: int) -> str:
 
 def _word(key: str, value: str) -> str:
     """A word that any shell and locale can carry, and that is no flag. The properties that the client uses are ASCII."""
-    value = "" if PRIVATE_KEY.search(key) else value.strip()
+    value = "" if PRIVATE_KEY.search(key) and key not in PUBLIC_KEYS else value.strip()
     return re.sub(r"^-|[^ -~]", "?", f"{key.replace('=', '?')}={value}")

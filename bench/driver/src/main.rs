@@ -43,6 +43,7 @@ use command::args::{Args, Command, KeyCommand, RunArgs};
 use command::config::{Config, ConfigError};
 use command::lookup::look_up;
 use command::{verify, ycsb};
+use run::Measured;
 use terminal::{complain, say, show};
 use tokio::runtime;
 
@@ -94,16 +95,18 @@ fn read_command_line() -> Result<(Args, Option<String>), ExitCode> {
     let parse = |words: &[OsString]| {
         parse_with_config::<Args>(words).map_err(|said| batchkv_cli::terminal::end(&said))
     };
-    let mut words: Vec<OsString> = std::env::args_os().collect();
+    let refuse = |reason: String| {
+        complain(reason);
+        ExitCode::from(WRONG_USAGE)
+    };
+    let mut words = ycsb::command_line::rewrite(std::env::args_os().collect()).map_err(refuse)?;
     let args = parse(&words)?;
     let run = match &args.command {
         Some(Command::VerifyWorkload { run, .. }) => run,
         _ => &args.run,
     };
-    let translation = ycsb::translate(run, &words).map_err(|reason| {
-        complain(reason);
-        ExitCode::from(WRONG_USAGE)
-    })?;
+    let has_store = args.command.is_none() && run.deal.is_none();
+    let translation = ycsb::translate(run, &words, has_store).map_err(refuse)?;
     // A file may be a pipe, which can be read only once.
     if translation.flags.is_empty() {
         return Ok((args, translation.notice));
@@ -140,10 +143,14 @@ fn measure(
     if let Some(notice) = notice {
         say(notice);
     }
-    let (results, interrupted) = runtime()?.block_on(run::run(config))?;
+    let Measured {
+        results,
+        store,
+        interrupted,
+    } = runtime()?.block_on(run::run(config))?;
     // The measurements are written before the rules run: a rule that panics must not lose them, nor a full disk.
     let measured = output.as_ref().map_or(Ok(()), |dir| results.write(dir));
-    let results = merge::judge_client(alone, results);
+    let results = merge::judge_client_with(alone, results, &store);
     say(report::report(&results.summary, typed.details));
     if let Some(dir) = &output {
         let judged = results.write_summary(dir);

@@ -27,6 +27,7 @@ class Faults:
         self._server = server
         self._timers = [threading.Timer(event.at_secs, self._act, (event,)) for event in planned]
         self._left = len(planned)
+        self._paused: dict[int, Event] = {}  # the event that pauses each member, by its port
 
     def begin(self) -> None:
         # An event that is due at once may add a timer of its own.
@@ -37,12 +38,19 @@ class Faults:
         members, target = self._server.members, str(event.target)
         leader = self._server.leader()
         found = [port for port in members if (port == leader) == (target == "leader")]
-        member = members[list(members)[int(target)] if target.isdigit() else found[0]]
-        member.signal(SIGNALS[event.action])
+        port = list(members)[int(target)] if target.isdigit() else found[0]
+        # The first pause to end would end both.
+        if event.secs and self._paused.setdefault(port, event) is not event:
+            return
+        members[port].signal(SIGNALS[event.action])
         self._left -= 1
         if event.secs:
-            self._timers.append(resume := threading.Timer(event.secs, member.signal, ("CONT",)))
+            self._timers.append(resume := threading.Timer(event.secs, self._resume, (port,)))
             resume.start()
+
+    def _resume(self, port: int) -> None:
+        self._server.members[port].signal("CONT")
+        del self._paused[port]
 
     def cancel(self) -> None:
         for timer in self._timers:
@@ -51,4 +59,4 @@ class Faults:
     def check(self) -> None:
         """Raises a LaunchError if an event found no member, or came too late."""
         if self._left:
-            raise LaunchError("the run was over before all events, or there was no such member")
+            raise LaunchError("the run was over before all events, there was no such member, or an earlier event still paused it")

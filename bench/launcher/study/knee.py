@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from bench.launcher import properties
 from bench.launcher.errors import UsageError
 from bench.launcher.study import (
     default_load,
@@ -88,14 +89,18 @@ def main(argv: list[str]) -> int:
         limits.add_argument(f"--{name}", type=duration, metavar="TIME", help="the limit, like 5ms")
     typed = parser.parse_args(own)
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
-    if "rate" in description.label_of(flags):
-        raise UsageError("knee chooses the rate of each run: leave --rate out")
+    _, pairs, others = properties.split(flags)
+    if "rate" in description.label_of(flags) or any(pair.startswith("target=") for pair in pairs):
+        raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
+    has_server = bool({"hosts", "target"} & description.label_of(others).keys())
+    if not has_server:
+        properties.refuse_stores(pairs)
     logout.announce(progress.duration(RUNS_MAX * time_estimate.of_run(flags)))
     programs, files = measurement.programs(typed), turns_page.new_directory(typed.studies.absolute(), "knee")
     runs: dict[str, measurement.Summary] = {}
     search = Search(getattr(typed, percentile))
     with ExitStack() as stack:
-        if not {"hosts", "target"} & description.label_of(flags).keys():
+        if not has_server:
             server = stack.enter_context(servers.running("batchkv", programs))
             flags = [*server.words, *flags]
         while (rate := search.next_rate()) is not None:

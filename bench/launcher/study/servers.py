@@ -86,7 +86,10 @@ def running(name: str, programs: Path) -> Iterator[Server]:
 
 @contextmanager
 def started(store: Store, form: Form, machines: Machines, logs: Path, down_after_millis: int = DOWN_AFTER_MILLIS) -> Iterator[Server]:
-    """Starts a store with its logs in a directory, and ends it after the block."""
+    """Starts a store with its logs in a directory, and ends it after the block. One that runs already is left alone."""
+    if store.is_running:
+        yield Server([*shlex.split(store.client), *_form_words(store, form)], {}, lambda: None)
+        return
     places = _places(machines.members[: store.members], form)
     common = _common(places) | {"down_after_millis": down_after_millis}
     supervisor, members, nodes = Supervisor(logs), dict[int, Member](), list[Node]()
@@ -163,10 +166,13 @@ def _group(store: Store, places: list[_Place], programs: Path) -> Members:
 
 
 def _client_words(store: Store, form: Form, places: list[_Place]) -> list[str]:
-    options = ",".join([*store.options, *["multi"] * form.has_multi])
+    return store.client.format(**_common(places) | places[0].values).split() + _form_words(store, form)
+
+
+def _form_words(store: Store, form: Form) -> list[str]:
+    options = ",".join(filter(None, [*store.options, form.joining]))
     flags = {"--target-options": options, "--connections": form.connections, "--tasks": form.tasks}
-    words = store.client.format(**_common(places) | places[0].values).split()
-    return words + [word for flag, value in flags.items() if value for word in (flag, str(value))]
+    return [word for flag, value in flags.items() if value for word in (flag, str(value))]
 
 
 def _wait(supervisor: Supervisor, nodes: list[Node], is_so: Callable[[], bool]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass
 
 # The silence after which sentinels act, in their tutorial.
@@ -15,7 +16,7 @@ class Form:
     """One way to run a store. None leaves a setting to the store's or the client's default."""
 
     threads: int | None = None  # of each member
-    has_multi: bool = False  # the client joins operations into commands with several keys
+    joining: str | None = None  # the option of --target-options by which the client joins operations into commands with several keys
     connections: int | None = None
     tasks: int | None = None  # fewer tasks share the operations in flight, so each partition gets larger groups
 
@@ -38,7 +39,7 @@ class Store:
     # The differences from the other stores that no flag removes.
     unequal: str = ""
     options: tuple[str, ...] = ()  # for --target-options
-    has_multi: bool = False
+    joinings: tuple[str, ...] = ()  # the values of `Form.joining` that are worth a trial
     members: int = 1
     # Further flags of all members after the first.
     follower: str = ""
@@ -47,6 +48,11 @@ class Store:
     @property
     def is_batchkv(self) -> bool:
         return self.program == "batchkv-server"
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the user has started it, and names it by its URL."""
+        return not self.program
 
     @property
     def is_for_disks(self) -> bool:
@@ -63,6 +69,9 @@ class Store:
         return list(dict.fromkeys(min(count, IO_THREADS_MAX) for count in counts))
 
 
+# Some stores are slower with MSET than with single puts, or lack it.
+REDIS_JOININGS = ("multi", "mget")
+JOININGS = {"redis": REDIS_JOININGS, "memcached": ("multi",), "etcd": ()}
 BATCHKV = "--listen {host} --threads {threads}"
 CLUSTER = " --cluster --bootstrap --replicas 3 --join {hosts}"
 OWN_CLIENT = "the client speaks its own protocol without translation"
@@ -102,14 +111,14 @@ STORES = {
     "batchkv": Store("batchkv-server", BATCHKV, "--hosts {host}", "", "the defaults", OWN_CLIENT),
     "batchkv-resp": Store(
         "batchkv-server", "--listen {peer_host} --resp-listen {host} --threads {threads}", REDIS_CLIENT, "batchkv",
-        "the same server, over the Redis protocol", has_multi=True,
+        "the same server, over the Redis protocol", joinings=REDIS_JOININGS,
     ),
-    "redis": Store("redis-server", REDIS, REDIS_CLIENT, "Redis", "writes no files", ONE_THREAD, has_multi=True),
-    "valkey": Store("valkey-server", REDIS, REDIS_CLIENT, "Valkey", "writes no files", ONE_THREAD, has_multi=True),
-    "kvrocks": Store("kvrocks", KVROCKS, REDIS_CLIENT, "kvrocks", "the defaults", ROCKSDB, has_multi=True),
+    "redis": Store("redis-server", REDIS, REDIS_CLIENT, "Redis", "writes no files", ONE_THREAD, joinings=REDIS_JOININGS),
+    "valkey": Store("valkey-server", REDIS, REDIS_CLIENT, "Valkey", "writes no files", ONE_THREAD, joinings=REDIS_JOININGS),
+    "kvrocks": Store("kvrocks", KVROCKS, REDIS_CLIENT, "kvrocks", "the defaults", ROCKSDB, joinings=REDIS_JOININGS),
     "memcached": Store(
         "memcached", "-l {address} -p {port} -m 4096 -t {threads} -R 1000 -u nobody", "--target memcached://{host}", "memcached",
-        "-R: by default it yields a pipeline after 20 commands; -m: room for all records", has_multi=True,
+        "-R: by default it yields a pipeline after 20 commands; -m: room for all records", joinings=("multi",),
     ),
     "etcd": Store("etcd", ETCD, "--target etcd://{hosts}", "etcd", ETCD_WHY, GATEWAY, ("txn-ops=8192",)),
     "batchkv-replicated": Store(
@@ -118,21 +127,36 @@ STORES = {
     ),
     "batchkv-resp-replicated": Store(
         "batchkv-server", BATCHKV + " --resp-listen {peer_host}" + CLUSTER, "--target redis://{peers}", "batchkv",
-        "the same cluster, over the Redis protocol", f"{MAJORITY}; one member forwards all commands", has_multi=True, members=3,
+        "the same cluster, over the Redis protocol", f"{MAJORITY}; one member forwards all commands", joinings=REDIS_JOININGS,
+        members=3,
     ),
     **{
         f"{name}-replicated{kind}": Store(
             f"{name}-server", REPLICATED, "--target redis://{peers}", name.title(), "two replicas and three sentinels",
-            f"{guarantee}; {ONE_PRIMARY}", options, has_multi=True, members=3, follower="--replicaof {first}", has_sentinels=True,
+            f"{guarantee}; {ONE_PRIMARY}", options, joinings=REDIS_JOININGS, members=3, follower="--replicaof {first}",
+            has_sentinels=True,
         )
         for name in ("redis", "valkey")
         for kind, options, guarantee in (("", ("wait=1",), CONFIRMED), ("-async", (), UNCONFIRMED))
     },
     "kvrocks-replicated": Store(
         "kvrocks", KVROCKS, REDIS_CLIENT, "kvrocks", "two replicas; no WAIT, since it may hang under load",
-        f"{UNCONFIRMED}; {ROCKSDB}", has_multi=True, members=3, follower="--slaveof '{first}'",
+        f"{UNCONFIRMED}; {ROCKSDB}", joinings=REDIS_JOININGS, members=3, follower="--slaveof '{first}'",
     ),
     "etcd-replicated": Store(
         "etcd", ETCD, "--target etcd://{hosts}", "etcd", ETCD_WHY, f"{MAJORITY}; {GATEWAY}", ("txn-ops=8192",), members=3
     ),
 }  # fmt: skip
+
+
+def find(name: str) -> Store | None:
+    """The store of the catalog with this name, or the running one at this URL."""
+    scheme, separator, _ = name.partition("://")
+    if not separator:
+        return STORES.get(name)
+    joinings = JOININGS.get(scheme, JOININGS.get(scheme.removesuffix("s")))
+    if joinings is None:
+        return None
+    client = f"--target {shlex.quote(name)}"
+    unequal = "it was running already: its machine, settings, replicas and earlier records are the user's"
+    return Store("", "", client, "", "", unequal, joinings=joinings)

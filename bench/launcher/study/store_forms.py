@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from bench.launcher import properties
 from bench.launcher.plan import flag_value
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import Form, Store
@@ -26,10 +27,11 @@ def choices(store: Store, cores: int, flags: Sequence[str]) -> Choices:
     def is_open(*names: str) -> bool:
         return all(flag_value(flags, name) is None for name in names)
 
+    has_threads = properties.value_of(flags, "threadcount") is not None
     is_native_cluster = store.members > 1 and store.client.startswith("--hosts")
     found: Choices = {
-        "has_multi": [False, True] if store.has_multi and is_open("--target-options") else [],
-        "tasks": [None, *TASKS_FEW] if is_native_cluster and is_open("--tasks", "--numClients", "--threads") else [],
+        "joining": [None, *store.joinings] if store.joinings and is_open("--target-options") else [],
+        "tasks": [None, *TASKS_FEW] if is_native_cluster and not has_threads and is_open("--tasks", "--numClients", "--threads") else [],
         "threads": store.thread_counts(cores),
         "connections": [None, CONNECTIONS_MANY] if is_open("--connections", "--threads") else [],
     }

@@ -56,8 +56,8 @@ def measure(store: Store, form: Form, job: Job, files: Path) -> Run:
             measurement.require_valid(summary, files)
         if not summary["latency_us"]:
             raise LaunchError(f"no operation was answered in the window, see {files}")
-        command = next(iter(server.members.values())).command
-        commands = shlex.join([store.program, *command[1:]]), shlex.join([CLIENT_BINARY, *map(hidden, words)])
+        started = [shlex.join([store.program, *member.command[1:]]) for member in server.members.values()]
+        commands = next(iter(started), "not started by the study"), shlex.join([CLIENT_BINARY, *map(hidden, words)])
         return Run(summary, form.threads, *commands, sum(cores.result() for cores in busy) if busy else None)
 
 

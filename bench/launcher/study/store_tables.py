@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from statistics import median
 
 from bench.launcher.study.measurement import Summary
-from bench.launcher.study.store_catalog import STORES
+from bench.launcher.study.store_catalog import Store
 from plots import caveats
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID")
@@ -35,6 +35,8 @@ class Run:
 
     @property
     def version(self) -> str:
+        if "operations" in self.settings:
+            return self.settings.get("store", "not told")
         return self.settings.get("store") or f"batchkv {self.settings.get('commit', 'of an unknown commit')}"
 
     @property
@@ -60,14 +62,15 @@ class Run:
 class Row:
     """The runs of a store in its best form, the trials that chose the form, and the errors of runs that failed."""
 
-    name: str
+    name: str  # without the login of a URL
+    store: Store
     runs: list[Run] = field(default_factory=list)
     trials: list[Run] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
 
     @property
     def group(self) -> str:
-        return "single" if STORES[self.name].members == 1 else "replicated"
+        return "single" if self.store.members == 1 else "replicated"
 
     @property
     def rates(self) -> list[float]:
@@ -109,7 +112,7 @@ def chart_data(groups: list[list[Row]], has_events: bool) -> dict[str, object]:
         "unit": "longest wait, s" if has_events else "ops/s",
         "bars": [span(row, row.pauses_secs if has_events else row.rates) for row in rows],
         "latency_ms": {name: [span(row, [run.latency_ms(name) for run in row.runs]) for row in rows] for name in ("p50", "p99")},
-        "for_disks": [row.name for row in rows if STORES[row.name].is_for_disks],
+        "for_disks": [row.name for row in rows if row.store.is_for_disks],
         "caveats": {group[0].group: caveats.caption([run.summary for row in group for run in row.runs]) for group in groups},
     }
 
@@ -142,7 +145,7 @@ def faults_of(row: Row) -> dict[str, str]:
 
 def table_row(row: Row, first: Row, has_events: bool) -> dict[str, str]:
     """All columns of a store; `first` is the first store of its group."""
-    run, store = row.runs[0], STORES[row.name]
+    run, store = row.runs[0], row.store
     return {
         "store": row.name,
         "version": run.version,
@@ -192,7 +195,7 @@ def unequal_load(group: list[Row]) -> str | None:
 
 def speed_sentences(group: list[Row]) -> list[str]:
     """Compares each row of batchkv with the fastest other store of the group."""
-    ours = [row for row in group if STORES[row.name].is_batchkv]
+    ours = [row for row in group if row.store.is_batchkv]
     others = [row for row in group if row not in ours]
     if not ours or not others or group[0].runs[0].summary["offered"]:
         return [_figures_sentence(row) for row in group]

@@ -1,5 +1,7 @@
 """Starts each store that is installed, alone and in turns, and measures all with the same number of operations in flight.
 
+A store that runs already is named by its URL, like redis://HOST:PORT. The runs overwrite its keys 0, 1, 2 and so on.
+
 Trials first find each store's best form: single or multi-key commands, threads and connections. The page has that form's
 throughput, latency and CPU time, and the commands that ran. Words after -- are flags of batchkv-client for each run, for example
 --secs 5 --rate 4000. Trials leave the settings of these flags alone.
@@ -17,7 +19,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import installation, preflight, properties, tools
+from bench.launcher import events, installation, preflight, properties, tools
 from bench.launcher.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.nodes import parse_hosts_file
 from bench.launcher.passwords import hidden
@@ -28,7 +30,7 @@ from bench.launcher.study.description import Labelled, Mislabelled, check_label,
 from bench.launcher.study.faults import parse_event
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.report import report
-from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form
+from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form, Store, find
 from bench.launcher.study.store_nodes import Machines, prepared
 from bench.launcher.study.store_run import Job, measure
 from bench.launcher.study.store_tables import Row, Run
@@ -37,18 +39,20 @@ from bench.launcher.terminal import say
 BATCH_SIZE, TASKS = 512, 32
 # Settings that the store or its form decides.
 OF_THE_STORE = ("target", "hosts", "tasks", "connections")
+URLS = "redis://, memcached:// or etcd:// with HOST:PORT"
 WIDE_COLUMNS = ("unequal", "flags", "client", "reason")
 
 
-def store(text: str) -> str:
-    if text not in STORES:
-        raise argparse.ArgumentTypeError(f"{text!r} is no store; allowed are {', '.join(STORES)}")
-    return text
+def store(text: str) -> tuple[str, Store]:
+    """A store with the name of its row."""
+    if not (found := find(text)):
+        raise argparse.ArgumentTypeError(f"{hidden(text)!r} is no store; allowed are {', '.join(STORES)}, and {URLS}")
+    return hidden(text), found
 
 
 def parse(words: list[str]) -> argparse.Namespace:
     parser = measurement.parser("stores", __doc__ or "")
-    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}; default: all installed")
+    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}, a URL; default: all installed")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
     parser.add_argument("--no-trials", action="store_true", help="takes each store's first form: single commands, advised threads")
     parser.add_argument("--hosts-file", type=Path, help="as for a run; members run on the first hosts, the client on the last")
@@ -63,16 +67,18 @@ def main(argv: list[str]) -> int:
     typed = parse(own)
     for name in ("--hosts", "--target", "--output"):
         if flag_value(flags, name) is not None:
-            raise UsageError(f"{name} is set by stores for each run: leave it out, or measure a store of your own with compare")
-    if alone := [name for name in typed.stores if typed.event and STORES[name].members == 1]:
-        raise UsageError(f"--event: {alone[0]} has a single member; take a replicated store")
+            raise UsageError(f"{name} is set by stores for each run: leave it out, and name a running store by its URL before --")
+    named: dict[str, Store] = dict(typed.stores)
+    if alone := [name for name, store in named.items() if typed.event and store.members == 1]:
+        raise UsageError(f"--event: {alone[0]} has a single member, or runs already; take a replicated store that the study starts")
+    events.check_pauses(typed.event)
     # The client's host may lack YCSB's files.
     files, pairs, others = properties.split(flags)
     flags = [*properties.expand(files, pairs, Path), *others]
     hosts = parse_hosts_file(typed.hosts_file) if typed.hosts_file else []
-    members = max((STORES[name].members for name in typed.stores), default=1 if 0 < len(hosts) <= 3 and not typed.event else 3)
+    members = max((store.members for store in named.values()), default=1 if 0 < len(hosts) <= 3 and not typed.event else 3)
     with prepared(measurement.programs(typed), members, hosts, typed.ssh_option) as machines:
-        rows = [Row(name) for name in chosen(typed.stores, bool(typed.event), machines)]
+        rows = [Row(name, store) for name, store in chosen(named, bool(typed.event), machines).items()]
         job = Job(machines, common_flags(flags, bool(typed.event), machines.programs), flags, typed.event, typed.down_after_ms)
         series = Series(job, turns_page.new_directory(typed.studies.absolute(), "stores"), rows)
         series.run(max(1, typed.rounds), has_trials=not (typed.event or typed.no_trials))
@@ -81,17 +87,19 @@ def main(argv: list[str]) -> int:
     return int(any(len(row.runs) < typed.rounds for row in rows))
 
 
-def chosen(names: list[str], has_events: bool, machines: Machines) -> list[str]:
+def chosen(named: dict[str, Store], has_events: bool, machines: Machines) -> dict[str, Store]:
     """The stores that were named, or else all that are installed and fit the machines."""
-    for name in names:
-        if not servers.installed(name, machines):
-            raise UsageError(f"{STORES[name].program} is not installed, or not in PATH, on a machine of its members")
+    for name, store in named.items():
+        if not store.is_running and not servers.installed(name, machines):
+            raise UsageError(f"{store.program} is not installed, or not in PATH, on a machine of its members")
     fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members)]
-    return list(dict.fromkeys(names)) or [name for name in fitting if servers.installed(name, machines)]
+    return named or {name: STORES[name] for name in fitting if servers.installed(name, machines)}
 
 
 def common_flags(flags: Sequence[str], has_events: bool, programs: Path) -> list[str]:
-    """The flags that precede the user's. A closed loop gets the operations in flight that one server would have."""
+    """The flags that precede the user's. A closed loop gets the operations in flight that one server would have, or YCSB's threads."""
+    if properties.value_of(flags, "threadcount"):
+        return ["--audit"] * has_events
     common = ["--batch-size", str(BATCH_SIZE), "--tasks", str(TASKS), *["--audit"] * has_events]
     label = label_of([*common, "--window", "1", *flags])
     if "rate" in label or "in-flight" in label or not tools.takes(programs / CLIENT_BINARY, ("--in-flight", "1")):
@@ -120,7 +128,7 @@ class Series:
 
     def _best_form(self, row: Row, has_trials: bool) -> Form:
         """The trials count for no result: the best of several noisy runs would flatter a store with many forms."""
-        tried = store_forms.choices(STORES[row.name], preflight.cores(self.job.machines.members[0].shell), self.job.flags)
+        tried = store_forms.choices(row.store, preflight.cores(self.job.machines.members[0].shell), self.job.flags)
 
         def trial(form: Form) -> Summary | None:
             run = self._measure(row, form, f"trial{len(row.trials) + len(row.failures) + 1}")
@@ -131,8 +139,8 @@ class Series:
 
     def _measure(self, row: Row, form: Form, turn: str) -> Run | None:
         try:
-            run = measure(STORES[row.name], form, self.job, self.files / f"{turn}-{row.name}")
-            self.check(row.name, run)
+            run = measure(row.store, form, self.job, self.files / f"{turn}-{self._file_name(row)}")
+            self.check(row, run)
         except (Mislabelled, SshFailed):
             raise
         except LaunchError as error:
@@ -143,11 +151,14 @@ class Series:
         say(f"{turn:>6} {row.name:<24} {run.ops_per_sec:>14,.0f} ops/s  {remark}  {run.form}")
         return run
 
-    def check(self, name: str, run: Run) -> None:
+    def _file_name(self, row: Row) -> str:
+        return f"url{self.rows.index(row) + 1}" if row.store.is_running else row.name
+
+    def check(self, row: Row, run: Run) -> None:
         """Raises a LaunchError if another store has answered, and Mislabelled if the run had another load than the first."""
-        if not run.version.startswith(STORES[name].product):
-            raise LaunchError(f"{STORES[name].program} is {run.version}: put the right program first in PATH")
-        labelled = Labelled(name, label_of(self.job.flags), describe(run.summary))
+        if not run.version.startswith(row.store.product):
+            raise LaunchError(f"{row.store.program} is {run.version}: put the right program first in PATH")
+        labelled = Labelled(row.name, label_of(self.job.flags), describe(run.summary))
         self.first = self.first or labelled
         check_label(labelled)
         check_no_more(self.first, labelled, OF_THE_STORE)
@@ -165,7 +176,7 @@ def write(series: Series, command: str) -> None:
     notices = [notice for group in groups if (notice := store_tables.unequal_load(group))]
     sentences = [sentence for group in groups for sentence in store_tables.speed_sentences(group)]
     sentences = [store_tables.fault_sentence(row) for row in rows] if has_events else sentences
-    if for_disks := [row.name for row in rows if STORES[row.name].is_for_disks]:
+    if for_disks := [row.name for row in rows if row.store.is_for_disks]:
         sentences.append(f"Built for disks, and measured with their files in memory: {', '.join(for_disks)}.")
     say("\n".join(["", *notices, *sentences]))
     machines = series.job.machines

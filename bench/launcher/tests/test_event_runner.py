@@ -84,3 +84,15 @@ def test_a_command_that_succeeds_without_an_effect_did_not_take(what: str, detai
     assert begun.wait(600)
     runner.finish()
     assert [(outcome.took, outcome.detail) for outcome in runner.outcomes] == [(False, detail)]
+
+
+def test_a_server_is_not_paused_twice_at_a_time() -> None:
+    nodes = Mock()
+    nodes.suspensions.side_effect = lambda _: nodes.signal.call_count
+    plan = SimpleNamespace(servers=[SimpleNamespace(node=0)], hosts=["a"], founders=1)
+    runner = EventRunner((parse("0 pause random 600s"), parse("0 pause 0 600s")), 1, nodes, plan, None, None, None)
+    runner.begin()
+    assert runner._await(lambda: any(outcome.detail for outcome in runner.outcomes))
+    runner.finish()
+    assert {(it.took, it.detail) for it in runner.outcomes} == {(True, ""), (False, "an earlier event still pauses server 0")}
+    assert [call.args[1] for call in nodes.signal.call_args_list] == ["STOP", "CONT"]

@@ -35,3 +35,18 @@ def test_a_file_becomes_words_that_repeat_the_run_without_it(tmp_path: Path, enc
 def test_wrong_usage_is_named(line: str, said: str) -> None:
     with pytest.raises(UsageError, match=said):
         parse(line.split())
+
+
+def test_the_flags_of_ycsb_are_properties_only_beside_properties() -> None:
+    argv = ["-threads", "4", "-p", "batch.size=8", "--client-args", "-target 500"]
+    config = parse(argv)
+    assert config.client_args == ("-p", "target=500", "-p", "threadcount=4", "-p", "batch.size=8")
+    assert parse(["-threads", "4"]).passed_on == (("-threads", "4"),)
+    with pytest.raises(UsageError, match="--rate"):
+        parse(["-target", "500"])
+
+
+@pytest.mark.parametrize("line", ["-p redis.host=kv1", "-p recordcount=1 -db redis"])
+def test_a_property_that_names_another_store_is_refused(line: str) -> None:
+    with pytest.raises(UsageError, match="--target"):
+        parse(line.split())

@@ -12,7 +12,7 @@ from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.nodes import Host
 from bench.launcher.study import store_forms, store_tables, stores
 from bench.launcher.study.description import Mislabelled
-from bench.launcher.study.store_catalog import STORES, Form
+from bench.launcher.study.store_catalog import STORES, Form, find
 from bench.launcher.study.store_nodes import prepared
 from bench.launcher.study.store_run import Job, client_words
 from bench.launcher.study.store_tables import Row, Run
@@ -34,7 +34,7 @@ def summary(achieved: float, p99: float = 1000, in_flight: float = 16_000, store
 
 
 def row(name: str, *rates: float, **more: object) -> Row:
-    return Row(name, [Run(summary(rate, **more), 2, "server", "client", 0.5) for rate in rates])
+    return Row(name, find(name), [Run(summary(rate, **more), 2, "server", "client", 0.5) for rate in rates])
 
 
 def job(*flags: str) -> Job:
@@ -46,10 +46,10 @@ def test_each_setting_is_tried_with_the_best_of_the_earlier_ones() -> None:
 
     def trial(form: Form) -> dict | None:
         tried.append(form)
-        return None if form.threads == 7 else summary(100 + 50 * form.has_multi - form.threads - (form.connections or 0))
+        return None if form.threads == 7 else summary(100 + 50 * (form.joining == "mget") - form.threads - (form.connections or 0))
 
-    assert store_forms.best(store_forms.choices(STORES["valkey"], 8, []), trial) == Form(1, has_multi=True)
-    assert tried == [Form(4), Form(4, True), Form(1, True), Form(7, True), Form(1, True, 32)]
+    assert store_forms.best(store_forms.choices(STORES["valkey"], 8, []), trial) == Form(1, "mget")
+    assert tried == [Form(4), Form(4, "multi"), Form(4, "mget"), Form(1, "mget"), Form(7, "mget"), Form(1, "mget", 32)]
 
 
 def test_the_users_flags_are_not_varied() -> None:
@@ -65,7 +65,8 @@ def test_at_an_offered_rate_latency_decides_among_forms_that_reach_it() -> None:
 
 @pytest.mark.parametrize(
     ("flags", "bound"),
-    [([], "16384"), (["--batch-size", "8", "--window=2"], "512"), (["--rate", "10"], None), (["--in-flight", "5"], None)],
+    [([], "16384"), (["--batch-size", "8", "--window=2"], "512"), (["--rate", "10"], None), (["--in-flight", "5"], None),
+     (["-p", "threadcount=4"], None)],
 )
 def test_a_closed_loop_gets_the_operations_in_flight_of_one_server(flags: list, bound: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tools, "takes", lambda *_: True)
@@ -85,6 +86,15 @@ def test_a_flag_that_would_measure_something_else_is_refused(flag: str) -> None:
         stores.main(["redis", "--", flag, "x"])
 
 
+def test_a_url_names_a_running_store_without_showing_its_password() -> None:
+    name, store = stores.store("rediss://me:sesame@kv1:7")
+    assert (name, store.client) == ("rediss://me:***@kv1:7", "--target rediss://me:sesame@kv1:7")
+    assert store_forms.choices(store, 2, [])["joining"] == [None, "multi", "mget"]
+    assert find("mongo://kv1") is None
+    with pytest.raises(UsageError, match="runs already"):
+        stores.main(["redis://kv1", "--event", "1s kill leader"])
+
+
 def test_each_member_and_the_client_need_a_host() -> None:
     with pytest.raises(UsageError, match="has 3 host"), prepared(Path(), 3, [Host("a"), Host("b"), Host("c")]):
         pass
@@ -92,11 +102,11 @@ def test_each_member_and_the_client_need_a_host() -> None:
 
 def test_a_run_must_have_its_stores_name_and_the_load_of_the_others() -> None:
     series = stores.Series(job(), Path(), [])
-    series.check("redis", row("redis", 1, secs="10").runs[0])
+    series.check(row("redis"), row("redis", 1, secs="10").runs[0])
     with pytest.raises(LaunchError, match=r"redis-server is Valkey 9\.1"):
-        series.check("redis", row("redis", 1, store="Valkey 9.1").runs[0])
+        series.check(row("redis"), row("redis", 1, store="Valkey 9.1").runs[0])
     with pytest.raises(Mislabelled, match="secs 10"):
-        series.check("valkey", row("valkey", 1, store="Valkey 9.1", secs="3").runs[0])
+        series.check(row("valkey"), row("valkey", 1, store="Valkey 9.1", secs="3").runs[0])
 
 
 def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:

@@ -23,18 +23,19 @@ use crate::command::key_args;
 use crate::command::offered_load::Arrivals;
 use crate::placement::{DealRequest, deal_request};
 
+pub(crate) const DEFAULT_HOST: &str = "127.0.0.1:8080";
 pub(crate) const TASKS_MAX: u32 = 1 << 16;
 const IN_FLIGHT_MAX: usize = 1 << 30;
 const THREADS_MAX: usize = 1024;
-const CONNECTIONS_MAX: usize = 1 << 16;
+pub(crate) const CONNECTIONS_MAX: usize = 1 << 16;
 pub(crate) const MEASURED_SECS_MAX: u64 = 86_400;
 pub(crate) const OPERATIONS_MAX: u64 = 1 << 50;
-const WARMUP_SECS_MAX: u64 = 3_600;
+pub(crate) const WARMUP_SECS_MAX: u64 = 3_600;
 /// Operations a second. Only a client with 1,000 cores could do more.
 pub(crate) const RATE_MAX: f64 = 1e10;
 const RATE_MIN: f64 = 0.01;
 /// memcached reads a longer time as a date.
-const RUN_TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
+pub(crate) const RUN_TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
 const LINGER_MAX: Duration = Duration::from_secs(60);
 
 /// Loads a batchkv cluster, runs a YCSB workload on it and measures.
@@ -130,13 +131,13 @@ fn property(text: &str) -> Result<(String, String), &'static str> {
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct HostsArgs {
     /// Addresses of the servers, in the order of their indices; for a cluster any of its members, in any order
-    #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:8080", value_parser = hosts, help_heading = help::SERVERS)]
+    #[arg(long, value_name = "HOST:PORT,...", default_value = DEFAULT_HOST, value_parser = hosts, help_heading = help::SERVERS)]
     pub(crate) hosts: Hosts,
     /// Uses another store instead of batchkv: redis://HOST:PORT, memcached://HOST:PORT or etcd://HOST:PORT; rediss:// and
     /// so on with TLS and --tls-ca. Of several HOST:PORT,... the client uses the first that answers, for example a sentinel
     #[arg(long, value_name = "URL", conflicts_with = "hosts", hide_short_help = true, help_heading = help::SERVERS)]
     pub(crate) target: Option<StoreAddress>,
-    /// Options of the store at --target: multi for redis and memcached, wait=REPLICAS for redis, txn-ops=COUNT for etcd,
+    /// Options of the store at --target: multi for redis and memcached, mget and wait=REPLICAS for redis, txn-ops=COUNT for etcd,
     /// tls-name=NAME for a certificate with another name than the host's, or only a common name
     #[arg(
         long,

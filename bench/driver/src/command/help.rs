@@ -27,6 +27,9 @@ Other commands: merge, rules, verify-workload, completions, man
 --help has all options and examples. COMMAND --help explains a command.";
 
 pub(super) const EXAMPLES: &str = "\
+With -P or -p, the flags -threads, -target, -db, -t, -s and -l are YCSB's, and
+--property_file, --prop, --table and --interval are go-ycsb's.
+
 Examples:
   batchkv-client --hosts node0:8080,node1:8080 --output results
   batchkv-client --workload A --rate 50000 --secs 10

@@ -16,6 +16,7 @@ use crate::command::args::{HostsArgs, KeyCommand, WithHosts};
 use crate::command::config::target;
 use crate::command::key_args::{DetailArgs, KeysArgs};
 use crate::command::key_output::{escaped, print, show, show_update};
+use crate::command::one_cluster;
 use crate::terminal::{complain, grouped};
 
 /// The value that was typed; `-` stands for standard input.
@@ -124,7 +125,7 @@ fn without_update(
 
 async fn list(args: &KeysArgs, servers: &HostsArgs) -> anyhow::Result<ExitCode> {
     refuse_target(servers)?;
-    let client = Client::connect(&servers.hosts.0, options()).await?;
+    let client = connect(&servers.hosts.0, options()).await?;
     let prefix = args.prefix.as_encoded_bytes();
     let keys_max = args.count.unwrap_or(LIST_KEYS_MAX);
     let mut cursor = args.cursor.clone().filter(|cursor| !cursor.is_empty());
@@ -159,6 +160,16 @@ fn options() -> Options {
     options
 }
 
+async fn connect(hosts: &[String], options: Options) -> anyhow::Result<Client> {
+    let credentials = options.connect.credentials.clone();
+    let (checked, client) = tokio::join!(
+        one_cluster::check(hosts, &credentials),
+        Client::connect(hosts, options)
+    );
+    checked?;
+    Ok(client?)
+}
+
 async fn execute(batch: Batch, servers: &HostsArgs) -> anyhow::Result<Answers> {
     let mut options = options();
     let Hosts(mut hosts) = servers.hosts.clone();
@@ -170,7 +181,7 @@ async fn execute(batch: Batch, servers: &HostsArgs) -> anyhow::Result<Answers> {
         options.connect.credentials = Credentials::default();
         hosts = vec![target.serve(id).await?.to_string()];
     }
-    let client = Client::connect(&hosts, options).await?;
+    let client = connect(&hosts, options).await?;
     let answers = client.execute(batch).await;
     match target.and_then(|target| target.last_refusal()) {
         Some(reason) => bail!("refused: {reason}"),

@@ -11,6 +11,6 @@ mod key_output;
 pub(crate) mod load_size;
 pub(crate) mod lookup;
 pub(crate) mod offered_load;
-mod property_syntax;
+pub(crate) mod one_cluster;
 pub(crate) mod verify;
 pub(crate) mod ycsb;

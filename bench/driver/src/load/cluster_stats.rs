@@ -38,7 +38,11 @@ pub(crate) fn destination(partition: u32, kind: StepKind) -> usize {
     partition as usize * WAYS
         + usize::from(!matches!(
             kind,
-            StepKind::Get | StepKind::Scan | StepKind::VersionedGet | StepKind::CounterGet
+            StepKind::Get
+                | StepKind::Scan
+                | StepKind::VersionedGet
+                | StepKind::CounterGet
+                | StepKind::LeftoverGet
         ))
 }
 
@@ -108,7 +112,8 @@ impl ClusterStats {
             | StepKind::ModifyGet
             | StepKind::Delete
             | StepKind::Scan
-            | StepKind::CounterGet => self.get_bytes + key_bytes,
+            | StepKind::CounterGet
+            | StepKind::LeftoverGet => self.get_bytes + key_bytes,
             StepKind::Increment => KEY_FRAMING_BYTES + key_bytes + VALUE_FRAMING_BYTES + HEAD_BYTES,
             // The conditional puts that follow a group must fit one group, too.
             StepKind::VersionedGet

@@ -20,6 +20,7 @@ use crate::command::config::{Config, SCANS_NEED};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::connections::WorkerConnections;
 use crate::load::extent::Extent;
+use crate::load::leftovers;
 use crate::load::pacing::{Open, Pacing};
 use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::{Message, WorkerTotals};
@@ -47,7 +48,7 @@ const PROGRESS_TIME: Duration = Duration::from_millis(500);
 pub(crate) enum Command {
     /// Before the load: the client has this many tasks from now on.
     SetTasks(u32),
-    /// Put the worker's share of the records, and set its share of the counters to 0.
+    /// Put the worker's share of the records, set its share of the counters to 0, and look for leftovers.
     Load,
     /// Begin the workload, as warm-up.
     Run,
@@ -230,6 +231,7 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
         increments: *worker.updates.audit.borrow(),
         examples: std::mem::take(&mut stats.examples),
         late: stats.late,
+        leftover: stats.leftover,
         written: worker.witness.borrow().written(),
         rest: worker.is_open_loop().then(|| stats.take_rest()),
         recording: recorder.map(|recorder| recorder.borrow_mut().finish()),
@@ -268,6 +270,8 @@ fn obey(
     match command {
         Command::Load => {
             worker.begin(Stage::Load);
+            let sought = Source::gets(StepKind::LeftoverGet, leftovers::sought(config, index));
+            spawn(index as u32, sought, Pacing::Closed, Extent::Unlimited);
             let order = LoadOrder::new(config.spec.records(), config.share(index));
             let records = config
                 .load
@@ -284,6 +288,9 @@ fn obey(
         Command::Run => {
             worker.begin(Stage::WarmUp);
             let begin = Instant::now();
+            if let Some(lifetime) = &worker.updates.lifetime {
+                lifetime.loaded_by.set(config.load.then_some(begin));
+            }
             let warm = Extent::Until(begin + Duration::from_secs(config.warmup_secs));
             let extent = config.operations.map_or(Extent::Unlimited, |_| warm);
             for number in numbers {
@@ -314,7 +321,7 @@ fn obey(
         Command::EndCount => end_count(worker),
         Command::ReadBack => {
             let records = worker.begin_reading_back(READ_BACK_MAX / config.threads);
-            let records = Source::ReadBack(Rc::new(RefCell::new(records.into_iter())));
+            let records = Source::gets(StepKind::Get, records);
             for source in [records]
                 .into_iter()
                 .chain(counters(config, index, StepKind::CounterGet))

@@ -8,6 +8,7 @@ mod extent;
 mod inflight_budget;
 pub(crate) mod inflight_window;
 pub(crate) mod interval;
+pub(crate) mod leftovers;
 pub(crate) mod memory;
 #[cfg(test)]
 mod open_loop_tests;

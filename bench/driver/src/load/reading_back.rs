@@ -2,6 +2,7 @@
 //! own writes at once, and with those of the others once all workers have ended.
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::time::Instant;
 
 use batchkv_workload::watchlist::hottest;
@@ -10,13 +11,16 @@ use crate::history::recorder::Recorder;
 use crate::history::write_log::{self, WriteLog};
 use crate::load::worker::Worker;
 
+/// The loaded records that a client reads back to see whether they have expired.
+const EXPIRED_RECORDS: u64 = 256;
+
 impl Worker {
     /// Lets tasks read back what was written, and gives the records: of an audit all that it covers, else about so many,
     /// with the hottest.
     pub(crate) fn begin_reading_back(&self, most: usize) -> Vec<u64> {
         self.send_again(true);
         self.mark_over(Instant::now(), true);
-        let records = match self.audited() {
+        let mut records = match self.audited() {
             Some(audited) => {
                 let mut records = self.witness.borrow().sample(usize::MAX, &[]);
                 records.retain(|record| *record >= write_log::RECORDS_MAX);
@@ -30,10 +34,26 @@ impl Worker {
                 records
             }
         };
+        records.extend(self.loaded_with_deadlines());
         if let Some(recorder) = self.recorder() {
             recorder.borrow_mut().pause();
         }
         records
+    }
+
+    /// Loaded records that must have expired by now, unless they were written again. Most choosers seldom write the last ones.
+    fn loaded_with_deadlines(&self) -> Range<u64> {
+        let lifetime = self.updates.lifetime.as_ref();
+        let is_over = lifetime.is_some_and(|it| {
+            it.loaded_by
+                .get()
+                .is_some_and(|by| by.elapsed() > it.longest)
+        });
+        let records = self.spec.records();
+        match is_over && self.index() == 0 {
+            true => records.saturating_sub(EXPIRED_RECORDS)..records,
+            false => 0..0,
+        }
     }
 
     /// The records of an audit.

@@ -48,6 +48,8 @@ pub(crate) struct WorkerTotals {
     pub(crate) late: (Duration, Instant),
     /// Records that it wrote or deleted.
     pub(crate) written: u64,
+    /// A record of an earlier run that it found during the load.
+    pub(crate) leftover: Option<u64>,
     /// What belongs to an open loop's window beyond its whole seconds.
     pub(crate) rest: Option<Interval>,
     /// What it recorded of listed records.

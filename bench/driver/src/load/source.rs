@@ -39,8 +39,8 @@ pub(crate) enum Source {
     Counters(StepKind, Rc<RefCell<LoadOrder>>),
     /// The task's own stream; endless.
     Run(Rc<RefCell<Run>>),
-    /// Gets of records that were written, which the worker's tasks divide among them; ends.
-    ReadBack(Rc<RefCell<IntoIter<u64>>>),
+    /// Gets of this kind, of records that the worker's tasks divide among them; ends.
+    Gets(StepKind, Rc<RefCell<IntoIter<u64>>>),
     /// Half gets, half puts of the hottest sampled records; ends.
     Closing {
         records: Vec<u64>,
@@ -50,6 +50,10 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    pub(crate) fn gets(kind: StepKind, records: Vec<u64>) -> Self {
+        Self::Gets(kind, Rc::new(RefCell::new(records.into_iter())))
+    }
+
     /// The stream of the warm-up; the measured one takes its place with the window's start.
     pub(crate) fn warm_up(worker: &Worker, task: u32) -> Self {
         let identity = Identity {

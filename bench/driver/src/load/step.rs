@@ -34,6 +34,8 @@ pub(crate) enum StepKind {
     ConditionalPut = 10,
     /// A get of a counter's final value.
     CounterGet = 11,
+    /// A get that only asks whether an earlier run has left the record.
+    LeftoverGet = 12,
 }
 
 impl StepKind {
@@ -41,9 +43,11 @@ impl StepKind {
     #[inline]
     pub(crate) fn operation(self) -> OperationKind {
         match self {
-            Self::Get | Self::ModifyGet | Self::VersionedGet | Self::CounterGet => {
-                OperationKind::Get
-            }
+            Self::Get
+            | Self::ModifyGet
+            | Self::VersionedGet
+            | Self::CounterGet
+            | Self::LeftoverGet => OperationKind::Get,
             Self::Delete => OperationKind::Delete,
             Self::Scan => OperationKind::Scan,
             Self::Update
@@ -53,6 +57,12 @@ impl StepKind {
             | Self::Increment
             | Self::ConditionalPut => OperationKind::Put,
         }
+    }
+
+    /// Whether it is a get whose value has no stamp of this run.
+    #[inline]
+    pub(crate) fn is_unstamped(self) -> bool {
+        matches!(self, Self::CounterGet | Self::LeftoverGet)
     }
 
     /// Counts an operation of this kind.
@@ -95,8 +105,8 @@ const KIND_BITS: u32 = 64 - RECORD_BITS - PARTITION_BITS;
 /// match of so many arms becomes a jump that is hard to predict.
 const KINDS: [StepKind; 1 << KIND_BITS] = {
     use StepKind::{
-        ConditionalPut, CounterGet, Delete, Get, Increment, Insert, Load, ModifyGet, ModifyPut,
-        Scan, Update, VersionedGet,
+        ConditionalPut, CounterGet, Delete, Get, Increment, Insert, LeftoverGet, Load, ModifyGet,
+        ModifyPut, Scan, Update, VersionedGet,
     };
     let mut kinds = [Load; 16];
     let known = [
@@ -112,6 +122,7 @@ const KINDS: [StepKind; 1 << KIND_BITS] = {
         VersionedGet,
         ConditionalPut,
         CounterGet,
+        LeftoverGet,
     ];
     let mut number = 0;
     while number < known.len() {
@@ -198,6 +209,7 @@ mod tests {
             StepKind::VersionedGet,
             StepKind::ConditionalPut,
             StepKind::CounterGet,
+            StepKind::LeftoverGet,
         ];
         for kind in kinds {
             for (record, partition) in [

@@ -93,7 +93,7 @@ impl Task {
             Source::Closing { .. } => CLOSING_BATCH_SIZE,
             // Room for both halves of a read-modify-write is left.
             Source::Run { .. } => worker.batch_size - usize::from(pairs),
-            Source::ReadBack(_) => worker.batch_size,
+            Source::Gets(..) => worker.batch_size,
         };
         let is_run = matches!(source, Source::Run(_));
         let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
@@ -189,9 +189,9 @@ impl Task {
                 let steps = counters.by_ref().map(|it| (*kind, FIRST_RECORD + it));
                 ask_all(&worker, &mut self.buffers, self.full_steps, steps)
             }
-            Source::ReadBack(records) => {
+            Source::Gets(kind, records) => {
                 let mut records = records.borrow_mut();
-                let gets = records.by_ref().map(|record| (StepKind::Get, record));
+                let gets = records.by_ref().map(|record| (*kind, record));
                 ask_all(&worker, &mut self.buffers, self.full_steps, gets)
             }
             Source::Closing {

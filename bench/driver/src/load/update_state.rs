@@ -1,6 +1,6 @@
 //! A worker's state for puts with a time to live, increments, compare-and-sets and the fills of a cache.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::mem;
 use std::time::{Duration, Instant};
 
@@ -42,6 +42,8 @@ pub(crate) struct Lifetime {
     pub(crate) longest: Duration,
     /// No client of the run wrote before this.
     pub(crate) run_start: Instant,
+    /// All clients' loads were acknowledged by then; `None` before that, and without a load.
+    pub(crate) loaded_by: Cell<Option<Instant>>,
 }
 
 impl UpdateState {
@@ -58,6 +60,7 @@ impl UpdateState {
                 shortest: ttl.saturating_sub(tolerance),
                 longest: ttl + tolerance,
                 run_start: config.created,
+                loaded_by: Cell::new(None),
             }),
             increment: encoded(Update::increment(1)),
             audit: RefCell::new(IncrementAudit {

@@ -55,6 +55,8 @@ pub(crate) struct WorkerStats {
     /// From the first to the last request.
     pub(crate) checks: Checks,
     pub(crate) examples: Vec<String>,
+    /// The first record of an earlier run that was found.
+    pub(crate) leftover: Option<u64>,
     /// The longest delay after which the worker noticed the end of a second of the window, and when that was.
     pub(crate) late: (Duration, Instant),
 }
@@ -84,6 +86,7 @@ impl WorkerStats {
             last_answer: now,
             checks: Checks::default(),
             examples: Vec::new(),
+            leftover: None,
             late: (Duration::ZERO, now),
         }
     }

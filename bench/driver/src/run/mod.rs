@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use batchkv_report::files::Results;
 use batchkv_report::files::counted_window::end_client_after;
-use batchkv_report::verdict::MISSES_A_CLIENT;
+use batchkv_report::verdict::{MISSES_A_CLIENT, StoreFacts};
 use batchkv_telemetry::metrics;
 use batchkv_version::{COMMIT, VERSION};
 use batchkv_workload::{Kind, Presence};
@@ -28,8 +28,10 @@ use crate::client_barrier::barrier::{Barrier, BarrierError, BarrierPoint, PeerDe
 use crate::clock::{never, unix_secs};
 use crate::command::config::{Config, ConfigError};
 use crate::command::load_size::{LoadOrigin, tasks_for_logging_servers};
+use crate::command::one_cluster;
 use crate::load::cluster_stats::DEADLINE;
 use crate::load::control::{self, Command, SETTLE_TIME};
+use crate::load::leftovers;
 use crate::load::report::Message;
 use crate::load::server_registry::ServerRegistry;
 use crate::load::task::CATCH_UP_TIME;
@@ -53,11 +55,19 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 /// If a deadline is noticed this late, the client itself did not run in the meantime.
 const STOPPED_TIME: Duration = Duration::from_secs(1);
 
-/// Does the run. Returns its measurements, which are not judged yet, and whether a user ended it early.
+/// A run that is over, and not judged yet.
+pub(crate) struct Measured {
+    pub(crate) results: Results,
+    pub(crate) store: StoreFacts,
+    /// Whether a user ended it early.
+    pub(crate) interrupted: bool,
+}
+
+/// Does the run.
 ///
 /// # Errors
 /// When the run could not begin: there was no server, no other client or no thread. Later failures are part of the results.
-pub(crate) async fn run(config: Config) -> anyhow::Result<(Results, bool)> {
+pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
     let mut config = config;
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let agreement = config.agreement();
@@ -201,7 +211,10 @@ impl Run {
     /// Only the servers tell whether they are a cluster. If its load differs, new workers connect again.
     async fn connect(&mut self) -> anyhow::Result<()> {
         self.start_workers(Arc::clone(&self.config))?;
-        self.wait_for_connections().await?;
+        let connected = self.wait_for_connections().await;
+        // Servers of two clusters may also be the cause of a failure.
+        one_cluster::check(&self.config.hosts, &self.config.credentials()).await?;
+        connected?;
         if self.outcome.roster.is_of_cluster()
             && let Some(config) = self.config.for_cluster()
         {
@@ -247,7 +260,7 @@ impl Run {
 
     /// Does the load, the warm-up and the window; returns the window's start.
     async fn stages(&mut self) -> Option<Instant> {
-        if self.config.load || self.config.spec.counters() > 0 {
+        if !self.config.cache {
             let begin = Instant::now();
             self.command(Command::Load);
             self.all_done(None).await;
@@ -541,7 +554,7 @@ impl Run {
         mut self,
         window_start: Option<Instant>,
         sampling: ResourceSampling,
-    ) -> anyhow::Result<(Results, bool)> {
+    ) -> anyhow::Result<Measured> {
         // From here on the other clients may end at any time.
         self.barrier = Barrier::default();
         self.command(Command::Finish);
@@ -560,15 +573,25 @@ impl Run {
         let mut outcome = self.outcome;
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;
         outcome.samples = sampling.finish().await;
-        let target = self.config.target.iter().filter(|_| !self.config.cache);
-        outcome
-            .failures
-            .extend(target.flat_map(|target| target.faults(self.config.spec.ttl().is_some())));
+        if let Some(target) = self.config.target.as_ref().filter(|_| !self.config.cache) {
+            outcome
+                .failures
+                .extend(target.faults(self.config.spec.ttl().is_some()));
+            outcome.store.hides_evictions = !target.counts_evictions();
+        }
+        let found = outcome.workers.iter().filter_map(|worker| worker.leftover);
+        outcome.store.leftover = found
+            .min()
+            .map(|record| leftovers::found(&self.config, record));
         let mut results = results(&self.config, &self.intervals, &outcome)?;
         if let Some(secs) = self.intervals.counted_secs {
             let rate = self.config.offer.map(|offer| offer.ops_per_sec);
             end_client_after(&mut results, secs, rate);
         }
-        Ok((results, outcome.interrupted))
+        Ok(Measured {
+            results,
+            store: outcome.store,
+            interrupted: outcome.interrupted,
+        })
     }
 }

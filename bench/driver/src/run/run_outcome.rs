@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
+use batchkv_report::verdict::StoreFacts;
 use batchkv_telemetry::Series as Samples;
 
 use crate::load::report::WorkerTotals;
@@ -28,6 +29,7 @@ pub(crate) struct RunOutcome {
     /// The rate of client 0's clock against this client's.
     pub(crate) clock_rate: Option<Rate>,
     pub(crate) snapshots: Snapshots,
+    pub(crate) store: StoreFacts,
     /// The resources that this machine used; `None` if the kernel does not count them.
     pub(crate) samples: Option<Samples>,
 }

@@ -28,6 +28,18 @@ enum Lie {
     /// Closes the connection.
     Dies,
     NeedsPassword,
+    /// Answers `SET` with `PX`, and keeps the record for ever.
+    IgnoresDeadlines,
+    /// Knows only `GET`, `MGET` and `SET`, and does this at any other command.
+    Lacks(Unknown),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Unknown {
+    Error,
+    HangUp,
+    ErrorAndHangUp,
+    Silence,
 }
 
 /// Occasional faults affect one of this many commands.
@@ -64,6 +76,18 @@ impl Store {
         let mut output = BufWriter::new(stream);
         let mut held: Option<Vec<u8>> = None;
         while let Some(words) = command(&mut input)? {
+            if let Lie::Lacks(unknown) = lie
+                && !matches!(&words[0][..], b"GET" | b"MGET" | b"SET")
+            {
+                if matches!(unknown, Unknown::Error | Unknown::ErrorAndHangUp) {
+                    output.write_all(b"-NOPE not implemented\r\n")?;
+                }
+                output.flush()?;
+                match unknown {
+                    Unknown::HangUp | Unknown::ErrorAndHangUp => return Ok(()),
+                    Unknown::Error | Unknown::Silence => continue,
+                }
+            }
             let lies = |which| lie == which && random.below(ONE_IN) == 0;
             let reply = self.reply(&words, lie, lies)?;
             // A value that is held back comes after the next one.
@@ -111,14 +135,30 @@ impl Store {
             [b"SET", key, _] if lie == Lie::DropsOverwrites && records.contains_key(key) => {
                 b"+OK\r\n".to_vec()
             }
-            [b"SET", key, value] => {
+            [b"MGET", ref keys @ ..] => {
+                let value =
+                    |key: &&[u8]| records.get(*key).map_or(b"$-1\r\n".to_vec(), |it| bulk(it));
+                let head = format!("*{}\r\n", keys.len()).into_bytes();
+                head.into_iter()
+                    .chain(keys.iter().flat_map(value))
+                    .collect()
+            }
+            [b"SET", _, _, _, _] if lie != Lie::IgnoresDeadlines => {
+                b"-ERR syntax error\r\n".to_vec()
+            }
+            [b"SET", key, value, ..] => {
                 records.insert(key.to_vec(), value.to_vec());
                 b"+OK\r\n".to_vec()
             }
             [b"PING"] => b"+PONG\r\n".to_vec(),
             [b"INFO", ..] => {
                 let evicted = if lie == Lie::Evicts { commands } else { 0 };
-                bulk(format!("redis_version:7.0.0\r\nevicted_keys:{evicted}\r\n").as_bytes())
+                bulk(
+                    format!(
+                        "redis_version:7.0.0\r\nevicted_keys:{evicted}\r\nconnected_slaves:1\r\n"
+                    )
+                    .as_bytes(),
+                )
             }
             [b"TIME"] => {
                 let now = std::time::UNIX_EPOCH.elapsed().unwrap();
@@ -131,12 +171,12 @@ impl Store {
     }
 }
 
-fn bulk(bytes: &[u8]) -> Vec<u8> {
+pub fn bulk(bytes: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
 }
 
 /// The next command's words; `None` at the end of the stream.
-fn command(input: &mut impl BufRead) -> io::Result<Option<Vec<Vec<u8>>>> {
+pub fn command(input: &mut impl BufRead) -> io::Result<Option<Vec<Vec<u8>>>> {
     let mut line = String::new();
     let mut number = |input: &mut dyn BufRead| {
         line.clear();
@@ -231,4 +271,50 @@ fn single_keys_work_with_a_target() {
         assert_eq!(code, 2, "{words}: {complaints}");
         assert!(complaints.contains(told), "{words}: {complaints}");
     }
+}
+
+#[test]
+fn a_store_that_only_gets_and_sets_is_measured() {
+    for unknown in [
+        Unknown::Error,
+        Unknown::HangUp,
+        Unknown::ErrorAndHangUp,
+        Unknown::Silence,
+    ] {
+        let target = start(Lie::Lacks(unknown));
+        let words =
+            "--target-options multi --records 500 --operations 2000 --workload A --audit --details";
+        let (code, text, complaints) = client(&format!("--target {target}/0 {words}"));
+        assert_eq!(code, 0, "{unknown:?}: {text}{complaints}");
+        for told in [
+            "does not take MSET",
+            "MGET and pipelined SET",
+            "Not checked: evictions",
+        ] {
+            assert!(text.contains(told), "{unknown:?}: {told}: {text}");
+        }
+    }
+}
+
+#[test]
+fn waiting_for_more_replicas_than_there_are_is_refused_without_writes_too() {
+    let target = start(Lie::No);
+    let (code, _, complaints) = client(&format!(
+        "--target {target} --target-options wait=2 {SMALL} --workload C --no-load"
+    ));
+    assert_eq!(code, 1, "{complaints}");
+    assert!(
+        complaints.contains("wait=2 needs that many replicas, and it has 1"),
+        "{complaints}"
+    );
+}
+
+#[test]
+fn loaded_records_that_outlive_their_deadlines_are_found() {
+    let target = start(Lie::IgnoresDeadlines);
+    let (code, text, _) = client(&format!(
+        "--target {target} {SMALL} --workload C --ttl 100ms"
+    ));
+    assert_eq!(code, 1, "{text}");
+    assert!(text.contains("was found after its time to live"), "{text}");
 }

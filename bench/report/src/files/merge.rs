@@ -26,7 +26,8 @@ use crate::history::audit::{Audit, CheckedClient};
 use crate::history::linearizability::{ClientHistory, Linearizability};
 use crate::measurement::counts::Account;
 use crate::verdict::{
-    Judgement, RunFacts, ServedFacts, Window, counts_do_not_fit, is_of_a_client, judge, judge_run,
+    Judgement, RunFacts, ServedFacts, StoreFacts, UNTOLD_EVICTIONS, Window, counts_do_not_fit,
+    is_of_a_client, judge, judge_run,
 };
 
 /// On a busy machine a server is asked for its counts up to so late. In shorter windows that hides every difference.
@@ -91,6 +92,11 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
 /// Judges a client's measurements after they are written, so that a faulty rule cannot lose them. [`merge`] judges what
 /// several clients have in common.
 pub fn judge_client(alone: bool, results: Results) -> Results {
+    judge_client_with(alone, results, &StoreFacts::default())
+}
+
+/// As [`judge_client`], with what the client has learned of its store.
+pub fn judge_client_with(alone: bool, results: Results, store: &StoreFacts) -> Results {
     let clients = [Client {
         name: "the client".into(),
         results,
@@ -99,6 +105,7 @@ pub fn judge_client(alone: bool, results: Results) -> Results {
     let results = &clients[0].results;
     let mut summary = results.summary.clone();
     let mut judgement = results.facts.as_ref().map(judge).unwrap_or_default();
+    store.sharpen(&mut judgement);
     let facts = alone.then(|| {
         summary.linearizability = linearizability(&clients);
         summary.audit = audit(&clients, results.latency.start_nanos());
@@ -119,7 +126,7 @@ fn events(dir: &Path) -> Option<serde_json::Value> {
 /// What the clients have found. What all of them say is said once.
 fn of_the_clients(clients: &[Client]) -> Judgement {
     let mut findings = united(clients, |it| &it.findings, |it| &mut it.reason);
-    findings.retain(|it| is_of_a_client(&it.rule));
+    findings.retain(|it| is_of_a_client(&it.rule) || it.reason.ends_with(UNTOLD_EVICTIONS));
     let mut checked = united(clients, |it| &it.checked, |it| &mut it.on);
     checked.retain(|it| is_of_a_client(&it.rule));
     Judgement { findings, checked }

@@ -14,6 +14,7 @@
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
 //! stutter    checks of programs that stop again and again
 //! resources  checks of threads, machines, links, replicas
+//! store      what sharpens rules afterwards: records of earlier runs, evictions that are not counted
 //! causes     the findings that a user should read first
 //! facts      what the checks look at: of one client, or of the whole run
 //! judgement  what a check comes to: its outcome, and the finding
@@ -25,6 +26,7 @@ mod facts;
 mod judgement;
 mod resources;
 mod rules;
+mod store;
 mod stutter;
 mod timing;
 mod updates;
@@ -54,6 +56,8 @@ pub(crate) use resources::LINK_FULL;
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;
 use rules::{Check, RULES, place};
+pub(crate) use store::UNTOLD_EVICTIONS;
+pub use store::{Leftover, StoreFacts};
 pub use timing::gaps;
 pub use workload::skew_fault;
 

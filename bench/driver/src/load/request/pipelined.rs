@@ -55,10 +55,8 @@ impl PipelinedRequest for Request {
             self.memory.fresh.push(index as u32);
         }
         match answer {
-            Answer::Value(value) if kind == StepKind::CounterGet => {
-                self.take_counter(step, Some(value))
-            }
-            Answer::Missing if kind == StepKind::CounterGet => self.take_counter(step, None),
+            Answer::Value(value) if kind.is_unstamped() => self.take_unstamped(step, Some(value)),
+            Answer::Missing if kind.is_unstamped() => self.take_unstamped(step, None),
             Answer::Updated(bytes) => self.take_update(index, step, bytes)?,
             Answer::Value(value) => {
                 kind.operation().check(&answer)?;
@@ -142,7 +140,8 @@ impl PipelinedRequest for Request {
         }
         self.answered.gets += gain.counts.hits + gain.counts.misses;
         self.answered.hits += gain.counts.hits;
-        if self.worker.verify {
+        // The only gets of the load look for leftovers, whose values are not checked.
+        if self.worker.verify && self.worker.stage() != Stage::Load {
             gain.checks.verified += gain.counts.hits;
         }
         if self.worker.is_reading_back() {
@@ -206,7 +205,7 @@ impl Request {
         let wire = wire_key(key);
         let mut bytes = key.as_bytes().len();
         let (fits, sequence) = match kind {
-            StepKind::Get | StepKind::ModifyGet | StepKind::CounterGet => {
+            StepKind::Get | StepKind::ModifyGet | StepKind::CounterGet | StepKind::LeftoverGet => {
                 (frame.get(partition, epoch, wire), 0)
             }
             StepKind::Scan => {

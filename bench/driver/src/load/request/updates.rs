@@ -166,12 +166,20 @@ impl Request {
         );
     }
 
-    /// Takes the final value of a counter.
+    /// Takes the final value of a counter, or a leftover.
     #[cold]
-    pub(super) fn take_counter(&mut self, step: Step, value: Option<&[u8]>) {
+    pub(super) fn take_unstamped(&mut self, step: Step, value: Option<&[u8]>) {
         self.gain.counts.reads += 1;
         self.gain.counts.hits += u64::from(value.is_some());
         self.gain.counts.misses += u64::from(value.is_none());
+        if step.kind() == StepKind::LeftoverGet {
+            if let Some(value) = value {
+                self.worker.read(value.len());
+                let mut stats = self.worker.stats.borrow_mut();
+                stats.leftover.get_or_insert(step.record());
+            }
+            return;
+        }
         let value = self.counter_value(step.record(), value);
         self.worker
             .updates
@@ -213,17 +221,22 @@ impl Request {
             })
     }
 
-    /// Checks that a value that was read back had not expired, if the worker wrote it after the load.
+    /// Checks that a value that was read back had not expired, if it is of the load or of this worker.
     #[cold]
     pub(super) fn check_expired(&mut self, record: u64, stamp: Stamp) {
         let worker = &self.worker;
         let settled = 1..worker.witness.borrow().given_up().unwrap_or(u64::MAX);
-        if let Some(lifetime) = &worker.updates.lifetime
-            && (stamp.run, stamp.writer) == (worker.run, worker.writer_number)
-            && settled.contains(&stamp.sequence)
-            && let Some(written_by) = worker.ends.borrow().over_by(stamp.sequence)
-            && written_by + lifetime.longest < self.sending.queued
-        {
+        let Some(lifetime) = &worker.updates.lifetime else {
+            return;
+        };
+        let is_own = stamp.writer == worker.writer_number && settled.contains(&stamp.sequence);
+        let written_by = match stamp.sequence {
+            _ if stamp.run != worker.run => None,
+            0 => lifetime.loaded_by.get(),
+            sequence if is_own => worker.ends.borrow().over_by(sequence),
+            _ => None,
+        };
+        if written_by.is_some_and(|by| by + lifetime.longest < self.sending.queued) {
             self.gain.checks.stale += 1;
             let mut stats = worker.stats.borrow_mut();
             stats.example(|| format!("record {record} was found after its time to live"));

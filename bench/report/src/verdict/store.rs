@@ -1,0 +1,62 @@
+//! What a client has learned of its store apart from the operations. It sharpens rules that have been applied.
+
+use super::judgement::{CheckOutcome, Judgement};
+use crate::text::grouped;
+
+/// The reason of a finding of `not-checked` that belongs to no rule.
+pub(crate) const UNTOLD_EVICTIONS: &str = "Not checked: evictions. The store does not count evicted records, so the run notices only \
+                                           those that a get misses; give the store room for all records.";
+const RULE: &str = "not-loaded";
+
+/// See the module.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreFacts {
+    /// Whether another store may evict records without telling it.
+    pub hides_evictions: bool,
+    /// A record that was there before the load, and that the run does not load.
+    pub leftover: Option<Leftover>,
+}
+
+/// A record of an earlier run, by its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Leftover {
+    /// One of the first that this run inserts.
+    Inserted(u64),
+    /// One that lies far above the run's records.
+    Surplus(u64),
+}
+
+impl StoreFacts {
+    pub(crate) fn sharpen(&self, judgement: &mut Judgement) {
+        if self.hides_evictions {
+            judgement.find("not-checked", UNTOLD_EVICTIONS.to_owned());
+        }
+        let (record, effect) = match self.leftover {
+            None => return,
+            Some(Leftover::Inserted(record)) => (
+                record,
+                "so the inserts overwrite records instead of adding new ones",
+            ),
+            Some(Leftover::Surplus(record)) => (
+                record,
+                "so the figures are those of a larger store than --records says",
+            ),
+        };
+        let reason = format!(
+            "The store should have only this run's records, but an earlier run has left record {}, {effect}; empty the store, \
+             or use another --data-dir.",
+            grouped(record)
+        );
+        judgement.find(RULE, reason);
+        for line in judgement
+            .checked
+            .iter_mut()
+            .filter(|line| line.rule == RULE)
+        {
+            line.outcome = CheckOutcome::Spoke;
+            line.on = "see the verdict".into();
+        }
+    }
+}
