@@ -190,7 +190,7 @@ def test_a_draining_member_names_another_and_lets_a_transaction_end(servers: Ser
 def test_the_load_balancer_of_the_page_follows_a_hang_and_a_kill(servers: Servers, tmp_path: Path) -> None:
     members = servers.three("--partitions", 4)
     (port,) = local_ports(1)
-    settings = fenced_block(PAGE, "haproxy").replace(":6380", f":{port}")
+    settings = fenced_block(PAGE, "haproxy").replace(":7379", f":{port}")
     (tmp_path / "haproxy.cfg").write_text(re.sub(r"kv(\d):6379", lambda it: members[int(it[1]) - 1].addresses["redis"], settings))
 
     def writes_at(member: Server) -> bool:

@@ -121,7 +121,7 @@ def test_libraries_and_first_lines_of_scripts_are_those_of_redis(tmp_path: Path)
 
 def test_scripts_search_long_values_and_leave_garbage(peer: Peer) -> None:
     """These take a small part of the time limit, also without optimisation."""
-    peer.ask("SET", "k", b'1:2:3:4:5 "user": "alice" ' + b"x" * (2**20 - 26))
+    peer.ask("SET", "k", b"1:2:3:4:5 " + b"x" * (2**20 - 26) + b' "user": "alice"')
     for script, reply in {
         "return (redis.call('get', KEYS[1]):match('(%d+):(%d+):(%d+):(%d+):(%d+)'))": b"$1\r\n1\r\n",
         """return (redis.call('get', KEYS[1]):match('"user": "(.-)"'))""": b"$5\r\nalice\r\n",
@@ -129,6 +129,13 @@ def test_scripts_search_long_values_and_leave_garbage(peer: Peer) -> None:
         "redis.call('set', KEYS[1], 7) return redis.call('incrby', KEYS[1], -tonumber('0'))": b":7\r\n",
     }.items():
         assert peer.ask("EVAL", script, 1, "k") == reply, script
+
+
+def test_nested_replacements_end_at_a_limit(peer: Peer) -> None:
+    nested = "local text = ('a'):rep({0}) local function f(n) text:gsub(('.'):rep({0}), function() f(n + 1) end) end f(0)"
+    assert b"stack overflow" in peer.ask("EVAL", nested.format(100), 0)
+    assert b"the allowed" in peer.ask("EVAL", nested.format(65000), 0)
+    assert b"quota" in peer.ask("EVAL", "error('quota: not enough memory')", 0)
 
 
 def test_a_nested_multi_aborts_nothing_as_in_the_redis_that_info_names(peer: Peer) -> None:

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! To a server without announcements it is gossip of an unknown format, which shows only that the sender is alive. A receiver
-//! ignores bytes after the fields that it knows, so later versions can add fields.
+//! ignores bytes after the fields that it knows, so later versions can add fields after the service report.
 
 const FORMAT: u8 = 0x80;
 /// The length with the wall clock. The service report follows.

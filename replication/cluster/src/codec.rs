@@ -49,7 +49,7 @@ pub(crate) const RESERVE_BYTES_MAX: usize = 4 << 20;
 /// bincode's `standard()`.
 pub(crate) type Standard = Configuration<true, RESERVE_BYTES_MAX, BincodeLen, LittleEndian, VarInt>;
 
-const STANDARD: Standard = Configuration::default()
+pub(crate) const STANDARD: Standard = Configuration::default()
     .with_varint_encoding()
     .with_preallocation_size_limit::<RESERVE_BYTES_MAX>();
 

@@ -14,7 +14,7 @@ const FORMAT: u8 = 1;
 pub(crate) struct ServiceReport {
     /// Whether applications should use the sender.
     pub(crate) is_serving: bool,
-    /// Whether a client has asked the sender for the primary.
+    /// Whether a client has asked the sender or another member for the primary.
     pub(crate) has_failover_clients: bool,
     /// The servers that the sender has not heard lately.
     pub(crate) silent: Vec<u64>,
@@ -46,12 +46,10 @@ impl ServiceReport {
 
     /// The report at the end of an announcement. `None` if there is none of a known format.
     pub(crate) fn after(announcement: &[u8]) -> Option<Self> {
-        codec::decode(
-            "service report",
-            FORMAT,
-            announcement.get(ANNOUNCEMENT_BYTES..)?,
-        )
-        .ok()
+        let fields = announcement
+            .get(ANNOUNCEMENT_BYTES..)?
+            .strip_prefix(&[FORMAT])?;
+        wincode::config::deserialize(fields, codec::STANDARD).ok()
     }
 
     pub(crate) fn set_keyspace(&mut self, keyspace: &Keyspace) {
@@ -99,6 +97,8 @@ mod tests {
         let message = [announcement.encode(), report.encode()].concat();
         assert_eq!(Announcement::decode(&message), Some(announcement));
         assert_eq!(ServiceReport::after(&message).unwrap().keyspace(), keyspace);
+        let later = [message, vec![9]].concat();
+        assert_eq!(ServiceReport::after(&later), Some(report));
         assert_eq!(ServiceReport::after(&announcement.encode()), None);
     }
 }

@@ -11,13 +11,15 @@ use super::Dispatcher;
 use crate::executor::Executor;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
-/// Clients send `INFO` when they connect, so it waits only this long for a new count.
+/// Clients send `INFO` when they connect, so a member waits only this long for its leaders.
 const COUNT_WAIT: Duration = Duration::from_millis(100);
 /// An engine on disk must read its records to count them. It gives up after this time.
 const WALK_TIME_MAX: Duration = Duration::from_secs(1);
 /// After a longer walk than this, the next one waits for so many times as long.
 const SHORT_WALK_TIME: Duration = Duration::from_millis(20);
 const WALK_PAUSE_FACTOR: u32 = 20;
+/// The longest walk and its pause. An older count is unknown.
+const COUNT_AGE_MAX: Duration = WALK_TIME_MAX.saturating_mul(WALK_PAUSE_FACTOR + 1);
 const PAGE_KEYS: usize = 4096;
 
 /// The walks over an engine that keeps no counts.
@@ -26,13 +28,19 @@ pub(super) struct Census(Mutex<CensusState>);
 
 #[derive(Default)]
 struct CensusState {
-    last: Option<Keyspace>,
+    /// With the time at which its walk began.
+    last: Option<(Keyspace, Instant)>,
     not_before: Option<Instant>,
 }
 
 impl Census {
     fn state(&self) -> std::sync::MutexGuard<'_, CensusState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn last(&self) -> Option<Keyspace> {
+        let (keyspace, began) = self.state().last?;
+        (began.elapsed() <= COUNT_AGE_MAX).then_some(keyspace)
     }
 
     /// Returns whether a walk is due. If so, no other one is until it has ended.
@@ -55,7 +63,7 @@ impl Census {
             });
         let time = began.elapsed();
         *self.state() = CensusState {
-            last: counted,
+            last: counted.map(|keyspace| (keyspace, began)),
             not_before: (time > SHORT_WALK_TIME).then(|| Instant::now() + time * WALK_PAUSE_FACTOR),
         };
     }
@@ -94,7 +102,7 @@ impl<X: Executor> Dispatcher<X> {
         let mut keyspace = Keyspace::default();
         for partition in 0..self.partitioning.partitions() {
             let Some(counts) = engine.keyspace(partition) else {
-                return self.census.state().last;
+                return self.census.last();
             };
             keyspace += &counts;
         }
@@ -115,7 +123,7 @@ impl<X: Executor> Dispatcher<X> {
                     dispatcher.census.walk(engine, partitions);
                 }
             });
-            if let Ok(Err(error)) = timeout(COUNT_WAIT, walk).await {
+            if let Ok(Err(error)) = timeout(WALK_TIME_MAX + COUNT_WAIT, walk).await {
                 tracing::error!("the records were not counted: {error}");
             }
         }

@@ -108,7 +108,7 @@ struct AdvanceContext<'t, 'o, X> {
 }
 
 impl<X: Executor> Session<X> {
-    /// The session of a connection that shares nothing with others but the store.
+    /// The session of a connection that shares nothing with others but the store. It does not use the statistics.
     #[must_use]
     pub fn new(dispatcher: Arc<Dispatcher<X>>, _: Arc<Stats>) -> Self {
         Self::on_thread(dispatcher, Arc::default(), 0)

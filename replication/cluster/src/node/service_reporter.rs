@@ -102,6 +102,10 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
 
     fn decide_availability(&mut self, view: &ClusterView<'_>) {
         let facts = &self.shared.service;
+        // A member that was asked may restart, and its clients may never ask the one that it has named.
+        if self.reports.values().any(|it| it.has_failover_clients) {
+            facts.has_failover_clients.store(true, Relaxed);
+        }
         self.own.has_failover_clients = facts.has_failover_clients.load(Relaxed);
         let ids = view.directory.servers().iter().map(|server| server.id);
         let peer = |id| PeerState {
@@ -113,7 +117,6 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
         let leaders = leaders.map(|known| known.filter(|it| !it.led.is_alone).map(|it| it.leader));
         let state = view.directory.server(view.me).map(|me| me.state);
         let stays = matches!(state, Some(ServerState::Up | ServerState::Joining));
-        let have_others = self.reports.values().any(|it| it.has_failover_clients);
         let contacts = Contacts {
             me: view.me,
             peers: { ids.clone() }
@@ -122,7 +125,7 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
                 .collect(),
             leaders: leaders.collect(),
             is_draining: !stays || self.shared.declines_leadership(),
-            has_failover_clients: self.own.has_failover_clients || have_others,
+            has_failover_clients: self.own.has_failover_clients,
         };
         self.availability.update(&contacts, view.now);
         let decided = &self.availability.view;

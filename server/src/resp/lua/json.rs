@@ -183,8 +183,13 @@ fn decode(lua: &Lua, limits: &Limits, text: &[u8]) -> mlua::Result<Value> {
     if error.starts_with("recursion limit") {
         return Err(too_deep(lua, limits));
     }
-    if str::from_utf8(text).is_err() {
-        // Redis' cjson passes such bytes through.
+    let is_lenient = |start: &&str| error.starts_with(*start);
+    // Redis' cjson takes all these.
+    if str::from_utf8(text).is_err()
+        || ["control character", "number out of range", "invalid number"]
+            .iter()
+            .any(is_lenient)
+    {
         limits.note_refusal();
     }
     Err(library::error(

@@ -1,6 +1,7 @@
 //! Searches a text for a pattern, by backtracking as Lua does. It reports its steps, so the time limit can end a search.
 //! Nothing could interrupt Lua's own matcher.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use super::pattern::{Item, Pattern, Repetition};
@@ -22,6 +23,16 @@ pub(super) enum Capture {
     Unfinished(usize),
     Text(Range<usize>),
     Position(usize),
+}
+
+/// Allows so many steps.
+pub(super) struct StepsLeft(pub(super) Cell<usize>);
+
+impl StepMeter for StepsLeft {
+    fn allows(&self, steps: usize) -> bool {
+        let left = self.0.get().checked_sub(steps);
+        left.inspect(|left| self.0.set(*left)).is_some()
+    }
 }
 
 /// A repetition that can still end elsewhere.
@@ -75,6 +86,19 @@ impl<'a, M: StepMeter> Matcher<'a, M> {
             start += skipped;
         }
         Ok(None)
+    }
+
+    /// Finds all matches by the steps that Lua's matcher takes, which tries every start. Returns whether the meter allowed them.
+    pub(super) fn rehearse(mut self) -> bool {
+        self.may_skip_runs = false;
+        let mut from = 0;
+        loop {
+            match self.find(from, false) {
+                Ok(Some(whole)) => from = whole.end + usize::from(whole.is_empty()),
+                Ok(None) => return true,
+                Err(_) => return false,
+            }
+        }
     }
 
     /// The number of places from `failed` on at which no match begins; at least 1.
@@ -217,18 +241,7 @@ impl<'a, M: StepMeter> Matcher<'a, M> {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use super::*;
-
-    struct StepsLeft(Cell<usize>);
-
-    impl StepMeter for StepsLeft {
-        fn allows(&self, steps: usize) -> bool {
-            let left = self.0.get().checked_sub(steps);
-            left.inspect(|left| self.0.set(*left)).is_some()
-        }
-    }
 
     /// A search that may take 20 steps for each byte of the text.
     fn find(pattern: &str, text: &str) -> Result<Option<Range<usize>>, SearchError> {
@@ -253,6 +266,18 @@ mod tests {
                 assert_eq!(find(pattern, &text), Ok(None), "{pattern} in {filler}");
             }
         }
+    }
+
+    #[test]
+    fn a_rehearsal_takes_the_steps_that_our_own_search_skips() {
+        let rehearse = |pattern: &str, text: &str| {
+            let pattern = Pattern::parse(pattern.as_bytes());
+            let meter = StepsLeft(Cell::new(20 * text.len()));
+            Matcher::new(&pattern, text.as_bytes(), &meter).rehearse()
+        };
+        assert!(rehearse("(%w+)=(%w+)", &"a=b,".repeat(10_000)));
+        assert!(!rehearse("(%w+)=(%w+)", &"a".repeat(10_000)));
+        assert!(!rehearse("a[", "aaaa"));
     }
 
     #[test]

@@ -126,7 +126,7 @@ pub(super) fn run(
             return Ok(());
         }
         let text = value.to_string()?;
-        if text.ends_with("not enough memory") {
+        if text.trim_start_matches("ERR ") == "not enough memory" {
             return Err(mlua::Error::MemoryError(text));
         }
         let text = format!(

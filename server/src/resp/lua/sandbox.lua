@@ -3,7 +3,7 @@
 -- Scripts of all users share one state, so they can change nothing in it. The time limit cannot interrupt a function in C, so
 -- those whose work exceeds the size of their arguments are replaced, or checked first.
 local redis, cjson, searches, check_limits, note_refusal, text_of = ...
-local gsub, match, rep, insert, sort = string.gsub, string.match, string.rep, table.insert, table.sort
+local gmatch, gsub, match, rep, insert, sort = string.gmatch, string.gsub, string.match, string.rep, table.insert, table.sort
 local REPEATED_BYTES_MAX, INDEX_MAX = 4194304, 1e9
 
 local function within(what, number, limit)
@@ -17,9 +17,12 @@ local function length(text)
 end
 
 string.find, string.match = searches.find, searches.match
-local next_match, replace = searches.next_match, searches.replace
+local ends_soon, next_match, replace = searches.ends_soon, searches.next_match, searches.replace
+-- Lua's own gsub has a large frame on the thread's stack, so its calls do not nest. An error leaves this set until the next script.
+local is_in_gsub = false
 
 function string.gmatch(text, pattern)
+  if ends_soon(text, pattern) then return gmatch(text, pattern) end
   local from = 0
   local function advance(next_from, ...)
     if not next_from then return end
@@ -33,6 +36,14 @@ function string.gsub(text, pattern, replacement, count_max)
   if type(replacement) == 'table' and getmetatable(replacement) ~= nil then
     local lookup = replacement
     replacement = function(key) return lookup[key] end
+  end
+  local is_computed = type(replacement) == 'function' or type(replacement) == 'table'
+  if is_computed and count_max == nil and not is_in_gsub and ends_soon(text, pattern) then
+    is_in_gsub = true
+    local result, count = gsub(text, pattern, replacement)
+    is_in_gsub = false
+    check_limits()
+    return result, count
   end
   local result, count_or_problem = replace(text, pattern, replacement, count_max)
   if not result then error(count_or_problem, 0) end
@@ -137,7 +148,7 @@ local function describe(problem)
 end
 
 return setmetatable({}, { __index = globals, __newindex = refuse_write }), function(script, keys, arguments)
-  globals.KEYS, globals.ARGV, line = keys, arguments, nil
+  globals.KEYS, globals.ARGV, line, is_in_gsub = keys, arguments, nil, false
   local is_ok, result = xpcall(script, describe)
   return is_ok, result, line or 1
 end

@@ -1,4 +1,7 @@
 //! `string.find`, `match`, `gmatch` and `gsub`, on our own matcher. `sandbox.lua` completes the last two.
+//!
+//! A call from Lua into Rust takes a microsecond, too long for each word of a large value. So `gmatch`, and `gsub` with a function
+//! or a table, use Lua's own matcher where a rehearsal with ours has shown that it ends soon.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -8,11 +11,19 @@ use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use super::library::{self, argument_error, integer_argument, string_argument, type_name};
 use super::limits::{Limits, MEMORY_BYTES_MAX};
-use super::matcher::{Capture, Matcher, SearchError, StepMeter};
+use super::matcher::{Capture, Matcher, SearchError, StepMeter, StepsLeft};
 use super::pattern::{self, Pattern};
 
-/// A parsed pattern takes 40 times as much memory, outside the script's limit.
 const PATTERN_BYTES_MAX: usize = 64 << 10;
+/// A parsed pattern takes this many times as much memory, outside the interpreter.
+const PARSED_FACTOR: usize = 40;
+/// Lua's matcher recurses for each item of a pattern.
+const REHEARSED_PATTERN_BYTES_MAX: usize = 128;
+/// The work that Lua's matcher may do for each byte of a text, up to this length. A step counts as the pattern's length and
+/// [`STEP_WORK`], since Lua reads a set anew for each byte. A unit is about a nanosecond at most.
+const WORK_PER_BYTE: usize = 128;
+const REHEARSED_TEXT_BYTES_MAX: usize = 1 << 20;
+const STEP_WORK: usize = 8;
 /// Without any of these bytes, `find` searches for plain text.
 const SPECIAL_BYTES: &[u8] = b"^$*+?.([%-";
 
@@ -21,7 +32,7 @@ struct Searches {
     limits: Rc<Limits>,
     /// Loops use one pattern many times.
     last: RefCell<(Vec<u8>, Rc<Pattern>)>,
-    /// The results so far of the calls of `gsub` that wait for a script's function.
+    /// The patterns and the results so far of the calls of `gsub` that wait for a script's function.
     waiting_bytes: Cell<usize>,
     /// Lua's own `pcall`.
     protected_call: Function,
@@ -59,6 +70,9 @@ pub(super) fn functions(lua: &Lua, limits: &Rc<Limits>) -> mlua::Result<Table> {
     let state = Rc::clone(&searches);
     let next_match = move |lua: &Lua, arguments| state.next_match(lua, arguments);
     table.set("next_match", lua.create_function(next_match)?)?;
+    let state = Rc::clone(&searches);
+    let ends_soon = move |lua: &Lua, arguments| state.ends_soon(lua, arguments);
+    table.set("ends_soon", lua.create_function(ends_soon)?)?;
     let replace = move |lua: &Lua, arguments| searches.replace(lua, arguments);
     table.set("replace", lua.create_function(replace)?)?;
     Ok(table)
@@ -115,6 +129,25 @@ impl Searches {
         found.map_or_else(|| Ok(no_match()), |found| results(&found))
     }
 
+    /// Whether Lua's own matcher finds all matches in a short time.
+    fn ends_soon(&self, lua: &Lua, arguments: (Value, Value)) -> mlua::Result<bool> {
+        let (Value::String(text), Value::String(source)) = arguments else {
+            return Ok(false);
+        };
+        let (text, source) = (text.as_bytes(), source.as_bytes());
+        // An anchor means one thing to `gsub`, and another to `gmatch`.
+        if source.len() > REHEARSED_PATTERN_BYTES_MAX || source.starts_with(b"^") {
+            return Ok(false);
+        }
+        let pattern = self.parse(lua, &source)?;
+        let work = WORK_PER_BYTE * text.len().min(REHEARSED_TEXT_BYTES_MAX);
+        let steps = work / (STEP_WORK + source.len());
+        let meter = StepsLeft(Cell::new(steps));
+        let has_ended = Matcher::new(&pattern, &text, &meter).rehearse();
+        self.limits.spend(steps - meter.0.get())?;
+        Ok(has_ended)
+    }
+
     /// One turn of `gmatch`: the offset for the next turn and the captures, or nil.
     fn next_match(
         &self,
@@ -151,6 +184,7 @@ impl Searches {
         };
         let pattern = self.parse(lua, source)?;
         let mut matcher = Matcher::new(&pattern, &text, &*self.limits);
+        let pattern_bytes = PARSED_FACTOR * source.len();
         let mut out = Vec::new();
         let mut count = 0;
         let mut copied = 0;
@@ -158,8 +192,10 @@ impl Searches {
         while count < count_max
             && let Some(found) = self.next(lua, &mut matcher, &text, from, is_anchored)?
         {
-            out.extend_from_slice(&text[copied..found.whole.start]);
-            if let Err(problem) = self.substitute(lua, &replacement, &found, &mut out)? {
+            self.append(&text[copied..found.whole.start], &mut out)?;
+            if let Err(problem) =
+                self.substitute(lua, &replacement, &found, pattern_bytes, &mut out)?
+            {
                 return Ok((Value::Nil, problem));
             }
             count += 1;
@@ -179,6 +215,7 @@ impl Searches {
         lua: &Lua,
         replacement: &Replacement,
         found: &Match<'_>,
+        pattern_bytes: usize,
         out: &mut Vec<u8>,
     ) -> mlua::Result<Result<(), Value>> {
         let value = match replacement {
@@ -189,7 +226,8 @@ impl Searches {
             Replacement::Function(function) => {
                 let outer_bytes = self.waiting_bytes.get();
                 let arguments = (function, found.values(lua)?);
-                self.waiting_bytes.set(outer_bytes + out.len());
+                self.waiting_bytes
+                    .set(outer_bytes + pattern_bytes + out.len());
                 let called = self.protected_call.call::<(bool, Value)>(arguments);
                 self.waiting_bytes.set(outer_bytes);
                 match called? {

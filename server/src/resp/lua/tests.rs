@@ -22,9 +22,13 @@ note(pcall(string.find, text, pattern, start))
 note(pcall(string.find, text, pattern, start, true))
 note(pcall(string.match, text, pattern, start))
 note(pcall(string.gsub, text, pattern, template))
+note(pcall(string.gsub, text, pattern, { a = 1, b = false, ab = {} }))
 note(pcall(string.gsub, text, pattern, { a = 1, b = false, ab = 'x', [2] = 'second' }, start))
 note(pcall(string.gsub, text, pattern, function(first, second) return second or first == 'a' and {} end))
 note(pcall(function() for first, second in string.gmatch(text, pattern) do note(true, first, second) end end))
+-- A count and a long pattern keep these two from Lua's own matcher.
+note(pcall(string.gsub, text, pattern, function(first, second) return second or first == 'a' and {} end, 99))
+note(pcall(function() for first, second in string.gmatch(text, ('Z?'):rep(65) .. pattern) do note(true, first, second) end end))
 return table.concat(results, '|')
 "#;
 
