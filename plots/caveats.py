@@ -17,7 +17,7 @@ CLAUSES = {
     "server-stutters": "a server paused repeatedly",
     "missing-replicas": "replicas were missing",
     "not-checked": "some checks lacked their data",
-    "not-loaded": "the records were not loaded first",
+    "not-loaded": "the run did not load the store's records itself",
     "not-verified": "values were not verified",
     "stalled": "a server stalled",
     "latency-does-not-fit": "latency and throughput disagree with Little's law",

@@ -179,6 +179,9 @@ def test_stores_behind_a_proxy_are_measured(scheme: str, command: str, options: 
         (tmp_path / "pool.yml").write_text(f"{pool}  servers:\n   - {first}:1\n   - {second}:1\n")
         with store(f"nutcracker -c pool.yml -a 127.0.0.1 -s {statistics}", tmp_path, port) as proxy:
             said = client(f"{SHORT} --target {scheme}://{proxy} {options} --workload A --audit --check-linearizability 1 --details")
+            client(f"{SHORT} --target {scheme}://{proxy} {options} --mix read=0.5,cas=0.5")
+            if scheme == "redis":
+                assert "needs the command WAIT" in client(f"{SHORT} --target redis://{proxy} --target-options wait=1", 1)
     assert "Not checked: evictions" in said
     assert "does not take" not in said
 

@@ -43,6 +43,8 @@ WORDS = {
     "add": (0, 0), "drain": (1, 1), "cut": (1, 2), "slow": (2, 2), "heal": (0, 0),
 }  # fmt: skip
 RATE_MIN = 1000
+# Restarts and drains wait for earlier events. Any other event is late after this time.
+DELAY_SECS_MAX = 1.0
 # Targets other than a server's number, and whether only a cluster has them.
 ROLES = {"leader": True, "follower": True, "directory": True, "random": False}
 FORMS_OF_TARGETS = f"a server's number, {', '.join(ROLES)}"
@@ -107,6 +109,12 @@ class Outcome:
     took: bool = False  # its effect was observed
     detail: str = ""
     effect: Effect = Effect()  # once the clients' seconds are known
+
+    def delay(self) -> str | None:
+        """A warning if a fault came much later than it was planned, as when a paused server holds up the search for a role."""
+        if self.event.action in ("restart", "drain") or (self.begin_secs or 0) <= self.event.at_secs + DELAY_SECS_MAX:
+            return None
+        return f"the event {self.event.text!r} began only at {self.begin_secs:.1f} s: name its server by number, or plan it later"
 
 
 def parse_all(text: str) -> list[Event]:

@@ -66,6 +66,15 @@ def split(words: Sequence[str], has_properties: bool = False) -> tuple[list[str]
 def expand(files: list[str], pairs: list[str], locate: Callable[[str], Path]) -> tuple[str, ...]:
     """The `-p` words of all properties. Later files win, and single properties win over all files."""
     refuse_stores(pairs)
+    found = read(files, pairs, locate)
+    # Beside go-ycsb's name of the workload, a client would take the launcher's --threads for go-ycsb's.
+    if found.get("workload", "").strip() == "core":
+        found["workload"] = "site.ycsb.workloads.CoreWorkload"
+    return tuple(word for key, value in found.items() for word in ("-p", _word(key, value)))
+
+
+def read(files: list[str], pairs: list[str], locate: Callable[[str], Path]) -> dict[str, str]:
+    """All properties; raises a UsageError."""
     found: dict[str, str] = {}
     for name in files:
         try:
@@ -77,7 +86,13 @@ def expand(files: list[str], pairs: list[str], locate: Callable[[str], Path]) ->
         if not equals:
             raise UsageError(f"-p is {pair!r}, but must be KEY=VALUE; -P takes a file")
         found[key.strip()] = value
-    return tuple(word for key, value in found.items() for word in ("-p", _word(key, value)))
+    return found
+
+
+def spelled_out(words: Sequence[str]) -> list[str]:
+    """The words of a command line that has properties, with `-p` in place of YCSB's flags."""
+    files, pairs, others = split(words, has_properties=True)
+    return [*others, *(word for name in files for word in ("-P", name)), *(word for pair in pairs for word in ("-p", pair))]
 
 
 def refuse_stores(pairs: list[str]) -> None:

@@ -131,6 +131,8 @@ class Session:
                 is_fatal = outcome.event.action in ENDS and self._cluster is None
                 remark = ": no other server has these records; use --replicas 3" if is_fatal else ""
                 say(f"event       {outcome.event.text}{remark}")
+                if delay := outcome.delay():
+                    warn(delay)
             else:
                 warn(f"the event {outcome.event.text!r} did not take effect: {outcome.detail}")
 

@@ -26,7 +26,7 @@ from functools import cache, partial
 from pathlib import Path
 from statistics import median
 
-from bench.launcher import installation, tools
+from bench.launcher import installation, properties, tools
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.passwords import hidden
 from bench.launcher.study import default_load, description, interleaved, measurement, turns_page
@@ -92,9 +92,11 @@ def rounds(text: str) -> int:
     return int(text)
 
 
-def side(text: str, programs: Callable[[], Path], studies: Path) -> Side:
-    """The program that a text describes; raises a UsageError."""
+def side(text: str, programs: Callable[[], Path], studies: Path, has_properties: bool = False) -> Side:
+    """The program that a text describes; raises a UsageError. `has_properties` says that the flags of both sides have some."""
     words = description.split(text)
+    if has_properties or properties.are_given(words):
+        words = properties.spelled_out(words)
     if not words:
         raise UsageError("a side is empty, but A and B are a store, flags or a commit. For the defaults, name one, like '--keys decimal'")
     if "://" in words[0] and not words[0].startswith("-"):
@@ -315,7 +317,7 @@ def main(argv: list[str]) -> int:
     own, flags = measurement.split(argv)
     typed, common = parse(own), flags[len(measurement.SHORT) :]
     studies, programs = typed.studies.absolute(), cache(lambda: measurement.programs(typed))
-    sides = {name: side(text, programs, studies) for name, text in (("A", typed.a), ("B", typed.b))}
+    sides = {name: side(text, programs, studies, properties.are_given(flags)) for name, text in (("A", typed.a), ("B", typed.b))}
     named = [f"A: {hidden(typed.a)}", f"B: {hidden(typed.b)}"]
     say("\n".join((*named, f"flags of each run: {shlex.join(map(hidden, flags))}")))
     sides = with_same_base(sides, common)

@@ -65,16 +65,16 @@ def parse(words: list[str]) -> argparse.Namespace:
 def main(argv: list[str]) -> int:
     own, flags = measurement.split(argv)
     typed = parse(own)
+    # The client's host may lack YCSB's files.
+    files, pairs, others = properties.split(flags)
+    flags = [*properties.expand(files, pairs, Path), *others]
     for name in ("--hosts", "--target", "--output"):
         if flag_value(flags, name) is not None:
-            raise UsageError(f"{name} is set by stores for each run: leave it out, and name a running store by its URL before --")
+            raise UsageError(f"{name} is set by stores for each run: leave it out. A running store is a URL before --, and a rate is --rate")
     named: dict[str, Store] = dict(typed.stores)
     if alone := [name for name, store in named.items() if typed.event and store.members == 1]:
         raise UsageError(f"--event: {alone[0]} has a single member, or runs already; take a replicated store that the study starts")
     events.check_pauses(typed.event)
-    # The client's host may lack YCSB's files.
-    files, pairs, others = properties.split(flags)
-    flags = [*properties.expand(files, pairs, Path), *others]
     hosts = parse_hosts_file(typed.hosts_file) if typed.hosts_file else []
     members = max((store.members for store in named.values()), default=1 if 0 < len(hosts) <= 3 and not typed.event else 3)
     with prepared(measurement.programs(typed), members, hosts, typed.ssh_option) as machines:

@@ -180,3 +180,9 @@ def test_the_table_has_a_row_an_event() -> None:
         "1s kill leader,kill,leader,2,1.0,1.01,1.02,True,exit code 137,,,,,,,,,",
         "2s restart,restart,,,2.0,,,False,the run ended first,,,,,,,,,",
     ]
+
+
+def test_a_fault_that_comes_late_is_named() -> None:
+    assert "began only at 3.0 s" in Outcome(parse("1s pause leader 2s"), begin_secs=3.0).delay()
+    assert Outcome(parse("1s pause leader 2s"), begin_secs=1.2).delay() is None
+    assert Outcome(parse("1s restart"), begin_secs=3.0).delay() is None

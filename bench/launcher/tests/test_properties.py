@@ -11,6 +11,7 @@ from bench.launcher import properties
 from bench.launcher.arguments import parse
 from bench.launcher.command import repeatable
 from bench.launcher.errors import UsageError
+from bench.launcher.passwords import hidden
 
 
 def test_separators_comments_continuations_and_escapes() -> None:
@@ -50,3 +51,9 @@ def test_the_flags_of_ycsb_are_properties_only_beside_properties() -> None:
 def test_a_property_that_names_another_store_is_refused(line: str) -> None:
     with pytest.raises(UsageError, match="--target"):
         parse(line.split())
+
+
+def test_studies_label_and_show_properties_as_they_act() -> None:
+    assert properties.spelled_out(["-threads", "4", "--secs", "1"]) == ["--secs", "1", "-p", "threadcount=4"]
+    assert hidden("redis.password=sesame") == "redis.password=***"
+    assert "workload=core" not in parse(["-p", "workload=core"]).client_args

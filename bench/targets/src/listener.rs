@@ -18,8 +18,10 @@ use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// Time for the operations under way at a redirect. The driver waits a little longer for an answer.
 const REDIRECT_TIME: Duration = Duration::from_secs(20);
-/// Time for a server that the store no longer names to give its last replies. It may hang, or just have lost its keys.
+/// Time for a server that the store no longer names to give its last replies.
 const LEAVE_TIME: Duration = Duration::from_secs(2);
+/// If it has held up all answers for this long, it hangs and gets no more time.
+const HANG_TIME: Duration = Duration::from_millis(500);
 
 /// The state that a target shares with its connections.
 pub(crate) struct TargetState {
@@ -28,7 +30,7 @@ pub(crate) struct TargetState {
     /// The records that the store had removed when it was first asked, and when it was last asked.
     removed: Mutex<Option<[Removed; 2]>>,
     /// Whether the store has moved keys. Its first servers then count only a part of the operations.
-    has_moved_keys: AtomicBool,
+    pub(crate) has_moved_keys: AtomicBool,
 }
 
 impl TargetState {
@@ -109,7 +111,8 @@ async fn relay<P: StoreProtocol>(
 ) -> Result<(), Fault> {
     let access = &target.access;
     loop {
-        let (servers, answered) = (relay.servers().to_vec(), relay.answered());
+        let has_named_servers = !relay.servers().is_empty();
+        let answered = relay.answered();
         match relay_until_pause(target, &mut relay).await {
             Ok(Pause::Closed) => return Ok(()),
             Ok(_) => target.has_moved_keys.store(true, Ordering::Relaxed),
@@ -117,7 +120,7 @@ async fn relay<P: StoreProtocol>(
             Err(fault)
                 if fault.is_loss
                     && access.endpoint.fails_over()
-                    && (!servers.is_empty() || relay.is_idle() || relay.answered() > answered) =>
+                    && (has_named_servers || relay.is_idle() || relay.answered() > answered) =>
             {
                 relay.leave_unsettled().await?;
                 relay.resume(access.reopen().await?);
@@ -150,7 +153,9 @@ async fn relay_until_pause<P: StoreProtocol>(
                 ))
             })??;
         }
-        Pause::ServerLeft if !relay.redirects() => return Err(replaced()),
+        Pause::ServerLeft if !relay.redirects() || relay.stalled_for() > HANG_TIME => {
+            return Err(replaced());
+        }
         Pause::ServerLeft => {
             if newer.is_none() {
                 let moved = timeout(LEAVE_TIME, access.moved::<P>(&servers)).await;

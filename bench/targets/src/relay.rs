@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use batchkv_protocol::frame::{self, Kind};
 use batchkv_protocol::record::UpdateAnswer;
@@ -165,6 +166,8 @@ pub(crate) struct Relay<'a, P> {
     unconfirmed: SendBuffer,
     unconfirmed_groups: Vec<Group>,
     counters: Counters,
+    /// If the store redirects: when the last operation was answered, or the first after a time without any was asked.
+    progress_at: Instant,
     last_refusal: &'a LastRefusal,
 }
 
@@ -186,6 +189,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             unconfirmed: SendBuffer::default(),
             unconfirmed_groups: Vec::new(),
             counters: Counters::default(),
+            progress_at: Instant::now(),
             last_refusal,
         }
     }
@@ -216,6 +220,14 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// Whether all operations are answered.
     pub(crate) fn is_idle(&self) -> bool {
         self.groups.is_empty()
+    }
+
+    /// For how long the operations of a store that redirects have waited without any answer.
+    pub(crate) fn stalled_for(&self) -> Duration {
+        if self.is_idle() {
+            return Duration::ZERO;
+        }
+        self.progress_at.elapsed()
     }
 
     /// Answers all operations that the store has not answered, or not confirmed: they may have taken effect, or not. They are not
@@ -312,7 +324,11 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             Kind::Request => {
                 let frame = RequestFrame::parse(body)?;
                 let mut cursor = frame.cursor();
-                let (redirects, earlier) = (self.router.redirects(), self.order.len());
+                let redirects = self.router.redirects();
+                let earlier = self.order.len();
+                if redirects && earlier == 0 {
+                    self.progress_at = Instant::now();
+                }
                 while let Some(header) = cursor.next_group(body)? {
                     if header.flags != 0 {
                         return Err(Fault::new(
@@ -378,7 +394,11 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             }
         }
         // The last replies may say why the store has closed the connection.
+        let unanswered = self.order.len();
         let is_redirected = self.translate_replies();
+        if self.order.len() < unanswered {
+            self.progress_at = Instant::now();
+        }
         self.note_refusals();
         if is_redirected? {
             return Ok(ControlFlow::Break(Pause::Redirected));

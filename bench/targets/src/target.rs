@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batchkv_security::Credentials;
@@ -100,6 +101,12 @@ impl Target {
     #[must_use]
     pub fn counts_evictions(&self) -> bool {
         self.state.removed().is_some()
+    }
+
+    /// Whether the store has moved keys between its servers.
+    #[must_use]
+    pub fn has_moved_keys(&self) -> bool {
+        self.state.has_moved_keys.load(Ordering::Relaxed)
     }
 
     /// What the store did since it was first asked that makes the figures wrong, as sentences.

@@ -30,10 +30,10 @@ pub(crate) fn sought(config: &Config, index: usize) -> Vec<u64> {
 
 /// What it means that a sought record is there.
 pub(crate) fn found(config: &Config, record: u64) -> Leftover {
-    match has_inserts(config) && record < config.spec.records() + SAMPLE {
-        true => Leftover::Inserted(record),
-        false => Leftover::Surplus(record),
+    if has_inserts(config) && record < config.spec.records() + SAMPLE {
+        return Leftover::Inserted(record);
     }
+    Leftover::Surplus(record)
 }
 
 fn has_inserts(config: &Config) -> bool {

@@ -50,10 +50,10 @@ impl Worker {
                 .is_some_and(|by| by.elapsed() > it.longest)
         });
         let records = self.spec.records();
-        match is_over && self.index() == 0 {
-            true => records.saturating_sub(EXPIRED_RECORDS)..records,
-            false => 0..0,
+        if !is_over || self.index() > 0 {
+            return 0..0;
         }
+        records.saturating_sub(EXPIRED_RECORDS)..records
     }
 
     /// The records of an audit.

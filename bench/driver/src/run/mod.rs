@@ -17,6 +17,7 @@ use anyhow::{Context, bail};
 use batchkv_report::files::Results;
 use batchkv_report::files::counted_window::end_client_after;
 use batchkv_report::verdict::{MISSES_A_CLIENT, StoreFacts};
+use batchkv_targets::Target;
 use batchkv_telemetry::metrics;
 use batchkv_version::{COMMIT, VERSION};
 use batchkv_workload::{Kind, Presence};
@@ -579,6 +580,11 @@ impl Run {
                 .extend(target.faults(self.config.spec.ttl().is_some()));
             outcome.store.hides_evictions = !target.counts_evictions();
         }
+        outcome.store.has_moved_keys = self
+            .config
+            .target
+            .as_ref()
+            .is_some_and(Target::has_moved_keys);
         let found = outcome.workers.iter().filter_map(|worker| worker.leftover);
         outcome.store.leftover = found
             .min()

@@ -125,9 +125,11 @@ fn redirected_operations_take_effect_once_and_in_order() {
         let cluster = start();
         let port = cluster.lock().unwrap().ports[0];
         let load = "--key-prefix {slot} --records 100 --tasks 4 --threads 2 --batch-size 32 --operations 20000";
-        let (code, text, complaints) =
-            client(&format!("--target redis://127.0.0.1:{port} {load} {words}"));
+        let (code, text, complaints) = client(&format!(
+            "--target redis://127.0.0.1:{port} {load} {words} --details"
+        ));
         assert_eq!(code, 0, "{words}: {text}{complaints}");
+        assert!(text.contains("moved slots during the run"), "{text}");
         let cluster = cluster.lock().unwrap();
         assert!(cluster.owner == SERVERS - 1 && cluster.asks > 0, "{words}");
     }

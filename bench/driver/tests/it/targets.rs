@@ -150,6 +150,7 @@ impl Store {
                 records.insert(key.to_vec(), value.to_vec());
                 b"+OK\r\n".to_vec()
             }
+            [b"WAIT", b"0", _] => b":1\r\n".to_vec(),
             [b"PING"] => b"+PONG\r\n".to_vec(),
             [b"INFO", ..] => {
                 let evicted = if lie == Lie::Evicts { commands } else { 0 };

@@ -26,7 +26,7 @@ use crate::history::audit::{Audit, CheckedClient};
 use crate::history::linearizability::{ClientHistory, Linearizability};
 use crate::measurement::counts::Account;
 use crate::verdict::{
-    Judgement, RunFacts, ServedFacts, StoreFacts, UNTOLD_EVICTIONS, Window, counts_do_not_fit,
+    Judgement, RunFacts, ServedFacts, StoreFacts, UNCHECKED_OF_STORES, Window, counts_do_not_fit,
     is_of_a_client, judge, judge_run,
 };
 
@@ -126,7 +126,8 @@ fn events(dir: &Path) -> Option<serde_json::Value> {
 /// What the clients have found. What all of them say is said once.
 fn of_the_clients(clients: &[Client]) -> Judgement {
     let mut findings = united(clients, |it| &it.findings, |it| &mut it.reason);
-    findings.retain(|it| is_of_a_client(&it.rule) || it.reason.ends_with(UNTOLD_EVICTIONS));
+    let is_of_a_store = |reason: &str| UNCHECKED_OF_STORES.iter().any(|it| reason.ends_with(it));
+    findings.retain(|it| is_of_a_client(&it.rule) || is_of_a_store(&it.reason));
     let mut checked = united(clients, |it| &it.checked, |it| &mut it.on);
     checked.retain(|it| is_of_a_client(&it.rule));
     Judgement { findings, checked }

@@ -56,7 +56,7 @@ pub(crate) use resources::LINK_FULL;
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;
 use rules::{Check, RULES, place};
-pub(crate) use store::UNTOLD_EVICTIONS;
+pub(crate) use store::UNCHECKED_OF_STORES;
 pub use store::{Leftover, StoreFacts};
 pub use timing::gaps;
 pub use workload::skew_fault;

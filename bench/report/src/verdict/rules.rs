@@ -90,7 +90,7 @@ pub(super) const RULES: [Rule; 41] = [
     rule("not-checked", Qualified, Missing,
         "data for a rule are missing; the rule and the data are named"),
     rule("not-loaded", Qualified, Client(workload::not_loaded),
-        "`--no-load`, or an earlier run has left records that this one inserts, or a quarter more than `--records`"),
+        "`--no-load`; or the store already has the records that the run inserts, or a quarter more records than it loads"),
     rule("not-verified", Qualified, Client(workload::not_verified),
         "`--no-verify`, or no value was read"),
     rule("stalled", Qualified, Client(timing::stalled),

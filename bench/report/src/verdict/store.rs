@@ -3,9 +3,12 @@
 use super::judgement::{CheckOutcome, Judgement};
 use crate::text::grouped;
 
-/// The reason of a finding of `not-checked` that belongs to no rule.
-pub(crate) const UNTOLD_EVICTIONS: &str = "Not checked: evictions. The store does not count evicted records, so the run notices only \
+const UNTOLD_EVICTIONS: &str = "Not checked: evictions. The store does not count evicted records, so the run notices only \
                                            those that a get misses; give the store room for all records.";
+const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during the run, and the latencies include the redirects; \
+                          measure again for the figures of a cluster at rest.";
+/// The findings of `not-checked` that follow from no rule's outcome.
+pub(crate) const UNCHECKED_OF_STORES: [&str; 2] = [UNTOLD_EVICTIONS, MOVED_KEYS];
 const RULE: &str = "not-loaded";
 
 /// See the module.
@@ -14,6 +17,8 @@ const RULE: &str = "not-loaded";
 pub struct StoreFacts {
     /// Whether another store may evict records without telling it.
     pub hides_evictions: bool,
+    /// Whether another store has moved keys between its servers.
+    pub has_moved_keys: bool,
     /// A record that was there before the load, and that the run does not load.
     pub leftover: Option<Leftover>,
 }
@@ -33,6 +38,9 @@ impl StoreFacts {
         if self.hides_evictions {
             judgement.find("not-checked", UNTOLD_EVICTIONS.to_owned());
         }
+        if self.has_moved_keys {
+            judgement.find("not-checked", MOVED_KEYS.to_owned());
+        }
         let (record, effect) = match self.leftover {
             None => return,
             Some(Leftover::Inserted(record)) => (
@@ -46,7 +54,7 @@ impl StoreFacts {
         };
         let reason = format!(
             "The store should have only this run's records, but an earlier run has left record {}, {effect}; empty the store, \
-             or use another --data-dir.",
+             or use another --data-dir or --key-prefix.",
             grouped(record)
         );
         judgement.find(RULE, reason);

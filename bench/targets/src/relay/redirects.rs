@@ -186,8 +186,10 @@ impl<P: StoreProtocol> Relay<'_, P> {
         if let Some(index) = self.stores.iter().position(|it| it.stream.host == host) {
             return Ok(index);
         }
-        let opened = opener.open_server(self.router.clone(), host).await?;
-        self.stores.push(opened);
+        let opened = opener.open_server(self.router.clone(), host).await;
+        // The store may have lost this server just now.
+        self.stores
+            .push(opened.map_err(|fault| Fault::lost(fault.to_string()))?);
         Ok(self.stores.len() - 1)
     }
 
@@ -221,8 +223,12 @@ impl Unanswered<'_> {
             let is_read = matches!(operation, Operation::Get { .. });
             match outcome {
                 Outcome::Answered(HeldAnswer::Other(Answer::Refused(_))) | Outcome::Due => {}
-                Outcome::Answered(_) if is_read => drop(read.insert(key)),
-                Outcome::Answered(_) => drop(written.insert(key)),
+                Outcome::Answered(_) if is_read => {
+                    read.insert(key);
+                }
+                Outcome::Answered(_) => {
+                    written.insert(key);
+                }
                 Outcome::Redirected(_) => {
                     if written.contains(&key) || (!is_read && read.contains(&key)) {
                         *outcome = Outcome::Answered(HeldAnswer::Other(Answer::Refused(
@@ -234,5 +240,45 @@ impl Unanswered<'_> {
             }
         }
         has_refused
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_operation_that_another_on_its_key_has_overtaken_is_refused() {
+        let get = |key: &'static [u8]| Operation::Get { key: key.into() };
+        let put = |key: &'static [u8]| Operation::Put {
+            key: key.into(),
+            value: b"v",
+        };
+        for (redirected, answered, is_refused) in [
+            (put(b"a"), put(b"a"), true),
+            (put(b"a"), get(b"a"), true),
+            (get(b"a"), put(b"a"), true),
+            (get(b"a"), get(b"a"), false),
+            (put(b"a"), put(b"b"), false),
+        ] {
+            let redirect = Redirect {
+                host: "kv1:1".into(),
+                is_lasting: true,
+            };
+            let answer = || Outcome::Answered(HeldAnswer::Other(Answer::Stored));
+            let mut open = Unanswered {
+                operations: vec![put(b"a"), redirected, answered],
+                outcomes: vec![answer(), Outcome::Redirected(redirect), answer()],
+                bytes: AnswerBytes::default(),
+                due: Vec::new(),
+                new_owner: None,
+            };
+            assert_eq!(
+                open.refuse_overtaken(),
+                is_refused,
+                "{redirected:?} {answered:?}"
+            );
+            assert_eq!(matches!(open.outcomes[1], Outcome::Answered(_)), is_refused);
+        }
     }
 }

@@ -133,9 +133,10 @@ impl StoreProtocol for Memcached {
 
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
         self.has_tls = endpoint.has_tls;
-        let (command, expected) = match store.lacks(NO_OPERATION) {
-            true => (format!("get {ABSENT_KEY}"), "END"),
-            false => (NO_OPERATION.to_owned(), "MN"),
+        let (command, expected) = if store.lacks(NO_OPERATION) {
+            (format!("get {ABSENT_KEY}"), "END")
+        } else {
+            (NO_OPERATION.to_owned(), "MN")
         };
         let reply = ask_logged_in(endpoint, store, &command).await?;
         if reply != expected {
@@ -160,7 +161,9 @@ impl StoreProtocol for Memcached {
                 .and_then(|count| count.parse().ok())
                 .unwrap_or(0)
         };
-        let version = told.get("version").map_or("not told", String::as_str);
+        let version = told
+            .get("version")
+            .map_or("of an unknown version", String::as_str);
         let mut named = vec![("store".into(), format!("{NAME} {version}"))];
         let settings = ask_statistics(store, STATS_SETTINGS).await?;
         for name in SETTINGS {
@@ -338,8 +341,9 @@ impl Memcached {
                     return Ok(None);
                 };
                 let version = words.next().and_then(number).filter(|it| *it > 0);
-                let version =
-                    version.ok_or_else(|| Fault::new("it has no versions: start it without -C"))?;
+                let version = version.ok_or_else(|| {
+                    Fault::new("it has no versions for cas: turn them on (memcached: leave out -C)")
+                })?;
                 (used, self.answer.read(Some((value, version))))
             }
             (ExpectedReply::Increment, sum @ [b'0'..=b'9', ..]) => {

@@ -81,12 +81,17 @@ impl Translator {
             let store = STORES.into_iter().find(|store| url.starts_with(store));
             return store.map_or(Ok(()), |store| self.usage(store));
         }
-        if self.is_typed("hosts") || servers.hosts.0 != [DEFAULT_HOST] {
+        if self.is_typed("hosts") {
             return Ok(());
         }
         let Some(store) = self.named_store()? else {
             return Ok(());
         };
+        if servers.hosts.0 != [DEFAULT_HOST] {
+            return Err(format!(
+                "the properties name {store}, and the file of --config has hosts: {NAME_THE_STORE}"
+            ));
+        }
         self.usage(store)?;
         let url = self.url(store)?;
         if let Err(fault) = url.parse::<StoreAddress>() {
@@ -116,10 +121,12 @@ impl Translator {
         let given: Vec<&String> = given.filter(|key| self.has_value(key)).collect();
         let has_properties = |store: &&str| given.iter().any(|key| is_of(key, store));
         let stores: Vec<&str> = STORES.into_iter().filter(has_properties).collect();
-        match (&stores[..], given.iter().find(|key| is_address(key))) {
+        let addresses: Vec<&&String> = given.iter().filter(|key| is_address(key)).collect();
+        match (&stores[..], addresses.first()) {
             ([], None) => Ok(None),
-            ([only], _) => Ok(Some(only)),
-            ([], Some(key)) => Err(format!(
+            ([only], None) => Ok(Some(only)),
+            ([only], Some(_)) if addresses.iter().any(|key| is_of(key, only)) => Ok(Some(only)),
+            ([] | [_], Some(key)) => Err(format!(
                 "the property '{}' names a store without a binding here: {NAME_THE_STORE}",
                 key.escape_debug()
             )),
@@ -162,12 +169,15 @@ impl Translator {
     }
 
     fn url(&mut self, store: &str) -> Result<String, String> {
+        let is_https =
+            |(key, value): (&String, &String)| is_of(key, store) && value.contains("https://");
+        let has_tls = self.has_flag("tls-ca") || self.unused().any(is_https);
         let place = match store {
             "redis" => self.redis_place(),
             "memcached" => self.memcached_place()?,
             _ => self.etcd_place(),
         };
-        let tls = if self.has_flag("tls-ca") { "s" } else { "" };
+        let tls = if has_tls { "s" } else { "" };
         Ok(format!("{store}{tls}://{place}"))
     }
 

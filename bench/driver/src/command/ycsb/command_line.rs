@@ -31,6 +31,8 @@ const SWITCHES: [(&str, &str); 3] = [
     ("-load", "--property=dotransactions=false"),
     ("-s", "--property=status=true"),
 ];
+/// Beside these, `--threads` is go-ycsb's.
+const ONLY_OF_GO: [&str; 4] = ["--property_file", "--prop", "--table", "--interval"];
 const OF_JAVA: [&str; 2] = ["-cp", "-jvm-args"];
 /// The first words of both tools' command lines.
 const COMMANDS: [&str; 3] = ["load", "run", "shell"];
@@ -47,8 +49,12 @@ pub(crate) fn rewrite(typed: Vec<OsString>) -> Result<Vec<OsString>, String> {
              --no-load; --target URL names another store; go-ycsb's --threads N is -p threadcount=N"
         ));
     }
-    let mut flags = typed.iter().take_while(|word| *word != "--");
-    let has_properties = flags.any(|word| gives_properties(word));
+    let flags = typed.iter().take_while(|word| *word != "--");
+    let flags: Vec<String> = flags.map(|word| name_of(word)).collect();
+    let has_properties = flags
+        .iter()
+        .any(|flag| flag.starts_with("-P") || PROPERTY_FLAGS.contains(&flag.as_str()));
+    let is_of_go = flags.iter().any(|flag| ONLY_OF_GO.contains(&flag.as_str()));
     let mut rest = VecDeque::from(typed);
     let mut done = Vec::with_capacity(rest.len());
     while let Some(word) = rest.pop_front() {
@@ -58,6 +64,9 @@ pub(crate) fn rewrite(typed: Vec<OsString>) -> Result<Vec<OsString>, String> {
             break;
         }
         let ours = match word.to_str() {
+            Some(word) if is_of_go && word.starts_with("--threads") => {
+                replacement(&word[1..], &mut rest, has_properties)?
+            }
             Some(word) => replacement(word, &mut rest, has_properties)?,
             None => None,
         };
@@ -66,10 +75,10 @@ pub(crate) fn rewrite(typed: Vec<OsString>) -> Result<Vec<OsString>, String> {
     Ok(done)
 }
 
-fn gives_properties(word: &OsStr) -> bool {
+/// A flag without its value.
+fn name_of(word: &OsStr) -> String {
     let word = word.to_string_lossy();
-    let flag = word.split('=').next().unwrap_or_default();
-    flag.starts_with("-P") || PROPERTY_FLAGS.contains(&flag)
+    word.split('=').next().unwrap_or_default().to_owned()
 }
 
 /// Our word for `word`, if that is theirs. Takes the flag's value from `rest`.

@@ -1,5 +1,7 @@
 //! The properties of YCSB's `CoreWorkload` and of its client, with their defaults. go-ycsb has the same ones, and a few more.
 
+use std::thread;
+
 use batchkv_cli::value_parsers::{count, number};
 use batchkv_protocol::limits::OPERATIONS_PER_REQUEST_MAX;
 use batchkv_workload::sizes::VALUE_BYTES_MAX;
@@ -22,19 +24,24 @@ const PROPORTIONS: [(Kind, &str, &str); 5] = [
 const CORE_WORKLOADS: [&str; 3] = [
     "site.ycsb.workloads.CoreWorkload",
     "com.yahoo.ycsb.workloads.CoreWorkload",
-    "core",
+    CORE_OF_GO,
 ];
+const CORE_OF_GO: &str = "core";
 const DEFAULT_TABLE: &str = "usertable";
 
 impl Translator {
     /// Translates the properties that define the load.
     pub(super) fn core_workload(&mut self, args: &RunArgs) -> Result<(), String> {
-        self.require(
-            "workload",
-            CORE_WORKLOADS[0],
-            &CORE_WORKLOADS,
-            "only the core workload is built in",
-        )?;
+        let known = one_of(&CORE_WORKLOADS, "only the core workload is built in");
+        let is_of_go = self.take("workload", CORE_WORKLOADS[0], known)? == CORE_OF_GO;
+        if is_of_go
+            && self.is_typed("threads")
+            && !self.is_typed("in-flight")
+            && let Some(threads) = args.threads
+        {
+            let cores = thread::available_parallelism().map_or(1, usize::from);
+            self.reinterpret("threads", threads.min(cores), ("threadcount", threads));
+        }
         self.require(
             "dotransactions",
             "true",

@@ -148,7 +148,7 @@ fn our_own_flags_keep_their_meaning() {
     ] {
         assert_eq!(rewritten(line).as_deref(), Ok(line));
     }
-    let notice = translated("workload=core --threads 4").unwrap().notice;
+    let notice = translated("recordcount=1 --threads 4").unwrap().notice;
     assert!(notice.unwrap().contains("-p threadcount=N"));
 }
 
@@ -165,6 +165,7 @@ fn a_refusal_names_our_flag() {
         ("dropdata=true", "--key-prefix"),
         ("db=site.ycsb.db.MongoDbClient", "--target"),
         ("mongodb.url=mongodb://kv1", "--target"),
+        ("mongodb.url=mongodb://kv1 redis.timeout=9", "mongodb.url"),
         ("hosts=kv1", "--hosts"),
         ("redis.host=kv1 memcached.hosts=kv2", "--target"),
         ("memcached.hosts=kv1,kv2", "--target"),
@@ -204,6 +205,7 @@ fn the_properties_of_a_binding_name_its_store() {
             "redis.addr=kv1 redis.tls_ca=ca.pem",
             "--tls-ca=ca.pem --target=rediss://kv1",
         ),
+        ("etcd.endpoints=https://kv1", "--target=etcds://kv1"),
         ("redis.addr=kv1 redis.pool_size=3", "--connections=3"),
         (
             "db=memcached redis.host=kv1 memcached.hosts=kv2:7",
@@ -241,6 +243,12 @@ fn the_properties_of_go_ycsb_become_flags() {
         "--warmup-secs=3 --batch-size=10 --in-flight=40 --tasks=4",
     ] {
         assert!(found.contains(flags), "{found}");
+    }
+    for line in [
+        "workload=core threadcount=9 --threads 4",
+        "--prop=recordcount=1 --threads=4",
+    ] {
+        assert!(flags_of(line).contains("--in-flight=4 --tasks=4"), "{line}");
     }
     assert!(!flags_of("table=usertable").contains("--key-prefix"));
     let notice = translated("exportfile=f").unwrap().notice.unwrap();

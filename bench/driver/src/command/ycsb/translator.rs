@@ -76,6 +76,13 @@ impl Translator {
         }
     }
 
+    /// Takes a typed flag for a property of another tool, and gives our own flag of that name `value`.
+    pub(super) fn reinterpret(&mut self, flag: &str, value: usize, (key, typed): (&str, usize)) {
+        self.typed.retain(|name| name != flag);
+        self.set(flag, value);
+        self.unused.insert(key.to_owned(), typed.to_string());
+    }
+
     pub(super) fn set_unless_zero(
         &mut self,
         key: &str,

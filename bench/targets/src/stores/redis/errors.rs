@@ -52,7 +52,7 @@ pub(super) fn fault(error: &[u8]) -> Fault {
         "TRYAGAIN" | "CLUSTERDOWN" => {
             ": the cluster moved slots or lost a server while it was measured"
         }
-        "CROSSSLOT" => ": leave out the option multi",
+        "CROSSSLOT" => ": leave out the options multi and mget",
         "READONLY" => ": this is a replica, so name its primary",
         _ => "",
     };

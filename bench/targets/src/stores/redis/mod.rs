@@ -24,7 +24,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Operation, Refusal};
 
 use self::errors::{fault, is_of_state, refusal};
-use self::optional::{MGET, MSET, PING, ask_optional};
+use self::optional::{MGET, MSET, PING, WAIT, ask_optional};
 use self::slots::Slots;
 use self::value::{Value, ask, put_head, put_word};
 use crate::endpoint::Endpoint;
@@ -71,6 +71,8 @@ pub(crate) struct Redis {
     redirect: Option<Redirect>,
     /// Whether this connection has sent the [`SCRIPT`].
     has_script: bool,
+    /// Whether an `EVAL` leaves its script for all later commands. Behind a proxy or a redirect it may reach another server.
+    keeps_scripts: bool,
     answer: AnswerBuffer,
 }
 
@@ -154,7 +156,7 @@ impl Redis {
             put_word(&self.words, commands);
             self.words.clear();
         }
-        self.has_script |= version.is_some();
+        self.has_script |= version.is_some() && self.keeps_scripts;
         self.has_writes = true;
         self.expect(Command::Update, 1);
     }
@@ -213,6 +215,8 @@ impl StoreProtocol for Redis {
 
     fn optional_commands(&self) -> Vec<&'static str> {
         let mut commands = optional::QUESTIONS.to_vec();
+        commands.push(optional::SCRIPT);
+        commands.extend((self.replicas > 0).then_some(WAIT));
         commands.extend(self.joins_gets.then_some(MGET));
         commands.extend(self.joins_puts.then_some(MSET));
         commands
@@ -262,12 +266,12 @@ impl StoreProtocol for Redis {
             .and_then(|threads| threads.parse().ok())
             .unwrap_or(1);
         if self.slots.is_some() {
-            // An `EVAL` that is redirected leaves no script behind.
             let loaded = ask_optional(store, optional::SCRIPT, &["LOAD", SCRIPT]).await?;
             self.has_script = loaded.text() == SCRIPT_SHA1;
         } else if self.primary.is_none() {
             self.slots = Slots::of(store).await?.map(Arc::new);
         }
+        self.keeps_scripts = self.slots.is_none() && !store.lacks(optional::SCRIPT);
         match (&self.slots, self.replicas) {
             (Some(_), 1..) => Err(Fault::new(
                 "wait is for a primary with replicas, and not for a Redis Cluster",
@@ -278,6 +282,11 @@ impl StoreProtocol for Redis {
 
     async fn warnings(&mut self, store: &mut StoreStream) -> Result<Vec<String>, Fault> {
         let wanted = self.replicas;
+        if store.lacks(WAIT) {
+            return Err(Fault::new(format!(
+                "wait={wanted} needs the command WAIT, which it does not take: leave out the option"
+            )));
+        }
         if wanted > 0
             && let Some(replicas) = status::replicas(store).await?
             && replicas < wanted
@@ -426,7 +435,7 @@ impl StoreProtocol for Redis {
             let has_writes = std::mem::take(&mut self.has_writes);
             if has_writes {
                 put_head(3, commands);
-                for word in ["WAIT", &self.replicas.to_string(), WAIT_MILLIS] {
+                for word in [WAIT, &self.replicas.to_string(), WAIT_MILLIS] {
                     put_word(word.as_bytes(), commands);
                 }
             }

@@ -12,19 +12,19 @@ pub(super) const CONFIG_GET: &str = "CONFIG GET";
 pub(super) const CLUSTER_SLOTS: &str = "CLUSTER SLOTS";
 pub(super) const TIME: &str = "TIME";
 pub(super) const SCRIPT: &str = "SCRIPT";
+pub(super) const WAIT: &str = "WAIT";
 pub(super) const MGET: &str = "MGET";
 pub(super) const MSET: &str = "MSET";
 /// The key with which the relay tries `MSET`.
 const WRITTEN_KEY: &str = "batchkv-probe-mset";
 /// Those that only ask. An error is an answer to these, which tells nothing.
-pub(super) const QUESTIONS: [&str; 7] = [
+pub(super) const QUESTIONS: [&str; 6] = [
     PING,
     INFO_SENTINEL,
     INFO_ALL,
     CONFIG_GET,
     CLUSTER_SLOTS,
     TIME,
-    SCRIPT,
 ];
 
 /// The reply to an optional command; [`Value::Nothing`] if the store does not take it.
@@ -56,6 +56,7 @@ pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool
     let arguments: &[&str] = match command {
         CONFIG_GET => &["io-threads"],
         SCRIPT => &["EXISTS", "0"],
+        WAIT => &["0", "1"],
         MGET => &[ABSENT_KEY, WRITTEN_KEY],
         MSET => &[WRITTEN_KEY, "0"],
         _ => &[],
