@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any
 
-from bench.launcher import flags, launch, results
+from bench.launcher import flags, launch, results, signals
 from bench.launcher.arguments import Config
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.events import Event, Outcome, find_target
@@ -176,7 +176,7 @@ def watch(pods: StatefulSet, pod: str, record: Record, events: Events) -> None:
     with open(log_of(record), "w", buffering=1, encoding="utf-8") as log:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
         try:
-            for line in process.stdout or ():
+            for line in signals.interruptible(process.stdout or ()):
                 log.write(line)
                 say(line.rstrip("\n"))
                 if line.startswith(MEASURING):

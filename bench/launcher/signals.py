@@ -6,13 +6,15 @@ that waits for a lock forever; after `Popen` it leaves a process that is never s
 
 from __future__ import annotations
 
+import queue
 import signal
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 
 # The signals that end a run; the last is a study's time limit.
 ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM)
+WAKE_SECS = 0.5
 
 
 @contextmanager
@@ -29,3 +31,23 @@ def postponed() -> Iterator[None]:
             signal.signal(number, handler)
         for late in came:
             signal.raise_signal(late)
+
+
+def interruptible(lines: Iterable[str]) -> Iterator[str]:
+    """The lines of a pipe. If a signal comes just before a blocking read, Python runs its handler only after that read."""
+    received: queue.SimpleQueue[str | None] = queue.SimpleQueue()
+
+    def read() -> None:
+        try:
+            for line in lines:
+                received.put(line)
+        finally:
+            received.put(None)
+
+    with postponed():
+        threading.Thread(target=read, daemon=True).start()
+    while True:
+        with suppress(queue.Empty):
+            if (line := received.get(timeout=WAKE_SECS)) is None:
+                return
+            yield line
