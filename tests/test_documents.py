@@ -188,6 +188,7 @@ KNOWN = {
         ".venv/bin/python", "tests/restarts.py", "--help"
     ),
     ".venv/bin/python tests/soak.py": lambda *_: run(".venv/bin/python", "tests/soak.py", "--help"),
+    ".venv/bin/python tests/sentinel_pauses.py": lambda *_: run(".venv/bin/python", "tests/sentinel_pauses.py", "--help"),
     ".venv/bin/python tests/nemesis.py": lambda *_: run(
         ".venv/bin/python", "tests/nemesis.py", "--help"
     ),

@@ -54,7 +54,7 @@ def test_scripts_on_two_keys_are_admitted_one_by_one(servers: Servers) -> None:
         "'setrange', KEYS[1], 2e6, 'x'",
         "'publish', 'channel', 'x'",
         "'dbsize'",
-        "'set', KEYS[1], cjson.encode({})",
+        "'set', KEYS[1], cmsgpack.pack({})",
         "'set', KEYS[1], os.clock()",
         "'set', KEYS[1], redis.setresp(3)",
     ],

@@ -138,6 +138,12 @@ def test_nested_replacements_end_at_a_limit(peer: Peer) -> None:
     assert b"quota" in peer.ask("EVAL", "error('quota: not enough memory')", 0)
 
 
+@pytest.mark.parametrize("replacement", ["text:gmatch('b')", "text:gmatch('b'), 1e9", "{a = 1e308}"])
+def test_a_replacement_that_runs_none_of_the_scripts_lines_meets_the_time_limit(peer: Peer, replacement: str) -> None:
+    script = f"local text = ('a'):rep(2 ^ 20) while true do text:gsub('.', {replacement}) end"
+    assert b"the allowed" in peer.ask("EVAL", script, 0)
+
+
 def test_a_nested_multi_aborts_nothing_as_in_the_redis_that_info_names(peer: Peer) -> None:
     assert b"redis_version:7.2." in peer.ask("INFO", "server")
     replies = [peer.ask(*line.split()) for line in ("MULTI", "MULTI", "INCR k", "EXEC")]

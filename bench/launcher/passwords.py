@@ -8,7 +8,7 @@ import re
 _PASSWORD = re.compile(r"(://[^:/@\s]*:)(?!\d+(?:[\s,'\"]|$))(?:(?!://).)*@")
 _PASSWORD_ALONE = re.compile(r"(://)[^:/\s]+@")
 # A property of one of YCSB's bindings.
-_PROPERTY = re.compile(r"(\w\.passw(?:or)?d=)\S+")
+_PROPERTY = re.compile(r"(\w\.passw(?:or)?d=).+")
 
 
 def hidden(text: str) -> str:

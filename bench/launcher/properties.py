@@ -25,7 +25,10 @@ PRIVATE_KEY = re.compile(r"[._-]|pass|secret|token|credential|auth|key|url|uri|h
 PUBLIC_KEYS = ("batch.size", "keyprefix")
 STORE_KEYS = ("db", "redis.host", "redis.port", "redis.addr", "memcached.hosts", "etcd.endpoints")
 # Flags of YCSB and go-ycsb that are short for a property. Without properties, -threads and -target are the client's own.
-SHORT_FLAGS = {"-threads": "threadcount", "-target": "target", "--target": "target", "-db": "db"}
+SHORT_FLAGS = {
+    "-threads": "threadcount", "-target": "target", "--target": "target", "-db": "db", "--table": "table",
+    "--interval": "measurement.interval",
+}  # fmt: skip
 
 
 def are_given(words: Iterable[str]) -> bool:
@@ -68,7 +71,7 @@ def expand(files: list[str], pairs: list[str], locate: Callable[[str], Path]) ->
     refuse_stores(pairs)
     found = read(files, pairs, locate)
     # Beside go-ycsb's name of the workload, a client would take the launcher's --threads for go-ycsb's.
-    if found.get("workload", "").strip() == "core":
+    if found.get("workload", "").strip().lower() == "core":
         found["workload"] = "site.ycsb.workloads.CoreWorkload"
     return tuple(word for key, value in found.items() for word in ("-p", _word(key, value)))
 

@@ -90,11 +90,12 @@ def main(argv: list[str]) -> int:
     typed = parser.parse_args(own)
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
     property_files, pairs, others = properties.split(flags)
-    if "rate" in description.label_of(flags) or any(pair.startswith("target=") for pair in pairs):
+    given = properties.read(property_files, pairs, Path)
+    if "rate" in description.label_of(flags) or given.get("target", "0").strip() != "0":
         raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
     has_server = bool({"hosts", "target"} & description.label_of(others).keys())
     if not has_server:
-        properties.refuse_stores([f"{key}={value}" for key, value in properties.read(property_files, pairs, Path).items()])
+        properties.refuse_stores([f"{key}={value}" for key, value in given.items()])
     logout.announce(progress.duration(RUNS_MAX * time_estimate.of_run(flags)))
     programs, files = measurement.programs(typed), turns_page.new_directory(typed.studies.absolute(), "knee")
     runs: dict[str, measurement.Summary] = {}

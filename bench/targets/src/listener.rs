@@ -163,7 +163,10 @@ async fn relay_until_pause<P: StoreProtocol>(
                     Some(moved.map_err(|_| Fault::lost("the store has closed the connection"))?);
             }
             let followed = timeout(LEAVE_TIME, relay.follow(access, newer)).await;
-            followed.map_err(|_| replaced())??;
+            // A new server may not be ready yet. If it stays so, the attempts to reopen say why.
+            if followed != Ok(Ok(())) {
+                return Err(replaced());
+            }
         }
     }
     Ok(pause)

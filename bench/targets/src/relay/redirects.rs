@@ -186,10 +186,8 @@ impl<P: StoreProtocol> Relay<'_, P> {
         if let Some(index) = self.stores.iter().position(|it| it.stream.host == host) {
             return Ok(index);
         }
-        let opened = opener.open_server(self.router.clone(), host).await;
-        // The store may have lost this server just now.
-        self.stores
-            .push(opened.map_err(|fault| Fault::lost(fault.to_string()))?);
+        let opened = opener.open_server(self.router.clone(), host).await?;
+        self.stores.push(opened);
         Ok(self.stores.len() - 1)
     }
 

@@ -22,7 +22,11 @@ local ends_soon, next_match, replace = searches.ends_soon, searches.next_match, 
 local is_in_gsub = false
 
 function string.gmatch(text, pattern)
-  if ends_soon(text, pattern) then return gmatch(text, pattern) end
+  if ends_soon(text, pattern) then
+    -- After its last match, each call searches again. Only calls of a function in Lua count towards the next check of the time.
+    local iterator = gmatch(text, pattern)
+    return function() return iterator() end
+  end
   local from = 0
   local function advance(next_from, ...)
     if not next_from then return end
@@ -33,12 +37,11 @@ function string.gmatch(text, pattern)
 end
 
 function string.gsub(text, pattern, replacement, count_max)
-  if type(replacement) == 'table' and getmetatable(replacement) ~= nil then
+  if type(replacement) == 'table' then
     local lookup = replacement
     replacement = function(key) return lookup[key] end
   end
-  local is_computed = type(replacement) == 'function' or type(replacement) == 'table'
-  if is_computed and count_max == nil and not is_in_gsub and ends_soon(text, pattern) then
+  if type(replacement) == 'function' and count_max == nil and not is_in_gsub and ends_soon(text, pattern) then
     is_in_gsub = true
     local result, count = gsub(text, pattern, replacement)
     is_in_gsub = false

@@ -19,9 +19,10 @@ const PATTERN_BYTES_MAX: usize = 64 << 10;
 const PARSED_FACTOR: usize = 40;
 /// Lua's matcher recurses for each item of a pattern.
 const REHEARSED_PATTERN_BYTES_MAX: usize = 128;
-/// The work that Lua's matcher may do for each byte of a text, up to this length. A step counts as the pattern's length and
+/// The work that Lua's matcher may do for each byte of a text. A step counts as the pattern's length and
 /// [`STEP_WORK`], since Lua reads a set anew for each byte. A unit is about a nanosecond at most.
 const WORK_PER_BYTE: usize = 128;
+/// It also bounds the calls of a replacement that is written in C, between which the time is not checked.
 const REHEARSED_TEXT_BYTES_MAX: usize = 1 << 20;
 const STEP_WORK: usize = 8;
 /// Without any of these bytes, `find` searches for plain text.
@@ -38,10 +39,9 @@ struct Searches {
     protected_call: Function,
 }
 
-/// The argument of `gsub`.
+/// The argument of `gsub`. `sandbox.lua` has made a function of a table.
 enum Replacement {
     Template(LuaString),
-    Table(Table),
     Function(Function),
 }
 
@@ -135,12 +135,15 @@ impl Searches {
             return Ok(false);
         };
         let (text, source) = (text.as_bytes(), source.as_bytes());
+        if text.len() > REHEARSED_TEXT_BYTES_MAX {
+            return Ok(false);
+        }
         // An anchor means one thing to `gsub`, and another to `gmatch`.
         if source.len() > REHEARSED_PATTERN_BYTES_MAX || source.starts_with(b"^") {
             return Ok(false);
         }
         let pattern = self.parse(lua, &source)?;
-        let work = WORK_PER_BYTE * text.len().min(REHEARSED_TEXT_BYTES_MAX);
+        let work = WORK_PER_BYTE * text.len();
         let steps = work / (STEP_WORK + source.len());
         let meter = StepsLeft(Cell::new(steps));
         let has_ended = Matcher::new(&pattern, &text, &meter).rehearse();
@@ -222,7 +225,6 @@ impl Searches {
             Replacement::Template(template) => {
                 return self.expand(lua, &template.as_bytes(), found, out).map(Ok);
             }
-            Replacement::Table(table) => table.raw_get(found.capture(lua, 0)?)?,
             Replacement::Function(function) => {
                 let outer_bytes = self.waiting_bytes.get();
                 let arguments = (function, found.values(lua)?);
@@ -320,7 +322,6 @@ impl Searches {
 impl Replacement {
     fn of(lua: &Lua, value: Value) -> mlua::Result<Self> {
         match value {
-            Value::Table(table) => Ok(Self::Table(table)),
             Value::Function(function) => Ok(Self::Function(function)),
             other => {
                 let wrong = || argument_error(lua, "gsub", 3, "string/function/table expected");

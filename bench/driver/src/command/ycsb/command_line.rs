@@ -54,7 +54,8 @@ pub(crate) fn rewrite(typed: Vec<OsString>) -> Result<Vec<OsString>, String> {
     let has_properties = flags
         .iter()
         .any(|flag| flag.starts_with("-P") || PROPERTY_FLAGS.contains(&flag.as_str()));
-    let is_of_go = flags.iter().any(|flag| ONLY_OF_GO.contains(&flag.as_str()));
+    let has_own_load = flags.iter().any(|flag| flag.ends_with("-in-flight"));
+    let is_of_go = !has_own_load && flags.iter().any(|flag| ONLY_OF_GO.contains(&flag.as_str()));
     let mut rest = VecDeque::from(typed);
     let mut done = Vec::with_capacity(rest.len());
     while let Some(word) = rest.pop_front() {
