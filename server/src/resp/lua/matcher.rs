@@ -91,9 +91,12 @@ impl<'a, M: StepMeter> Matcher<'a, M> {
     /// Finds all matches by the steps that Lua's matcher takes, which tries every start. Returns whether the meter allowed them.
     pub(super) fn rehearse(mut self) -> bool {
         self.may_skip_runs = false;
+        let is_unfinished = |capture: &Capture| matches!(capture, Capture::Unfinished(_));
         let mut from = 0;
         loop {
             match self.find(from, false) {
+                // A replacement may or may not meet that fault of the pattern.
+                Ok(Some(_)) if self.captures.iter().any(is_unfinished) => return false,
                 Ok(Some(whole)) => from = whole.end + usize::from(whole.is_empty()),
                 Ok(None) => return true,
                 Err(_) => return false,

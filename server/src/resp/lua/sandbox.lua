@@ -37,11 +37,15 @@ function string.gmatch(text, pattern)
 end
 
 function string.gsub(text, pattern, replacement, count_max)
-  if type(replacement) == 'table' then
+  local is_table = type(replacement) == 'table'
+  local is_computed = is_table or type(replacement) == 'function'
+  local uses_lua = is_computed and count_max == nil and not is_in_gsub and ends_soon(text, pattern)
+  -- Lookups in C would not count towards the next check of the time.
+  if is_table and (uses_lua or getmetatable(replacement) ~= nil) then
     local lookup = replacement
     replacement = function(key) return lookup[key] end
   end
-  if type(replacement) == 'function' and count_max == nil and not is_in_gsub and ends_soon(text, pattern) then
+  if uses_lua then
     is_in_gsub = true
     local result, count = gsub(text, pattern, replacement)
     is_in_gsub = false

@@ -39,9 +39,10 @@ struct Searches {
     protected_call: Function,
 }
 
-/// The argument of `gsub`. `sandbox.lua` has made a function of a table.
+/// The argument of `gsub`.
 enum Replacement {
     Template(LuaString),
+    Table(Table),
     Function(Function),
 }
 
@@ -225,6 +226,7 @@ impl Searches {
             Replacement::Template(template) => {
                 return self.expand(lua, &template.as_bytes(), found, out).map(Ok);
             }
+            Replacement::Table(table) => table.raw_get(found.capture(lua, 0)?)?,
             Replacement::Function(function) => {
                 let outer_bytes = self.waiting_bytes.get();
                 let arguments = (function, found.values(lua)?);
@@ -322,6 +324,7 @@ impl Searches {
 impl Replacement {
     fn of(lua: &Lua, value: Value) -> mlua::Result<Self> {
         match value {
+            Value::Table(table) => Ok(Self::Table(table)),
             Value::Function(function) => Ok(Self::Function(function)),
             other => {
                 let wrong = || argument_error(lua, "gsub", 3, "string/function/table expected");
