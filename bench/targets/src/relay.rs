@@ -439,7 +439,8 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             counters,
             ..
         } = self;
-        let (confirms, redirects) = (router.confirms(), router.redirects());
+        let confirms = router.confirms();
+        let redirects = router.redirects();
         let mut next = next_reply(stores, redirects.then_some(order))?;
         while let Some(reply) = next {
             if matches!(reply, Reply::Redirected) {

@@ -39,7 +39,8 @@ pub(crate) async fn check(hosts: &[String], credentials: &Credentials) -> Result
     let Some((other, membership)) = told.iter().find(|(_, it)| it != cluster) else {
         return Ok(());
     };
-    let (first, other) = (&hosts[*first], &hosts[*other]);
+    let first = &hosts[*first];
+    let other = &hosts[*other];
     let fault = match membership {
         Membership::Alone => format!("{first} is a member of a cluster, and {other} is not"),
         Membership::Of(_) => format!("{first} and {other} are members of different clusters"),

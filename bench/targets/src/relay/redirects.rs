@@ -26,7 +26,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(5);
 const OVERTAKEN: &str =
     "the store redirected an operation, and executed a later one on the same key";
 
-/// Opens connections to the servers that a store names.
+/// Opens connections to the servers that a store names. `access` does that, and itself imports the relay.
 pub(crate) trait Opener<P> {
     fn open_server(
         &self,

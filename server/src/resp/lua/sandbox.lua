@@ -46,6 +46,11 @@ function string.gsub(text, pattern, replacement, count_max)
     replacement = function(key) return lookup[key] end
   end
   if uses_lua then
+    -- Nor would the calls of a library's function, which has other globals than a script's.
+    if not is_table and getfenv(replacement) == _G then
+      local of_library = replacement
+      replacement = function(...) return of_library(...) end
+    end
     is_in_gsub = true
     local result, count = gsub(text, pattern, replacement)
     is_in_gsub = false

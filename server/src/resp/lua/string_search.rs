@@ -22,7 +22,7 @@ const REHEARSED_PATTERN_BYTES_MAX: usize = 128;
 /// The work that Lua's matcher may do for each byte of a text. A step counts as the pattern's length and
 /// [`STEP_WORK`], since Lua reads a set anew for each byte. A unit is about a nanosecond at most.
 const WORK_PER_BYTE: usize = 128;
-/// It also bounds the calls of a replacement that is written in C, between which the time is not checked.
+/// The longest value. One call of Lua's matcher on a longer text could take as long as the time limit.
 const REHEARSED_TEXT_BYTES_MAX: usize = 1 << 20;
 const STEP_WORK: usize = 8;
 /// Without any of these bytes, `find` searches for plain text.
@@ -135,7 +135,8 @@ impl Searches {
         let (Value::String(text), Value::String(source)) = arguments else {
             return Ok(false);
         };
-        let (text, source) = (text.as_bytes(), source.as_bytes());
+        let text = text.as_bytes();
+        let source = source.as_bytes();
         if text.len() > REHEARSED_TEXT_BYTES_MAX {
             return Ok(false);
         }
