@@ -1,6 +1,6 @@
 """Runs run-cluster.sh and run-study.sh with the real programs and the defaults that users get, and checks their files.
 
-Only seconds, records and the length of a grid shrink. A stand-in for cargo hands the scripts the programs that are already built.
+Only seconds, records, queues and the length of a grid shrink. A stand-in for cargo hands the scripts the programs that are already built.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ CARGO = """case $1 in
 esac"""
 # The words that shorten each grid study. Most leave two points or more, because a study compares its points with each other.
 SHORT_GRIDS = {
-    "record": "--secs 3",
+    # The testbed's own load queues for seconds, which its warm-up absorbs. Without a warm-up the queue must shrink, too.
+    "record": "--secs 3 batch-size=256",
     "course": "split=1+1,2+2 batch-size=64 tasks=1",
     "scaling": "batch-size=64 tasks=1 servers=2 clients=2 server-threads=1,2",
     "load": "mix=95/5,5/95 tasks=2",
