@@ -1,6 +1,5 @@
 //! A worker's thread: makes its connections, and does what the main thread commands.
 
-use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_client::error::ConnectError;
 use batchkv_report::measurement::counts::Account;
-use batchkv_workload::{Kind, LoadOrder, Presence};
+use batchkv_workload::{Kind, Presence};
 use tokio::runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{JoinSet, LocalSet};
@@ -19,23 +18,14 @@ use crate::clock::never;
 use crate::command::config::{Config, SCANS_NEED};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::connections::WorkerConnections;
-use crate::load::extent::Extent;
-use crate::load::leftovers;
-use crate::load::pacing::{Open, Pacing};
 use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::{Message, WorkerTotals};
-use crate::load::schedule::Schedule;
 use crate::load::server_registry::ServerRegistry;
-use crate::load::source::{CLOSING_TASKS, Source};
-use crate::load::step::StepKind;
-use crate::load::task::Task;
+use crate::load::task_set::TaskSet;
 use crate::load::worker::Worker;
-use crate::load::worker_stats::Stage;
 
 /// Names of the workers' threads begin with this.
 pub(crate) const WORKER_NAME: &str = "worker-";
-/// Records that a client reads back, unless it is to audit all.
-const READ_BACK_MAX: usize = 1 << 16;
 /// Time for the servers to give all connections' counters, also on a machine that hardly runs them. One that has stopped is
 /// given up sooner, by the silence of its connections.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(25);
@@ -158,14 +148,13 @@ async fn work(
 
 /// Obeys the main thread until it commands the end, or is gone.
 async fn follow_commands(
-    mut config: Config,
+    config: Config,
     worker: &Rc<Worker>,
     links: &Rc<WorkerConnections>,
     pumps: &mut JoinSet<()>,
     mut commands: UnboundedReceiver<Command>,
 ) {
-    let mut tasks = JoinSet::new();
-    let mut sources = Vec::new();
+    let mut tasks = TaskSet::new(config, Rc::clone(worker), Rc::clone(links));
     let mut progress = interval(PROGRESS_TIME);
     let report_last_answer = || worker.send(Message::LastAnswer(worker.stats.borrow().last_answer));
     loop {
@@ -174,18 +163,22 @@ async fn follow_commands(
         tokio::select! {
             command = commands.recv() => match command {
                 None => return,
-                Some(Command::Finish) => break,
+                Some(Command::SetTasks(count)) => tasks.set_tasks(count),
+                Some(Command::Load) => tasks.load(),
+                Some(Command::Run) => tasks.warm_up(),
+                Some(Command::Measure(start, secs)) => worker.stats.borrow_mut().measure(start, secs),
+                Some(Command::Count(start)) => tasks.count(start),
+                Some(Command::EndCount) => end_count(worker),
+                Some(Command::ReadBack) => tasks.read_back(),
+                Some(Command::Close { round }) => tasks.close(round),
+                Some(Command::Stop) => worker.stop(),
                 Some(Command::Abort) => {
                     links.give_up();
                     pumps.abort_all();
                 }
-                Some(Command::SetTasks(tasks)) => {
-                    config.tasks = tasks;
-                    config.loading_tasks = tasks;
-                }
-                Some(command) => obey(command, &config, (worker, links), &mut tasks, &mut sources),
+                Some(Command::Finish) => break,
             },
-            Some(_) = tasks.join_next() => if tasks.is_empty() {
+            Some(_) = tasks.running.join_next() => if tasks.running.is_empty() {
                 report_last_answer();
                 worker.send(Message::Done);
             },
@@ -238,135 +231,6 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
     }
 }
 
-/// `sources` keeps those of the warm-up, whose inserts that are drawn and not yet sent must not get lost.
-fn obey(
-    command: Command,
-    config: &Config,
-    (worker, links): (&Rc<Worker>, &Rc<WorkerConnections>),
-    tasks: &mut JoinSet<()>,
-    sources: &mut Vec<Source>,
-) {
-    let index = worker.index();
-    let numbers = (index as u32..config.tasks).step_by(config.threads);
-    let loaders = (index as u32..config.loading_tasks).step_by(config.threads);
-    let mut spawn = |number, source, pacing, extent| {
-        let (worker, links) = (Rc::clone(worker), Rc::clone(links));
-        let task = Task::new(
-            config,
-            Rc::clone(&worker),
-            links,
-            number,
-            source,
-            pacing,
-            extent,
-        );
-        tasks.spawn_local(async move {
-            if let Command::Count(start) = command {
-                wait_for_window(&worker, start).await;
-            }
-            task.run().await;
-        });
-    };
-    match command {
-        Command::Load => {
-            worker.begin(Stage::Load);
-            let sought = Source::gets(StepKind::LeftoverGet, leftovers::sought(config, index));
-            spawn(index as u32, sought, Pacing::Closed, Extent::Unlimited);
-            let order = LoadOrder::new(config.spec.records(), config.share(index));
-            let records = config
-                .load
-                .then(|| Source::Load(Rc::new(RefCell::new(order))));
-            for source in records
-                .into_iter()
-                .chain(counters(config, index, StepKind::Load))
-            {
-                for number in loaders.clone() {
-                    spawn(number, source.clone(), Pacing::Closed, Extent::Unlimited);
-                }
-            }
-        }
-        Command::Run => {
-            worker.begin(Stage::WarmUp);
-            let begin = Instant::now();
-            if let Some(lifetime) = &worker.updates.lifetime {
-                lifetime.loaded_by.set(config.load.then_some(begin));
-            }
-            let warm = Extent::Until(begin + Duration::from_secs(config.warmup_secs));
-            let extent = config.operations.map_or(Extent::Unlimited, |_| warm);
-            for number in numbers {
-                let source = Source::warm_up(worker, number);
-                sources.push(source.clone());
-                spawn(
-                    number,
-                    source,
-                    pacing(config, number, begin),
-                    extent.clone(),
-                );
-            }
-        }
-        Command::Count(start) => {
-            worker
-                .stats
-                .borrow_mut()
-                .measure(start, config.measured_secs);
-            // The tasks of an open loop share theirs: else the rate would fall as one after the other ends.
-            let shared =
-                Extent::operations(numbers.clone().map(|it| config.operations_of(it)).sum());
-            for (number, source) in numbers.zip(sources.drain(..)) {
-                let own = Extent::operations(config.operations_of(number));
-                let extent = config.offer.map_or(own, |_| shared.clone());
-                spawn(number, source, pacing(config, number, start), extent);
-            }
-        }
-        Command::EndCount => end_count(worker),
-        Command::ReadBack => {
-            let records = worker.begin_reading_back(READ_BACK_MAX / config.threads);
-            let records = Source::gets(StepKind::Get, records);
-            for source in [records]
-                .into_iter()
-                .chain(counters(config, index, StepKind::CounterGet))
-            {
-                for number in loaders.clone() {
-                    spawn(number, source.clone(), Pacing::Closed, Extent::Unlimited);
-                }
-            }
-        }
-        Command::Close { round } => {
-            worker.begin_closing();
-            for number in (index as u32..).step_by(config.threads).take(CLOSING_TASKS) {
-                spawn(
-                    number,
-                    Source::closing(worker, number, round),
-                    Pacing::Closed,
-                    Extent::Unlimited,
-                );
-            }
-        }
-        Command::Measure(start, secs) => {
-            worker.stats.borrow_mut().measure(start, secs);
-        }
-        Command::Stop => worker.stop(),
-        Command::SetTasks(_) | Command::Abort | Command::Finish => {
-            unreachable!("the caller obeys these itself")
-        }
-    }
-}
-
-/// A step of this kind on each counter in the share of worker `index`; `None` without increments.
-fn counters(config: &Config, index: usize, kind: StepKind) -> Option<Source> {
-    let counters = Some(config.spec.counters()).filter(|it| *it > 0)?;
-    let order = LoadOrder::new(counters, config.share(index));
-    Some(Source::Counters(kind, Rc::new(RefCell::new(order))))
-}
-
-async fn wait_for_window(worker: &Worker, start: Instant) {
-    // A timer takes up to a millisecond, also if it is due.
-    if Instant::now() < start {
-        sleep_until(start.into()).await;
-    }
-    worker.close_seconds(Instant::now());
-}
-
 fn end_count(worker: &Worker) {
     worker.close_seconds(Instant::now());
     let boundary = worker.stats.borrow().boundary();
@@ -374,16 +238,6 @@ fn end_count(worker: &Worker) {
         worker.close_seconds(boundary);
     }
     worker.stop();
-}
-
-/// How task `number` begins operations from `begin` on.
-fn pacing(config: &Config, number: u32, begin: Instant) -> Pacing {
-    let Some(offer) = &config.offer else {
-        return Pacing::Closed;
-    };
-    let (seed, client) = (config.seed, config.member.client);
-    let schedule = Schedule::new(offer, number, config.tasks, seed, client);
-    Pacing::Open(Open::new(schedule, begin, offer.linger))
 }
 
 #[cfg(test)]

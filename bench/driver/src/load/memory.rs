@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use batchkv_report::history::value::ValueId;
-use batchkv_workload::{Certainty, Floor};
+use batchkv_workload::{Certainty, Floor, Ticket};
 
 use crate::load::start_times::StartTimes;
 use crate::load::step::{Step, StepKind};
@@ -62,12 +62,60 @@ pub(crate) struct RequestMemory {
     pub(crate) fresh: Vec<u32>,
     /// With `--in-flight`: the number of operations, where a read-modify-write is one.
     pub(crate) charged: usize,
+    /// Present once a write was sent, until the request is answered or a write is refused.
+    pub(crate) ticket: Option<Ticket>,
 }
 
 /// In the place of a step's time once its latency was noted.
 pub(crate) const TAKEN: u64 = u64::MAX;
 
 impl RequestMemory {
+    /// Whether the request loads records.
+    pub(super) fn loads(&self) -> bool {
+        self.steps[0].kind() == StepKind::Load
+    }
+
+    /// What the get at `index` may not return.
+    #[inline]
+    pub(super) fn floor(&self, index: usize) -> Floor {
+        self.floors.get(index).copied().unwrap_or_default()
+    }
+
+    /// What was known when a step was sent whether its record is there.
+    pub(super) fn certainty(&self, index: usize) -> Certainty {
+        let certainty = self.certainties.get(index);
+        certainty.copied().unwrap_or_default()
+    }
+
+    /// The sequence of a write that is recorded.
+    pub(super) fn noted(&self, index: usize) -> Option<u64> {
+        let notes = &self.notes;
+        let found = notes.binary_search_by_key(&(index as u32), |noted| noted.index);
+        found.ok().map(|at| notes[at].sequence)
+    }
+
+    /// The first sampled step from `index` on, or the number of steps.
+    #[inline(always)]
+    pub(super) fn next_sampled(&self, index: usize) -> usize {
+        let sampled = &self.sampled;
+        let next = sampled.get(sampled.partition_point(|it| *it < index));
+        next.copied().unwrap_or(self.steps.len())
+    }
+
+    /// Notes the answer to a step if it is sampled: the value of a read, or `None` for a write.
+    #[inline]
+    pub(super) fn sample_answer(&mut self, index: usize, read: Option<ValueId>) {
+        if self.sampled.binary_search(&index).is_ok() {
+            self.sampled_answers.push((index, read));
+        }
+    }
+
+    /// The frame in which a written step was sent.
+    #[inline]
+    pub(super) fn frame_of(&self, index: usize) -> Frame {
+        self.frames[self.frames.partition_point(|frame| frame.end <= index)]
+    }
+
     /// Empties it, and keeps the room.
     pub(crate) fn clear(&mut self) {
         self.steps.clear();
@@ -101,5 +149,6 @@ impl RequestMemory {
         self.notes.clear();
         self.frames.clear();
         self.fresh.clear();
+        self.ticket = None;
     }
 }

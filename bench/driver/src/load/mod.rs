@@ -24,6 +24,7 @@ pub(crate) mod source;
 pub(crate) mod start_times;
 pub(crate) mod step;
 pub(crate) mod task;
+mod task_set;
 mod update_state;
 mod wave_queue;
 pub(crate) mod worker;

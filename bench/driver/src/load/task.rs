@@ -154,6 +154,7 @@ impl Task {
                 // Unlike `send_full`, this leaves the partition's writes in their buffer: they need only one group in a wave.
                 FillOutcome::Full(server) if self.wave.is_some() => self.send(server, to).await,
                 FillOutcome::Full(server) => self.send_full(server, to).await,
+                FillOutcome::Deferred => self.send_deferred(to).await,
                 FillOutcome::AllDue => self.idle(to).await,
                 FillOutcome::Limited => self.send_partial(to).await,
                 FillOutcome::Ended => break,
@@ -206,7 +207,7 @@ impl Task {
                 });
                 ask_all(&worker, &mut self.buffers, self.full_steps, steps)
             }
-            Source::Run(_) if self.draws_late => FillOutcome::Full(0),
+            Source::Run(_) if self.draws_late => FillOutcome::Deferred,
             Source::Run(run) => {
                 let mut run = run.borrow_mut();
                 run.enter_window(&worker);
@@ -344,37 +345,51 @@ impl Task {
         }
     }
 
-    /// Sends a buffer, in a closed loop full at `full`, once its server's window has room; a worker that
-    /// stops makes no further request. With waves, the request joins the next one.
+    /// Sends a buffer, in a closed loop full at `full`, once its server's window has room.
     async fn send(&mut self, server: usize, full: Instant) {
-        if !self.buffers[server].inflight.has_room(self.window) {
+        if let Some(inflight) = self.enter_window(server).await {
+            let steps = self.buffers[server].steps.len();
+            let link = inflight.link;
+            let request = self.request(server, inflight, full);
+            self.submit(link, request, steps).await;
+        }
+    }
+
+    /// Sends the only server a request that was asked for at `asked`, and has no operations yet.
+    async fn send_deferred(&mut self, asked: Instant) {
+        if let Some(inflight) = self.enter_window(0).await
+            && let Source::Run(run) = &self.source
+        {
+            let late = LazyGeneration {
+                run: Rc::clone(run),
+                full_steps: self.full_steps,
+            };
+            let link = inflight.link;
+            let request = Request::late(Rc::clone(&self.worker), inflight, late, asked);
+            self.submit(link, request, 0).await;
+        }
+    }
+
+    /// Waits for a place in a server's window, and takes it. `None` if it comes too late, or the worker stops.
+    async fn enter_window(&mut self, server: usize) -> Option<Rc<InflightWindow>> {
+        let inflight = Rc::clone(&self.buffers[server].inflight);
+        if !inflight.has_room(self.window) {
             // The window may be full of requests that wait for their wave.
             self.send_wave();
         }
-        let room = self.buffers[server].inflight.room(self.window);
-        if !self.in_time(room).await || self.worker.is_stopping() {
-            return;
+        if !self.in_time(inflight.room(self.window)).await || self.worker.is_stopping() {
+            return None;
         }
         // Meanwhile those for other servers waited as well.
-        self.room_since = self
-            .room_since
-            .max(self.buffers[server].inflight.room_since());
-        let inflight = Rc::clone(&self.buffers[server].inflight);
+        self.room_since = self.room_since.max(inflight.room_since());
         inflight.enter();
-        let link = inflight.link;
-        let steps = self.buffers[server].steps.len();
-        let mut request = match &self.source {
-            Source::Run(run) if self.draws_late => {
-                let late = LazyGeneration {
-                    run: Rc::clone(run),
-                    full_steps: self.full_steps,
-                };
-                Request::late(Rc::clone(&self.worker), inflight, late, full)
-            }
-            _ => self.request(server, inflight, full),
-        };
+        Some(inflight)
+    }
+
+    /// Passes a request of so many steps to connection `link`, or to the next wave.
+    async fn submit(&mut self, link: usize, mut request: Request, steps: usize) {
         if self.puts_follow {
-            request.submit = Some(self.links.submitter());
+            request.allow_puts(self.links.submitter());
         }
         let Some(wave) = &mut self.wave else {
             return self.links.submit(link, request);

@@ -15,7 +15,18 @@ use batchkv_report::measurement::cluster::Trouble;
 
 use super::Request;
 use crate::load::cluster_stats::{ClusterStats, DEADLINE, LOAD_DEADLINE};
-use crate::load::step::{Step, StepKind};
+use crate::load::step::Step;
+
+/// What the sender has told about the group.
+#[derive(Default)]
+pub(super) struct GroupState {
+    /// The number of the last connection.
+    connection: usize,
+    /// Operations that were answered in the last frame.
+    pub(super) answered_now: usize,
+    /// Why the cluster refused the group last, if it did so until the deadline.
+    refusal: Option<String>,
+}
 
 impl PartitionGroup for Request {
     const REMEMBERS_CONNECTIONS: bool = true;
@@ -28,7 +39,7 @@ impl PartitionGroup for Request {
             writes: steps.iter().any(is_write),
             versions: false,
             reads: cluster.reads(),
-            ack: if self.loads() {
+            ack: if self.memory.loads() {
                 Ack::default()
             } else {
                 cluster.levels.ack
@@ -44,13 +55,12 @@ impl PartitionGroup for Request {
     }
 
     fn begin_group(&mut self, epoch: u64, is_resent: bool) {
-        self.group = Some((self.memory.steps[0].partition(), epoch));
-        self.group_state.writes_again = is_resent;
-        self.group_state.rewritten = 0;
+        let partition = self.memory.steps[0].partition();
+        self.encoder.begin_group(partition, epoch, is_resent);
     }
 
     fn sent_over(&mut self, sending: Sending) {
-        self.server = self.cluster().sent(sending, &self.worker.routes);
+        self.checker.server = self.cluster().sent(sending, &self.worker.routes);
         self.group_state.connection = sending.connection;
     }
 
@@ -68,13 +78,8 @@ impl Request {
         cluster.expect("only requests to a cluster are groups")
     }
 
-    /// Whether the request loads records.
-    pub(super) fn loads(&self) -> bool {
-        self.memory.steps[0].kind() == StepKind::Load
-    }
-
     fn deadline(&self) -> Duration {
-        if self.loads() {
+        if self.memory.loads() {
             LOAD_DEADLINE
         } else {
             DEADLINE
@@ -83,7 +88,7 @@ impl Request {
 
     /// Registers how long the group took, if a part of that time was in the window.
     pub(super) fn note_pause(&self) {
-        let (queued, now) = (self.sending.queued, Instant::now());
+        let (queued, now) = (self.queued, Instant::now());
         let span = self.worker.span();
         if span.is_some_and(|(start, end)| now >= start && queued < end) {
             self.cluster().count(&Trouble {
@@ -104,57 +109,18 @@ impl Request {
         };
         let is_unknown = lost.unknown() > 0;
         if is_unknown {
-            let unknown = self.unanswered(lost.sent);
-            self.record_unknown(lost.sent);
-            self.give_up_times(lost.sent);
+            let unknown = self.give_up(lost.sent);
             let connection = self.group_state.connection;
             self.worker.add_unknown(connection, &unknown);
-            if self.loads() {
+            if self.memory.loads() {
                 let why =
                     format!("the outcome of a write is unknown: {why}; look at the servers' logs");
                 self.worker.load_failed(&why);
             }
         } else {
-            self.give_up_times(0);
-            self.refuse_rest(lost.answered, &why);
+            self.timing.give_up(&self.worker, &self.memory, 0);
+            self.checker.refuse_rest(&self.memory, lost.answered, &why);
         }
-        self.forgo_writes(is_unknown);
-    }
-
-    /// Nobody waits any more for the answers to this request's writes. They may still take effect, or certainly did not.
-    pub(super) fn forgo_writes(&mut self, is_unknown: bool) {
-        let Some(ticket) = self.ticket.take() else {
-            return;
-        };
-        self.worker.witness.borrow_mut().give_up(ticket);
-        let first_sequence = self.group_state.first_sequence;
-        let (Some(first), Some(recorder)) = (first_sequence, self.worker.recorder()) else {
-            return;
-        };
-        let steps = &self.memory.steps;
-        let is_write = |step: &&Step| step.kind().operation() != OperationKind::Get;
-        let end = match self.worker.cluster {
-            Some(_) => first + steps.iter().filter(is_write).count() as u64,
-            // The frames of other requests may lie between its own.
-            None => self.worker.writer.borrow().next_sequence(),
-        };
-        let deletes = steps.iter().filter(|step| step.kind() == StepKind::Delete);
-        if let (true, Some(ledger)) = (is_unknown, &mut recorder.borrow_mut().ledger) {
-            ledger.unknown(first..end, deletes.map(|step| step.record()));
-        }
-    }
-
-    fn refuse_rest(&mut self, answered: usize, why: &str) {
-        let (now, record) = (Instant::now(), self.memory.steps[0].record());
-        let rest = &self.memory.steps[answered..];
-        self.gain.checks.errors += rest.iter().filter(|step| step.is_operation()).count() as u64;
-        if self.loads() {
-            let why = format!("a write failed: {why}; look at the servers' logs");
-            self.worker.load_failed(&why);
-        }
-        self.worker.close_seconds(now);
-        let mut stats = self.worker.stats.borrow_mut();
-        stats.example(|| format!("record {record} and others: {why}"));
-        stats.add(now, self.server, &self.gain);
+        self.encoder.forgo_writes(&mut self.memory, is_unknown);
     }
 }

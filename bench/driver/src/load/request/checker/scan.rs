@@ -1,4 +1,4 @@
-//! Scans: what is asked for, and whether the answer can be true.
+//! Checks whether a scan's answer can be true.
 //!
 //! A record that a scan returns must stand in its place by its key, and have a value that was written under that. The one under
 //! the scan's start was chosen as a get's is, and is judged as a get's. With a key prefix, a scan may run on into the store's
@@ -7,18 +7,20 @@
 use batchkv_protocol::Records;
 use batchkv_workload::{keys, scans, values};
 
-use super::Request;
+use super::Checker;
+use crate::load::memory::RequestMemory;
 use crate::load::step::Step;
 
-impl Request {
-    /// How many records the scan at `index` asks for.
-    pub(super) fn scan_records(&self, index: usize) -> u32 {
-        scans::records(self.sending.batch, index as u32)
-    }
-
+impl Checker {
     /// Takes what a scan has found.
     #[cold]
-    pub(super) fn take_records(&mut self, index: usize, step: Step, records: Records<'_>) {
+    pub(super) fn take_records(
+        &mut self,
+        memory: &mut RequestMemory,
+        index: usize,
+        step: Step,
+        records: Records<'_>,
+    ) {
         self.gain.counts.scans += 1;
         self.gain.counts.scanned_records += records.len() as u64;
         let start = self.worker.spec.keys().key(step.record());
@@ -27,15 +29,15 @@ impl Request {
         match first {
             Some((key, value)) => {
                 self.worker.read(key.len());
-                self.take_value(index, step, value);
+                self.take_value(memory, index, step, value);
             }
-            None if records.is_empty() => self.take_missing(index, step),
+            None if records.is_empty() => self.take_missing(memory, index, step),
             None => {
                 self.gain.counts.hits += 1;
-                self.check_missing(index, step.record());
+                self.check_missing(memory, index, step.record());
             }
         }
-        if records.len() > self.scan_records(index) as usize {
+        if records.len() > scans::records(self.sending.batch, index as u32) as usize {
             self.scan_fault(step, "more records than were asked for");
         }
         let (mut last, mut foreign) = (start.as_bytes(), 0);

@@ -1,72 +1,24 @@
-//! The steps that travel as updates: puts with a time to live, increments, and both halves of a compare-and-set.
+//! Checks the answers of updates: puts with a time to live, increments, and both halves of a compare-and-set.
 //!
 //! A compare-and-set needs two round trips. When a request is answered, a second one with the conditional puts takes its place in
 //! the window. A conflict is counted and not retried: of thousands of attempts on a hot key, only one per round trip can succeed.
 //! With `--cache`, plain puts follow the misses in the same way.
 
 use batchkv_client::operation_kind::AnswerMismatch;
-use batchkv_protocol::record::{Update, UpdateAnswer, UpdateStatus, When, parse_number};
-use batchkv_protocol::{Answer, RequestWriter};
+use batchkv_protocol::Answer;
+use batchkv_protocol::record::{UpdateAnswer, UpdateStatus, parse_number};
+use batchkv_workload::Stamp;
 use batchkv_workload::counters::FIRST_RECORD;
-use batchkv_workload::{FormattedKey, Stamp, values};
 
-use super::Request;
-use crate::load::memory::VersionRead;
-use crate::load::step::{Step, StepKind, wire_key};
+use super::{Checker, FollowUp};
+use crate::load::memory::{RequestMemory, VersionRead};
+use crate::load::step::{Step, StepKind};
 
-impl Request {
-    /// Writes a step that is no plain operation on a record. Returns whether it fits the frame.
-    #[inline(never)]
-    pub(super) fn write_update(
-        &mut self,
-        index: usize,
-        key: &FormattedKey,
-        frame: &mut RequestWriter<'_>,
-    ) -> bool {
-        let step = self.memory.steps[index];
-        let (kind, record, partition) = (step.kind(), step.record(), step.partition());
-        let epoch = self.epoch(partition);
-        let has_value = record < FIRST_RECORD && kind != StepKind::VersionedGet;
-        let stamp = has_value.then(|| self.next_stamp(kind));
-        let value_bytes = stamp.map_or(0, |stamp| self.worker.value_bytes(record, stamp));
-        let state = &self.worker.updates;
-        let place = (partition, epoch, key, value_bytes);
-        let room = match (kind, &state.lifetime) {
-            (StepKind::Increment, _) => write_head(frame, place, &state.increment),
-            (StepKind::Load, _) if !has_value => {
-                let mut room = frame.put(partition, epoch, wire_key(key), 1);
-                room.iter_mut().for_each(|counter| counter.fill(b'0'));
-                room
-            }
-            (StepKind::VersionedGet | StepKind::ConditionalPut, _) | (_, None) => {
-                let update = match kind {
-                    StepKind::VersionedGet => Update::get(),
-                    _ => state
-                        .put
-                        .when(When::Version(self.memory.versions[index].version)),
-                };
-                let mut head = state.head.borrow_mut();
-                head.clear();
-                update.encode(&mut head);
-                write_head(frame, place, &head)
-            }
-            (_, Some(lifetime)) => write_head(frame, place, &lifetime.put_head),
-        };
-        let Some(room) = room else { return false };
-        self.worker.wrote(key.as_bytes().len() + room.len());
-        if let Some(stamp) = stamp {
-            values::write(self.memory.key_hashes[index], stamp, room);
-        }
-        if !self.group_state.writes_again {
-            state.audit.borrow_mut().sent += u64::from(kind == StepKind::Increment);
-            self.step_sent(index, step, stamp.map_or(0, |stamp| stamp.sequence));
-        }
-        true
-    }
-
+impl Checker {
     #[inline(never)]
     pub(super) fn take_update(
         &mut self,
+        memory: &mut RequestMemory,
         index: usize,
         step: Step,
         bytes: &[u8],
@@ -88,82 +40,57 @@ impl Request {
                     .borrow_mut()
                     .acknowledge(record, sum);
             }
-            (StepKind::VersionedGet, Unchanged) => self.take_version(index, step, &answer),
+            (StepKind::VersionedGet, Unchanged) => self.take_version(memory, index, step, &answer),
             (StepKind::ConditionalPut, Unmet) => {
                 self.answered.puts += 1;
                 self.gain.counts.conflicts += 1;
                 // It is no unknown write if the connection is lost.
-                if self.noted(index).is_some() {
-                    self.memory.notes.retain(|it| it.index != index as u32);
+                if memory.noted(index).is_some() {
+                    memory.notes.retain(|it| it.index != index as u32);
                 }
             }
             (StepKind::ConditionalPut, Stored) => {
-                let version = self.memory.versions[index].version;
+                let version = memory.versions[index].version;
                 let is_repeated = self.worker.updates.replace_version(record, version);
                 self.gain.checks.not_atomic += u64::from(is_repeated);
-                self.take_stored(index, step);
+                self.take_stored(memory, index, step);
             }
             (
                 StepKind::Update | StepKind::Insert | StepKind::ModifyPut | StepKind::Load,
                 Stored,
-            ) if self.worker.updates.lifetime.is_some() => self.take_stored(index, step),
+            ) if self.worker.updates.lifetime.is_some() => self.take_stored(memory, index, step),
             _ => return mismatch(),
         }
         Ok(())
     }
 
-    fn take_version(&mut self, index: usize, step: Step, answer: &UpdateAnswer<'_>) {
+    fn take_version(
+        &mut self,
+        memory: &mut RequestMemory,
+        index: usize,
+        step: Step,
+        answer: &UpdateAnswer<'_>,
+    ) {
         match answer.value {
-            Some(value) => self.take_value(index, step, value),
-            None => self.take_missing(index, step),
+            Some(value) => self.take_value(memory, index, step, value),
+            None => self.take_missing(memory, index, step),
         }
-        self.plan_put(index, answer.meta.version);
+        Self::plan_put(memory, index, answer.meta.version);
     }
 
     /// Lets a put follow a miss of the workload. The read counts when that put is answered.
     #[cold]
-    pub(super) fn plan_fill(&mut self, index: usize) {
-        if self.submit.is_some() {
+    pub(super) fn plan_fill(&mut self, memory: &mut RequestMemory, index: usize) {
+        if self.follow_up == FollowUp::Planned {
             self.gain.counts.reads -= 1;
-            self.plan_put(index, 0);
+            Self::plan_put(memory, index, 0);
         }
     }
 
-    fn plan_put(&mut self, index: usize, version: u64) {
+    fn plan_put(memory: &mut RequestMemory, index: usize, version: u64) {
         // In an open loop the latency ends with the put.
-        self.memory.fresh.pop();
-        self.memory.versions.push(VersionRead { index, version });
-    }
-
-    pub(super) fn has_planned_puts(&self) -> bool {
-        self.submit.is_some() && !self.memory.versions.is_empty()
-    }
-
-    /// Sends the conditional puts or fills. They keep the start times of their operations.
-    #[cold]
-    pub(super) fn send_planned_puts(mut self) {
-        let submit = self.submit.expect("checked by has_planned_puts");
-        let is_fill = self.worker.updates.is_cache;
-        self.memory.keep_puts(match is_fill {
-            true => StepKind::Update,
-            false => StepKind::ConditionalPut,
-        });
-        let puts = Self::new(
-            self.worker,
-            self.inflight,
-            self.memory,
-            self.ready,
-            self.schedule_begin,
-        );
-        let wave = self.wave;
-        submit(
-            puts.inflight.link,
-            Self {
-                is_fill,
-                wave,
-                ..puts
-            },
-        );
+        memory.fresh.pop();
+        memory.versions.push(VersionRead { index, version });
     }
 
     /// Takes the final value of a counter, or a leftover.
@@ -207,13 +134,13 @@ impl Request {
 
     /// Whether the record of a get may have expired by now. Its deadline is that of the worker's last acknowledged put, or of a
     /// later put of any client.
-    pub(super) fn may_have_expired(&self, index: usize) -> bool {
+    pub(super) fn may_have_expired(&self, memory: &RequestMemory, index: usize) -> bool {
         self.worker
             .updates
             .lifetime
             .as_ref()
             .is_some_and(|lifetime| {
-                let written_after = match self.floor(index).sequence() {
+                let written_after = match memory.floor(index).sequence() {
                     0 => lifetime.run_start,
                     sequence => self.worker.ends.borrow().sent_behind(sequence),
                 };
@@ -242,17 +169,4 @@ impl Request {
             stats.example(|| format!("record {record} was found after its time to live"));
         }
     }
-}
-
-/// Adds an update that begins with `head`. Returns the room for its value, if it fits the frame.
-#[inline(always)]
-fn write_head<'a>(
-    frame: &'a mut RequestWriter<'_>,
-    (partition, epoch, key, value_bytes): (u32, u64, &FormattedKey, usize),
-    head: &[u8],
-) -> Option<&'a mut [u8]> {
-    let room = frame.update(partition, epoch, wire_key(key), head.len() + value_bytes)?;
-    let (start, value) = room.split_at_mut(head.len());
-    start.copy_from_slice(head);
-    Some(value)
 }
