@@ -154,7 +154,7 @@ pub async fn serve_with<X: Executor>(
     let threads = threads.collect::<io::Result<Vec<_>>>()?;
     let limit = ConnectionLimit {
         clients_max: config.max_connections,
-        has_reserve: executor.admin_api().is_some(),
+        has_reserve: executor.is_member(),
     };
     let acceptors = { sockets.into_iter() }
         .map(|listener| Acceptor::new(listener, &threads, &stats, limit, &access))
@@ -197,7 +197,7 @@ fn observer<X: Executor>(
         },
         full_servers: None,
         cluster: None,
-        is_ready: executor.admin_api().map(|_| Arc::default()),
+        is_ready: executor.is_member().then(Arc::default),
     }
 }
 

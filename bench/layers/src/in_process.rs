@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use batchkv_journal::{Disk, Options, Replay, SEGMENT_BYTES, SyncPolicy, open};
-use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position};
+use batchkv_protocol::{AnswerBuffer, Counters, Operation};
 use batchkv_store::{DiskEngine as _, Engine as _, Lsm, LsmMemory, WindowOperation};
 
 /// The number of partitions of a server with this engine.
@@ -93,14 +93,7 @@ fn run(
                 1 => {}
                 _ => write(text.as_bytes(), b"")?,
             }
-            let placed = WindowOperation {
-                position: Position {
-                    group: 0,
-                    operation: 0,
-                },
-                partition: 0,
-                operation,
-            };
+            let placed = WindowOperation::ungrouped(0, 0, operation);
             answers.clear();
             engine.apply(&[placed], &mut answers, &mut counters);
             while kind != 1 && engine.is_behind() {

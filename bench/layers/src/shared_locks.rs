@@ -7,7 +7,7 @@ use std::thread;
 use batchkv_bench::standard_job::map;
 use batchkv_cli::terminal::say;
 use batchkv_protocol::record::{Expiry, Update};
-use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position};
+use batchkv_protocol::{AnswerBuffer, Counters, Operation};
 use batchkv_server::executor::{Executor, ImmediateExecutor};
 use batchkv_server::shared_map::SharedMap;
 use batchkv_store::{
@@ -158,13 +158,10 @@ fn apply(executor: &impl Executor, load: Load<'_>, records: &[u64], counters: &m
         .iter()
         .map(|record| KeyBuf::new(KeyStyle::User, *record))
         .collect();
-    let place = |number: usize| WindowOperation {
-        position: Position {
-            group: 0,
-            operation: number as u32,
-        },
-        partition: partitioning.of(keys[number].as_bytes()),
-        operation: load.operation(records[number], &keys[number]),
+    let place = |number: usize| {
+        let partition = partitioning.of(keys[number].as_bytes());
+        let operation = load.operation(records[number], &keys[number]);
+        WindowOperation::ungrouped(number, partition, operation)
     };
     let window: Vec<_> = (0..records.len()).map(place).collect();
     executor.apply(&window, &mut AnswerBuffer::new(1 << 20), counters);

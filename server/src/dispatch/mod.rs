@@ -97,8 +97,8 @@ impl<X: Executor> Dispatcher<X> {
     ) -> Arc<Self> {
         Arc::new(Self {
             forwarder: executor
-                .admin_api()
-                .map(|_| Forwarder::start(address, access, partitioning)),
+                .is_member()
+                .then(|| Forwarder::start(address, access, partitioning)),
             executor,
             partitioning,
             census: Census::default(),
@@ -169,14 +169,7 @@ impl<X: Executor> Dispatcher<X> {
 
     fn place<'a>(&self, batch: &'a Batch, at: usize) -> WindowOperation<'a> {
         let operation = batch.operation(at);
-        WindowOperation {
-            position: Position {
-                group: 0,
-                operation: at as u32,
-            },
-            partition: self.partitioning.of(operation.key()),
-            operation,
-        }
+        WindowOperation::ungrouped(at, self.partitioning.of(operation.key()), operation)
     }
 }
 

@@ -92,15 +92,8 @@ pub(crate) fn apply_all<'a>(
     operations: impl Iterator<Item = Operation<'a>>,
     mut apply: impl FnMut(&[WindowOperation<'_>], &mut WriteResults),
 ) -> Result<(), Refusal> {
-    let place = |(number, operation)| WindowOperation {
-        position: Position {
-            group: 0,
-            operation: number,
-        },
-        partition,
-        operation,
-    };
-    let placed: Vec<_> = (0..).zip(operations).map(place).collect();
+    let place = |(number, operation)| WindowOperation::ungrouped(number, partition, operation);
+    let placed: Vec<_> = operations.enumerate().map(place).collect();
     for window in placed.chunks(WINDOW_OPERATIONS) {
         let mut answers = WriteResults::default();
         apply(window, &mut answers);

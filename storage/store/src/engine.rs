@@ -20,6 +20,22 @@ pub struct WindowOperation<'a> {
     pub operation: Operation<'a>,
 }
 
+impl<'a> WindowOperation<'a> {
+    /// An operation that no request has numbered. Its answer gets the position `number` in group 0.
+    #[inline]
+    #[must_use]
+    pub fn ungrouped(number: usize, partition: u32, operation: Operation<'a>) -> Self {
+        Self {
+            position: Position {
+                group: 0,
+                operation: number as u32,
+            },
+            partition,
+            operation,
+        }
+    }
+}
+
 /// The number of records in a store, and the memory that it uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {

@@ -91,6 +91,7 @@ use tokio::task::JoinHandle;
 pub struct Node<E: Exportable, P: ProposalContext> {
     shared: Arc<NodeShared<E, P>>,
     running: JoinHandle<()>,
+    is_durable: bool,
 }
 
 impl<E: Exportable, P: ProposalContext> Node<E, P> {
@@ -103,8 +104,19 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         settings: NodeSettings,
         engine: impl Fn(u32) -> E + Send + 'static,
     ) -> Result<Self, StartError> {
+        let is_durable = settings.durability.is_some();
         let (shared, running) = start::start(settings, engine).await?;
-        Ok(Self { shared, running })
+        Ok(Self {
+            shared,
+            running,
+            is_durable,
+        })
+    }
+
+    /// Whether the server has a data directory.
+    #[must_use]
+    pub fn is_durable(&self) -> bool {
+        self.is_durable
     }
 
     /// The server's node id; it may have another one after a restart.

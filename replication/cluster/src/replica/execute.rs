@@ -205,14 +205,7 @@ pub(super) fn placed<'o>(
     partition: u32,
     operations: impl IntoIterator<Item = Operation<'o>>,
 ) -> Vec<WindowOperation<'o>> {
-    let place = |(number, operation)| WindowOperation {
-        position: Position {
-            group: 0,
-            operation: number as u32,
-        },
-        partition,
-        operation,
-    };
+    let place = |(number, operation)| WindowOperation::ungrouped(number, partition, operation);
     operations.into_iter().enumerate().map(place).collect()
 }
 

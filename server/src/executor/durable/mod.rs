@@ -1,7 +1,7 @@
 //! The executor of a server with a data directory: acknowledged writes survive, as far as `--sync` promises.
 //!
 //! ```text
-//!  rule     as without a disk
+//!  admit    as without a disk
 //!  apply    a window that only reads                          a window that writes
 //!             |                                                | it is answered, as far as there is room    (preview)
 //!             |                                                | the locks of its keys are taken; earlier, for deletes

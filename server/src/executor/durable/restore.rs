@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use batchkv_journal::{IN_FILES, LastVersion, Progress, Replay};
 use batchkv_protocol::record::{Effect, Meta, Record};
-use batchkv_protocol::{AnswerBuffer, Counters, PartitionMap, Position};
+use batchkv_protocol::{AnswerBuffer, Counters, PartitionMap};
 use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
 
 use super::assignment::StoreOwner;
@@ -58,14 +58,12 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
                 continue;
             }
             let operation = log_record::operation(row);
-            window.push(WindowOperation {
-                position: Position {
-                    group: 0,
-                    operation: window.len() as u32,
-                },
-                partition: self.map.partition_of(row.key),
+            let partition = self.map.partition_of(row.key);
+            window.push(WindowOperation::ungrouped(
+                window.len(),
+                partition,
                 operation,
-            });
+            ));
             if window.len() == WINDOW_OPERATIONS {
                 self.execute(&window)?;
                 window.clear();

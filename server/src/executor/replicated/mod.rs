@@ -1,7 +1,7 @@
 //! The executor of a cluster's member: writes go through their partition's log, and reads wait for a read index.
 //!
 //! ```text
-//!  rule     another server leads the partition: wrong owner, as the map has it; otherwise the group is deferred
+//!  admit    another server leads the partition: wrong owner, as the map has it; otherwise the group is deferred
 //!  submit   connection_order: after the connection's earlier groups of the partition
 //!             | it writes                                | it only reads
 //!           its writes are proposed, its gets stay      a read index, one for all waiting groups; then applied up to it
@@ -77,6 +77,7 @@ pub struct ReplicatedExecutor<E: Exportable> {
     partitions: Box<[Arc<ReplicatedPartition<E>>]>,
     shared: Arc<ReplicatedShared<E>>,
     admin_handler: AdminHandler<E>,
+    is_durable: bool,
 }
 
 /// The state that all partitions share.
@@ -179,6 +180,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             partitions: (0..partitions).map(partition).collect(),
             shared,
             admin_handler: AdminHandler::new(member),
+            is_durable: member.is_durable(),
         }
     }
 }
@@ -302,6 +304,10 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
 
     fn evictor(&self) -> Option<&EvictorSlot> {
         Some(&self.shared.eviction.evictor)
+    }
+
+    fn is_durable(&self) -> bool {
+        self.is_durable
     }
 
     fn admin_api(&self) -> Option<&dyn AdminApi> {

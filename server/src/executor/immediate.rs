@@ -1,0 +1,120 @@
+//! The executor of a single server without a data directory.
+
+use std::sync::Arc;
+
+use batchkv_protocol::{AnswerSink, Counters};
+use batchkv_store::{Engine, Exportable, KeyLister, Usage, WindowOperation};
+
+use crate::executor::eviction::{Eviction, EvictorSlot};
+use crate::executor::shared_map::SharedMap;
+use crate::executor::updates::{NoLog, Updater};
+use crate::executor::versions::Versions;
+use crate::executor::{Executor, Group, GroupDecision, owner_check};
+
+/// Executes every group at once, if this server owns its partition.
+#[derive(Debug)]
+pub struct ImmediateExecutor<E> {
+    engine: E,
+    map: Arc<SharedMap>,
+    server_index: u32,
+    records: Option<fn(&E) -> &dyn Exportable>,
+    versions: Versions,
+    lister: KeyLister,
+    eviction: Eviction,
+}
+
+impl<E: Engine> ImmediateExecutor<E> {
+    /// Applies to `engine` the operations on partitions that `map` assigns to the server with the number
+    /// `server_index`.
+    #[must_use]
+    pub fn new(engine: E, map: Arc<SharedMap>, server_index: u32) -> Self {
+        Self {
+            engine,
+            map,
+            server_index,
+            records: None,
+            versions: Versions::after(0),
+            lister: KeyLister::new(None),
+            eviction: Eviction::default(),
+        }
+    }
+
+    #[inline]
+    fn apply_window(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        let updater = &mut Updater {
+            engine: &self.engine,
+            records: self.records(),
+            lister: &self.lister,
+            versions: &self.versions,
+            log: &NoLog,
+            now: None,
+            shows_versions: false,
+        };
+        self.engine.apply_with(window, answers, counters, updater)
+    }
+}
+
+impl<E: Exportable> ImmediateExecutor<E> {
+    /// Lets callers list the records.
+    #[must_use]
+    pub fn listing(self) -> Self {
+        Self {
+            records: Some(|engine| engine),
+            ..self
+        }
+    }
+}
+
+impl<E: Engine> Executor for ImmediateExecutor<E> {
+    type Resumption = ();
+
+    #[inline]
+    fn admit(&self, group: &Group<'_>, _: bool) -> GroupDecision {
+        let known = self.map.live().ownership(group.header.partition);
+        owner_check(&group.header, known, self.server_index)
+    }
+
+    #[inline]
+    fn apply(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        if self.eviction.evictor.get().is_some()
+            && let Some(engine) = self.records()
+        {
+            let partitions = self.map.live().partitioning().partitions();
+            self.eviction
+                .prepare(window, engine, partitions, |removals, results| {
+                    self.apply_window(removals, results, &mut Counters::default());
+                });
+        }
+        self.apply_window(window, answers, counters)
+    }
+
+    fn evictor(&self) -> Option<&EvictorSlot> {
+        Some(&self.eviction.evictor)
+    }
+
+    fn usage(&self) -> Usage {
+        self.engine.usage()
+    }
+
+    fn room_bytes(&self, max_bytes: u64) -> u64 {
+        batchkv_store::memory_limit::free_bytes(&self.engine, max_bytes)
+    }
+
+    fn allows_clearing(&self) -> bool {
+        true
+    }
+
+    fn records(&self) -> Option<&dyn Exportable> {
+        self.records.map(|records| records(&self.engine))
+    }
+}
