@@ -1,4 +1,4 @@
-//! Turns the answers of operations into replies. An operation's position is a tag that names its [`Format`].
+//! Turns the answers of operations into replies. Each operation's [`ReplyTag`] says into which.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -10,81 +10,10 @@ use batchkv_protocol::{Answer, AnswerSink, Position, Refusal};
 
 use super::client_counters::Lookups;
 use super::replies::{Error, IN_PART, NO_INTEGER, Replies};
+use super::reply_tag::{Format, ReplyTag};
 
 /// Space for any reply besides a value: an error is the longest.
 const STATUS_BYTES_MAX: usize = 256;
-
-/// The reply that an answer becomes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
-    /// The value, nil or OK.
-    Plain,
-    /// The same, after the header of an array whose length the tag has.
-    FirstOfArray,
-    /// No reply: the record counts for a later operation of its command.
-    Counted,
-    /// The number of records that the command has found.
-    LastCounted,
-    /// OK, if no operation of the command has failed.
-    LastStored,
-    Length,
-    Type,
-    /// The value that an update returns, or nil.
-    Value,
-    /// The same as an integer.
-    Number,
-    /// 1 if the record has a new version.
-    Changed,
-    TtlSecs,
-    TtlMillis,
-    DeadlineSecs,
-    DeadlineMillis,
-}
-
-impl Format {
-    const ALL: &[Self] = &[
-        Self::Plain,
-        Self::FirstOfArray,
-        Self::Counted,
-        Self::LastCounted,
-        Self::LastStored,
-        Self::Length,
-        Self::Type,
-        Self::Value,
-        Self::Number,
-        Self::Changed,
-        Self::TtlSecs,
-        Self::TtlMillis,
-        Self::DeadlineSecs,
-        Self::DeadlineMillis,
-    ];
-
-    #[inline(always)]
-    pub(super) fn tag(self) -> Position {
-        self.tag_with(0)
-    }
-
-    #[inline(always)]
-    pub(super) fn tag_with(self, group: u32) -> Position {
-        Position {
-            group,
-            operation: self as u32,
-        }
-    }
-
-    /// Whether an update with this reply reads its key, for the counts of hits and misses.
-    pub(super) fn is_lookup(self) -> bool {
-        use Format::{DeadlineMillis, DeadlineSecs, TtlMillis, TtlSecs, Value};
-        matches!(
-            self,
-            Value | TtlSecs | TtlMillis | DeadlineSecs | DeadlineMillis
-        )
-    }
-
-    fn of(tag: Position) -> Self {
-        Self::ALL[tag.operation as usize]
-    }
-}
 
 /// Why an operation of a command was not executed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -214,10 +143,10 @@ pub(super) struct ReplySink<'r, 'o> {
 
 impl ReplySink<'_, '_> {
     /// Replies without a value. `found` has the length of the record, if there was one.
-    pub(super) fn status(&mut self, tag: Position, found: Result<Option<usize>, Failure>) {
-        let format = Format::of(tag);
+    pub(super) fn status(&mut self, tag: ReplyTag, found: Result<Option<usize>, Failure>) {
+        let format = tag.format;
         if format == Format::FirstOfArray {
-            self.replies.array(tag.group as usize);
+            self.replies.array(tag.array_length as usize);
         }
         match (format, found) {
             (Format::Counted | Format::LastCounted | Format::LastStored, found) => {
@@ -233,8 +162,8 @@ impl ReplySink<'_, '_> {
     }
 
     /// Replies to an update.
-    pub(super) fn updated(&mut self, tag: Position, answer: &UpdateAnswer<'_>) {
-        if Format::of(tag).is_lookup() {
+    pub(super) fn updated(&mut self, tag: ReplyTag, answer: &UpdateAnswer<'_>) {
+        if tag.format.is_lookup() {
             self.tally.lookups.count(answer.existed);
         }
         let replies = &mut *self.replies;
@@ -243,7 +172,7 @@ impl ReplySink<'_, '_> {
             (true, 0) => -1,
             _ => ((millis + unit / 2) / unit) as i64,
         };
-        match (Format::of(tag), answer.value) {
+        match (tag.format, answer.value) {
             (Format::Plain, _) if answer.status != UpdateStatus::Unmet => replies.ok(),
             (Format::Value, Some(value)) => replies.text(value),
             (Format::Plain | Format::Value, _) => replies.null(),
@@ -277,16 +206,18 @@ impl ReplySink<'_, '_> {
     }
 
     #[inline(never)]
-    fn tagged_value(&mut self, tag: Position, value_bytes: usize) -> Option<&mut [u8]> {
-        if Format::of(tag) == Format::FirstOfArray {
-            self.replies
-                .make_room(STATUS_BYTES_MAX + value_bytes)
-                .then_some(())?;
-            self.replies.array(tag.group as usize);
+    fn tagged_value(&mut self, tag: ReplyTag, value_bytes: usize) -> Option<&mut [u8]> {
+        if tag.format == Format::FirstOfArray {
+            if !self.replies.make_room(STATUS_BYTES_MAX + value_bytes) {
+                return None;
+            }
+            self.replies.array(tag.array_length as usize);
             self.tally.lookups.count(true);
             return Some(self.replies.value(value_bytes));
         }
-        self.replies.make_room(STATUS_BYTES_MAX).then_some(())?;
+        if !self.replies.make_room(STATUS_BYTES_MAX) {
+            return None;
+        }
         self.tally.lookups.count(true);
         self.status(tag, Ok(Some(value_bytes)));
         // Nothing of the value is copied.
@@ -311,10 +242,10 @@ impl AnswerSink for ReplySink<'_, '_> {
     }
 
     #[inline]
-    fn answer(&mut self, tag: Position, answer: Answer<'_>) -> bool {
+    fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
         match answer {
             Answer::Value(value) => {
-                let room = self.value(tag, value.len());
+                let room = self.value(position, value.len());
                 return room
                     .map(|room| room.copy_from_slice(&value[..room.len()]))
                     .is_some();
@@ -323,20 +254,22 @@ impl AnswerSink for ReplySink<'_, '_> {
                 if !self.replies.make_room(STATUS_BYTES_MAX + bytes.len()) {
                     return false;
                 }
+                let tag = ReplyTag::decode(position);
                 match UpdateAnswer::decode(bytes) {
                     Ok(answer) => self.updated(tag, &answer),
                     Err(error) => self.status(tag, Err(Failure::unanswered(true, error))),
                 }
             }
             _ if !self.replies.make_room(STATUS_BYTES_MAX) => return false,
-            Answer::Stored if tag.operation == Format::Plain as u32 => self.replies.ok(),
-            other => self.answer_again(tag, other),
+            Answer::Stored if ReplyTag::is_plain(position) => self.replies.ok(),
+            other => self.answer_again(position, other),
         }
         true
     }
 
     #[inline]
-    fn answer_again(&mut self, tag: Position, answer: Answer<'_>) {
+    fn answer_again(&mut self, position: Position, answer: Answer<'_>) {
+        let tag = ReplyTag::decode(position);
         match answer {
             Answer::Stored | Answer::Deleted { existed: true } => self.status(tag, Ok(Some(0))),
             Answer::Refused(reason) => {
@@ -353,25 +286,26 @@ impl AnswerSink for ReplySink<'_, '_> {
 
     fn unanswered(
         &mut self,
-        tag: Position,
+        position: Position,
         may_be_applied: bool,
         cause: &(dyn std::error::Error + 'static),
     ) -> bool {
         let fits = self.replies.make_room(STATUS_BYTES_MAX);
         if fits {
+            let tag = ReplyTag::decode(position);
             self.status(tag, Err(Failure::unanswered(may_be_applied, cause)));
         }
         fits
     }
 
     #[inline(always)]
-    fn value(&mut self, tag: Position, value_bytes: usize) -> Option<&mut [u8]> {
-        if tag.operation != Format::Plain as u32 {
-            return self.tagged_value(tag, value_bytes);
+    fn value(&mut self, position: Position, value_bytes: usize) -> Option<&mut [u8]> {
+        if !ReplyTag::is_plain(position) {
+            return self.tagged_value(ReplyTag::decode(position), value_bytes);
         }
-        self.replies
-            .make_room(STATUS_BYTES_MAX + value_bytes)
-            .then_some(())?;
+        if !self.replies.make_room(STATUS_BYTES_MAX + value_bytes) {
+            return None;
+        }
         self.tally.lookups.count(true);
         Some(self.replies.value(value_bytes))
     }

@@ -1,11 +1,10 @@
 //! Commands of any number of keys: `MGET`, `MSET`, `DEL` and `EXISTS`. Their arguments are executed while they arrive.
 
-use batchkv_protocol::Position;
-
-use super::answers::{Failure, Format};
+use super::answers::Failure;
 use super::commands::Job;
 use super::database::Database;
 use super::parse::{self, Fault};
+use super::reply_tag::{Format, ReplyTag};
 use super::staging::Action;
 
 /// A command whose name has been read, and its arguments in part.
@@ -33,11 +32,12 @@ impl LongCommand {
     }
 
     /// The tag of the next operation.
-    pub(super) fn tag(&self) -> Position {
+    pub(super) fn tag(&self) -> ReplyTag {
         match self.job {
-            Job::MultiGet if self.left == self.arguments => {
-                Format::FirstOfArray.tag_with(self.left as u32)
-            }
+            Job::MultiGet if self.left == self.arguments => ReplyTag {
+                format: Format::FirstOfArray,
+                array_length: self.left as u32,
+            },
             Job::MultiGet => Format::Plain.tag(),
             _ if self.left > self.stride() => Format::Counted.tag(),
             Job::MultiSet => Format::LastStored.tag(),

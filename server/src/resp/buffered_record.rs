@@ -12,10 +12,11 @@ use batchkv_security::Rights;
 #[cfg(feature = "simulation")]
 use batchkv_simulation::answer_mutant::{self, AnswerMutant};
 
-use super::answers::{Failure, Format, ReplySink, Tally};
+use super::answers::{Failure, ReplySink, Tally};
 use super::client_counters::Lookups;
 use super::commands::Command;
 use super::replies::{Error, Replies};
+use super::reply_tag::Format;
 use super::staging::Action;
 use super::strings::{self, Plan};
 use crate::dispatch::Store;

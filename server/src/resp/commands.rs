@@ -3,11 +3,11 @@
 use batchkv_security::Rights;
 
 use self::Time::{AtMillis, AtSecs, Millis, Secs};
-use super::answers::Format::{
-    self, DeadlineMillis, DeadlineSecs, Length, Plain, TtlMillis, TtlSecs, Type,
-};
 use super::parse::{self, Fault};
 use super::replies::{Error, IN_PART};
+use super::reply_tag::Format::{
+    self, DeadlineMillis, DeadlineSecs, Length, Plain, TtlMillis, TtlSecs, Type,
+};
 use super::sentinel::SubscriptionKind::{self, Channel, Pattern};
 
 /// Most arguments of a command that is executed as a whole. An error names no more either.

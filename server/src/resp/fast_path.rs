@@ -8,8 +8,8 @@ use batchkv_protocol::partition_map::Partitioning;
 use batchkv_protocol::{Key, Operation};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
-use super::answers::Format;
 use super::parse::length;
+use super::reply_tag::Format;
 
 /// The fixed bytes of a get before the length of its key: `*2\r\n$3\r\nGET\r\n$`.
 const FIXED_BYTES: usize = 14;
@@ -39,7 +39,7 @@ pub(super) fn fill<'a>(
             return;
         };
         window.push(WindowOperation {
-            position: Format::Plain.tag(),
+            position: Format::Plain.tag().encode(),
             partition: partitioning.of(operation.key()),
             operation,
         });

@@ -1,9 +1,11 @@
 //! Collects the operations of any commands into a window. Unlike those of the fast path, they are copied out of the input.
 
 use batchkv_client::Batch;
+use batchkv_protocol::Partitioning;
 use batchkv_protocol::record::Update;
-use batchkv_protocol::{Partitioning, Position};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+
+use super::reply_tag::ReplyTag;
 
 /// A window ends with this many bytes. The memory of a much longer one is not kept.
 const WINDOW_BYTES: usize = 16 << 10;
@@ -21,7 +23,7 @@ pub(super) enum Action<'a> {
 #[derive(Default)]
 pub(super) struct Staging {
     batch: Batch,
-    tags: Vec<Position>,
+    tags: Vec<ReplyTag>,
     submitted: usize,
     key: Vec<u8>,
 }
@@ -41,7 +43,7 @@ impl Staging {
 
     /// Adds an operation on the key that consists of `prefix` and `key`.
     #[inline]
-    pub(super) fn push(&mut self, prefix: &[u8], key: &[u8], action: Action<'_>, tag: Position) {
+    pub(super) fn push(&mut self, prefix: &[u8], key: &[u8], action: Action<'_>, tag: ReplyTag) {
         let key = if prefix.is_empty() {
             key
         } else {
@@ -66,7 +68,7 @@ impl Staging {
         (self.submitted..self.tags.len()).map(move |at| {
             let operation = self.batch.operation(at);
             WindowOperation {
-                position: self.tags[at],
+                position: self.tags[at].encode(),
                 partition: partitioning.of(operation.key()),
                 operation,
             }

@@ -5,10 +5,11 @@ use std::time::Duration;
 use batchkv_protocol::record::{Change, Expiry, Returns, Update, When};
 use batchkv_security::Rights;
 
-use super::answers::{Failure, Format};
+use super::answers::Failure;
 use super::commands::{self, Command, Job, Time, printed};
 use super::parse;
 use super::replies::{Error, NO_INTEGER, SYNTAX};
+use super::reply_tag::Format;
 use super::staging::Action;
 
 /// How a command is executed. All but the first need a buffered record.

@@ -12,6 +12,11 @@ pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// The memory of a queued word beside its bytes.
 pub(super) const WORD_BYTES: usize = 64;
 
+/// The error for a transaction or a call above [`QUEUED_BYTES_MAX`].
+pub(super) fn too_long() -> Error {
+    format!("ERR a transaction or a script's call may have {QUEUED_BYTES_MAX} bytes, counting {WORD_BYTES} more per word: split it").into()
+}
+
 /// A command that owns its arguments.
 pub(super) struct Call {
     pub(super) command: &'static Command,

@@ -3,27 +3,24 @@
 use std::sync::{Arc, OnceLock};
 
 use batchkv_client::Batch;
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Change, Update};
 use batchkv_security::Rights;
 
-use super::{AdvanceContext, Session, SessionEnd, Step};
+use super::{AdvanceContext, Phase, Session, SessionEnd};
 use crate::dispatch::{Drained, Store};
 use crate::executor::Executor;
 use crate::resp::answers::Failure;
-use crate::resp::bytes::Bytes;
 use crate::resp::commands::{self, Command, Job, Words};
 use crate::resp::database::Database;
 use crate::resp::key_job::{self, Caller, KeyJob, Outcome};
 use crate::resp::key_queues::ROUND_KEYS;
 use crate::resp::keyspace::{self, Search};
-use crate::resp::parse::{self, Fault};
 use crate::resp::replies::{Error, Replies};
 use crate::resp::staging::Action;
 use crate::resp::strings::{self, Plan};
 use crate::resp::task::Task;
 use crate::resp::transaction::{
-    Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch,
+    Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch, too_long,
 };
 
 impl<X: Executor> Session<X> {
@@ -92,18 +89,16 @@ impl<X: Executor> Session<X> {
     ) -> bool {
         let (arguments, database) = (words.arguments(), self.client.database);
         if !command.has_keys() {
-            let is_next = self.drain(context) == Drained::All;
-            if is_next
-                && let Err(error) = self.execute_alone(
-                    context.executor,
-                    command.job,
-                    arguments,
-                    &mut context.replies,
-                )
-            {
-                context.replies.error(error);
+            if self.drain(context) != Drained::All {
+                return false;
             }
-            return is_next;
+            let replies = &mut context.replies;
+            if let Err(error) =
+                self.execute_alone(context.executor, command.job, arguments, replies)
+            {
+                replies.error(error);
+            }
+            return true;
         }
         let key = arguments[0];
         let needs_queue = |action| {
@@ -117,7 +112,8 @@ impl<X: Executor> Session<X> {
                 if !self.jobs.is_empty() {
                     return false;
                 }
-                self.staging
+                self.operations
+                    .staging
                     .push(database.prefix(), key, action, format.tag());
             }
             Ok(_) => {
@@ -127,8 +123,12 @@ impl<X: Executor> Session<X> {
                     arguments: arguments.iter().map(|it| it.to_vec()).collect(),
                 });
             }
-            Err(_) if self.drain(context) != Drained::All => return false,
-            Err(error) => context.replies.error(error),
+            Err(error) => {
+                if self.drain(context) != Drained::All {
+                    return false;
+                }
+                context.replies.error(error);
+            }
         }
         true
     }
@@ -150,7 +150,7 @@ impl<X: Executor> Session<X> {
             (Job::Discard | Job::Unwatch | Job::Reset, _) => {
                 (self.transaction, self.watch, self.queued_bytes) = (None, None, 0)
             }
-            (Job::Quit, _) => self.end = Some(SessionEnd::Quit),
+            (Job::Quit, _) => self.phase = Phase::Ended(SessionEnd::Quit),
             _ => {}
         }
         if job == Job::Reset {
@@ -190,7 +190,7 @@ impl<X: Executor> Session<X> {
             _ => {
                 let clock = &|| executor.now(None);
                 if self.client.execute(job, arguments, clock, replies).is_err() {
-                    self.end = Some(SessionEnd::Denied);
+                    self.phase = Phase::Ended(SessionEnd::Denied);
                 }
             }
         }
@@ -205,57 +205,24 @@ impl<X: Executor> Session<X> {
         &mut self,
         work: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     ) {
-        self.task = Some(Task::start(work));
+        self.phase = Phase::Running(Task::start(work));
     }
 
-    /// Copies the arguments of a script or of a command in a transaction, and queues it after the last one.
-    pub(super) fn collect(
-        &mut self,
-        replies: &mut Replies<'_>,
-        input: &mut Bytes,
-    ) -> Result<Step, Fault> {
-        let has_pending = self.has_pending();
-        while let Some((call, left @ 1..)) = &mut self.collected {
-            let Some(argument) = parse::argument(input.held(), 0)? else {
-                return Ok(Step::Starved);
-            };
-            if argument.bytes > VALUE_BYTES_MAX || self.queued_bytes > QUEUED_BYTES_MAX {
-                if has_pending {
-                    return Ok(Step::Blocked);
-                }
-                (self.skipped_arguments, self.collected) = (*left, None);
-                self.refuse(
-                    None,
-                    &Failure::of_value(argument.bytes).map_or_else(too_long, Error::from),
-                    replies,
-                );
-                return Ok(Step::Done);
-            }
-            let Some(word) = argument.within(input.held()) else {
-                return Ok(Step::Starved);
-            };
-            call.arguments.push(word.to_vec());
-            *left -= 1;
-            self.queued_bytes += WORD_BYTES + word.len();
-            input.consume(argument.end());
-        }
-        let (call, _) = self.collected.take().expect("the caller has checked it");
-        self.frames += 1;
+    /// Queues a script, or a command of a transaction.
+    pub(super) fn queue_copied(&mut self, call: Call, replies: &mut Replies<'_>) {
         self.queued_bytes += WORD_BYTES;
-        match &mut self.transaction {
-            None => self.queue(call),
-            Some(_) if self.queued_bytes > QUEUED_BYTES_MAX => {
-                self.refuse(None, &too_long(), replies)
-            }
-            Some(transaction) => {
-                replies.raw(b"+QUEUED\r\n");
-                match transaction.is_aborted {
-                    true => self.queued_bytes = 0,
-                    false => transaction.calls.push(call),
-                }
-            }
+        let Some(transaction) = &mut self.transaction else {
+            return self.queue(call);
+        };
+        if self.queued_bytes > QUEUED_BYTES_MAX {
+            return self.refuse(None, &too_long(), replies);
         }
-        Ok(Step::Done)
+        replies.raw(b"+QUEUED\r\n");
+        if transaction.is_aborted {
+            self.queued_bytes = 0;
+        } else {
+            transaction.calls.push(call);
+        }
     }
 
     /// The steps of a script or of a command with keys, each with the store's key.
@@ -288,7 +255,9 @@ impl<X: Executor> Session<X> {
                 watched: None,
             });
         }
-        self.is_draining = self.jobs.len() >= ROUND_KEYS;
+        if self.jobs.len() >= ROUND_KEYS {
+            self.begin_draining();
+        }
     }
 
     fn run_jobs(&self, jobs: Vec<KeyJob>) -> impl Future<Output = Vec<Outcome>> + use<X> {
@@ -401,7 +370,3 @@ impl<X: Executor> Session<X> {
 
 /// Such commands of a transaction run without a pause, and some have long replies.
 const KEYLESS_COMMANDS_MAX: usize = 1000;
-
-fn too_long() -> Error {
-    format!("ERR a transaction or a script's call may have {QUEUED_BYTES_MAX} bytes, counting {WORD_BYTES} more per word: split it").into()
-}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use batchkv_protocol::availability::Availability;
 
-use super::{Session, SessionEnd};
+use super::{Phase, Session, SessionEnd};
 use crate::executor::Executor;
 use crate::resp::client_counters::ClientTotals;
 use crate::resp::commands::Job;
@@ -65,13 +65,9 @@ impl<X: Executor> Session<X> {
     }
 
     fn settings(&self, executor: &X) -> Settings {
-        let details = self.identity.as_ref().and_then(|it| it.details.get());
-        // Only a server with a data directory has the setting `sync`.
-        let has_sync =
-            || details.is_some_and(|it| it.0().settings.iter().any(|(name, _)| name == "sync"));
         let evictor = executor.evictor().and_then(|slot| slot.get());
         Settings {
-            is_durable: executor.commit_wait().is_some() || has_sync(),
+            is_durable: executor.is_durable(),
             max_memory_bytes: self.identity.as_ref().and_then(|it| it.max_memory_bytes),
             eviction: evictor.map(|it| it.policy()),
             max_connections: self.server.max_connections,
@@ -116,7 +112,7 @@ impl<X: Executor> Session<X> {
         let commands = std::mem::take(&mut self.new_commands);
         self.counted
             .0
-            .add(commands, std::mem::take(&mut self.tally.lookups));
+            .add(commands, std::mem::take(&mut self.operations.tally.lookups));
     }
 
     /// A member that is cut off ends the connection at once, because its pending commands would only wait.
@@ -124,7 +120,7 @@ impl<X: Executor> Session<X> {
     pub(super) fn is_cut_off(&mut self) -> bool {
         let is_cut_off = self.sentinel.dismissal() == Some(Availability::CutOff);
         if is_cut_off {
-            self.end = Some(SessionEnd::Quit);
+            self.phase = Phase::Ended(SessionEnd::Quit);
         }
         is_cut_off
     }
@@ -138,7 +134,7 @@ impl<X: Executor> Session<X> {
         }
         let is_between = self.transaction.is_none() && self.watch.is_none();
         if dismissal == Some(Availability::CutOff) || dismissal.is_some() && is_between {
-            self.end = Some(SessionEnd::Quit);
+            self.phase = Phase::Ended(SessionEnd::Quit);
         }
     }
 }

@@ -1,0 +1,354 @@
+//! Reads a session's input. A command may arrive in any number of pieces, so [`Expected`] keeps the position within it.
+
+use std::mem;
+
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_security::Rights;
+
+use super::{AdvanceContext, Phase, Session, SessionEnd, Step};
+use crate::dispatch::Drained;
+use crate::executor::Executor;
+use crate::resp::answers::{Failure, ReplySink};
+use crate::resp::arguments::{LongCommand, Next};
+use crate::resp::bytes::Bytes;
+use crate::resp::commands::{self, Command, Job, Words};
+use crate::resp::inline;
+use crate::resp::parse::{self, Fault, LINE_BYTES_MAX};
+use crate::resp::replies::{Error, Replies};
+use crate::resp::transaction::{self, Call, QUEUED_BYTES_MAX, WORD_BYTES};
+
+/// What comes next in the input.
+pub(super) enum Expected {
+    Command,
+    /// Arguments that are executed while they arrive.
+    Arguments(LongCommand),
+    /// Arguments that are copied: those of a script, or of a command in a transaction.
+    Copied {
+        call: Call,
+        left: usize,
+    },
+    /// Arguments that nobody uses.
+    Skipped(Skip),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Skip {
+    /// The rest of the current argument.
+    bytes: usize,
+    /// Whole arguments after it.
+    arguments: usize,
+    /// The command that continues afterwards.
+    then: Option<LongCommand>,
+}
+
+impl Expected {
+    /// The rest of `command`, if it has one.
+    fn rest_of(command: Option<LongCommand>) -> Self {
+        let unfinished = command.filter(|it| it.left > 0);
+        unfinished.map_or(Self::Command, Self::Arguments)
+    }
+
+    fn skipping(arguments: usize, then: Option<LongCommand>) -> Self {
+        if arguments == 0 {
+            return Self::rest_of(then);
+        }
+        Self::Skipped(Skip {
+            bytes: 0,
+            arguments,
+            then,
+        })
+    }
+}
+
+impl<X: Executor> Session<X> {
+    /// Uses the next part of `input`.
+    pub(super) fn step(
+        &mut self,
+        context: &mut AdvanceContext<'_, '_, X>,
+        input: &mut Bytes,
+    ) -> Result<Step, Fault> {
+        if self.operations.staging.is_full() {
+            self.operations
+                .submit_staged(context.scratch, &mut context.replies);
+            if !self.operations.staging.is_empty() {
+                return Ok(Step::Blocked);
+            }
+        }
+        match self.expected {
+            Expected::Command => {
+                if self.has_fast_path()
+                    && let Some(step) = self.read_gets_and_sets(context, input)
+                {
+                    return Ok(step);
+                }
+                self.read_command(context, input)
+            }
+            Expected::Arguments(command) => {
+                self.read_arguments(command, &mut context.replies, input)
+            }
+            Expected::Copied { .. } => self.copy_arguments(&mut context.replies, input),
+            Expected::Skipped(skip) => self.skip_argument(skip, input),
+        }
+    }
+
+    /// Whether gets and sets need no check, no prefix and no queue.
+    #[inline]
+    fn has_fast_path(&self) -> bool {
+        let all = Rights::READ.and(Rights::WRITE);
+        self.operations.staging.is_empty()
+            && self.client.peer.rights().include(all)
+            && self.transaction.is_none()
+            && self.jobs.is_empty()
+            && self.client.database.prefix().is_empty()
+            && !self.client.is_database_refused
+    }
+
+    /// Executes a window of gets and sets. `None` if the next command is none, or incomplete.
+    #[inline]
+    fn read_gets_and_sets(
+        &mut self,
+        context: &mut AdvanceContext<'_, '_, X>,
+        input: &mut Bytes,
+    ) -> Option<Step> {
+        let window = self
+            .operations
+            .submit_from(input, context.scratch, &mut context.replies);
+        self.frames += window.submitted as u64;
+        self.new_commands += window.submitted as u64;
+        if window.read == 0 {
+            None
+        } else if window.submitted == window.read {
+            Some(Step::Done)
+        } else if self.operations.pipeline.is_empty() {
+            Some(Step::Full)
+        } else {
+            Some(Step::Blocked)
+        }
+    }
+
+    /// Reads a command's name, and all of a short command.
+    fn read_command(
+        &mut self,
+        context: &mut AdvanceContext<'_, '_, X>,
+        input: &mut Bytes,
+    ) -> Result<Step, Fault> {
+        let held = input.held();
+        match held.first() {
+            None => return Ok(Step::Starved),
+            Some(b'*') => {}
+            Some(_) => return self.read_inline(input),
+        }
+        let Some((count, begin)) = parse::count(held)? else {
+            return Ok(Step::Starved);
+        };
+        if count == 0 {
+            input.consume(begin);
+            return Ok(Step::Done);
+        }
+        let Some(name) = parse::argument(held, begin)? else {
+            return Ok(Step::Starved);
+        };
+        let command = name.within(held).and_then(Command::named);
+        let admitted = command.map(|command| self.admit(command, count).map(|()| command));
+        if let Some(Ok(command)) = admitted
+            && let Some(expected) = self.piecewise(command, count - 1)
+        {
+            if matches!(expected, Expected::Arguments(_)) && !self.jobs.is_empty() {
+                return Ok(Step::Blocked);
+            }
+            self.expected = expected;
+            self.new_commands += 1;
+            input.consume(name.end());
+            return Ok(Step::Done);
+        }
+        let Some(words) = &Words::read(held, begin, count)? else {
+            return Ok(Step::Starved);
+        };
+        if let Some(Ok(command)) = admitted
+            && !words.is_cut
+        {
+            if !self.execute(context, command, words) {
+                return Ok(Step::Blocked);
+            }
+            self.new_commands += 1;
+        } else {
+            if self.drain(context) != Drained::All {
+                return Ok(Step::Blocked);
+            }
+            let error = admitted.and_then(Result::err);
+            self.refuse_words(command, error, words, &mut context.replies);
+        }
+        self.frames += 1;
+        self.expected = Expected::skipping(count - words.len(), None);
+        let end = words.end;
+        input.consume(end);
+        Ok(Step::Done)
+    }
+
+    /// How a command's arguments are read one by one. `None` if they are read at once.
+    #[inline]
+    fn piecewise(&self, command: &'static Command, arguments: usize) -> Option<Expected> {
+        let left = arguments;
+        if command.is_script() || self.transaction.is_some() && command.is_queued() {
+            let arguments = Vec::new();
+            let call = Call { command, arguments };
+            return Some(Expected::Copied { call, left });
+        }
+        let job = command.job;
+        command
+            .is_long()
+            .then_some(Expected::Arguments(LongCommand {
+                job,
+                arguments,
+                left,
+            }))
+    }
+
+    /// Answers a command that is unknown, is not admitted because of `error`, or is too long.
+    #[cold]
+    fn refuse_words(
+        &mut self,
+        command: Option<&Command>,
+        error: Option<Error>,
+        words: &Words<'_>,
+        replies: &mut Replies<'_>,
+    ) {
+        if let Some(command) = command {
+            let error = error.unwrap_or_else(|| commands::too_long(command.name));
+            self.refuse(Some(command.job), &error, replies);
+        } else if matches!(&words.name().to_ascii_lowercase()[..], b"post" | b"host:") {
+            // A browser that was made to send a request here must not have its body executed.
+            self.phase = Phase::Ended(SessionEnd::Quit);
+        } else {
+            self.refuse(None, &commands::unknown(words), replies);
+        }
+    }
+
+    /// Stages a window of a command's arguments.
+    fn read_arguments(
+        &mut self,
+        mut command: LongCommand,
+        replies: &mut Replies<'_>,
+        input: &mut Bytes,
+    ) -> Result<Step, Fault> {
+        let before = command.left;
+        let mut skipped = 0;
+        let step = loop {
+            if command.left == 0 || self.operations.staging.is_full() || skipped > 0 {
+                break Ok(Step::Done);
+            }
+            match command.next(input.held(), &self.client.database) {
+                Ok(Next::Operation(key, action, bytes)) => {
+                    let prefix = self.client.database.prefix();
+                    self.operations
+                        .staging
+                        .push(prefix, key, action, command.tag());
+                    input.consume(bytes);
+                }
+                Ok(Next::Impossible(_)) if self.has_pending() => break Ok(Step::Blocked),
+                Ok(Next::Impossible(failure)) => {
+                    let found = if command.job == Job::MultiSet {
+                        Err(failure)
+                    } else {
+                        Ok(None)
+                    };
+                    let tally = &mut self.operations.tally;
+                    ReplySink { replies, tally }.status(command.tag(), found);
+                    skipped = command.stride();
+                }
+                Ok(Next::Incomplete) => break Ok(Step::Starved),
+                Err(fault) => break Err(fault),
+            }
+            command.left -= command.stride();
+        };
+        self.frames += u64::from(command.left < before);
+        self.expected = Expected::skipping(skipped, Some(command));
+        step
+    }
+
+    /// Copies the arguments of [`Expected::Copied`], and queues the command after the last one.
+    fn copy_arguments(
+        &mut self,
+        replies: &mut Replies<'_>,
+        input: &mut Bytes,
+    ) -> Result<Step, Fault> {
+        let has_pending = self.has_pending();
+        while let Expected::Copied {
+            call,
+            left: left @ 1..,
+        } = &mut self.expected
+        {
+            let Some(argument) = parse::argument(input.held(), 0)? else {
+                return Ok(Step::Starved);
+            };
+            if argument.bytes > VALUE_BYTES_MAX || self.queued_bytes > QUEUED_BYTES_MAX {
+                if has_pending {
+                    return Ok(Step::Blocked);
+                }
+                self.expected = Expected::skipping(*left, None);
+                let error = Failure::of_value(argument.bytes)
+                    .map_or_else(transaction::too_long, Error::from);
+                self.refuse(None, &error, replies);
+                return Ok(Step::Done);
+            }
+            let Some(word) = argument.within(input.held()) else {
+                return Ok(Step::Starved);
+            };
+            call.arguments.push(word.to_vec());
+            *left -= 1;
+            self.queued_bytes += WORD_BYTES + word.len();
+            input.consume(argument.end());
+        }
+        if let Expected::Copied { call, .. } = mem::replace(&mut self.expected, Expected::Command) {
+            self.frames += 1;
+            self.queue_copied(call, replies);
+        }
+        Ok(Step::Done)
+    }
+
+    fn skip_argument(&mut self, mut skip: Skip, input: &mut Bytes) -> Result<Step, Fault> {
+        if skip.bytes == 0 {
+            let Some(argument) = parse::argument(input.held(), 0)? else {
+                return Ok(Step::Starved);
+            };
+            skip.arguments -= 1;
+            skip.bytes = argument.end();
+        }
+        let skipped = skip.bytes.min(input.len());
+        input.consume(skipped);
+        skip.bytes -= skipped;
+        self.frames += 1;
+        if skip.bytes > 0 {
+            self.expected = Expected::Skipped(skip);
+            return Ok(Step::Starved);
+        }
+        self.expected = Expected::skipping(skip.arguments, skip.then);
+        Ok(Step::Done)
+    }
+
+    /// Reads an inline command.
+    #[cold]
+    fn read_inline(&mut self, input: &mut Bytes) -> Result<Step, Fault> {
+        let held = input.held();
+        let Some(end) = held.iter().position(|byte| *byte == b'\n') else {
+            if held.len() > LINE_BYTES_MAX {
+                return Err(Fault::LongLine);
+            }
+            return Ok(Step::Starved);
+        };
+        let line = held[..end].strip_suffix(b"\r").unwrap_or(&held[..end]);
+        let words = inline::words(line).ok_or(Fault::Quotes)?;
+        input.consume(end + 1);
+        let mut command = Bytes::default();
+        if !words.is_empty() {
+            command.push(format!("*{}\r\n", words.len()).as_bytes());
+        }
+        for word in &words {
+            command.push(format!("${}\r\n", word.len()).as_bytes());
+            command.push(word);
+            command.push(b"\r\n");
+        }
+        self.inline = command;
+        Ok(Step::Done)
+    }
+}
