@@ -17,6 +17,16 @@ pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{}{suffix}", batchkv_version::WITH_COMMIT)
 });
 
+/// Checks that the program has real sockets, threads and clocks. `cargo build --all-features` replaces them.
+pub(crate) fn check_real() -> Result<(), &'static str> {
+    if cfg!(feature = "simulation") {
+        return Err(
+            "this program was built with the feature `simulation`, which is only for tests; build it without `--all-features`",
+        );
+    }
+    Ok(())
+}
+
 /// Checks that the program has the part that a given flag needs.
 pub(crate) fn check(flag: &str, is_given: bool, has_part: bool) -> Result<(), String> {
     match is_given && !has_part {

@@ -86,6 +86,7 @@ fn start_again() -> io::Error {
 
 fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     settings.log.install()?;
+    features::check_real().map_err(anyhow::Error::msg)?;
     if settings.cluster.is_some() {
         memory_limit::check_member(Container::here().memory_limit_bytes())?;
     }
