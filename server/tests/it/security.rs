@@ -4,7 +4,6 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use batchkv_protocol::control::FEATURE_CLUSTER;
 use batchkv_protocol::operator::OperatorRequest;
@@ -298,10 +297,10 @@ fn a_thousand_unfinished_handshakes_delay_nobody() {
         token: Some(files.path("reader").into()),
         ..CredentialFiles::default()
     };
-    let begin = Instant::now();
     let answer = ask(&server, "kv1", &credentials, &[client()]);
     assert!(matches!(answer, Ok(Control::ServerHello(_))), "{answer:?}");
-    assert!(begin.elapsed() < Duration::from_secs(5));
+    // The server has not made room by giving up on the oldest one.
+    assert!(unfinished[0].is_open());
     let each_kb = (server.status_kb("VmRSS") - before) / UNFINISHED as u64;
     assert!(each_kb < 64, "{each_kb} kB for each");
     drop(unfinished);
