@@ -98,7 +98,7 @@ struct Row {
 /// Counts every layer and prints the table. `with_misses`: whether caches are simulated, which takes ten times as long.
 pub(crate) fn run(with_misses: bool) -> io::Result<()> {
     let programs = Programs::find()?;
-    let out = programs.scratch("callgrind")?;
+    let out = programs.scratch("callgrind");
     let sizes = match with_misses {
         true => LEVEL_2_KIB.map(Some).to_vec(),
         false => vec![None],

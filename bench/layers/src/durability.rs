@@ -47,21 +47,10 @@ pub(crate) struct Args {
     output: Option<PathBuf>,
 }
 
-/// A directory that is removed when the measurement ends.
-struct Scratch(PathBuf);
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // A failure here leaves only files of the measurement.
-        let _removed = fs::remove_dir_all(&self.0);
-    }
-}
-
 pub(crate) fn run(args: &Args) -> io::Result<()> {
     let programs = Programs::find()?;
-    let name = format!("batchkv-durability-{}", std::process::id());
-    let scratch = Scratch(args.directory.join(name));
-    fs::create_dir_all(&scratch.0)?;
+    fs::create_dir_all(&args.directory)?;
+    let scratch = tempfile::TempDir::with_prefix_in("batchkv-durability-", &args.directory)?;
     let mut output = args.output.as_ref().map(File::create).transpose()?;
     if let Some(output) = &mut output {
         writeln!(
@@ -71,7 +60,7 @@ pub(crate) fn run(args: &Args) -> io::Result<()> {
     }
     say(format_args!(
         "a sync of 4 KiB takes this disk {:.2} ms",
-        sync_time(&scratch.0)?.as_secs_f64() * 1e3
+        sync_time(scratch.path())?.as_secs_f64() * 1e3
     ));
     say(format_args!(
         "engine       sync    batch size     records      put s      get s   delete s"
@@ -80,7 +69,13 @@ pub(crate) fn run(args: &Args) -> io::Result<()> {
         for (batch_size, records) in grid(args.quick) {
             let rounds = args.rounds.unwrap_or(if args.quick { 1 } else { 3 });
             let secs = median(rounds, || {
-                measure(&programs, &scratch.0, (engine, sync), batch_size, records)
+                measure(
+                    &programs,
+                    scratch.path(),
+                    (engine, sync),
+                    batch_size,
+                    records,
+                )
             })?;
             let [put, get, delete] = secs;
             say(format_args!(
@@ -95,8 +90,8 @@ pub(crate) fn run(args: &Args) -> io::Result<()> {
         }
     }
     let records = if args.quick { 10_000 } else { 1_000_000 };
-    let directory = Scratch(scratch.0.join("data"));
-    let [put, get, delete] = in_process::measure(&directory.0, records, &[b'v'; VALUE_BYTES])?;
+    let directory = tempfile::TempDir::new_in(&scratch)?;
+    let [put, get, delete] = in_process::measure(directory.path(), records, &[b'v'; VALUE_BYTES])?;
     say(format_args!(
         "lsm in process, one at a time {records:>22} {put:>10.3} {get:>10.3} {delete:>10.3}"
     ));
@@ -137,11 +132,11 @@ fn measure(
     batch_size: usize,
     records: usize,
 ) -> io::Result<[f64; 3]> {
-    let directory = Scratch(scratch.join("data"));
+    let directory = tempfile::TempDir::new_in(scratch)?;
     let mut command = Command::new(programs.server());
     command.args(["--engine", engine, "--sync", sync, "--data-dir"]);
     let server = Server::start({
-        command.arg(&directory.0);
+        command.arg(directory.path());
         command
     })?;
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -14,7 +14,7 @@ const INVALID: i32 = 1;
 /// The programs that `cargo build --release --workspace` has built, and a directory for their results.
 pub(crate) struct Programs {
     directory: PathBuf,
-    output: PathBuf,
+    output: tempfile::TempDir,
 }
 
 /// The client's figures for a run.
@@ -38,7 +38,7 @@ impl Programs {
                 return Err(io::Error::new(io::ErrorKind::NotFound, text));
             }
         }
-        let output = std::env::temp_dir().join(format!("batchkv-bench-{}", std::process::id()));
+        let output = tempfile::TempDir::with_prefix("batchkv-bench-")?;
         Ok(Self { directory, output })
     }
 
@@ -51,9 +51,8 @@ impl Programs {
     }
 
     /// The path for a file that is removed when the measurement ends.
-    pub(crate) fn scratch(&self, name: &str) -> io::Result<PathBuf> {
-        std::fs::create_dir_all(&self.output)?;
-        Ok(self.output.join(name))
+    pub(crate) fn scratch(&self, name: &str) -> PathBuf {
+        self.output.path().join(name)
     }
 
     /// Runs `command`, which is the client or starts it, against the server at `address`.
@@ -81,15 +80,14 @@ impl Programs {
     ) -> io::Result<Ran> {
         let status = command
             .args(["--hosts", address, "--output"])
-            .arg(&self.output)
+            .arg(self.output.path())
             .args(flags)
             .stdout(Stdio::null())
             .status()?;
         if !status.code().is_some_and(is_fine) {
             return Err(io::Error::other(format!("batchkv-client failed: {status}")));
         }
-        let summary: Value =
-            serde_json::from_slice(&std::fs::read(self.output.join("summary.json"))?)?;
+        let summary: Value = serde_json::from_slice(&std::fs::read(self.scratch("summary.json"))?)?;
         let servers = summary["per_server"].as_array().into_iter().flatten();
         let kinds = |server: &Value| {
             ["gets", "puts", "deletes"].map(|kind| server["answered"][kind].as_u64())
@@ -99,13 +97,6 @@ impl Programs {
             ops_per_sec: summary["ops_per_sec"].as_f64().unwrap_or(0.0),
             commit: summary["commit"].as_str().unwrap_or("unknown").to_owned(),
         })
-    }
-}
-
-impl Drop for Programs {
-    fn drop(&mut self) {
-        // A failure here leaves only this process's own results.
-        let _ = std::fs::remove_dir_all(&self.output);
     }
 }
 

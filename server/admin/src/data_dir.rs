@@ -1,13 +1,14 @@
 //! Checks and copies a server's data directory.
 
 use std::path::Path;
-use std::{env, fs, io, process};
+use std::{fs, io};
 
 use anyhow::{Context, anyhow, bail};
 use batchkv_journal::{
     ASSIGNMENT_FILE, Disk, IN_FILES, MEMBER, Replay, is_cluster_backup, open_for_backup,
 };
-use batchkv_store::{LsmFiles, check_lsm};
+use batchkv_store::{FilesReport, LsmFiles, check_lsm};
+use tempfile::TempDir;
 
 use crate::backup::Backup;
 use crate::target::TargetDirectory;
@@ -34,16 +35,7 @@ pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
     let found = batchkv_journal::check(&disk, &mut blocks);
     let found = found.with_context(|| path.display().to_string())?;
     let files = path.join(ENGINE_FILES);
-    // The engine needs to write beside its files: it gets links to them in a temporary directory.
-    let links = env::temp_dir().join(format!("batchkv-check-{}", process::id()));
-    let engine = check_lsm(&files, &links);
-    let engine = engine.with_context(|| {
-        format!(
-            "{}, read through links in {}",
-            files.display(),
-            links.display()
-        )
-    })?;
+    let engine = check_engine(&files)?;
     let checkpoint = match (found.checkpoint, engine) {
         (None, _) => String::new(),
         (Some(sequence), _) if !blocks.are_in_files => {
@@ -69,6 +61,32 @@ pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
         found.records,
         found.bytes,
     ))
+}
+
+/// Reads all files of the engine `lsm`, if it has any.
+fn check_engine(files: &Path) -> anyhow::Result<Option<FilesReport>> {
+    if !files
+        .try_exists()
+        .with_context(|| files.display().to_string())?
+    {
+        return Ok(None);
+    }
+    // The engine needs to write beside its files, so it gets links to them.
+    let scratch = temporary_directory("batchkv-check-")?;
+    let links = scratch.path().join(ENGINE_FILES);
+    check_lsm(files, &links).with_context(|| {
+        format!(
+            "{}, read through links in {}",
+            files.display(),
+            links.display()
+        )
+    })
+}
+
+/// A new directory in `TMPDIR`, which ends with the value.
+pub(crate) fn temporary_directory(prefix: &str) -> anyhow::Result<TempDir> {
+    TempDir::with_prefix(prefix)
+        .context("cannot make a temporary directory; TMPDIR names another place")
 }
 
 /// Copies a server's directory, which may be in use, and checks the copy. Returns a description of its content.

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::{env, fs, io, mem, process};
+use std::{io, mem};
 
 use anyhow::{Context, anyhow, bail};
 use batchkv_client::{Batch, Expiry, Update, When};
@@ -127,19 +127,17 @@ impl<F: FnMut(LogRow<'_>) -> anyhow::Result<()>> RowReader<'_, F> {
         batchkv_cli::open_file_limit::raise_limit();
         let files = LsmFiles::hold(&self.path.join(ENGINE_FILES))?;
         let files = files.context("the engine's files are missing")?;
-        let copy = env::temp_dir().join(format!("batchkv-restore-{}", process::id()));
+        make_new_files_private();
+        let copy = data_dir::temporary_directory("batchkv-restore-")?;
         let unwritten = || {
             format!(
                 "cannot copy the engine's files to {}; TMPDIR names another place",
-                copy.display()
+                copy.path().display()
             )
         };
-        make_new_files_private();
-        fs::create_dir(&copy).with_context(unwritten)?;
-        let copied = files.copy(&copy).with_context(unwritten);
-        let exported = copied.and_then(|_| self.export(&copy));
-        fs::remove_dir_all(&copy)?;
-        exported
+        files.copy(copy.path()).with_context(unwritten)?;
+        self.export(copy.path())?;
+        Ok(copy.close()?)
     }
 
     fn export(&mut self, files: &Path) -> anyhow::Result<()> {
