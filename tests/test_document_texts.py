@@ -1,6 +1,6 @@
 """The pages, headings, files and metrics that the documents name exist, and their lines are short.
 
-These tests read files only, and need no programs.
+These tests read files only, and need no built programs.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from source_trees import packages
 from support import CHECKOUT
 
 PAGES = sorted((CHECKOUT / "docs").glob("*.md"))
@@ -79,6 +80,21 @@ def test_metrics_that_are_named_exist(document: Path) -> None:
 def test_lines_outside_tables_are_short(document: Path) -> None:
     lines = enumerate(document.read_text(encoding="utf-8").splitlines(), start=1)
     assert [number for number, line in lines if len(line) > LINE_CHARACTERS_MAX and not line.startswith("|")] == []
+
+
+def test_the_architecture_has_each_crate_with_its_dependencies() -> None:
+    layout = (CHECKOUT / "ARCHITECTURE.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\|[^|\n]*\| `([\w/]+)/` \|[^|\n]*\|([^|\n]*)\|$", layout, re.MULTILINE)
+    listed = {}
+    for folder, cell in rows:
+        required, _, optional = cell.partition("(")
+        listed[folder] = {name: False for name in re.findall(r"\w+", required)} | {name: True for name in re.findall(r"\w+", optional)}
+    found = {}
+    for package in packages(CHECKOUT).values():
+        own = [it for it in package["dependencies"] if it["name"].startswith("batchkv-") and it["kind"] is None]
+        folder = Path(package["manifest_path"]).parent.relative_to(CHECKOUT)
+        found[str(folder)] = {it["name"].removeprefix("batchkv-"): it["optional"] for it in own}
+    assert listed == found
 
 
 def test_readme_lists_every_page() -> None:

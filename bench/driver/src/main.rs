@@ -14,7 +14,7 @@
 //! No two files use each other. Inside `load/` the order is
 //!
 //! ```text
-//! control (a worker's life cycle) -> task (fills its buffers) -> connections -> request (one in flight)
+//! control (a worker's life cycle) -> task_set -> task (fills its buffers) -> connections -> request (one in flight)
 //!     -> source (generates operations) -> buffer -> worker (state that these share) -> cluster_stats, worker_stats
 //!     -> report (messages to the main thread), memory, server_registry, step
 //! ```

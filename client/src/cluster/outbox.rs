@@ -1,4 +1,6 @@
 //! Holds the parts of batches with writes until their [wave](super::waves) leaves: plain values, without a clock or a socket.
+//!
+//! A full wave leaves at once. It has two groups for each partition, and at least 32.
 
 use super::waves::{Wave, Waves};
 use batchkv_protocol::request::GROUP_BYTES_MAX;

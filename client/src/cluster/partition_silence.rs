@@ -1,4 +1,7 @@
 //! Notices partitions that answer no writes, so that no [wave](super::waves) of other partitions waits for them.
+//!
+//! Until a silent partition answers, its batches gather apart from all others. Before it counts as silent, others wait for its callers
+//! only until their wave is overdue.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

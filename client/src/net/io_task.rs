@@ -1,4 +1,6 @@
 //! The I/O task of a connection: it moves bytes between the socket and a [`Session`], and polls reading and writing together.
+//!
+//! A connection's send buffer has up to 80 KiB. A receive buffer has 64 KiB, and a thread's connections take turns with the empty ones.
 
 use crate::error::Loss;
 use crate::net::connection::{CloseMode, ConnectionShared, ConnectionState, FinalCounts, Traffic};

@@ -4,6 +4,25 @@
 //! socket's buffers in both directions. The more peers are stalled, the less is answered at once.
 //! `socket_buffer.rs` bounds the sockets' receive buffers. Their send buffers keep their size: with 16 KiB, each write to a slow
 //! reader waits 40 ms.
+//!
+//! | buffer | size |
+//! |---|---|
+//! | socket, to send | 256 KiB, of which 16 KiB unsent |
+//! | socket, to receive | 16 to 192 KiB, by its use |
+//! | input | 32 KiB per connection |
+//! | window of 64 operations | about 12 KiB per thread |
+//! | answers | up to 160 KiB per thread |
+//!
+//! Several limits bound a server's buffers. They are independent, so they add up.
+//!
+//! | buffers | limit | defined in |
+//! |---|---|---|
+//! | connections of all protocols | one shared budget | this file |
+//! | receive buffers of clients' sockets | 16 KiB each, and a pool of 13 MiB | `server/src/net/socket_buffer.rs` |
+//! | commands that Redis connections read ahead | half of that budget | `server/src/net/connection/read_ahead.rs` |
+//! | requests and responses of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once half is used | this file |
+//! | values that the gateway awaits | 1 GiB | `server/gateway/src/store.rs` |
+//! | values that a member awaits from leaders | 1 GiB | `server/src/dispatch/forwarder.rs` |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,4 +1,7 @@
 //! The journal while it is written: records, syncs, and the change from one segment to the next.
+//!
+//! The next segment exists before the current one is half full. So the server notices a full disk while running operations still fit.
+//! Each record has a checksum and the log's synced position. So recovery can distinguish damage from a torn last write.
 
 use crate::directory::{Directory, File};
 use crate::error::{JournalFault, OpenError, is_no_room};

@@ -2,6 +2,12 @@
 //!
 //! The search circles through each partition. Of each page of keys, the quarter with the lowest [scores](crate::use_scores) goes.
 //! Threads [sample](Evictor::sample_victims) pages side by side. Where that finds too little, one [lists](Evictor::list_victims) keys.
+//!
+//! The scores lie beside the engine and need no lock. Only one thread evicts at a time in these cases:
+//!
+//! - The engine is `dashmap`.
+//! - The store has fewer than 4,096 records, or fewer than 32 per partition.
+//! - Few records may be evicted.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;

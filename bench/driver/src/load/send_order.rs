@@ -1,4 +1,7 @@
 //! Sorts the steps of a request into classes: each partition that occurs has some, and a record's low bits choose among them.
+//!
+//! With `--dedup-answers` the operations on one record thus stand together. They share a lookup in the engine and a checksum in the
+//! driver. Each get still checks its bucket's version.
 
 use std::mem;
 

@@ -1,5 +1,7 @@
 //! When the operations of a closed loop's batch began, without a time for each: each fill began its
 //! operations evenly between two instants.
+//!
+//! So the driver reads the clock only twice per filled buffer, and once per frame.
 
 use std::time::{Duration, Instant};
 

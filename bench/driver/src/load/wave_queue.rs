@@ -1,6 +1,8 @@
 //! A task's requests to a cluster that wait for their wave. The library has [the rules](batchkv_client::cluster::waves).
 //!
 //! Each step counts as a caller. Reads and writes leave together, so no write is held back for more company than a read.
+//!
+//! Unlike the library, the driver has no rule for a silent partition, because that soon holds all of its `--in-flight`.
 
 use std::cell::RefCell;
 use std::rc::Rc;

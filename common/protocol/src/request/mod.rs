@@ -23,6 +23,8 @@
 //! operation of a group with a flag that it does not know.
 //!
 //! Operations are stored row by row, not in columns: columns decode faster, but need a second copy of each value.
+//!
+//! Framing takes 2 bytes per get and 8 per group.
 
 mod encoded;
 mod frame;

@@ -7,6 +7,8 @@
 //! 3. It is also isolated if it misses a leader, while another member hears that leader and all that it hears itself.
 //!    The best connected member thus always stays.
 //! 4. It is cut off once it has been isolated for a while, and from its start until it is not isolated.
+//!
+//! The members' addresses, whom they hear, and their counts for `INFO` travel at the end of their announcements.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

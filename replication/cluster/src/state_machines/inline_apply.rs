@@ -3,6 +3,8 @@
 //! The way to a worker and back takes longer than a few writes. But all groups of the server stand still meanwhile, so the work
 //! must be short. The caller also needs an idle worker and an engine [whose writes are brief](batchkv_store::Exportable::are_writes_brief).
 //! Such an engine's locks are held for one record at a time.
+//!
+//! So the worker applies everything while the engine compacts, and with the engine `dashmap`. A replica that lags yields between applies.
 
 use super::partition::ProposalContext;
 use crate::proposal::is_of_writes;

@@ -10,6 +10,14 @@
 //!  GroupHandle::status      <-------------- status, log_purge
 //!                                           ticks, early_election   heartbeats and elections
 //! ```
+//!
+//! - The timers of all groups fire together.
+//! - A group has one round in progress, and a second one if the first takes more than 5 ms.
+//! - A proposal is bound to the term in which its caller accepted it. So a deposed leader appends nothing out of order.
+//! - Members drop the entries that all of them have. The log in memory has about 512 KiB, and up to 32 MiB while a member lags.
+//! - A new replica gets a snapshot, because the whole log is longer. Writes during the copy stay in the log, up to twice its normal size.
+//! - If a leader dies during a change of voters, the next leader finishes it.
+//! - A member that restarts from its disk does not vote until every lease that it granted has expired.
 
 mod checkpoint;
 mod early_election;

@@ -1,4 +1,8 @@
 //! Writes checkpoints of all groups of a node while the groups run. The journal's older records are then removed.
+//!
+//! A checkpoint has a snapshot of each group, with the writes made during its copy. The copy pauses only while it keeps up with them.
+//! It is synced in its pauses, once 8 MiB are unsynced, because one long fsync would delay the log's.
+//! A copy without pauses is synced only at its end: a slow disk would otherwise keep it from catching up.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -3,6 +3,8 @@
 //! The copied records, followed by the log records since the checkpoint's begin, give the store's content, in spite of
 //! concurrent writes. If the engine has files of its own, the checkpoint only states that the records are in those
 //! files.
+//!
+//! The copy takes a twentieth of a thread's time.
 
 use std::io;
 use std::sync::Arc;

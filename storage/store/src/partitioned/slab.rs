@@ -5,6 +5,13 @@
 //! Threads take and return blocks in batches, through caches of their own (`thread_cache.rs`).
 //!
 //! Lookups that are under way may still read a freed block: see the invariants in the parent module.
+//!
+//! - All partitions share the classes, and each class has one lock. An overwrite within its class needs no block below 4 KiB.
+//! - `live_bytes` counts tables and the blocks in use. `memory_bytes` adds the free blocks inside spans, and the limit applies to it.
+//!   Blocks in the caches of threads count for the engine's limit, but not for a server's room.
+//! - Freed spans above a reserve of 2 to 32 MiB go back to the system, on Linux only. So do unused parts of tables.
+//!   `memory_bytes` counts neither this reserve, nor the free rest of partly used pages, nor the index of the spans.
+//! - No background thread frees memory: `compaction.rs` lets deletes and puts do that work.
 
 mod relocation;
 mod thread_cache;

@@ -3,6 +3,9 @@
 //! With `n` buckets, a key's bucket is its hash modulo the smallest power of two that is `>= n`. Where no such bucket exists
 //! yet, it is the hash modulo half of that power. The table grows by one bucket at a time: bucket `n` takes over a part of
 //! bucket `n - 2^k`, and of no other. It shrinks by merging its last bucket back.
+//!
+//! One operation splits or merges at most 512 buckets, so no put pauses for long. A thread checks a table's size once in up to 256
+//! of its inserts and deletes.
 
 use super::bucket::{self, Content, Guard, SLOTS, Slot};
 use super::key::{Key, Secrets};

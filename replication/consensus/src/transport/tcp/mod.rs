@@ -7,6 +7,8 @@
 //! A node tries all addresses of a peer, and resolves host names again each time, until it reaches the peer. Waiting messages
 //! are in bounded lanes (`frames`). They are dropped if the peer cannot be reached, or accepts nothing for `STALL_MAX`. The
 //! callers then repeat their requests.
+//!
+//! A heartbeat waits for at most one frame of 64 KiB. The kernel sizes a socket's send buffer, of which 16 KiB may be unsent.
 
 pub(crate) mod frames;
 pub(crate) mod handshake;
