@@ -111,6 +111,9 @@ def test_libraries_and_first_lines_of_scripts_are_those_of_redis(tmp_path: Path)
         "local found = ('a'):match('[a') return found",
         "local found = string.find(false, 'a') return found",
         "return {pcall(string.gsub, 'a', 'a', function() error('mine', 0) end)}",
+        "return {pcall(string.gsub, 'a', 'a', math.floor)}",
+        "return {pcall(string.gsub, 'x', 'x', error)}",
+        "return (('ab'):gsub('.', string.upper))",
         "return (('ab'):gsub('.', setmetatable({}, {__index = function(_, key) return key:upper() end})))",
     ]
     with redis(tmp_path) as path, closing(Peer(path)) as real, serving() as address, closing(Peer(address)) as peer:
@@ -138,7 +141,7 @@ def test_nested_replacements_end_at_a_limit(peer: Peer) -> None:
     assert b"quota" in peer.ask("EVAL", "error('quota: not enough memory')", 0)
 
 
-@pytest.mark.parametrize("replacement", ["text:gmatch('b')", "text:gmatch('b'), 1e9", "{a = 1e308}"])
+@pytest.mark.parametrize("replacement", ["text:gmatch('b')", "text:gmatch('b'), 1e9", "{a = 1e308}", "string.upper"])
 def test_a_replacement_that_runs_none_of_the_scripts_lines_meets_the_time_limit(peer: Peer, replacement: str) -> None:
     script = f"local text = ('a'):rep(2 ^ 20) while true do text:gsub('.', {replacement}) end"
     assert b"the allowed" in peer.ask("EVAL", script, 0)

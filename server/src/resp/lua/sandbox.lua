@@ -49,7 +49,12 @@ function string.gsub(text, pattern, replacement, count_max)
     -- Nor would the calls of a library's function, which has other globals than a script's.
     if not is_table and getfenv(replacement) == _G then
       local of_library = replacement
-      replacement = function(...) return of_library(...) end
+      replacement = function(...)
+        -- Called directly, the function would name this file in its errors.
+        local is_ok, result = pcall(of_library, ...)
+        if not is_ok then error(result, 0) end
+        return result
+      end
     end
     is_in_gsub = true
     local result, count = gsub(text, pattern, replacement)

@@ -235,6 +235,8 @@ impl Searches {
                     .set(outer_bytes + pattern_bytes + out.len());
                 let called = self.protected_call.call::<(bool, Value)>(arguments);
                 self.waiting_bytes.set(outer_bytes);
+                // A library's function runs no instruction that the interpreter would count.
+                self.limits.check(lua)?;
                 match called? {
                     (true, value) => value,
                     (false, problem) => return Ok(Err(problem)),
