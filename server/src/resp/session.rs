@@ -88,6 +88,8 @@ enum Phase {
 enum SessionEnd {
     /// The client has asked for the end, or must change to another member.
     Quit,
+    /// The member is cut off from its cluster. A task that was running goes on, but its replies are lost.
+    CutOff { had_task: bool },
     /// The client's bytes were no commands.
     Fault,
     /// The client has sent a wrong token.
@@ -168,7 +170,10 @@ impl<X: Executor> Session<X> {
 
     /// Whether commands wait for their replies.
     pub(super) fn has_pending(&self) -> bool {
-        let has_task = matches!(self.phase, Phase::Running(_));
+        let has_task = matches!(
+            self.phase,
+            Phase::Running(_) | Phase::Ended(SessionEnd::CutOff { had_task: true })
+        );
         has_task || !self.operations.is_empty() || !self.jobs.is_empty()
     }
 
@@ -228,7 +233,10 @@ impl<X: Executor> Session<X> {
     /// Whether the session has ended because the client asked for it.
     #[must_use]
     pub fn has_quit(&self) -> bool {
-        matches!(self.phase, Phase::Ended(SessionEnd::Quit))
+        matches!(
+            self.phase,
+            Phase::Ended(SessionEnd::Quit | SessionEnd::CutOff { .. })
+        )
     }
 
     /// Executes the commands in `input` and appends the replies to `out`. Stops when the input runs out, or when `out`

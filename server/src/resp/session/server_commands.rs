@@ -120,7 +120,8 @@ impl<X: Executor> Session<X> {
     pub(super) fn is_cut_off(&mut self) -> bool {
         let is_cut_off = self.sentinel.dismissal() == Some(Availability::CutOff);
         if is_cut_off {
-            self.phase = Phase::Ended(SessionEnd::Quit);
+            let had_task = matches!(self.phase, Phase::Running(_));
+            self.phase = Phase::Ended(SessionEnd::CutOff { had_task });
         }
         is_cut_off
     }
