@@ -33,6 +33,8 @@ pub(crate) struct Frame {
 }
 
 /// The memory of a request, used again and again: an ended one leaves it to the next.
+///
+/// A written operation takes 16 bytes, its step and its key's hash, unless a check needs more.
 #[derive(Debug, Default)]
 pub(crate) struct RequestMemory {
     /// In send order: those of one partition stand together, in the order in which they were asked.

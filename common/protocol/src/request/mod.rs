@@ -24,7 +24,7 @@
 //!
 //! Operations are stored row by row, not in columns: columns decode faster, but need a second copy of each value.
 //!
-//! Framing takes 2 bytes per get and 8 per group.
+//! Framing takes 2 bytes per get, 8 per group, and 2 per answer.
 
 mod encoded;
 mod frame;

@@ -15,7 +15,7 @@
 //! - A group has one round in progress, and a second one if the first takes more than 5 ms.
 //! - A proposal is bound to the term in which its caller accepted it. So a deposed leader appends nothing out of order.
 //! - Members drop the entries that all of them have. The log in memory has about 512 KiB, and up to 32 MiB while a member lags.
-//! - A new replica gets a snapshot, because the whole log is longer. Writes during the copy stay in the log, up to twice its normal size.
+//! - A new replica gets a snapshot, because the whole log is longer. Writes during the copy stay in the log, up to 64 MiB.
 //! - If a leader dies during a change of voters, the next leader finishes it.
 //! - A member that restarts from its disk does not vote until every lease that it granted has expired.
 
