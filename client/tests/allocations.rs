@@ -2,8 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // a step that fails is a test that fails
 
-#[path = "it/common/mod.rs"]
-mod common;
+use batchkv_fakes::server as fake_server;
 
 use batchkv_client::{Batch, Client, Options, Outcome};
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -71,7 +70,7 @@ async fn allocations(client: &Client, operations: u32) -> u64 {
 /// The whole client runs on the test's thread.
 #[tokio::test]
 async fn no_operation_costs_an_allocation() {
-    let hosts = [common::start(0, 2), common::start(1, 2)];
+    let hosts = [fake_server::start(0, 2), fake_server::start(1, 2)];
     let client = Client::connect(&hosts, Options::default()).await.unwrap();
     // The buffers grow to their final size.
     allocations(&client, MANY).await;

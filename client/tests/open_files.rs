@@ -3,8 +3,7 @@
 
 #![allow(clippy::unwrap_used)] // a step that fails is a test that fails
 
-#[path = "it/common/mod.rs"]
-mod common;
+use batchkv_fakes::server as fake_server;
 
 use batchkv_client::{Client, Options};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -14,7 +13,7 @@ const OPEN_FILES_MAX: u64 = 64;
 
 #[tokio::test]
 async fn running_out_of_file_descriptors_is_reported() {
-    let address = common::start(0, 1);
+    let address = fake_server::start(0, 1);
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, OPEN_FILES_MAX, hard).unwrap();
     let mut open = Vec::new();

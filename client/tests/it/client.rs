@@ -1,12 +1,12 @@
 //! Tests of the client against a small server over real sockets.
 
-use crate::common::{self, listener};
 use batchkv_client::connect::CONNECT_TIME;
 use batchkv_client::protocol::limits::{
     KEY_BYTES_MAX, OPERATIONS_PER_REQUEST_MAX, VALUE_BYTES_MAX,
 };
 use batchkv_client::protocol::{Control, ErrorFrame, RequestFrame};
 use batchkv_client::{Answers, Batch, BatchError, Client, ConnectError, Options, Outcome};
+use batchkv_fakes::server::{self as fake_server, listener};
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ fn outcomes(answers: &Answers) -> Vec<Outcome<'_>> {
 
 #[tokio::test]
 async fn answers_come_in_the_order_of_the_batch_from_several_servers() {
-    let hosts = [common::start(0, 2), common::start(1, 2)];
+    let hosts = [fake_server::start(0, 2), fake_server::start(1, 2)];
     let client = connect(&hosts).await;
     let mut batch = Batch::new();
     for key in 0..1000_u32 {
@@ -45,7 +45,7 @@ async fn answers_come_in_the_order_of_the_batch_from_several_servers() {
 
 #[tokio::test]
 async fn operations_on_one_key_apply_in_order_and_counts_agree() {
-    let hosts = [common::start(0, 1)];
+    let hosts = [fake_server::start(0, 1)];
     let client = connect(&hosts).await;
     let mut batch = Batch::new();
     batch
@@ -80,7 +80,7 @@ async fn operations_on_one_key_apply_in_order_and_counts_agree() {
 
 #[tokio::test]
 async fn a_batch_longer_than_a_request_is_split_and_keeps_its_order_per_key() {
-    let hosts = [common::start(0, 1)];
+    let hosts = [fake_server::start(0, 1)];
     let client = connect(&hosts).await;
     let mut batch = Batch::new();
     for round in 0..50_000_u32 {
@@ -97,7 +97,7 @@ async fn a_batch_longer_than_a_request_is_split_and_keeps_its_order_per_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_batches_are_in_flight_from_clones_on_a_threaded_runtime() {
-    let hosts = [common::start(0, 2), common::start(1, 2)];
+    let hosts = [fake_server::start(0, 2), fake_server::start(1, 2)];
     let options = Options {
         connections_per_server: 3.try_into().unwrap(),
         ..Options::default()
@@ -132,7 +132,7 @@ async fn many_batches_are_in_flight_from_clones_on_a_threaded_runtime() {
 
 #[tokio::test]
 async fn the_longest_key_and_value_pass() {
-    let hosts = [common::start(0, 1)];
+    let hosts = [fake_server::start(0, 1)];
     let client = connect(&hosts).await;
     let (key, value) = (vec![1; KEY_BYTES_MAX], vec![2; VALUE_BYTES_MAX]);
     let mut batch = Batch::new();
@@ -163,9 +163,9 @@ fn invalid_keys_and_values_are_refused_and_leave_the_batch_unchanged() {
 async fn a_server_that_dies_leaves_unknown_then_not_sent() {
     // The process that answers there later is not the server that the client knows.
     let life = AtomicUsize::new(0);
-    let host = common::start_with(listener(), move |mut peer| {
+    let host = fake_server::start_with(listener(), move |mut peer| {
         let life = life.fetch_add(1, Relaxed) as u32;
-        peer.greet(common::hello(life, 1 + life))?;
+        peer.greet(fake_server::hello(life, 1 + life))?;
         peer.frame()?; // the request; then the connection is dropped
         Ok(())
     });
@@ -202,9 +202,9 @@ async fn a_server_that_dies_leaves_unknown_then_not_sent() {
 
 #[tokio::test]
 async fn a_lost_connection_reconnects_without_resending() {
-    let (store, lives) = (common::Store::default(), AtomicUsize::new(0));
-    let host = common::start_with(listener(), move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let (store, lives) = (fake_server::Store::default(), AtomicUsize::new(0));
+    let host = fake_server::start_with(listener(), move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         let dies = lives.fetch_add(1, Relaxed) < 3;
         while let Some(body) = peer.frame()? {
             if dies {
@@ -235,10 +235,10 @@ async fn a_lost_connection_reconnects_without_resending() {
 #[tokio::test]
 async fn requests_after_a_lost_one_of_their_batch_are_not_sent() {
     const REQUEST: usize = OPERATIONS_PER_REQUEST_MAX;
-    let store = common::Store::default();
+    let store = fake_server::Store::default();
     let is_first = AtomicBool::new(true);
-    let host = common::start_with(listener(), move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let host = fake_server::start_with(listener(), move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         let loses = is_first.swap(false, Relaxed);
         while let Some(body) = peer.frame()? {
             match RequestFrame::parse(&body) {
@@ -271,9 +271,9 @@ async fn requests_after_a_lost_one_of_their_batch_are_not_sent() {
 #[tokio::test]
 async fn a_client_that_is_dropped_leaves_no_connection_behind() {
     let (ended, end) = std::sync::mpsc::channel();
-    let store = common::Store::default();
-    let host = common::start_with(listener(), move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let store = fake_server::Store::default();
+    let host = fake_server::start_with(listener(), move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         while let Some(body) = peer.frame()? {
             peer.respond(&body, &store)?;
         }
@@ -291,8 +291,8 @@ async fn a_client_that_is_dropped_leaves_no_connection_behind() {
 
 #[tokio::test]
 async fn the_servers_error_text_ends_a_connection() {
-    let host = common::start_with(listener(), |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let host = fake_server::start_with(listener(), |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         peer.frame()?;
         let text = "the house is on fire".to_owned();
         peer.say(&Control::Error(ErrorFrame { text }))
@@ -310,8 +310,8 @@ async fn the_servers_error_text_ends_a_connection() {
 
 #[tokio::test]
 async fn a_silent_server_times_out() {
-    let host = common::start_with(listener(), |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let host = fake_server::start_with(listener(), |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         while peer.frame()?.is_some() {}
         Ok(())
     });
@@ -329,7 +329,7 @@ async fn a_silent_server_times_out() {
 #[tokio::test]
 async fn an_unreachable_server_is_an_error_with_its_address() {
     const { assert!(CONNECT_TIME.as_secs() < 5) };
-    let (_held, closed) = common::held_port();
+    let (_held, closed) = fake_server::held_port();
     let error = Client::connect(&[closed.to_string()], Options::default()).await;
     let error = error.unwrap_err().to_string();
     let start = format!("no batchkv server at {closed}: ");
@@ -352,7 +352,7 @@ async fn an_unreachable_server_is_an_error_with_its_address() {
 
 #[tokio::test]
 async fn another_protocol_is_an_error_with_its_address() {
-    let host = common::start_with(listener(), |mut peer| {
+    let host = fake_server::start_with(listener(), |mut peer| {
         peer.stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
     });
     let error = Client::connect(&[&host], Options::default()).await;
@@ -363,7 +363,7 @@ async fn another_protocol_is_an_error_with_its_address() {
 
 #[tokio::test]
 async fn servers_that_do_not_fit_the_list_are_named_with_both_sides() {
-    let (zero, one) = (common::start(0, 2), common::start(1, 2));
+    let (zero, one) = (fake_server::start(0, 2), fake_server::start(1, 2));
     let error = Client::connect(&[&one, &zero], Options::default()).await;
     let error = error.unwrap_err().to_string();
     assert!(
@@ -377,15 +377,15 @@ async fn servers_that_do_not_fit_the_list_are_named_with_both_sides() {
     assert!(error.contains("number 0 of 1"), "{error}");
     assert!(error.contains("server 0 of 2"), "{error}");
 
-    let lone = common::start(0, 1);
+    let lone = fake_server::start(0, 1);
     let error = Client::connect(&[&lone, &one], Options::default()).await;
     assert!(matches!(error, Err(ConnectError::Maps { .. })), "{error:?}");
 }
 
 #[tokio::test]
 async fn an_incompatible_hello_is_refused_with_the_reason() {
-    let host = common::start_with(listener(), |mut peer| {
-        let mut hello = common::hello(0, 1);
+    let host = fake_server::start_with(listener(), |mut peer| {
+        let mut hello = fake_server::hello(0, 1);
         hello.limits.value_bytes = 1000;
         peer.greet(hello)
     });

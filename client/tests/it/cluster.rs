@@ -1,10 +1,10 @@
 //! Tests of the client against a cluster with injected faults: resent groups take effect once.
 
-use crate::common;
-use crate::fake_cluster::{Act, FakeCluster, PARTITIONS};
 use batchkv_client::protocol::Refusal;
 use batchkv_client::protocol::group_options::ANY_VERSION;
 use batchkv_client::{Answers, Batch, Client, OperationError, Options, Outcome, Reads};
+use batchkv_fakes::cluster::{Act, FakeCluster, PARTITIONS};
+use batchkv_fakes::server as fake_server;
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -387,7 +387,7 @@ async fn a_version_with_the_highest_bit_is_a_mismatch_and_restores_nothing() {
 
 #[tokio::test]
 async fn old_servers_outside_a_cluster_have_no_versions() {
-    let host = common::start(0, 1);
+    let host = fake_server::start(0, 1);
     let client = Client::connect(&[host], Options::default()).await.unwrap();
     let mut batch = Batch::new();
     batch.put(b"a", b"v").unwrap();

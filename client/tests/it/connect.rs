@@ -1,9 +1,9 @@
 //! Tests of connecting: hosts with several addresses, several hosts, and the error messages.
 
-use crate::common;
 use batchkv_client::connect::{ConnectOptions, greet, greet_all, greet_any};
 use batchkv_client::protocol::ServerHello;
 use batchkv_client::{Client, ConnectError, Options};
+use batchkv_fakes::server as fake_server;
 use socket2::{Domain, Socket, Type};
 use std::net::SocketAddr;
 use std::sync::{Arc, Barrier};
@@ -36,7 +36,7 @@ fn brief(millis: u64) -> ConnectOptions {
 #[tokio::test]
 async fn a_black_hole_address_does_not_block_the_next() {
     let (silent, _listener, _queued) = swallowing().await;
-    let served: SocketAddr = common::start(0, 1).parse().unwrap();
+    let served: SocketAddr = fake_server::start(0, 1).parse().unwrap();
     let options = ConnectOptions::default();
     let greeting = greet_any(&[silent, served], "two", &options).await.unwrap();
     assert_eq!(greeting.hello().server_index, 0);
@@ -50,12 +50,12 @@ async fn a_black_hole_address_does_not_block_the_next() {
 
 #[tokio::test]
 async fn a_wrong_service_is_skipped_and_named_if_no_address_is_left() {
-    let other = common::start_with(common::listener(), |_| Ok(()));
-    let mute = common::listener();
-    let (_held, closed) = common::held_port();
+    let other = fake_server::start_with(fake_server::listener(), |_| Ok(()));
+    let mute = fake_server::listener();
+    let (_held, closed) = fake_server::held_port();
     let other: SocketAddr = other.parse().unwrap();
     let mute_address = mute.local_addr().unwrap();
-    let served: SocketAddr = common::start(0, 1).parse().unwrap();
+    let served: SocketAddr = fake_server::start(0, 1).parse().unwrap();
     let options = ConnectOptions::default();
     let all = [closed, other, mute_address, served];
     greet_any(&all, "several", &options).await.unwrap();
@@ -80,10 +80,10 @@ fn shy_servers(servers: u32) -> Vec<String> {
     let all_asked = Arc::new(Barrier::new(servers as usize));
     let start = |index| {
         let all_asked = Arc::clone(&all_asked);
-        common::start_with(common::listener(), move |mut peer| {
+        fake_server::start_with(fake_server::listener(), move |mut peer| {
             peer.frame()?;
             all_asked.wait();
-            peer.say_hello(common::hello(index, servers))?;
+            peer.say_hello(fake_server::hello(index, servers))?;
             while peer.frame()?.is_some() {}
             Ok(())
         })
@@ -107,9 +107,9 @@ async fn a_client_has_one_id_over_all_its_connections_and_two_clients_have_two()
     let (told, ids) = std::sync::mpsc::channel();
     let start = |index| {
         let told = told.clone();
-        common::start_with(common::listener(), move |mut peer| {
+        fake_server::start_with(fake_server::listener(), move |mut peer| {
             told.send(peer.take_hello()?.client_id).unwrap();
-            peer.say_hello(common::hello(index, 2))?;
+            peer.say_hello(fake_server::hello(index, 2))?;
             while peer.frame()?.is_some() {}
             Ok(())
         })
@@ -142,9 +142,9 @@ async fn a_server_that_a_client_cannot_work_with_is_refused_with_the_reason() {
         (|hello| hello.map_fingerprint += 1, "has the fingerprint"),
     ];
     for (change, reason) in faults {
-        let mut hello = common::hello(0, 1);
+        let mut hello = fake_server::hello(0, 1);
         change(&mut hello);
-        let address = common::start_with(common::listener(), move |mut peer| {
+        let address = fake_server::start_with(fake_server::listener(), move |mut peer| {
             peer.greet(hello.clone())
         });
         let refused = greet(&address, &ConnectOptions::default())

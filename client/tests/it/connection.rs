@@ -1,6 +1,5 @@
 //! Tests of connections and their I/O tasks over real sockets.
 
-use crate::common;
 use batchkv_client::connect::{self, ConnectOptions};
 use batchkv_client::connection::Connection;
 use batchkv_client::io_task::IoTask;
@@ -8,6 +7,7 @@ use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
 use batchkv_client::pipelined_request::{LostRequest, NoRequest, PipelinedRequest};
 use batchkv_client::protocol::control::FEATURE_STATUS;
 use batchkv_client::protocol::{Answer, Control, PartitionMap, RequestWriter, ServerHello, Status};
+use batchkv_fakes::server as fake_server;
 use socket2::{Domain, SockRef, Socket, Type};
 use std::net::{SocketAddr, TcpListener};
 use tokio::net::TcpStream;
@@ -95,7 +95,7 @@ async fn tiny_buffers() -> (TcpListener, TcpStream) {
 #[tokio::test]
 async fn tiny_socket_buffers_and_many_large_requests_do_not_deadlock() {
     let (listener, stream) = tiny_buffers().await;
-    let address = common::start_on(listener, 0, 1);
+    let address = fake_server::start_on(listener, 0, 1);
     let options = ConnectOptions::default();
     let (connection, pump) = connect::over(stream, &address, &options).await.unwrap();
     let pump = tokio::spawn(pump);
@@ -114,7 +114,7 @@ async fn tiny_socket_buffers_and_many_large_requests_do_not_deadlock() {
 
 #[tokio::test]
 async fn submitted_requests_finish_after_the_handle_is_dropped() {
-    let (connection, pump) = open(&common::start(0, 1)).await;
+    let (connection, pump) = open(&fake_server::start(0, 1)).await;
     let outcome = submit(&connection, 1);
     drop(connection);
     pump.await;
@@ -123,7 +123,7 @@ async fn submitted_requests_finish_after_the_handle_is_dropped() {
 
 #[tokio::test]
 async fn a_dropped_io_task_ends_every_request_as_not_sent() {
-    let (connection, pump) = open(&common::start(0, 1)).await;
+    let (connection, pump) = open(&fake_server::start(0, 1)).await;
     let before = submit(&connection, 1);
     drop(pump);
     let after = submit(&connection, 2);
@@ -144,8 +144,8 @@ async fn a_connection_lost_inside_a_frame_has_its_own_error() {
     use batchkv_client::protocol::{AnswerWriter, Position, SendBuffer};
     use std::io::Write;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = common::start_with(listener, |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let address = fake_server::start_with(listener, |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         let mut frames = 0;
         while frames < OPERATIONS / 2 * VALUE_BYTES {
             frames += peer.frame()?.map_or(0, |body| body.len());
@@ -183,15 +183,15 @@ async fn a_server_that_lacks_what_was_asked_for_is_refused() {
         server_time: true,
         ..ConnectOptions::default()
     };
-    let opened = connect::open::<Echo>(&common::start(0, 1), &options).await;
+    let opened = connect::open::<Echo>(&fake_server::start(0, 1), &options).await;
     let error = opened.err().unwrap().to_string();
     assert!(error.contains("lacks the features 0x4"), "{error}");
 }
 
 #[tokio::test]
 async fn status_is_answered_until_the_server_ends() {
-    let address = common::start_with(common::listener(), |mut peer| {
-        let hello = common::hello(0, 1);
+    let address = fake_server::start_with(fake_server::listener(), |mut peer| {
+        let hello = fake_server::hello(0, 1);
         peer.greet(ServerHello {
             features: FEATURE_STATUS,
             ..hello
@@ -225,7 +225,7 @@ async fn status_is_answered_until_the_server_ends() {
 
 #[tokio::test]
 async fn a_server_without_status_is_no_error() {
-    let address = common::start(0, 1);
+    let address = fake_server::start(0, 1);
     let (connection, pump) = open(&address).await;
     let pump = tokio::spawn(pump);
     assert_eq!(connection.status().await.unwrap(), None);

@@ -1,8 +1,8 @@
 //! Tests of the client against a cluster without free memory: puts fail at once, and all other operations are executed.
 
 use crate::cluster::{Random, connect};
-use crate::fake_cluster::{Act, FakeCluster};
 use batchkv_client::{Batch, Client, OperationError, Outcome, Refusal};
+use batchkv_fakes::cluster::{Act, FakeCluster};
 use std::collections::HashMap;
 use tokio::task::JoinSet;
 

@@ -7,10 +7,8 @@
 
 mod client;
 mod cluster;
-mod common;
 mod connect;
 mod connection;
-mod fake_cluster;
 mod full_cluster;
 mod ownership_changes;
 mod recording_request;

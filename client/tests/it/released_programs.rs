@@ -1,7 +1,7 @@
 //! Programs that were written against earlier versions of the library. They must compile and run as they are: change the
 //! library, not this file.
 
-use crate::common;
+use batchkv_fakes::server as fake_server;
 
 /// The example `hello` of commits 7d9f272 and f114f96.
 mod hello {
@@ -51,7 +51,7 @@ mod hello {
 
 #[tokio::test]
 async fn a_program_with_batches() {
-    let host = common::start(0, 1);
+    let host = fake_server::start(0, 1);
     let shown = hello::run(&host).await.unwrap();
     assert_eq!(
         shown[3..5],
@@ -134,7 +134,7 @@ mod echo {
 
 #[tokio::test]
 async fn a_request_that_writes_itself() {
-    assert_eq!(echo::run(&common::start(0, 1)).await, 50);
+    assert_eq!(echo::run(&fake_server::start(0, 1)).await, 50);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Tests of operations that tasks ask for one by one.
 
-use crate::common::{self, listener};
-use crate::fake_cluster::{Act, FakeCluster, PARTITIONS};
 use batchkv_client::protocol::Refusal;
 use batchkv_client::protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_client::{Client, OperationError, Options};
+use batchkv_fakes::cluster::{Act, FakeCluster, PARTITIONS};
+use batchkv_fakes::server::{self as fake_server, listener};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -21,10 +21,10 @@ async fn connect(hosts: &[String]) -> Client {
 /// The whole client runs on the test's thread, so all tasks ask before it sends the second request.
 #[tokio::test]
 async fn what_is_asked_during_a_request_leaves_with_the_next_one() {
-    let (store, requests) = (common::Store::default(), Arc::new(AtomicUsize::new(0)));
+    let (store, requests) = (fake_server::Store::default(), Arc::new(AtomicUsize::new(0)));
     let counted = requests.clone();
-    let host = common::start_with(listener(), move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let host = fake_server::start_with(listener(), move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         while let Some(body) = peer.frame()? {
             counted.fetch_add(1, Relaxed);
             peer.respond(&body, &store)?;
@@ -55,7 +55,7 @@ async fn what_is_asked_during_a_request_leaves_with_the_next_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tasks_on_several_threads_and_servers_get_their_own_answers() {
-    let client = connect(&[common::start(0, 2), common::start(1, 2)]).await;
+    let client = connect(&[fake_server::start(0, 2), fake_server::start(1, 2)]).await;
     let mut tasks = JoinSet::new();
     for task in 0..50_u64 {
         let client = client.clone();
@@ -84,7 +84,7 @@ async fn tasks_on_several_threads_and_servers_get_their_own_answers() {
 
 #[tokio::test]
 async fn invalid_operations_are_not_sent() {
-    let client = connect(&[common::start(0, 1)]).await;
+    let client = connect(&[fake_server::start(0, 1)]).await;
     let long = vec![0; VALUE_BYTES_MAX + 1];
     let errors = [
         client.get("").await.unwrap_err(),
@@ -110,7 +110,7 @@ async fn invalid_operations_are_not_sent() {
 
 /// A server outside a cluster that takes one connection, reads one request, and is gone. The socket holds its port.
 async fn short_lived_server(index: u32) -> (TcpSocket, String) {
-    let (held, address) = common::held_port();
+    let (held, address) = fake_server::held_port();
     let listener = TcpListener::bind(address).await.unwrap();
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
@@ -118,8 +118,8 @@ async fn short_lived_server(index: u32) -> (TcpSocket, String) {
         let stream = stream.into_std().unwrap();
         stream.set_nonblocking(false).unwrap();
         std::thread::spawn(move || {
-            let mut peer = common::Peer::new(stream);
-            peer.greet(common::hello(index, 2)).unwrap();
+            let mut peer = fake_server::Peer::new(stream);
+            peer.greet(fake_server::hello(index, 2)).unwrap();
             peer.frame().unwrap();
         });
     });
@@ -135,7 +135,7 @@ async fn errors_say_whether_a_write_may_have_taken_effect_and_name_each_servers_
         ..Options::default()
     };
     let client = Client::connect(&hosts, options).await.unwrap();
-    let owner = |key: u8| common::hello(0, 2).partitions[partition_of(key) as usize].owner;
+    let owner = |key: u8| fake_server::hello(0, 2).partitions[partition_of(key) as usize].owner;
     let keys = [0, 1].map(|server| (0..).find(|&key| owner(key) == server).unwrap());
     for (key, host) in keys.iter().zip(&hosts) {
         let error = client.put([*key], "v").await.unwrap_err();
@@ -165,8 +165,8 @@ fn partition_of(key: u8) -> u32 {
 #[tokio::test]
 async fn a_client_that_is_dropped_with_operations_under_way_closes_its_connections() {
     let (ended, end) = mpsc::channel();
-    let host = common::start_with(listener(), move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let host = fake_server::start_with(listener(), move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         while peer.frame()?.is_some() {}
         ended.send(()).unwrap();
         Ok(())
@@ -192,8 +192,8 @@ fn operations_end_when_the_clients_runtime_does() {
         builder.worker_threads(1).enable_all().build().unwrap()
     };
     let (asked, ask) = mpsc::channel();
-    let host = common::start_with(listener(), move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let host = fake_server::start_with(listener(), move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         while peer.frame()?.is_some() {
             asked.send(()).unwrap();
         }

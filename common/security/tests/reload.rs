@@ -5,14 +5,10 @@
     reason = "a test stops at the first thing that fails"
 )]
 
-#[path = "../../../server/admin/src/certificates.rs"]
-mod certificates;
-#[path = "../../../server/admin/src/file_replacement.rs"]
-mod file_replacement;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use batchkv_fakes::certificates::Authority;
 use batchkv_security::users::new_user;
 use batchkv_security::{
     AccessControl, CredentialFiles, Credentials, ListenerKind, PeerAccess, Rights, SecureStream,
@@ -30,6 +26,7 @@ fn directory(name: &str) -> PathBuf {
 }
 
 struct Server {
+    authority: Authority,
     access: AccessControl,
     listener: TcpListener,
     credentials: Credentials,
@@ -39,7 +36,8 @@ type Stream = SecureStream<TcpStream>;
 
 impl Server {
     async fn start(files: &Path) -> Self {
-        certificates::make(files, &["kv1".to_owned()], 10).unwrap();
+        let authority = Authority::new(files);
+        authority.issue(files, "kv1", 10);
         let ca = files.join("ca.pem");
         let access = AccessControl::load(ServerFiles {
             certificate: files.join("kv1.pem"),
@@ -53,6 +51,7 @@ impl Server {
             ..CredentialFiles::default()
         };
         Self {
+            authority,
             access: access.unwrap(),
             listener: TcpListener::bind("127.0.0.1:0").await.unwrap(),
             credentials: Credentials::load(&of_client).unwrap(),
@@ -105,7 +104,7 @@ async fn new_files_hold_for_new_connections_and_broken_ones_for_none() {
     exchange(&mut client, &mut stream).await;
 
     let end = server.access.certificate_end().unwrap();
-    certificates::make(&files, &["kv1".to_owned()], 20).unwrap();
+    server.authority.issue(&files, "kv1", 20);
     fs::write(&users, "").unwrap();
     server.access.reload().unwrap();
     assert!(server.access.certificate_end().unwrap() > end + 9 * 86_400);
@@ -134,7 +133,7 @@ async fn new_files_hold_for_new_connections_and_broken_ones_for_none() {
         server.connect().await;
         fs::write(&path, before).unwrap();
         // The file is new, so it has the usual mode again.
-        certificates::make(&files, &["kv1".to_owned()], 20).unwrap();
+        server.authority.issue(&files, "kv1", 20);
     }
     server.access.reload().unwrap();
 }

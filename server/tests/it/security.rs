@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 
+use batchkv_fakes::certificates::Authority;
 use batchkv_protocol::control::FEATURE_CLUSTER;
 use batchkv_protocol::operator::OperatorRequest;
 use batchkv_protocol::{Control, Hello, Login, ReceiveBuffer, Role, SendBuffer};
@@ -17,19 +18,16 @@ use batchkv_server::listeners::Listeners;
 use crate::common::{Peer, Server, directory, wait_until};
 use crate::in_process::with_server;
 
-#[path = "../../admin/src/certificates.rs"]
-mod certificates;
-#[path = "../../admin/src/file_replacement.rs"]
-mod file_replacement;
-
 /// A cluster's files, and a user for each set of roles.
-struct Files(PathBuf);
+struct Files(PathBuf, Authority);
 
 impl Files {
     fn make(name: &str) -> Self {
         let path = directory(name);
-        certificates::make(&path, &["kv1".to_owned(), "kv2".to_owned()], 10).unwrap();
-        let files = Self(path);
+        let authority = Authority::new(&path);
+        authority.issue(&path, "kv1", 10);
+        authority.issue(&path, "kv2", 10);
+        let files = Self(path, authority);
         let mut users = String::new();
         for (name, roles) in [
             ("reader", "read"),
@@ -237,7 +235,7 @@ fn a_check_knows_which_files_the_other_flags_need() {
 fn a_server_names_the_file_with_which_it_cannot_start() {
     let files = Files::make("start");
     let foreign = Files::make("start_foreign");
-    certificates::make(&files.0, &["old".to_owned()], 0).unwrap();
+    files.1.issue(&files.0, "old", 0);
     fs::copy(foreign.0.join("kv1.pem"), files.0.join("foreign.pem")).unwrap();
     files.write("empty", "", "600");
     files.write("broken", "# users\nalice\n", "600");

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::common;
 use crate::harness::{Scratch, client, reasons};
+use batchkv_fakes::server as fake_server;
 
 /// The window has next to no writes, so only the closing part can find the fault.
 const FEW_WRITES: &str = "--mix read=0.999999,update=0.000001";
@@ -18,9 +18,9 @@ const WRITING_BYTES_MIN: usize = 300;
 fn assert_stale(workload: &str, delay: Duration) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let has_delayed = Arc::new(AtomicBool::new(false));
-    let address = common::start_with(listener, move |mut peer| {
-        let store = common::Store::default();
-        peer.greet(common::hello(0, 1))?;
+    let address = fake_server::start_with(listener, move |mut peer| {
+        let store = fake_server::Store::default();
+        peer.greet(fake_server::hello(0, 1))?;
         while let Some(body) = peer.frame()? {
             if body.len() >= WRITING_BYTES_MIN && !has_delayed.swap(true, Ordering::Relaxed) {
                 thread::sleep(delay);

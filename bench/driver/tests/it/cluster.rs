@@ -1,8 +1,8 @@
 //! The driver on a cluster that fails at times set by a test: resent requests take effect once, and count once.
 
-use crate::fake_cluster::{Act, FakeCluster, PARTITIONS};
 use crate::harness::{Scratch, Server, client};
 use batchkv_client::protocol::Refusal;
+use batchkv_fakes::cluster::{Act, FakeCluster, PARTITIONS};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::thread;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::fake_cluster::{Act, FakeCluster};
 use crate::harness::{Scratch, Server, client};
+use batchkv_fakes::cluster::{Act, FakeCluster};
 
 /// Runs a client, and checks that its files have exactly `operations`, at the rate of the time that they took.
 fn run(hosts: &str, words: &str, operations: u64) -> serde_json::Value {

@@ -1,7 +1,7 @@
 //! Wrong servers and wrong usage: the driver must not report a wrong result as valid.
 
-use crate::common;
 use crate::harness::{Asked, Lie, SMALL, Scratch, Server, client, outcome};
+use batchkv_fakes::server as fake_server;
 use batchkv_protocol::{Answer, AnswerWriter, Position, Refusal, RequestFrame, SendBuffer};
 use batchkv_workload::{Identity, Inserts, Kind, Options, Phase, Spec, Stream, WorkerPosition};
 use std::fs;
@@ -163,9 +163,9 @@ fn a_server_that_dies_is_named_and_the_results_so_far_are_kept() {
     const FRAMES: usize = 2_000;
     let scratch = Scratch::new("dies");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (store, frames) = (common::Store::default(), AtomicUsize::new(0));
-    let address = common::start_with(listener, move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let (store, frames) = (fake_server::Store::default(), AtomicUsize::new(0));
+    let address = fake_server::start_with(listener, move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         while let Some(body) = peer.frame()? {
             if frames.fetch_add(1, Ordering::Relaxed) > FRAMES {
                 break;
@@ -209,8 +209,8 @@ fn refuse(body: &[u8], mut group: u32) -> (SendBuffer, u32) {
 fn refusals_before_a_lost_connection_are_not_unknown() {
     const BATCH_SIZE: u64 = 1024;
     let scratch = Scratch::new("refuses");
-    let address = common::start_with(common::listener(), |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let address = fake_server::start_with(fake_server::listener(), |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         let mut group = 0;
         while let Some(body) = peer.frame()? {
             let (answers, groups) = refuse(&body, group);

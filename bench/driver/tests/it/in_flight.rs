@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::fake_cluster::{Act, FakeCluster, PARTITIONS};
 use crate::harness::proxy::{is_answer, proxy};
 use crate::harness::{Scratch, Server, client};
+use batchkv_fakes::cluster::{Act, FakeCluster, PARTITIONS};
 
 /// Without a bound this has 1,024 operations in flight for each server, and for each partition of a cluster.
 const JOB: &str = "--records 2000 --batch-size 256 --tasks 4 --threads 2 --secs 1 --warmup-secs 0";

@@ -1,10 +1,10 @@
 //! Servers with missing reports or wrong clocks: a check without data never counts as passed.
 
-use crate::common;
 use crate::harness::{SMALL, Scratch, client, reasons};
 use batchkv_client::protocol::control::FEATURE_STATUS;
 use batchkv_client::protocol::frame::{self, Kind};
 use batchkv_client::protocol::{Control, Status};
+use batchkv_fakes::server as fake_server;
 use std::net::TcpListener;
 use std::sync::mpsc;
 use std::time::Instant;
@@ -19,10 +19,10 @@ fn measured(name: &str, address: &str) -> (i32, serde_json::Value) {
 
 /// A run on a server that reports its counters or closes the connection instead; exit status and summary.
 fn run(name: &str, tells_counts: bool) -> (i32, serde_json::Value) {
-    let store = common::Store::default();
+    let store = fake_server::Store::default();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = common::start_with(listener, move |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let address = fake_server::start_with(listener, move |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         while let Some(body) = peer.frame()? {
             if frame::kind(&body).unwrap() == Kind::Control && !tells_counts {
                 break;
@@ -61,11 +61,11 @@ fn a_server_without_status_is_not_taken_for_a_machine_of_its_own() {
 
 /// A run on a server whose clock is this many times as fast; exit status and summary.
 fn run_with_clock(name: &str, speed: f64) -> (i32, serde_json::Value) {
-    let (store, begin) = (common::Store::default(), Instant::now());
+    let (store, begin) = (fake_server::Store::default(), Instant::now());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = common::start_with(listener, move |mut peer| {
+    let address = fake_server::start_with(listener, move |mut peer| {
         let asked = peer.frame()?.unwrap();
-        let mut hello = common::hello(0, 1);
+        let mut hello = fake_server::hello(0, 1);
         if let Control::ClientHello(asked) = Control::decode(&asked).unwrap() {
             hello.features = asked.features & FEATURE_STATUS;
         }
@@ -107,11 +107,11 @@ fn clocks_of_other_speeds_are_found() {
 
 #[test]
 fn all_connections_of_a_run_are_one_clients_and_another_run_is_another_client() {
-    let (store, (told, ids)) = (common::Store::default(), mpsc::channel());
+    let (store, (told, ids)) = (fake_server::Store::default(), mpsc::channel());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = common::start_with(listener, move |mut peer| {
+    let address = fake_server::start_with(listener, move |mut peer| {
         told.send(peer.take_hello()?.client_id).unwrap();
-        peer.say_hello(common::hello(0, 1))?;
+        peer.say_hello(fake_server::hello(0, 1))?;
         while let Some(body) = peer.frame()? {
             peer.respond(&body, &store)?;
         }

@@ -9,11 +9,7 @@ mod audit;
 mod cache_mode;
 mod cached_reads;
 mod cluster;
-#[path = "../../../../client/tests/it/common/mod.rs"]
-mod common;
 mod counted;
-#[path = "../../../../client/tests/it/fake_cluster/mod.rs"]
-mod fake_cluster;
 mod faulty_servers;
 mod hangup;
 mod harness;

@@ -8,8 +8,8 @@ use batchkv_protocol::{AnswerSink, Counters, Key, Refusal};
 use batchkv_store::{Delegate, Engine, Partitioned, Usage, WindowOperation};
 use serde_json::Value;
 
-use crate::common;
 use crate::harness::{PARTITIONS, Scratch, Server, client, measure_with_two, reasons};
+use batchkv_fakes::server as fake_server;
 
 const SMALL: &str = "--records 200 --batch-size 32 --tasks 4 --threads 2";
 
@@ -184,8 +184,8 @@ fn a_record_that_outlives_its_time_is_invalid() {
 #[test]
 fn old_servers_and_etcd_are_refused_before_the_run() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let old = common::start_with(listener, |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let old = fake_server::start_with(listener, |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         peer.frame().map(drop)
     });
     for words in ["--ttl 1s", "--mix incr=1", "--workload F-atomic"] {

@@ -1,7 +1,7 @@
 //! Single keys: values are passed on byte by byte, and the client reports a write without an answer.
 
-use crate::common;
 use crate::harness::{Scratch, Server, client, outcome, program};
+use batchkv_fakes::server as fake_server;
 use std::fs::{self, File};
 use std::net::TcpListener;
 
@@ -50,8 +50,8 @@ fn values_survive_files_and_pipes() {
 #[test]
 fn a_put_without_an_answer_may_have_taken_effect() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = common::start_with(listener, |mut peer| {
-        peer.greet(common::hello(0, 1))?;
+    let address = fake_server::start_with(listener, |mut peer| {
+        peer.greet(fake_server::hello(0, 1))?;
         peer.frame().map(drop)
     });
     let (code, text, complaints) = client(&format!("put k v --hosts {address}"));

@@ -1,16 +1,16 @@
 //! A small cluster in this process: real replicas of partitions, without consensus. Tests control how its servers fail.
 
-use crate::common::{self, Peer};
-use batchkv_client::protocol::control::{FEATURE_CLUSTER, FEATURE_MAP};
-use batchkv_client::protocol::frame::{self, Kind};
-use batchkv_client::protocol::group_options::{RESTORED, VERSION_BYTES};
-use batchkv_client::protocol::{
+use crate::server::{self, Peer};
+use batchkv_cluster::{
+    GroupRefusal, Proposal, ProposalAnswer as Applied, Replica, Write, WriteOutcome,
+};
+use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_MAP};
+use batchkv_protocol::frame::{self, Kind};
+use batchkv_protocol::group_options::{RESTORED, VERSION_BYTES};
+use batchkv_protocol::{
     Answer, AnswerWriter, Control, Counters, Freshness, GroupOptions, MapFrame, Operation,
     Ownership, PartitionMap, Position, Refusal, RequestFrame, SendBuffer, ServerAddress,
     ServerHello,
-};
-use batchkv_cluster::{
-    GroupRefusal, Proposal, ProposalAnswer as Applied, Replica, Write, WriteOutcome,
 };
 use batchkv_store::Partitioned;
 use std::collections::HashMap;
@@ -20,11 +20,11 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-pub(crate) const PARTITIONS: u32 = 4;
+pub const PARTITIONS: u32 = 4;
 
 /// What a server does with a group of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Act {
+pub enum Act {
     Serve,
     /// Closes the connection before it applies the group.
     CutBefore,
@@ -50,11 +50,11 @@ pub(crate) enum Act {
 }
 
 /// Chooses the server's action for a group, from the server's number, the partition and the group's options.
-pub(crate) type Script = dyn FnMut(u32, u32, &GroupOptions) -> Act + Send;
+pub type Script = dyn FnMut(u32, u32, &GroupOptions) -> Act + Send;
 
 /// The state that all servers share.
-pub(crate) struct FakeCluster {
-    pub(crate) addresses: Vec<String>,
+pub struct FakeCluster {
+    pub addresses: Vec<String>,
     partitions: Vec<Mutex<Partition>>,
     script: Mutex<Box<Script>>,
     /// Each connection, and the number of its server. The lock is held while writing to a connection.
@@ -70,11 +70,11 @@ struct Partition {
 
 impl FakeCluster {
     /// Starts servers that act according to `script`.
-    pub(crate) fn start(
+    pub fn start(
         servers: u32,
         script: impl FnMut(u32, u32, &GroupOptions) -> Act + Send + 'static,
     ) -> Arc<Self> {
-        let listeners: Vec<TcpListener> = (0..servers).map(|_| common::listener()).collect();
+        let listeners: Vec<TcpListener> = (0..servers).map(|_| server::listener()).collect();
         let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
         let engine = Arc::new(Partitioned::new(PARTITIONS, None));
         let partition = |number| {
@@ -95,7 +95,7 @@ impl FakeCluster {
         });
         for (server, listener) in (0..).zip(listeners) {
             let world = world.clone();
-            common::start_with(listener, move |peer| world.serve(server, peer));
+            server::start_with(listener, move |peer| world.serve(server, peer));
         }
         world
     }
@@ -106,7 +106,7 @@ impl FakeCluster {
     }
 
     /// The version of partition `number`: how many puts and deletes it has executed.
-    pub(crate) fn version(&self, number: u32) -> u64 {
+    pub fn version(&self, number: u32) -> u64 {
         let partition = self.partitions[number as usize].lock().unwrap();
         partition.replica.version()
     }
@@ -117,7 +117,7 @@ impl FakeCluster {
             features: FEATURE_MAP | FEATURE_CLUSTER,
             map_fingerprint: map.fingerprint(),
             partitions: map.partitions().to_vec(),
-            ..common::hello(server, 1)
+            ..server::hello(server, 1)
         }
     }
 

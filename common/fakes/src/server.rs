@@ -1,11 +1,9 @@
 //! A small test server: a hash map with the protocol crate. It has one thread per connection with blocking reads and writes,
 //! so it stops reading while its answers wait.
 
-#![allow(dead_code)] // each test program uses its own part
-
-use batchkv_client::protocol::control::{MAGIC, VERSION};
-use batchkv_client::protocol::frame::{self, Kind};
-use batchkv_client::protocol::{
+use batchkv_protocol::control::{MAGIC, VERSION};
+use batchkv_protocol::frame::{self, Kind};
+use batchkv_protocol::{
     Answer, AnswerWriter, ClientHello, Control, Counters, Operation, PartitionMap, Position,
     ReceiveBuffer, RequestFrame, SendBuffer, ServerHello, ServerLimits,
 };
@@ -16,15 +14,15 @@ use std::sync::{Arc, Mutex};
 use tokio::net::TcpSocket;
 
 /// The records, shared by all connections of a test server.
-pub(crate) type Store = Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>;
+pub type Store = Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>;
 
-pub(crate) fn listener() -> TcpListener {
+pub fn listener() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").unwrap()
 }
 
 /// A port that refuses connections, unless the test listens on it. While the socket lives, the system gives the port to no
 /// other test.
-pub(crate) fn held_port() -> (TcpSocket, SocketAddr) {
+pub fn held_port() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -33,12 +31,12 @@ pub(crate) fn held_port() -> (TcpSocket, SocketAddr) {
 }
 
 /// Starts server `index` of `servers` on a free port and returns its address.
-pub(crate) fn start(index: u32, servers: u32) -> String {
+pub fn start(index: u32, servers: u32) -> String {
     start_on(listener(), index, servers)
 }
 
 /// Starts a server on `listener`.
-pub(crate) fn start_on(listener: TcpListener, index: u32, servers: u32) -> String {
+pub fn start_on(listener: TcpListener, index: u32, servers: u32) -> String {
     let store = Store::default();
     start_with(listener, move |mut peer| {
         peer.greet(hello(index, servers))?;
@@ -50,7 +48,7 @@ pub(crate) fn start_on(listener: TcpListener, index: u32, servers: u32) -> Strin
 }
 
 /// Starts a server that calls `serve` for each connection, on a separate thread.
-pub(crate) fn start_with<F>(listener: TcpListener, serve: F) -> String
+pub fn start_with<F>(listener: TcpListener, serve: F) -> String
 where
     F: Fn(Peer) -> io::Result<()> + Send + Sync + 'static,
 {
@@ -73,7 +71,7 @@ where
 }
 
 /// The hello of server `index` of `servers`, with 64 partitions.
-pub(crate) fn hello(index: u32, servers: u32) -> ServerHello {
+pub fn hello(index: u32, servers: u32) -> ServerHello {
     let map = PartitionMap::fixed(64, servers).unwrap();
     ServerHello {
         magic: MAGIC,
@@ -88,8 +86,8 @@ pub(crate) fn hello(index: u32, servers: u32) -> ServerHello {
 }
 
 /// The server's side of a connection to a client.
-pub(crate) struct Peer {
-    pub(crate) stream: TcpStream,
+pub struct Peer {
+    pub stream: TcpStream,
     receive: ReceiveBuffer,
     send: SendBuffer,
     counters: Counters,
@@ -98,7 +96,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn new(stream: TcpStream) -> Self {
+    pub fn new(stream: TcpStream) -> Self {
         // Otherwise a second small answer waits until the client has acknowledged the first.
         stream.set_nodelay(true).unwrap();
         Self {
@@ -111,13 +109,13 @@ impl Peer {
     }
 
     /// Reads the client's hello and answers with `hello`.
-    pub(crate) fn greet(&mut self, hello: ServerHello) -> io::Result<()> {
+    pub fn greet(&mut self, hello: ServerHello) -> io::Result<()> {
         self.take_hello()?;
         self.say_hello(hello)
     }
 
     /// Reads the client's hello.
-    pub(crate) fn take_hello(&mut self) -> io::Result<ClientHello> {
+    pub fn take_hello(&mut self) -> io::Result<ClientHello> {
         let body = self.frame()?.ok_or(io::ErrorKind::UnexpectedEof)?;
         match Control::decode(&body) {
             Ok(Control::ClientHello(hello)) => Ok(hello),
@@ -125,11 +123,11 @@ impl Peer {
         }
     }
 
-    pub(crate) fn say_hello(&mut self, hello: ServerHello) -> io::Result<()> {
+    pub fn say_hello(&mut self, hello: ServerHello) -> io::Result<()> {
         self.say(&Control::ServerHello(hello))
     }
 
-    pub(crate) fn say(&mut self, control: &Control) -> io::Result<()> {
+    pub fn say(&mut self, control: &Control) -> io::Result<()> {
         control.write(&mut self.send);
         self.flush()
     }
@@ -142,7 +140,7 @@ impl Peer {
     }
 
     /// The next frame's body, or `None` if the client has closed the connection.
-    pub(crate) fn frame(&mut self) -> io::Result<Option<Vec<u8>>> {
+    pub fn frame(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
             if let Some(body) = self.receive.body().unwrap() {
                 let body = body.to_vec();
@@ -157,7 +155,7 @@ impl Peer {
     }
 
     /// Answers a frame.
-    pub(crate) fn respond(&mut self, body: &[u8], store: &Store) -> io::Result<()> {
+    pub fn respond(&mut self, body: &[u8], store: &Store) -> io::Result<()> {
         if frame::kind(body).unwrap() == Kind::Control {
             assert_eq!(Control::decode(body).unwrap(), Control::CountersRequest);
             return self.say(&Control::Counters(self.counters));
