@@ -88,7 +88,7 @@ def test_the_architecture_has_each_crate_with_its_dependencies() -> None:
     listed = {}
     for folder, cell in rows:
         required, _, optional = cell.partition("(")
-        listed[folder] = {name: False for name in re.findall(r"\w+", required)} | {name: True for name in re.findall(r"\w+", optional)}
+        listed[folder] = dict.fromkeys(re.findall(r"\w+", required), False) | dict.fromkeys(re.findall(r"\w+", optional), True)
     found = {}
     for package in packages(CHECKOUT).values():
         own = [it for it in package["dependencies"] if it["name"].startswith("batchkv-") and it["kind"] is None]
