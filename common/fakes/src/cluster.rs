@@ -439,7 +439,8 @@ fn answer_of<'a>(outcome: &'a WriteOutcome, versions: bool, room: &'a mut Vec<u8
     }
 }
 
-fn count(answer: Answer<'_>, counters: &mut Counters) {
+/// Counts an answer as a server does.
+pub fn count(answer: Answer<'_>, counters: &mut Counters) {
     match answer {
         Answer::Value(_) => {
             counters.gets += 1;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use batchkv_workload::random::Random;
 
-use crate::harness::{SMALL, client, held_port};
+use crate::harness::{SMALL, client};
 
 /// The fault of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -247,7 +247,7 @@ fn a_store_that_lets_nobody_in_is_named_before_the_run() {
         &["cannot be measured", "NOAUTH", "REDISCLI_AUTH"],
         1,
     );
-    let (_held, closed) = held_port();
+    let (_held, closed) = batchkv_fakes::server::held_port();
     let (code, _, complaints) = client(&format!("--target redis://{closed} {SMALL}"));
     assert_eq!(code, 1, "{complaints}");
     assert!(complaints.contains("refused"), "{complaints}");

@@ -106,7 +106,8 @@ impl Checker {
         frame: &mut AnswerFrame<'_>,
     ) -> usize {
         let worker = &*self.worker;
-        let (run, writer) = (worker.run, worker.writer_number);
+        let run = worker.run;
+        let writer = worker.writer_number;
         let steps = &memory.steps[index..memory.next_sampled(index)];
         let key_hashes = memory.key_hashes.get(index..).unwrap_or_default();
         let floors = memory.floors.get(index..).unwrap_or_default();
@@ -125,7 +126,8 @@ impl Checker {
                     .get(at)
                     .is_some_and(|it| it.forbids(run, writer, stamp))
             };
-            let (first, is_own) = (taken, stamp.run == run);
+            let first = taken;
+            let is_own = stamp.run == run;
             // This run's own values have the right length.
             if is_stale(taken) || !(is_own || worker.has_length(step.record(), Some(stamp), value))
             {

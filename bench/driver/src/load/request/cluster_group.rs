@@ -88,7 +88,8 @@ impl Request {
 
     /// Registers how long the group took, if a part of that time was in the window.
     pub(super) fn note_pause(&self) {
-        let (queued, now) = (self.queued, Instant::now());
+        let queued = self.queued;
+        let now = Instant::now();
         let span = self.worker.span();
         if span.is_some_and(|(start, end)| now >= start && queued < end) {
             self.cluster().count(&Trouble {

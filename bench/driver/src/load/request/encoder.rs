@@ -153,7 +153,8 @@ impl Encoder {
         frame: &mut RequestWriter<'_>,
     ) -> bool {
         let step = memory.steps[index];
-        let (partition, kind) = (step.partition(), step.kind());
+        let partition = step.partition();
+        let kind = step.kind();
         let epoch = self.epoch(partition);
         let wire = wire_key(key);
         let mut bytes = key.as_bytes().len();
@@ -204,7 +205,9 @@ impl Encoder {
         frame: &mut RequestWriter<'_>,
     ) -> bool {
         let step = memory.steps[index];
-        let (kind, record, partition) = (step.kind(), step.record(), step.partition());
+        let kind = step.kind();
+        let record = step.record();
+        let partition = step.partition();
         let epoch = self.epoch(partition);
         let has_value = record < FIRST_RECORD && kind != StepKind::VersionedGet;
         let stamp = has_value.then(|| self.next_stamp(kind));
@@ -277,7 +280,8 @@ impl Encoder {
     /// Takes note of a step that was written; of a write with its sequence.
     #[inline(always)]
     fn step_sent(&mut self, memory: &mut RequestMemory, index: usize, step: Step, sequence: u64) {
-        let (record, kind) = (step.record(), step.kind());
+        let record = step.record();
+        let kind = step.kind();
         let operation = kind.operation();
         let is_write = matches!(operation, OperationKind::Put | OperationKind::Delete);
         if is_write && !matches!(kind, StepKind::Load | StepKind::Increment) {
@@ -321,7 +325,8 @@ impl Encoder {
     /// Takes note of a frame that has got so many further steps, and is about to be sent.
     pub(super) fn end_frame(&mut self, memory: &mut RequestMemory, operations: usize) {
         let before = memory.frames.last().map_or(0, |frame| frame.end);
-        let (end, written) = (before + operations, Instant::now());
+        let end = before + operations;
+        let written = Instant::now();
         self.sample_steps(memory, before, end, written);
         memory.frames.push(Frame {
             end,

@@ -3,7 +3,7 @@
 pub mod proxy;
 
 use std::collections::HashMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,6 +12,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use batchkv_client::protocol::{Answer, AnswerSink, Counters, Operation, PartitionMap, Refusal};
+use batchkv_fakes::cluster::count;
+use batchkv_fakes::server::held_port;
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::executor::{Executor, ImmediateExecutor};
 use batchkv_server::shared_map::SharedMap;
@@ -296,22 +298,6 @@ impl Engine for Liar {
     }
 }
 
-fn count(answer: Answer<'_>, counters: &mut Counters) {
-    match answer {
-        Answer::Value(_) => {
-            counters.gets += 1;
-            counters.hits += 1;
-        }
-        Answer::Missing => counters.gets += 1,
-        Answer::Stored | Answer::StoredAs { .. } => counters.puts += 1,
-        Answer::Deleted { .. } => counters.deletes += 1,
-        Answer::Refused(_) => counters.refused += 1,
-        Answer::WrongOwner(_) => counters.wrong_owner += 1,
-        Answer::Opened { .. } | Answer::Records(_) => {}
-        _ => unreachable!("only plain operations are sent"),
-    }
-}
-
 /// A small and short run.
 pub const SMALL: &str =
     "--records 5000 --batch-size 256 --tasks 6 --threads 2 --secs 1 --warmup-secs 0";
@@ -330,16 +316,6 @@ pub fn program(words: &str) -> Command {
 /// Runs the client program; returns its exit status, output and error messages.
 pub fn client(words: &str) -> (i32, String, String) {
     outcome(program(words).output().unwrap())
-}
-
-/// A port that a program can listen on, as a successor of an earlier program does. While the socket lives, the system does not
-/// assign the port to another program.
-pub fn held_port() -> (TcpSocket, SocketAddr) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = socket.local_addr().unwrap();
-    (socket, address)
 }
 
 /// Starts the two clients of a run, each with its arguments. Returns also the socket that reserves the port of their barrier.
