@@ -27,6 +27,11 @@ CARGO = """case $1 in
     build) ;;
     *) exit 1 ;;
 esac"""
+# The operations that a run may queue for each of its seconds. On a busy machine unoptimised programs answer 50,000 to 400,000 per
+# second. They work on all queued batches at once, so the first answer to a longer queue may come after the run.
+QUEUED_PER_SEC_MAX = 50_000
+# A cluster has these batches for each of its partitions.
+SMALL_QUEUE = "tasks=4 batch-size=128"
 # The words that shorten each grid study. Most leave two points or more, because a study compares its points with each other.
 SHORT_GRIDS = {
     # The testbed's own load queues for seconds, which its warm-up absorbs. Without a warm-up the queue must shrink, too.
@@ -37,13 +42,13 @@ SHORT_GRIDS = {
     "skew": "servers=2 theta=0.99",
     "replication": "mix=50/50 tasks=1 ack=leader",
     "faults": "replicas=3 ack=quorum 'event=1s pause leader 1s;' --secs 4",
-    "elastic": "servers=5 'event=1s drain 1;' --secs 3",
-    "kubernetes": "servers=3 'event=1s stop leader;' --secs 5",
-    "knobs": "batch-size=64 tasks=16 'server-args=--threads 2;' connections=4 'client-args=--dedup-answers;'",
-    "data-sizes": "records=2000 value-bytes=64,128",
+    "elastic": f"servers=5 'event=1s drain 1;' {SMALL_QUEUE} --secs 3",
+    "kubernetes": f"servers=3 'event=1s stop leader;' {SMALL_QUEUE} --secs 5",
+    "knobs": "batch-size=64 tasks=16 'server-args=--threads 2;' connections=4 'client-args=--dedup-answers;' in-flight=16384",
+    "data-sizes": "records=2000 value-bytes=64,128 in-flight=16384",
     "honest-runs": "workload=B 'client-args=--batch-size 64;'",
-    "kills": "records=2000 --secs 4",
-    "large-cluster": "servers=5 records=2000 --secs 4",
+    "kills": f"records=2000 {SMALL_QUEUE} --secs 4",
+    "large-cluster": f"servers=5 records=2000 {SMALL_QUEUE} --secs 4",
     "sweep": "tasks=2",
 }
 
@@ -117,7 +122,18 @@ def read_rows(study: Path) -> list[dict]:
 
 def check_summary(summary: dict) -> None:
     """A busy machine may make a run QUALIFIED, but not INVALID."""
+    check_queue(summary)
     assert summary["verdict"] in COUNTED, summary["reasons"]
+
+
+def check_queue(summary: dict) -> None:
+    """Fails on every machine if the verdict would depend on the machine's speed."""
+    flags = summary["flags"]
+    queues = summary["cluster"]["partitions"] if summary["cluster"] else len(summary["per_server"])
+    queued = int(flags["tasks"]) * int(flags["batch-size"]) * queues
+    queued = summary["clients"] * min(queued, int(flags.get("in-flight", queued)))
+    secs = int(flags["warmup-secs"]) + int(flags["secs"])
+    assert queued <= QUEUED_PER_SEC_MAX * secs, f"a run of {secs} s queues {queued:,} operations: shrink its load, or lengthen it"
 
 
 def check_report(directory: Path) -> None:
@@ -143,6 +159,7 @@ def check_grid(study: Path, repetitions: int) -> None:
     assert len(rows) == len(read_csv(study / "results.csv")) == repetitions * len(overview["points"])
     for row in rows:
         assert row["verdict"] in COUNTED, (row["reasons"], row["failure"])
+        check_queue(row["summary"])
         assert int(row["summary"]["flags"]["seed"]) == row["seed"]
         assert (study / row["files"] / "throughput.csv").is_file()
     for point in overview["points"]:
