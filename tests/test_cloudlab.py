@@ -95,7 +95,7 @@ def test_the_set_up_keeps_the_users_keys_and_changes_nothing_at_later_boots(clou
 
 
 def test_the_page_leads_from_the_profile_to_a_report_on_the_laptop(cloud: Experiment) -> None:
-    section = (CHECKOUT / "docs/benchmark.md").read_text().partition("\n## On CloudLab\n")[2].partition("\n#")[0]
+    section = (CHECKOUT / "docs/cloudlab.md").read_text().partition("\n## From a new experiment to a report\n")[2].partition("\n#")[0]
     ssh, cd, run, study, tail, copy = code_lines(section.replace("USER@HOST", f"{USER}@node0"))
     cloud.run_profile()
     login = cloud.log_in(forwards_agent=False)

@@ -9,7 +9,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from documents import readme_commands
+from documents import commands
 from source_trees import VERSION, commit_all, copy_checkout, output_of, packages, side_build
 from support import CHECKOUT
 
@@ -39,8 +39,8 @@ def test_packaged_crates_have_their_texts_and_compile(tmp_path: Path) -> None:
     side_build("crates", unpacked, "cargo", "check", "--quiet", "--workspace", "--all-targets")
 
 
-def test_readme_names_the_packages_of_the_three_programs() -> None:
-    (line,) = [command for command in readme_commands() if command.startswith("cargo install")]
+def test_the_manual_names_the_packages_of_the_three_programs() -> None:
+    (line,) = [command for command in commands(["docs/install.md"]) if command.startswith("cargo install")]
     start, _, names = line.partition(" URL ")
     assert start == "cargo install --locked --git"
     found = packages(CHECKOUT)

@@ -151,7 +151,7 @@ fn sync_policy(text: &str) -> Result<SyncPolicy, String> {
 enum WhenFull {
     /// Refuse the put
     Refuse,
-    /// Evict little-used records that have a deadline; refuse the put if there are none
+    /// Evict little-used records that have an expiry time; refuse the put if there are none
     EvictExpiring,
     /// Evict little-used records of any kind
     Evict,

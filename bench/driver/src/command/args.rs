@@ -84,7 +84,7 @@ pub(crate) enum Command {
 pub(crate) enum KeyCommand {
     /// Prints the value of KEY. A file or a pipe receives exactly the value's bytes.
     Get(WithHosts<key_args::GetArgs>),
-    /// Stores VALUE under KEY. By default this removes the deadline.
+    /// Stores VALUE under KEY. By default this removes the expiry time.
     #[command(after_help = help::WRITE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Put(WithHosts<key_args::PutArgs>),
     /// Removes KEY.
@@ -96,7 +96,7 @@ pub(crate) enum KeyCommand {
     /// Appends VALUE to the value of KEY. An absent record counts as empty.
     #[command(after_help = help::WRITE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Append(WithHosts<key_args::PutArgs>),
-    /// Sets or removes the deadline of KEY.
+    /// Sets or removes the expiry time of KEY.
     #[command(after_help = help::WRITE_SUMMARY, after_long_help = help::WRITE_EXAMPLES)]
     Expire(WithHosts<key_args::ExpireArgs>),
     /// Prints keys in no particular order, one per line, escaped like those of scan.

@@ -92,7 +92,7 @@ pub(crate) struct WriteArgs {
     #[arg(long, group = "condition")]
     if_present: bool,
     /// Only if the record has this version (0: if there is no record); otherwise exits with 4. A put exits with 1 instead,
-    /// unless it has a flag for its deadline or output, such as --with-version
+    /// unless it has a flag for its expiry time or output, such as --with-version
     #[arg(long, group = "condition", value_name = "VERSION", value_parser = version)]
     if_version: Option<u64>,
     /// Prints the value before the command (even if the condition does not hold), or the value after it
@@ -107,13 +107,13 @@ pub(super) struct DeadlineArgs {
     /// The record expires after this time, such as 30s, 500ms or 2h
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = seconds(Duration::from_millis(1), TTL_MAX))]
     ttl: Option<Duration>,
-    /// Keeps the record's deadline. --ttl then applies only to a record without one
+    /// Keeps the record's expiry time. --ttl then applies only to a record without one
     #[arg(long)]
     keep_ttl: bool,
     /// The record expires at this time, in milliseconds since 1970. A time in the past deletes it
     #[arg(long, value_name = "MILLIS", allow_negative_numbers = true, conflicts_with_all = ["ttl", "keep_ttl"], value_parser = count(1, DEADLINE_MILLIS_MAX))]
     expire_at: Option<u64>,
-    /// Removes the record's deadline
+    /// Removes the record's expiry time
     #[arg(long, conflicts_with_all = ["ttl", "keep_ttl", "expire_at"])]
     no_ttl: bool,
 }
