@@ -10,7 +10,7 @@ from support import CHECKOUT
 PAGES = sorted(f"docs/{page.name}" for page in (CHECKOUT / "docs").glob("*.md"))
 DOCUMENTS = ("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "bench/RESULTS.md", *PAGES)
 STARTS = ("./run-cluster.sh", "sudo ./run-", "./run-study.sh", "./test.sh", "cargo ", "target/release/", "bench/")
-STARTS += (".venv/bin/python ", "batchkv-client ", "batchkv-server ", "batchkv-admin ", "batchkv ", "pip install git+")
+STARTS += (".venv/bin/python ", "batchkv-client ", "batchkv-server ", "batchkv-admin ", "batchkv-bench ", "batchkv ", "pip install git+")
 # Lines that start servers and use them, as a user types them; the lines of a page are executed together.
 BY_HAND = tuple(f"target/release/batchkv-{name}" for name in ("server", "client", "admin"))
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.DOTALL | re.MULTILINE)

@@ -176,8 +176,7 @@ KNOWN = {
     "batchkv-admin": subcommand,
     "batchkv-admin user": lambda command, _: run(PROGRAMS / "batchkv-admin", *shlex.split(command)[1:3], "--help"),
     "batchkv-admin --help": lambda *_: run(PROGRAMS / "batchkv-admin", "--help"),
-    "target/release/batchkv-bench counts": lambda command, tmp_path: subcommand(command.removeprefix("target/release/"), tmp_path),
-    "target/release/batchkv-bench locks": lambda command, tmp_path: subcommand(command.removeprefix("target/release/"), tmp_path),
+    "batchkv-bench": subcommand,
     "target/release/batchkv-bench ceilings": lambda *_: run(PROGRAMS / "batchkv-bench", "--help"),
     ".venv/bin/python -m plots.report": lambda *_: run(
         ".venv/bin/python", "-m", "plots.report", "--help"

@@ -1,4 +1,4 @@
-//! Measurements that batchkv's design decisions rest on. `bench/RESULTS.md` records their figures.
+//! Measurements that batchkv's design decisions rest on.
 //!
 //! - `cargo run -r -p batchkv-bench -- ceilings`: every layer of the standard job, compared with only moving its bytes.
 //!   Needs `cargo build --release --workspace` first.

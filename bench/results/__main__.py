@@ -1,0 +1,115 @@
+"""Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws its charts and README's.
+
+It takes about 55 minutes on two cores, in which nothing else should run. It needs Redis, Valkey and memcached in PATH, and asks
+sudo for the emulated links. The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import re
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from bench.launcher import installation, tools
+from bench.launcher.errors import LaunchError, UsageError, reason
+from bench.launcher.launch import INTERRUPTED
+from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.run_record import write_whole
+from bench.launcher.terminal import say, warn
+from bench.results import page, store_series
+from bench.results.section import Data, Section
+from bench.results.sections import M510, PROGRAMS, SECTIONS, SHORT_KEYS, YCSB_KEYS
+
+NAME = "bench/results.sh"
+PAGE = installation.SOURCES / "bench" / "RESULTS.md"
+CHARTS = installation.SOURCES / "plots"
+BINARIES = (SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY, "batchkv-bench")
+
+
+def main(argv: list[str]) -> int:
+    parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
+    parser.add_argument("--bin-dir", type=Path, help="runs the programs in this directory and builds nothing")
+    typed = parser.parse_args(argv)
+    try:
+        _publish(typed.bin_dir)
+    except LaunchError as error:
+        warn(str(error), NAME)
+        return error.exit_code
+    except OSError as error:
+        warn(reason(error), NAME)
+        return 1
+    except KeyboardInterrupt:
+        warn("interrupted; the same command resumes", NAME)
+        return INTERRUPTED
+    return 0
+
+
+def _publish(bin_dir: Path | None) -> None:
+    """The page changes only after all sections have their figures."""
+    if missing := [f"{program} is not in PATH: {cure}" for program, cure in PROGRAMS.items() if not shutil.which(program)]:
+        raise UsageError("\n".join(missing))
+    programs = bin_dir.absolute() if bin_dir else tools.own_programs(BINARIES)
+    commit = common_commit([_version(programs / name) for name in BINARIES])
+    files = installation.SOURCES / "studies" / f"results-{commit}"
+    data = {section.name: measured(section, programs, files) for section in SECTIONS}
+    blocks = {section.name: page.block(section.commands(), section.rows(data[section.name])) for section in SECTIONS}
+    blocks["machine"] = page.block([], [_machine(data[SHORT_KEYS.name][0]["summary"], commit)])
+    text = page.filled(PAGE.read_text(encoding="utf-8"), blocks)
+    _draw_charts(data, files)
+    write_whole(PAGE, text)
+    say(f"{PAGE} and the charts in {CHARTS} are new. Check the sentences around the tables, and the figures that README repeats.")
+
+
+def _version(program: Path) -> str:
+    return subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout.strip()
+
+
+def common_commit(versions: list[str]) -> str:
+    """The commit in the programs' `--version`. Raises a UsageError unless all are release builds of the same unchanged commit."""
+    commits = {version.rpartition("(")[2].removesuffix(")") for version in versions}
+    commit = commits.pop()
+    if commits or not re.fullmatch(r"[0-9a-f]+", commit):
+        raise UsageError(f"the programs are {', '.join(versions)}, not release builds of one commit: commit your changes, and build all")
+    return commit
+
+
+def measured(section: Section, programs: Path, files: Path) -> Data:
+    """The section's data, which an earlier call may have stored."""
+    stored = files / f"{section.name}.json"
+    if stored.is_file():
+        say(f"== {section.name} is taken from {stored}")
+        return json.loads(stored.read_text(encoding="utf-8"))
+    say(f"\n== {section.name}, at {time.strftime('%H:%M')}")
+    data = section.measure(programs, files / section.name)
+    # Data that makes no table must be measured again.
+    section.rows(data)
+    write_whole(stored, json.dumps(data))
+    return data
+
+
+def _machine(summary: Data, commit: str) -> page.Row:
+    host = summary["host"]
+    memory = f"{host['memory_bytes'] / 2**30:.0f} GiB"
+    return {"commit": commit, "CPU": host["cpu_model"], "cores": str(host["cores"]), "memory": memory, "Linux": host["kernel"]}
+
+
+def _draw_charts(data: dict[str, Data], files: Path) -> None:
+    panels = {}
+    for title, section in (("keys of up to 6 bytes", SHORT_KEYS), ("YCSB's keys of 23 bytes", YCSB_KEYS)):
+        (study,) = data[section.name]
+        panels[title] = {store_series.title(store, study): rates for store, *rates in study["bars"]}
+    write_whole(files / "headline.json", json.dumps(panels))
+    drawing = [str(tools.plot_python()), "-m", "plots.headline", str(files / "headline.json")]
+    if subprocess.run(drawing, cwd=installation.SOURCES, check=False).returncode != 0:
+        raise LaunchError("the chart could not be drawn: see above")
+    shutil.copyfile(files / "headline.png", CHARTS / "stores.png")
+    shutil.copyfile(M510.chart(files / M510.name), CHARTS / "record.png")
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,41 @@
+"""Pure: the blocks of bench/RESULTS.md. A block lies between `<!-- NAME -->` and `<!-- end -->`; people write all other lines."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from statistics import median
+
+from bench.launcher.errors import LaunchError
+
+BLOCK = re.compile(r"^<!-- (?!end )([a-z0-9-]+) -->\n(.*?)^<!-- end -->$", re.DOTALL | re.MULTILINE)
+# The texts of a table's row, by column.
+Row = dict[str, str]
+
+
+def blocks(page: str) -> dict[str, str]:
+    """The text of each block, by its name."""
+    return dict(BLOCK.findall(page))
+
+
+def filled(page: str, contents: Mapping[str, Sequence[str]]) -> str:
+    """The page with these lines in its blocks. Raises a LaunchError unless it has exactly these blocks, so that none stays stale."""
+    if unmatched := sorted(blocks(page).keys() ^ contents.keys()):
+        raise LaunchError(f"the blocks of the page differ from the sections of bench/results/sections.py: {', '.join(unmatched)}")
+    return BLOCK.sub(lambda block: "\n".join([f"<!-- {block[1]} -->", *contents[block[1]], "<!-- end -->"]), page)
+
+
+def block(commands: Sequence[str], rows: Sequence[Row]) -> list[str]:
+    """The lines of some commands, and of the table with their figures."""
+    columns = list(rows[0])
+    cells = [columns, ["---"] * len(columns), *([row[column] for column in columns] for row in rows)]
+    code = [f"    {command}" for command in commands]
+    return ["", *code, *([""] if code else []), *(f"| {' | '.join(line)} |" for line in cells), ""]
+
+
+def spread(values: Sequence[float], write: Callable[[float], str]) -> str:
+    """The median, followed by the lowest and the highest of several values."""
+    middle = write(median(values))
+    if len(values) == 1:
+        return middle
+    return f"{middle} ({write(min(values))} to {write(max(values))})"

@@ -1,0 +1,40 @@
+"""The interface of a section of bench/RESULTS.md: it measures once, and makes its table from the stored data."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+from bench.launcher import installation
+from bench.launcher.errors import LaunchError
+from bench.results.page import Row
+
+ROUNDS = 3
+# A section's measurements, in the types of JSON.
+Data = Any
+
+
+class Section(Protocol):
+    @property
+    def name(self) -> str:
+        """That of its block in the page."""
+
+    def commands(self) -> list[str]:
+        """The lines that repeat the measurement by hand."""
+
+    def measure(self, programs: Path, files: Path) -> Data:
+        """Runs the programs of a directory, and keeps their files in another. Raises a LaunchError if any run fails."""
+
+    def rows(self, data: Data) -> list[Row]:
+        """The table."""
+
+
+def run_study(words: Sequence[str], as_root: Sequence[str] = ()) -> None:
+    """Runs run-study.sh with its output on the terminal. Raises a LaunchError if it fails."""
+    command = [*as_root, str(installation.SOURCES / "run-study.sh"), *words]
+    code = subprocess.run(command, check=False).returncode
+    if code != 0:
+        raise LaunchError(f"{shlex.join(command)} ended with {code}: see above")

@@ -1,0 +1,181 @@
+"""Pure: the measurements of bench/RESULTS.md. Together they must stay below an hour on two cores."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from bench.launcher.study.store_catalog import STORES, Store
+from bench.results import client_series, run_series, store_series
+from bench.results.client_series import ClientSeries
+from bench.results.run_series import RunSeries
+from bench.results.section import Section
+from bench.results.store_series import StoreSeries
+from bench.results.testbed import Rehearsal
+from plots.units import ops_text
+
+# The programs of others, with the command that installs each.
+PROGRAMS = {
+    "redis-server": "sudo apt-get install redis-server",
+    "redis-benchmark": "sudo apt-get install redis-tools",
+    "valkey-server": "micromamba install --channel conda-forge valkey-server",
+    "memcached": "sudo apt-get install memcached",
+}
+SINGLE_STORES = "batchkv batchkv-resp redis valkey memcached"
+REPLICATED_STORES = "batchkv-replicated redis-replicated"
+SHORT_RUN = "--records 100000 --secs 3 --warmup-secs 1"
+
+M510 = Rehearsal("m510", "-- --testbed m510")
+SHORT_KEYS = StoreSeries("short-keys", SINGLE_STORES, ("--records 1000000 --secs 10",), store_series.speed)
+YCSB_KEYS = StoreSeries("ycsb-keys", SINGLE_STORES, ("--records 1000000 --secs 10 --keys user",), store_series.speed)
+
+ONE_SERVER = RunSeries(
+    "one-server",
+    "--secs 5 --warmup-secs 1",
+    {
+        "the default load": "",
+        "the standard job": "--tasks 128 --batch-size 8192",
+        "small batches": "--tasks 8 --batch-size 64",
+        "no batches": "--tasks 8 --batch-size 1",
+        "many connections": "--tasks 1024 --batch-size 1024 --connections 1024",
+        "half writes": "--workload A",
+        "TLS": "--tls",
+        "a log on disk": "--data-dir DIR",
+        "the same without fsync": "--data-dir DIR --sync none",
+        "the engine for data beyond memory": "--data-dir DIR --engine lsm",
+        "DashMap as the engine": "--engine dashmap",
+    },
+    run_series.speed,
+)
+
+MEMORY = RunSeries(
+    "memory",
+    "--secs 3 --warmup-secs 1",
+    {
+        "small values": "--value-bytes 32",
+        "the default": "",
+        "large values": "--value-bytes 1024",
+        "many records": "--records 10000000",
+    },
+    run_series.memory,
+)
+
+REDIS_BENCHMARK = ClientSeries(
+    "redis-benchmark",
+    "redis-benchmark -r 100000 -d 128 -c 50",
+    # The sets come first, so that the gets find their records.
+    {
+        "sets, long pipelines": "-t set -P 512 -n 3000000",
+        "sets, short pipelines": "-t set -P 16 -n 1000000",
+        "sets, no pipelines": "-t set -P 1 -n 150000",
+        "gets, long pipelines": "-t get -P 512 -n 4000000",
+        "gets, short pipelines": "-t get -P 16 -n 1000000",
+        "gets, no pipelines": "-t get -P 1 -n 150000",
+    },
+    {"batchkv": STORES["batchkv-resp"], "Redis": STORES["redis"]},
+    client_series.redis_benchmark_rate,
+    ops_text,
+)
+
+REDIS_BENCHMARK_REPLICATED = replace(
+    REDIS_BENCHMARK,
+    name="redis-benchmark-replicated",
+    loads={
+        "sets, long pipelines": "-t set -P 512 -n 1000000",
+        "sets, short pipelines": "-t set -P 16 -n 200000",
+        "sets, no pipelines": "-t set -P 1 -n 30000",
+        "gets, long pipelines": "-t get -P 512 -n 3000000",
+        "gets, short pipelines": "-t get -P 16 -n 600000",
+        "gets, no pipelines": "-t get -P 1 -n 60000",
+    },
+    stores={"batchkv": STORES["batchkv-resp-replicated"], "Redis": STORES["redis-replicated-async"]},
+)
+
+LIBRARY = ClientSeries(
+    "library",
+    "batchkv-bench library-load --secs 2",
+    {"batches": "--tasks 32 --batch-size 512", "single operations": "--tasks 1024 --batch-size 1"},
+    {"one server": STORES["batchkv"], "three replicas": STORES["batchkv-replicated"]},
+    client_series.library_rate,
+    ops_text,
+)
+
+
+def _with_flags(store: str, flags: str) -> Store:
+    return replace(STORES[store], flags=f"{STORES[store].flags} {flags}")
+
+
+# Redis 8.8.0 refuses a few puts of this load although it may evict, which makes its run INVALID.
+FULL_CACHE = ClientSeries(
+    "full-cache",
+    "batchkv-client --cache --workload C --tasks 4 --in-flight 1024 --warmup-secs 12 --secs 3",
+    {"a full cache": "--key-prefix a", "then other keys with larger values": "--key-prefix b --value-bytes 1000"},
+    {
+        "batchkv": _with_flags("batchkv", "--max-memory 48MiB --when-full evict"),
+        "Valkey, `allkeys-lru`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lru"),
+        "Valkey, `allkeys-lfu`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lfu"),
+    },
+    client_series.hit_rate,
+    lambda share: f"{100 * share:.1f} %",
+    # A hit rate does not depend on the machine's noise.
+    rounds=1,
+)
+
+# Redis is fastest with few tasks if few operations are in flight, and its trials do not vary them.
+REPLICATED = StoreSeries(
+    "replicated",
+    REPLICATED_STORES,
+    (SHORT_RUN, f"{SHORT_RUN} --tasks 2 --batch-size 512", f"{SHORT_RUN} --tasks 1 --batch-size 128"),
+    store_series.speed,
+)
+
+PARTITIONS = RunSeries(
+    "partitions",
+    f"--replicas 3 {SHORT_RUN}",
+    {
+        "high load, 16 partitions": "--in-flight 16384",
+        "high load, 4 partitions": "--in-flight 16384 --partitions 4",
+        "high load, 1 partition": "--in-flight 16384 --partitions 1",
+        "low load, 16 partitions": "--in-flight 1024",
+        "low load, 4 partitions": "--in-flight 1024 --partitions 4",
+        "low load, 1 partition": "--in-flight 1024 --partitions 1",
+        "the standard job": "--tasks 128 --batch-size 8192",
+        "the same with logs on disk": "--tasks 128 --batch-size 8192 --data-dir DIR",
+    },
+    run_series.speed,
+)
+
+FAILOVER = StoreSeries(
+    "failover",
+    f"{REPLICATED_STORES} --event '3s kill leader' --down-after-ms 500",
+    ("--mix update=1 --rate 4000 --records 20000 --tasks 4 --secs 8",),
+    store_series.failover,
+)
+
+EVENTS = RunSeries(
+    "events",
+    "--replicas 3 --workload A --records 100000 --in-flight 16384 --secs 6 --warmup-secs 1",
+    {
+        "a leader hangs": "--event '1s pause leader 3s'",
+        "a leader is stopped": "--event '1s stop leader'",
+        "a server joins": "--event '1s add'",
+        "a server is drained": "--servers 4 --event '1s drain 1'",
+    },
+    run_series.pauses,
+)
+
+# The rehearsal comes first, because sudo may ask for a password.
+SECTIONS: tuple[Section, ...] = (
+    M510,
+    SHORT_KEYS,
+    YCSB_KEYS,
+    REDIS_BENCHMARK,
+    ONE_SERVER,
+    MEMORY,
+    FULL_CACHE,
+    LIBRARY,
+    REPLICATED,
+    REDIS_BENCHMARK_REPLICATED,
+    PARTITIONS,
+    FAILOVER,
+    EVENTS,
+)

@@ -1,0 +1,160 @@
+"""bench/results.sh makes the tables of bench/RESULTS.md, and README repeats only figures that are there."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
+
+from bench.launcher.errors import LaunchError, UsageError
+from bench.results import page, run_series, sections
+from bench.results.__main__ import common_commit, measured
+
+RESULTS = (CHECKOUT / "bench/RESULTS.md").read_text(encoding="utf-8")
+PAGE = "before\n<!-- a -->\nold\n<!-- end -->\nbetween\n<!-- b -->\n<!-- end -->\nafter\n"
+SMALL = "--secs 2 --warmup-secs 0 --records 1000 --tasks 2 --batch-size 64"
+
+needs_programs = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
+needs_redis = pytest.mark.skipif(not shutil.which("redis-server") or not shutil.which("redis-benchmark"), reason="Redis is not installed")
+
+
+def test_only_the_blocks_change() -> None:
+    filled = page.filled(PAGE, {"a": [r"\1 new"], "b": ["one", "two"]})
+    assert filled == "before\n<!-- a -->\n\\1 new\n<!-- end -->\nbetween\n<!-- b -->\none\ntwo\n<!-- end -->\nafter\n"
+
+
+@pytest.mark.parametrize(("names", "odd"), [("a", "b"), ("abc", "c")])
+def test_a_block_without_a_section_or_a_section_without_a_block_is_refused(names: str, odd: str) -> None:
+    with pytest.raises(LaunchError, match=f": {odd}$"):
+        page.filled(PAGE, {name: [] for name in names})
+
+
+def test_a_figure_is_the_median_with_its_range() -> None:
+    assert page.spread([9, 1, 2], str) == "2 (1 to 9)"
+    assert page.spread([4], str) == "4"
+
+
+def test_the_page_has_the_commands_and_flags_of_every_section() -> None:
+    blocks = page.blocks(RESULTS)
+    assert sorted(blocks) == sorted(["machine", *(section.name for section in sections.SECTIONS)])
+    for section in sections.SECTIONS:
+        block = blocks[section.name]
+        assert re.findall(r"^    (.*)", block, re.MULTILINE) == section.commands()
+        rows = getattr(section, "variants", None) or getattr(section, "loads", None)
+        if isinstance(rows, dict):
+            assert re.findall(r"\| `(-.*?)` \|", block) == [flags for flags in rows.values() if flags]
+
+
+def test_the_page_has_no_table_of_another_origin() -> None:
+    assert "|" not in page.BLOCK.sub("", RESULTS)
+
+
+def test_the_rates_in_readme_are_on_the_page() -> None:
+    readme = (CHECKOUT / "README.md").read_text(encoding="utf-8")
+    speed = readme.partition("\n## Speed\n")[2].partition("\n## ")[0]
+    rates = re.findall(r"[\d.]+ [Mk]\b", speed)
+    assert len(rates) > 4
+    # The course's record is no measurement of ours.
+    assert [rate for rate in rates if not re.search(rf"[ (]{re.escape(rate)}\b", RESULTS)] == ["31.3 M"]
+
+
+def test_only_release_builds_of_one_unchanged_commit_are_measured() -> None:
+    assert common_commit(["batchkv-server 0.1.1 (0123abc)", "batchkv-client 0.1.1 (0123abc)"]) == "0123abc"
+    for commits in (("0123abc", "4567def"), ("0123abc-dirty",), ("debug",), ("unknown",)):
+        with pytest.raises(UsageError, match="not release builds of one commit"):
+            common_commit([f"batchkv-server 0.1.1 ({commit})" for commit in commits])
+
+
+@dataclass
+class Counting:
+    """A section whose data is the number of its measurements. The first one makes no table."""
+
+    name: str = "counting"
+    calls: int = 0
+
+    def measure(self, _programs: Path, _files: Path) -> int:
+        self.calls += 1
+        return self.calls
+
+    def rows(self, data: int) -> list:
+        if data == 1:
+            raise LaunchError("no table")
+        return []
+
+
+def test_a_section_is_measured_until_its_data_makes_a_table(tmp_path: Path) -> None:
+    section = Counting()
+    with pytest.raises(LaunchError):
+        measured(section, tmp_path, tmp_path)
+    assert [measured(section, tmp_path, tmp_path) for _ in range(2)] == [2, 2]
+
+
+def test_an_event_without_effect_makes_no_row() -> None:
+    with pytest.raises(LaunchError, match="'1s add' had no effect"):
+        run_series.pauses([{"events": [{"event": "1s add", "took": False}]}])
+
+
+def table_of(section, directory: Path) -> list[dict[str, str]]:
+    """The rows of a real measurement. Its data passes through a file, as when a measurement is resumed."""
+    return section.rows(json.loads(json.dumps(section.measure(PROGRAMS, directory))))
+
+
+def number(text: str) -> float:
+    return float(text.split()[0].replace(",", ""))
+
+
+@needs_programs
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("section", "title", "column"),
+    [
+        (sections.ONE_SERVER, "a log on disk", "CPU, ns/op"),
+        (sections.MEMORY, "large values", "times keys and values"),
+        (sections.EVENTS, "a leader is stopped", "acknowledged writes"),
+    ],
+    ids=["speed", "memory", "pauses"],
+)
+def test_runs_make_a_row(section, title: str, column: str, tmp_path: Path) -> None:
+    short = replace(section, flags=f"{section.flags} {SMALL}", variants={title: section.variants[title]}, rounds=1)
+    (row,) = table_of(short, tmp_path)
+    assert row["run"] == title and number(row[column]) > 0
+
+
+@needs_programs
+@pytest.mark.full
+def test_a_run_that_fails_ends_the_measurement(tmp_path: Path) -> None:
+    with pytest.raises(LaunchError, match="runs have failed, see above: wrong"):
+        replace(sections.ONE_SERVER, variants={"wrong": "--engine none"}, rounds=1).measure(PROGRAMS, tmp_path)
+
+
+@needs_programs
+@needs_redis
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("section", "flags"),
+    [
+        (sections.REDIS_BENCHMARK_REPLICATED, "-t set -n 100"),
+        (replace(sections.LIBRARY, command="batchkv-bench library-load --secs 1", stores={"one": sections.STORES["batchkv"]}), "--tasks 2"),
+        (replace(sections.FULL_CACHE, stores={"one": sections.FULL_CACHE.stores["batchkv"]}), SMALL),
+    ],
+    ids=["redis-benchmark", "library", "cache"],
+)
+def test_a_client_has_a_figure_for_each_store(section, flags: str, tmp_path: Path) -> None:
+    (row,) = table_of(replace(section, loads={"small": flags}, rounds=1), tmp_path)
+    assert all(number(row[store]) > 0 for store in section.stores)
+
+
+@needs_programs
+@needs_redis
+@pytest.mark.full
+def test_the_comparison_names_the_threads_of_each_store(tmp_path: Path) -> None:
+    short = replace(sections.SHORT_KEYS, study="batchkv redis --no-trials --rounds 1", loads=(SMALL,))
+    rows = {row["store"].split()[0]: row for row in table_of(short, tmp_path)}
+    assert rows["batchkv"]["threads"] == str(len(os.sched_getaffinity(0)))
+    assert int(rows["Redis"]["threads"]) >= 1 and rows["Redis"]["times Redis"] == "1.00"
