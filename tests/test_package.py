@@ -122,7 +122,9 @@ def test_a_run_copies_the_programs_to_its_nodes(user: User, nodes: Callable[[int
         test_ssh.no_shared_directory(started.bin(index))
     shutil.copy(started.hosts_file(), user.directory / "nodes")
     flags = ("--hosts-file", "nodes", "--replicas", 1, "--tls", *started.options(), *FEW_SECONDS, *FEW_RECORDS)
-    assert "over ssh" in user.batchkv("run", 1, 1, f"-port {test_ssh.adjacent_ports()}", *flags)
+    load = ("--tasks", 2, "--batch-size", 64)
+    assert "over ssh" in user.batchkv("run", 1, 1, f"-port {test_ssh.adjacent_ports()}", *flags, *load)
+    check_summary(read_json(user.directory / "logs/latest/summary.json"))
     check_report(user.directory / "logs/latest")
 
 

@@ -37,9 +37,10 @@ def test_a_command_works_with_its_defaults(command: str, shell: UserShell) -> No
 
 
 def run_cluster(shell: UserShell, words: list[str]) -> None:
-    # A cluster's default load is a million operations, which unoptimised programs need many seconds for.
-    secs = 20 if "--replicas" in words else 3
-    output = shell.run("./run-cluster.sh", *words, "--secs", secs, "--warmup-secs", 1, *FEW_RECORDS, "--local", "--logs", shell.logs)
+    if "--replicas" in words:
+        # The default load grows with the partitions. With all 16 it is too much for unoptimised programs.
+        words = [*words, "--partitions", "2"]
+    output = shell.run("./run-cluster.sh", *words, "--secs", 3, "--warmup-secs", 1, *FEW_RECORDS, "--local", "--logs", shell.logs)
     files = shell.logs / "latest"
     check_summary(read_json(files / "summary.json"))
     check_course_lines(output, files)

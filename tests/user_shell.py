@@ -44,8 +44,8 @@ SHORT_GRIDS = {
     "faults": "replicas=3 ack=quorum 'event=1s pause leader 1s;' --secs 4",
     "elastic": f"servers=5 'event=1s drain 1;' {SMALL_QUEUE} --secs 3",
     "kubernetes": f"servers=3 'event=1s stop leader;' {SMALL_QUEUE} --secs 5",
-    "knobs": "batch-size=64 tasks=16 'server-args=--threads 2;' connections=4 'client-args=--dedup-answers;' in-flight=16384",
-    "data-sizes": "records=2000 value-bytes=64,128 in-flight=16384",
+    "knobs": "batch-size=64 tasks=16 'server-args=--threads 2;' connections=4 'client-args=--dedup-answers;' --client-args '--in-flight 16384'",
+    "data-sizes": "records=2000 value-bytes=64,128 --client-args '--in-flight 16384'",
     "honest-runs": "workload=B 'client-args=--batch-size 64;'",
     "kills": f"records=2000 {SMALL_QUEUE} --secs 4",
     "large-cluster": f"servers=5 records=2000 {SMALL_QUEUE} --secs 4",
@@ -130,10 +130,10 @@ def check_queue(summary: dict) -> None:
     """Fails on every machine if the verdict would depend on the machine's speed."""
     flags = summary["flags"]
     queues = summary["cluster"]["partitions"] if summary["cluster"] else len(summary["per_server"])
-    queued = int(flags["tasks"]) * int(flags["batch-size"]) * queues
-    queued = summary["clients"] * min(queued, int(flags.get("in-flight", queued)))
+    batches = int(flags["tasks"]) * int(flags["window"]) * queues
+    queued = summary["clients"] * int(flags.get("in-flight", batches * int(flags["batch-size"])))
     secs = int(flags["warmup-secs"]) + int(flags["secs"])
-    assert queued <= QUEUED_PER_SEC_MAX * secs, f"a run of {secs} s queues {queued:,} operations: shrink its load, or lengthen it"
+    assert queued <= QUEUED_PER_SEC_MAX * secs, f"a run of {secs} s queues {queued:,} operations: shrink its load"
 
 
 def check_report(directory: Path) -> None:

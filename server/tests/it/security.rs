@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
+use std::time::Instant;
 
 use batchkv_fakes::certificates::Authority;
 use batchkv_protocol::control::FEATURE_CLUSTER;
@@ -11,7 +12,8 @@ use batchkv_protocol::operator::OperatorRequest;
 use batchkv_protocol::{Control, Hello, Login, ReceiveBuffer, Role, SendBuffer};
 use batchkv_security::users::new_user;
 use batchkv_security::{
-    AccessControl, BlockingStream, CredentialFiles, Credentials, Rights, ServerFiles,
+    AccessControl, BlockingStream, CredentialFiles, Credentials, HANDSHAKE_TIME_MAX, Rights,
+    ServerFiles,
 };
 use batchkv_server::listeners::Listeners;
 
@@ -282,6 +284,7 @@ fn a_thousand_unfinished_handshakes_delay_nobody() {
     batchkv_cli::open_file_limit::raise_limit();
     let server = files.start();
     let before = server.status_kb("VmRSS");
+    let began = Instant::now();
     let unfinished: Vec<Peer> = { 0..UNFINISHED }
         .map(|_| {
             let mut peer = Peer::silent(server.address);
@@ -297,8 +300,8 @@ fn a_thousand_unfinished_handshakes_delay_nobody() {
     };
     let answer = ask(&server, "kv1", &credentials, &[client()]);
     assert!(matches!(answer, Ok(Control::ServerHello(_))), "{answer:?}");
-    // The server has not made room by giving up on the oldest one.
-    assert!(unfinished[0].is_open());
+    // The server has not made room by giving up on the oldest one, unless that one's time is over.
+    assert!(unfinished[0].is_open() || began.elapsed() >= HANDSHAKE_TIME_MAX);
     let each_kb = (server.status_kb("VmRSS") - before) / UNFINISHED as u64;
     assert!(each_kb < 64, "{each_kb} kB for each");
     drop(unfinished);
