@@ -6,7 +6,7 @@ import json
 import os
 import re
 import shutil
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
@@ -15,10 +15,13 @@ from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 from bench.launcher.errors import LaunchError, UsageError
 from bench.results import page, run_series, sections
 from bench.results.__main__ import common_commit, measured
+from bench.results.client_series import ClientSeries
+from bench.results.run_series import RunSeries
+from bench.results.section import Section
 
 RESULTS = (CHECKOUT / "bench/RESULTS.md").read_text(encoding="utf-8")
 PAGE = "before\n<!-- a -->\nold\n<!-- end -->\nbetween\n<!-- b -->\n<!-- end -->\nafter\n"
-SMALL = "--secs 2 --warmup-secs 0 --records 1000 --tasks 2 --batch-size 64"
+SMALL = "--secs 5 --warmup-secs 0 --records 1000 --tasks 2 --batch-size 64 --in-flight 256"
 
 needs_programs = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 needs_redis = pytest.mark.skipif(not shutil.which("redis-server") or not shutil.which("redis-benchmark"), reason="Redis is not installed")
@@ -76,7 +79,8 @@ class Counting:
     """A section whose data is the number of its measurements. The first one makes no table."""
 
     name: str = "counting"
-    calls: int = 0
+    flags: str = ""
+    calls: int = field(default=0, repr=False)
 
     def measure(self, _programs: Path, _files: Path) -> int:
         self.calls += 1
@@ -88,11 +92,13 @@ class Counting:
         return []
 
 
-def test_a_section_is_measured_until_its_data_makes_a_table(tmp_path: Path) -> None:
+def test_a_section_is_measured_until_it_has_a_table_for_its_settings(tmp_path: Path) -> None:
     section = Counting()
     with pytest.raises(LaunchError):
         measured(section, tmp_path, tmp_path)
     assert [measured(section, tmp_path, tmp_path) for _ in range(2)] == [2, 2]
+    section.flags = "other"
+    assert measured(section, tmp_path, tmp_path) == 3
 
 
 def test_an_event_without_effect_makes_no_row() -> None:
@@ -100,7 +106,7 @@ def test_an_event_without_effect_makes_no_row() -> None:
         run_series.pauses([{"events": [{"event": "1s add", "took": False}]}])
 
 
-def table_of(section, directory: Path) -> list[dict[str, str]]:
+def table_of(section: Section, directory: Path) -> list[dict[str, str]]:
     """The rows of a real measurement. Its data passes through a file, as when a measurement is resumed."""
     return section.rows(json.loads(json.dumps(section.measure(PROGRAMS, directory))))
 
@@ -120,7 +126,7 @@ def number(text: str) -> float:
     ],
     ids=["speed", "memory", "pauses"],
 )
-def test_runs_make_a_row(section, title: str, column: str, tmp_path: Path) -> None:
+def test_runs_make_a_row(section: RunSeries, title: str, column: str, tmp_path: Path) -> None:
     short = replace(section, flags=f"{section.flags} {SMALL}", variants={title: section.variants[title]}, rounds=1)
     (row,) = table_of(short, tmp_path)
     assert row["run"] == title and number(row[column]) > 0
@@ -141,11 +147,11 @@ def test_a_run_that_fails_ends_the_measurement(tmp_path: Path) -> None:
     [
         (sections.REDIS_BENCHMARK_REPLICATED, "-t set -n 100"),
         (replace(sections.LIBRARY, command="batchkv-bench library-load --secs 1", stores={"one": sections.STORES["batchkv"]}), "--tasks 2"),
-        (replace(sections.FULL_CACHE, stores={"one": sections.FULL_CACHE.stores["batchkv"]}), SMALL),
+        (replace(sections.FULL_CACHE, stores={"one": sections.FULL_CACHE.stores["batchkv"]}), f"{SMALL} --rate 1000"),
     ],
     ids=["redis-benchmark", "library", "cache"],
 )
-def test_a_client_has_a_figure_for_each_store(section, flags: str, tmp_path: Path) -> None:
+def test_a_client_has_a_figure_for_each_store(section: ClientSeries, flags: str, tmp_path: Path) -> None:
     (row,) = table_of(replace(section, loads={"small": flags}, rounds=1), tmp_path)
     assert all(number(row[store]) > 0 for store in section.stores)
 

@@ -1,6 +1,6 @@
 """Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws its charts and README's.
 
-It takes about 55 minutes on two cores, in which nothing else should run. It needs Redis, Valkey and memcached in PATH, and asks
+It takes about an hour on two cores, in which nothing else should run. It needs Redis, Valkey and memcached in PATH, and asks
 sudo for the emulated links. The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
 """
 
@@ -10,6 +10,7 @@ import argparse
 import json
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -20,6 +21,7 @@ from bench.launcher.errors import LaunchError, UsageError, reason
 from bench.launcher.launch import INTERRUPTED
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.run_record import write_whole
+from bench.launcher.study import logout
 from bench.launcher.terminal import say, warn
 from bench.results import page, store_series
 from bench.results.section import Data, Section
@@ -35,6 +37,8 @@ def main(argv: list[str]) -> int:
     parser = argparse.ArgumentParser(prog=NAME, description=__doc__)
     parser.add_argument("--bin-dir", type=Path, help="runs the programs in this directory and builds nothing")
     typed = parser.parse_args(argv)
+    logout.ignore_hangups()
+    signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     try:
         _publish(typed.bin_dir)
     except LaunchError as error:
@@ -66,7 +70,10 @@ def _publish(bin_dir: Path | None) -> None:
 
 
 def _version(program: Path) -> str:
-    return subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout.strip()
+    done = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise LaunchError(f"{program} --version ended with {done.returncode}: {done.stderr}")
+    return done.stdout.strip()
 
 
 def common_commit(versions: list[str]) -> str:
@@ -79,23 +86,31 @@ def common_commit(versions: list[str]) -> str:
 
 
 def measured(section: Section, programs: Path, files: Path) -> Data:
-    """The section's data, which an earlier call may have stored."""
+    """The section's data. That of an earlier call counts only if the section had the same settings."""
+    # The addresses of functions differ between calls.
+    settings = re.sub(r" at 0x\w+", "", repr(section))
     stored = files / f"{section.name}.json"
-    if stored.is_file():
+    earlier = json.loads(stored.read_text(encoding="utf-8")) if stored.is_file() else {}
+    if earlier.get("settings") == settings:
         say(f"== {section.name} is taken from {stored}")
-        return json.loads(stored.read_text(encoding="utf-8"))
+        return earlier["data"]
     say(f"\n== {section.name}, at {time.strftime('%H:%M')}")
-    data = section.measure(programs, files / section.name)
+    directory = files / section.name
+    # A study would resume there, with the runs that made it fail.
+    if directory.exists():
+        shutil.rmtree(directory)
+    directory.mkdir(parents=True)
+    data = section.measure(programs, directory)
     # Data that makes no table must be measured again.
     section.rows(data)
-    write_whole(stored, json.dumps(data))
+    write_whole(stored, json.dumps({"settings": settings, "data": data}))
     return data
 
 
 def _machine(summary: Data, commit: str) -> page.Row:
     host = summary["host"]
     memory = f"{host['memory_bytes'] / 2**30:.0f} GiB"
-    return {"commit": commit, "CPU": host["cpu_model"], "cores": str(host["cores"]), "memory": memory, "Linux": host["kernel"]}
+    return {"commit of the programs": commit, "CPU": host["cpu_model"], "cores": str(host["cores"]), "memory": memory, "Linux": host["kernel"]}
 
 
 def _draw_charts(data: dict[str, Data], files: Path) -> None:

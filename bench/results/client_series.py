@@ -72,8 +72,11 @@ class ClientSeries:
         with prepared(programs, store.members) as machines:
             advised = store_forms.first(store_forms.choices(store, preflight.cores(machines.client.shell), ()))
             with servers.started(store, advised, machines, files) as server:
-                target = Target(store, server, programs, files)
-                return {load: self.figure([*common, *shlex.split(flags)], target) for load, flags in self.loads.items()}
+                figures = {}
+                for at, (load, flags) in enumerate(self.loads.items(), start=1):
+                    target = Target(store, server, programs, files / f"load{at}")
+                    figures[load] = self.figure([*common, *shlex.split(flags)], target)
+                return figures
 
     def rows(self, data: Data) -> list[Row]:
         return [

@@ -58,6 +58,7 @@ class RunSeries:
 def speed(runs: Sequence[Summary]) -> Row:
     return {
         "ops/s": _rate(runs),
+        "in flight": f"{median(run['in_progress_mean'] for run in runs):,.0f}",
         "p50, ms": ms_text(median(run["latency_us"]["p50"] for run in runs) / 1e3),
         "p99, ms": ms_text(median(run["latency_us"]["p99"] for run in runs) / 1e3),
         "CPU, ns/op": f"{median(map(_cpu_nanos, runs)):,.0f}",
@@ -82,8 +83,6 @@ def pauses(runs: Sequence[Summary]) -> Row:
     return {
         "longest pause, s": spread([run["cluster"]["retries"]["longest_pause_secs"] for run in runs], "{:.2f}".format),
         "acknowledged writes": f"{sum(run['audit']['acknowledged'] for run in runs):,}",
-        "lost": f"{sum(run['audit']['lost'] for run in runs):,}",
-        "failed operations": f"{sum(run['errors'] + run['unknown_ops'] for run in runs):,}",
     }
 
 

@@ -35,6 +35,14 @@ class Section(Protocol):
 def run_study(words: Sequence[str], as_root: Sequence[str] = ()) -> None:
     """Runs run-study.sh with its output on the terminal. Raises a LaunchError if it fails."""
     command = [*as_root, str(installation.SOURCES / "run-study.sh"), *words]
-    code = subprocess.run(command, check=False).returncode
+    with subprocess.Popen(command) as study:
+        try:
+            code = study.wait()
+        except BaseException as error:
+            # The study must end its stores and remove their files. Ctrl-C has reached it already.
+            if not isinstance(error, KeyboardInterrupt):
+                study.terminate()
+            study.wait()
+            raise
     if code != 0:
         raise LaunchError(f"{shlex.join(command)} ended with {code}: see above")

@@ -41,7 +41,7 @@ ONE_SERVER = RunSeries(
         "TLS": "--tls",
         "a log on disk": "--data-dir DIR",
         "the same without fsync": "--data-dir DIR --sync none",
-        "the engine for data beyond memory": "--data-dir DIR --engine lsm",
+        "an LSM tree as the engine": "--data-dir DIR --engine lsm",
         "DashMap as the engine": "--engine dashmap",
     },
     run_series.speed,
@@ -107,7 +107,7 @@ def _with_flags(store: str, flags: str) -> Store:
 # Redis 8.8.0 refuses a few puts of this load although it may evict, which makes its run INVALID.
 FULL_CACHE = ClientSeries(
     "full-cache",
-    "batchkv-client --cache --workload C --tasks 4 --in-flight 1024 --warmup-secs 12 --secs 3",
+    "batchkv-client --cache --workload C --tasks 4 --in-flight 1024 --rate 250000 --warmup-secs 15 --secs 3",
     {"a full cache": "--key-prefix a", "then other keys with larger values": "--key-prefix b --value-bytes 1000"},
     {
         "batchkv": _with_flags("batchkv", "--max-memory 48MiB --when-full evict"),
@@ -116,11 +116,11 @@ FULL_CACHE = ClientSeries(
     },
     client_series.hit_rate,
     lambda share: f"{100 * share:.1f} %",
-    # A hit rate does not depend on the machine's noise.
+    # At a fixed rate each run has the same operations.
     rounds=1,
 )
 
-# Redis is fastest with few tasks if few operations are in flight, and its trials do not vary them.
+# The small loads have full batches, because Redis is fastest with these and its trials do not vary the tasks.
 REPLICATED = StoreSeries(
     "replicated",
     REPLICATED_STORES,
@@ -138,8 +138,8 @@ PARTITIONS = RunSeries(
         "low load, 16 partitions": "--in-flight 1024",
         "low load, 4 partitions": "--in-flight 1024 --partitions 4",
         "low load, 1 partition": "--in-flight 1024 --partitions 1",
-        "the standard job": "--tasks 128 --batch-size 8192",
-        "the same with logs on disk": "--tasks 128 --batch-size 8192 --data-dir DIR",
+        "the default load": "--warmup-secs 2",
+        "the same with logs on disk": "--warmup-secs 2 --data-dir DIR",
     },
     run_series.speed,
 )
@@ -147,7 +147,7 @@ PARTITIONS = RunSeries(
 FAILOVER = StoreSeries(
     "failover",
     f"{REPLICATED_STORES} --event '3s kill leader' --down-after-ms 500",
-    ("--mix update=1 --rate 4000 --records 20000 --tasks 4 --secs 8",),
+    ("--workload A --rate 8000",),
     store_series.failover,
 )
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from bench.launcher.errors import LaunchError
 from bench.results.page import Row
 from bench.results.section import Data, run_study
 from plots.units import ops_text
@@ -61,7 +62,7 @@ def speed(store: str, study: Data) -> Row:
 
 def failover(store: str, study: Data) -> Row:
     row = _row(store, study)
-    figures = ("longest wait, s", "acknowledged writes", "lost", "outcome unknown", "refused")
+    figures = ("longest wait, s", "at most", "acknowledged writes", "lost", "outcome unknown", "refused")
     return {"store": title(store, study)} | {name: row[name] for name in figures}
 
 
@@ -80,5 +81,5 @@ def _configuration(form: str) -> tuple[str, str]:
     """The store's threads and the client's settings, from a text like `single commands, 1 store thread, 32 tasks`."""
     found = re.fullmatch(r"(.*), (\d+) store threads?(.*)", form)
     if not found:
-        raise ValueError(f"{form!r} does not name the store's threads")
+        raise LaunchError(f"{form!r} does not name the store's threads")
     return found[2], found[1] + found[3]

@@ -23,7 +23,6 @@ class Rehearsal:
         return [f"sudo ./run-study.sh record {self.words}"]
 
     def measure(self, programs: Path, files: Path) -> Data:
-        files.mkdir(parents=True, exist_ok=True)
         as_root = [] if os.geteuid() == 0 else ["sudo"]
         run_study(["record", "--studies", str(files), *shlex.split(self.words), "--bin-dir", str(programs)], as_root)
         return json.loads((files / "record" / "study.json").read_text(encoding="utf-8"))
