@@ -62,8 +62,9 @@ def speed(store: str, study: Data) -> Row:
 
 def failover(store: str, study: Data) -> Row:
     row = _row(store, study)
-    figures = ("longest wait, s", "at most", "acknowledged writes", "lost", "outcome unknown", "refused")
-    return {"store": title(store, study)} | {name: row[name] for name in figures}
+    waits = {"longest wait, s": row["longest wait, s"], "in the worst run": row["at most"]}
+    counts = {name: row[name] for name in ("acknowledged writes", "lost", "outcome unknown", "refused")}
+    return {"store": title(store, study)} | waits | counts
 
 
 def title(store: str, study: Data) -> str:
