@@ -23,9 +23,8 @@ pub(crate) fn arranged(command: &Command, typed: Vec<OsString>) -> Vec<OsString>
     rest.pop_back();
     let (stay, moved) = sorted(command, inner, rest);
     done.extend(stay);
-    done.push(name);
-    done.extend(moved);
-    done.extend(doubled(inner, behind));
+    let inner_words = [name].into_iter().chain(moved).chain(behind);
+    done.extend(arranged(inner, inner_words.collect()));
     done
 }
 
@@ -194,6 +193,7 @@ mod tests {
     fn example() -> Command {
         let flag = |name: &'static str| Arg::new(name).long(name);
         let key = Arg::new("key").required(true);
+        let list = Command::new("list").arg(flag("file"));
         Command::new("x")
             .arg(flag("hosts"))
             .arg(flag("theta").allow_hyphen_values(true))
@@ -201,6 +201,7 @@ mod tests {
             .arg(flag("strict").action(ArgAction::SetTrue))
             .arg(flag("tls-ca").global(true))
             .subcommand(Command::new("get").arg(key).arg(flag("hosts")))
+            .subcommand(Command::new("user").subcommand(list))
     }
 
     #[track_caller]
@@ -239,6 +240,13 @@ mod tests {
         becomes("get k --theta 1", "get k --theta 1");
         becomes("-tls-ca f get k", "get --tls-ca f k");
         becomes("get k -tls-ca f", "get k --tls-ca f");
+    }
+
+    #[test]
+    fn a_subcommand_of_a_subcommand_takes_the_same_spellings() {
+        becomes("user list -file f", "user list --file f");
+        becomes("-tls-ca c user list", "user list --tls-ca c");
+        becomes("user -tls-ca c list", "user list --tls-ca c");
     }
 
     #[test]
