@@ -279,9 +279,16 @@ fn a_server_names_the_file_with_which_it_cannot_start() {
 
 #[test]
 fn a_thousand_unfinished_handshakes_delay_nobody() {
-    const UNFINISHED: usize = 1000;
+    // A stalled machine can outlast the handshakes once. A server that makes clients wait for them does so every time.
+    const ATTEMPTS: usize = 5;
     let files = Files::make("unfinished");
     batchkv_cli::open_file_limit::raise_limit();
+    assert!((0..ATTEMPTS).any(|_| serves_before_handshakes_time_out(&files)));
+}
+
+/// Whether a new server answers a client while the oldest of many unfinished handshakes is still open.
+fn serves_before_handshakes_time_out(files: &Files) -> bool {
+    const UNFINISHED: usize = 1000;
     let server = files.start();
     let before = server.status_kb("VmRSS");
     let began = Instant::now();
@@ -300,11 +307,14 @@ fn a_thousand_unfinished_handshakes_delay_nobody() {
     };
     let answer = ask(&server, "kv1", &credentials, &[client()]);
     assert!(matches!(answer, Ok(Control::ServerHello(_))), "{answer:?}");
-    // The server has not made room by giving up on the oldest one, unless that one's time is over.
-    assert!(unfinished[0].is_open() || began.elapsed() >= HANDSHAKE_TIME_MAX);
+    if !unfinished[0].is_open() {
+        let has_timed_out = began.elapsed() >= HANDSHAKE_TIME_MAX;
+        assert!(has_timed_out, "the server closed it to make room");
+        return false;
+    }
     let each_kb = (server.status_kb("VmRSS") - before) / UNFINISHED as u64;
     assert!(each_kb < 64, "{each_kb} kB for each");
-    drop(unfinished);
+    true
 }
 
 #[test]
