@@ -13,6 +13,7 @@ import pytest
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 from bench.launcher.errors import LaunchError, UsageError
+from bench.results import __main__ as script
 from bench.results import page, run_series, sections
 from bench.results.__main__ import common_commit, measured
 from bench.results.client_series import ClientSeries
@@ -36,6 +37,15 @@ def test_only_the_blocks_change() -> None:
 def test_a_block_without_a_section_or_a_section_without_a_block_is_refused(names: str, odd: str) -> None:
     with pytest.raises(LaunchError, match=f": {odd}$"):
         page.filled(PAGE, {name: [] for name in names})
+
+
+def test_a_missing_block_is_refused_before_anything_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "page.md").write_text(RESULTS.replace("<!-- memory -->", ""), encoding="utf-8")
+    monkeypatch.setattr(script, "PAGE", tmp_path / "page.md")
+    with pytest.raises(LaunchError, match=r": memory$"):
+        script._publish(tmp_path / "no-programs")
 
 
 def test_a_figure_is_the_median_with_its_range() -> None:

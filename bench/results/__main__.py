@@ -55,6 +55,7 @@ def main(argv: list[str]) -> int:
 
 def _publish(bin_dir: Path | None) -> None:
     """The page changes only after all sections have their figures."""
+    page.check_blocks(PAGE.read_text(encoding="utf-8"), ["machine", *(section.name for section in SECTIONS)])
     if missing := [f"{program} is not in PATH: {cure}" for program, cure in PROGRAMS.items() if not shutil.which(program)]:
         raise UsageError("\n".join(missing))
     programs = bin_dir.absolute() if bin_dir else tools.own_programs(BINARIES)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from statistics import median
 
 from bench.launcher.errors import LaunchError
@@ -18,10 +18,15 @@ def blocks(page: str) -> dict[str, str]:
     return dict(BLOCK.findall(page))
 
 
-def filled(page: str, contents: Mapping[str, Sequence[str]]) -> str:
-    """The page with these lines in its blocks. Raises a LaunchError unless it has exactly these blocks, so that none stays stale."""
-    if unmatched := sorted(blocks(page).keys() ^ contents.keys()):
+def check_blocks(page: str, names: Iterable[str]) -> None:
+    """Raises a LaunchError unless the page has exactly these blocks, so that none stays stale."""
+    if unmatched := sorted(blocks(page).keys() ^ set(names)):
         raise LaunchError(f"the blocks of the page differ from the sections of bench/results/sections.py: {', '.join(unmatched)}")
+
+
+def filled(page: str, contents: Mapping[str, Sequence[str]]) -> str:
+    """The page with these lines in its blocks. Raises as `check_blocks` does."""
+    check_blocks(page, contents)
     return BLOCK.sub(lambda block: "\n".join([f"<!-- {block[1]} -->", *contents[block[1]], "<!-- end -->"]), page)
 
 
