@@ -267,8 +267,8 @@ pub(crate) struct RunArgs {
     /// Does not check the values that are read; qualifies the run
     #[arg(long, help_heading = help::CHECKS)]
     pub(crate) no_verify: bool,
-    /// After the window, reads back all records that were written instead of a sample of 65,536, and looks for lost
-    /// acknowledged writes of any client
+    /// After the window, reads back all records that were written instead of a sample of 65,536; in the first 1,048,576 it
+    /// looks for lost acknowledged writes of any client
     #[arg(long, help_heading = help::CHECKS)]
     pub(crate) audit: bool,
     /// Lets servers answer a repeated get with a reference to the value, if the same frame already holds it; qualifies the run

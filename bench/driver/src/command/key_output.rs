@@ -111,7 +111,7 @@ pub(super) fn show(key: &[u8], update: Update<'_>, answers: &Answers) -> anyhow:
 fn unanswered(update: Update<'_>, may_be_applied: bool, cause: &str) -> String {
     let (name, done) = match update.change {
         _ if !update.is_write() => return format!("not read: {cause}"),
-        Change::Keep => ("new deadline", "changed"),
+        Change::Keep => ("new expiry time", "changed"),
         Change::Append(_) => ("append", "appended"),
         Change::Add(_) => ("increment", "incremented"),
         Change::Remove => ("delete", "deleted"),

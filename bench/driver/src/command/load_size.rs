@@ -1,7 +1,7 @@
 //! The size of a client's load: its tasks, their batches, and the bound on the operations in flight.
 //!
 //! The default load is the smallest that keeps threads and links busy. A larger one only waits in the client's queues.
-//! On one server the standard job is within 1 % of its rate, with 60 times its latency.
+//! On one server it had 0.994 of the standard job's rate, in runs that were interleaved as by `compare --interleaved`.
 
 use crate::command::args::RunArgs;
 
@@ -10,7 +10,7 @@ pub(super) const STANDARD_TASKS: u32 = 128;
 const STANDARD_BATCH_SIZE: usize = 8192;
 
 const DEFAULT_BATCH_SIZE: usize = 2048;
-/// Enough requests for the default batches to fill 10 GbE at a round trip of 1 ms.
+/// Enough requests for the default batches to fill 10 GbE at a round trip of 1 ms. By calculation such a link holds 9,500 operations.
 const DEFAULT_TASKS_MIN: usize = 8;
 /// More tasks only add latency, unless a thread would have none.
 const DEFAULT_TASKS_MAX: usize = 16;

@@ -71,12 +71,12 @@ pub enum Refusal {
     NotAllowed,
     /// The server, or another member of its cluster, does not know updates and listings.
     #[error(
-        "a server is too old for deadlines, counters, conditions and listings: upgrade all servers"
+        "a server is too old for expiry times, counters, conditions and listings: upgrade all servers"
     )]
     NoUpdates,
     /// The time to live or the deadline is 0, or too far away.
     #[error(
-        "a time of {millis} ms: allowed is at least 1 ms, and a deadline up to {DEADLINE_MILLIS_MAX} ms after 1970"
+        "a time of {millis} ms: allowed is at least 1 ms, and an expiry time up to {DEADLINE_MILLIS_MAX} ms after 1970"
     )]
     InvalidTime {
         /// The time.

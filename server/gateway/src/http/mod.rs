@@ -120,7 +120,7 @@ fn update_of<'a>(method: &Method, query: &Query<'_>, body: &'a [u8]) -> Result<U
         (_, None, true, ..) => Update::append(body),
         (_, None, false, Some(expiry), []) => Update::expire(expiry),
         _ => {
-            let text = "POST takes ?append with a body, or ?incr=N or a deadline without a body: use PUT to store a value";
+            let text = "POST takes ?append with a body, or ?incr=N or an expiry time without a body: use PUT to store a value";
             return Err(Fault::new(FaultKind::Invalid, text));
         }
     };

@@ -85,7 +85,7 @@ impl<'a> Query<'a> {
             (None, None, true, false) => Some(Expiry::Keep),
             (None, None, false, true) => Some(Expiry::Never),
             _ => {
-                let text = "the deadlines conflict: send one of ttl, expire-at, keep-ttl and no-ttl, or ttl with keep-ttl";
+                let text = "the expiry times conflict: send one of ttl, expire-at, keep-ttl and no-ttl, or ttl with keep-ttl";
                 return Err(invalid(text.to_owned()));
             }
         })

@@ -51,7 +51,7 @@
 //! Deletes shrink the tables, and the operations that free blocks also compact the slab: see compaction.rs.
 //!
 //! Readers take no lock because of skew: with theta 0.99 one key gets 6.5 % of all operations, so locks would serialise a server.
-//! A record with a version or a deadline has 16 more bytes in its block. Two bits of its length say so, so plain records pay nothing.
+//! A record with a version or an expiry time has 16 more bytes in its block. Two bits of its length say so, so plain records pay nothing.
 //!
 //! Writers touch lines that all threads share only in batches; `batchkv-bench locks` counts the shared locks. Two kinds of put take
 //! the allocator's locks each time: a refused one, and one whose block exceeds an eighth of a thread's cache.
