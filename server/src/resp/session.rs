@@ -9,7 +9,7 @@
 //!
 //! A command such as `SCAN` starts its task from `Reading`, when nothing is pending. Any [`Phase`] can become `Ended`.
 //!
-//! `input` reads commands, and [`Expected`] is its position within one. `execute` sends each whole command on its way.
+//! `input` reads commands, and [`InputState`] is its position within one. `execute` sends each whole command on its way.
 
 mod execute;
 mod input;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use batchkv_protocol::Counters;
 use batchkv_security::{PeerAccess, Rights};
 
-use self::input::Expected;
+use self::input::InputState;
 use super::bytes::Bytes;
 use super::client_counters::CountedConnection;
 use super::connection_commands::ClientState;
@@ -47,7 +47,7 @@ const TURN_TASKS: usize = 16;
 /// Replies keep their order: a command that does not go through the pipeline first waits until all earlier ones are answered.
 pub struct Session<X> {
     phase: Phase,
-    expected: Expected,
+    input_state: InputState,
     /// An inline command in the other form, as far as it is not used yet.
     inline: Bytes,
 
@@ -131,7 +131,7 @@ impl<X: Executor> Session<X> {
     ) -> Self {
         Self {
             phase: Phase::Reading,
-            expected: Expected::Command,
+            input_state: InputState::Command,
             inline: Bytes::default(),
             operations: Operations::new(&dispatcher),
             jobs: Vec::new(),
@@ -227,7 +227,7 @@ impl<X: Executor> Session<X> {
     /// Whether a command is executed in part.
     #[must_use]
     pub fn is_mid_command(&self) -> bool {
-        !matches!(self.expected, Expected::Command)
+        !matches!(self.input_state, InputState::Command)
     }
 
     /// Whether the session has ended because the client asked for it.

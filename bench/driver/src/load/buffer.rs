@@ -28,7 +28,7 @@ pub(crate) enum FillOutcome {
     /// This server's buffer is full.
     Full(usize),
     /// The buffer stays empty: the next request draws its operations when it is written.
-    Deferred,
+    Lazy,
     /// The next operation has not arrived.
     AllDue,
     /// The task has generated as many operations as it was allowed to.

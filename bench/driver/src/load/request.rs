@@ -1,6 +1,6 @@
 //! A request of the driver, as the client library drives it: it is written, answered and ended.
 //!
-//! A get takes this way. Each stage leaves in the [`RequestMemory`] what later ones need.
+//! A get passes four stages. Each leaves in the [`RequestMemory`] what later ones need.
 //!
 //! | stage | where | what happens to the get |
 //! |---|---|---|
@@ -48,8 +48,8 @@ pub(crate) struct Request {
     inflight: Rc<InflightWindow>,
     queued: Instant,
     memory: RequestMemory,
-    /// There until its operations are drawn, where that is put off.
-    late: Option<LazyGeneration>,
+    /// Present until a lazy request has drawn its operations.
+    lazy: Option<LazyGeneration>,
     encoder: Encoder,
     checker: Checker,
     timing: Timing,
@@ -80,7 +80,7 @@ impl Request {
             inflight,
             queued: sending.queued,
             memory,
-            late: None,
+            lazy: None,
             group_state: GroupState::default(),
             submit: None,
             wave: None,
@@ -88,15 +88,15 @@ impl Request {
     }
 
     /// A request that was asked for at `asked`, and whose operations are drawn when it is written.
-    pub(crate) fn late(
+    pub(crate) fn lazy(
         worker: Rc<Worker>,
         inflight: Rc<InflightWindow>,
-        late: LazyGeneration,
+        lazy: LazyGeneration,
         asked: Instant,
     ) -> Self {
         let memory = RequestMemory::default();
         Self {
-            late: Some(late),
+            lazy: Some(lazy),
             ..Self::new(worker, inflight, memory, asked, None)
         }
     }
@@ -155,15 +155,15 @@ impl Request {
 
 impl PipelinedRequest for Request {
     fn begin(&mut self) {
-        if let Some(late) = self.late.take() {
-            (self.memory, self.timing.ready) = late.draw(&self.worker, self.timing.ready);
+        if let Some(lazy) = self.lazy.take() {
+            (self.memory, self.timing.ready) = lazy.draw(&self.worker, self.timing.ready);
             self.encoder.is_watched = self.worker.watches(self.memory.steps.len());
         }
     }
 
     fn operations(&self) -> usize {
-        match &self.late {
-            Some(late) => late.full_steps,
+        match &self.lazy {
+            Some(lazy) => lazy.full_steps,
             None => self.memory.steps.len(),
         }
     }

@@ -60,7 +60,7 @@ pub(crate) struct Task {
     /// Some answers are followed by puts.
     puts_follow: bool,
     /// Operations are drawn when their request is written.
-    draws_late: bool,
+    is_lazy: bool,
     /// When it had waited for room last, whichever server's.
     room_since: Instant,
     /// Steps of an open loop's full buffers since the task has yielded.
@@ -69,7 +69,7 @@ pub(crate) struct Task {
 
 /// Whether a request's operations can be drawn just before it is written. That needs a closed loop to one server, in which
 /// other requests keep the connection busy meanwhile.
-fn can_draw_late(config: &Config, links: &WorkerConnections) -> bool {
+fn can_be_lazy(config: &Config, links: &WorkerConnections) -> bool {
     const TASKS_PER_CONNECTION_MIN: usize = 4;
     let has_one_server = config.hosts.len() == 1 && links.cluster.is_none();
     let tasks = config.tasks as usize / config.threads;
@@ -99,9 +99,9 @@ impl Task {
         let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
         let budget = config.in_flight.filter(|_| is_run).map(share);
         let is_unlimited = budget.is_none() && matches!(extent, Extent::Unlimited);
-        let draws_late = is_run && is_unlimited && can_draw_late(config, &links);
+        let is_lazy = is_run && is_unlimited && can_be_lazy(config, &links);
         // A cluster's partitions are many, and groups short.
-        let needs_room = links.cluster.is_none() && !draws_late;
+        let needs_room = links.cluster.is_none() && !is_lazy;
         let room_steps = if needs_room { full_steps + 1 } else { 0 };
         let inflight = |destination| {
             InflightWindow::new(
@@ -128,7 +128,7 @@ impl Task {
             pairs,
             puts_follow: is_run
                 && (config.cache || worker.spec.mix().share(Kind::CompareAndSet) > 0.0),
-            draws_late,
+            is_lazy,
             room_since: Instant::now(),
             unyielded_steps: 0,
             worker,
@@ -154,7 +154,7 @@ impl Task {
                 // Unlike `send_full`, this leaves the partition's writes in their buffer: they need only one group in a wave.
                 FillOutcome::Full(server) if self.wave.is_some() => self.send(server, to).await,
                 FillOutcome::Full(server) => self.send_full(server, to).await,
-                FillOutcome::Deferred => self.send_deferred(to).await,
+                FillOutcome::Lazy => self.send_lazy(to).await,
                 FillOutcome::AllDue => self.idle(to).await,
                 FillOutcome::Limited => self.send_partial(to).await,
                 FillOutcome::Ended => break,
@@ -207,7 +207,7 @@ impl Task {
                 });
                 ask_all(&worker, &mut self.buffers, self.full_steps, steps)
             }
-            Source::Run(_) if self.draws_late => FillOutcome::Deferred,
+            Source::Run(_) if self.is_lazy => FillOutcome::Lazy,
             Source::Run(run) => {
                 let mut run = run.borrow_mut();
                 run.enter_window(&worker);
@@ -356,16 +356,16 @@ impl Task {
     }
 
     /// Sends the only server a request that was asked for at `asked`, and has no operations yet.
-    async fn send_deferred(&mut self, asked: Instant) {
+    async fn send_lazy(&mut self, asked: Instant) {
         if let Some(inflight) = self.enter_window(0).await
             && let Source::Run(run) = &self.source
         {
-            let late = LazyGeneration {
+            let lazy = LazyGeneration {
                 run: Rc::clone(run),
                 full_steps: self.full_steps,
             };
             let link = inflight.link;
-            let request = Request::late(Rc::clone(&self.worker), inflight, late, asked);
+            let request = Request::lazy(Rc::clone(&self.worker), inflight, lazy, asked);
             self.submit(link, request, 0).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Reads a session's input. A command may arrive in any number of pieces, so [`Expected`] keeps the position within it.
+//! Reads a session's input. A command may arrive in any number of pieces, so [`InputState`] keeps the position within it.
 
 use std::mem;
 
@@ -18,7 +18,7 @@ use crate::resp::replies::{Error, Replies};
 use crate::resp::transaction::{self, Call, QUEUED_BYTES_MAX, WORD_BYTES};
 
 /// What comes next in the input.
-pub(super) enum Expected {
+pub(super) enum InputState {
     Command,
     /// Arguments that are executed while they arrive.
     Arguments(LongCommand),
@@ -41,7 +41,7 @@ pub(super) struct Skip {
     then: Option<LongCommand>,
 }
 
-impl Expected {
+impl InputState {
     /// The rest of `command`, if it has one.
     fn rest_of(command: Option<LongCommand>) -> Self {
         let unfinished = command.filter(|it| it.left > 0);
@@ -74,8 +74,8 @@ impl<X: Executor> Session<X> {
                 return Ok(Step::Blocked);
             }
         }
-        match self.expected {
-            Expected::Command => {
+        match self.input_state {
+            InputState::Command => {
                 if self.has_fast_path()
                     && let Some(step) = self.read_gets_and_sets(context, input)
                 {
@@ -83,11 +83,11 @@ impl<X: Executor> Session<X> {
                 }
                 self.read_command(context, input)
             }
-            Expected::Arguments(command) => {
+            InputState::Arguments(command) => {
                 self.read_arguments(command, &mut context.replies, input)
             }
-            Expected::Copied { .. } => self.copy_arguments(&mut context.replies, input),
-            Expected::Skipped(skip) => self.skip_argument(skip, input),
+            InputState::Copied { .. } => self.copy_arguments(&mut context.replies, input),
+            InputState::Skipped(skip) => self.skip_argument(skip, input),
         }
     }
 
@@ -151,12 +151,12 @@ impl<X: Executor> Session<X> {
         let command = name.within(held).and_then(Command::named);
         let admitted = command.map(|command| self.admit(command, count).map(|()| command));
         if let Some(Ok(command)) = admitted
-            && let Some(expected) = self.piecewise(command, count - 1)
+            && let Some(state) = self.piecewise(command, count - 1)
         {
-            if matches!(expected, Expected::Arguments(_)) && !self.jobs.is_empty() {
+            if matches!(state, InputState::Arguments(_)) && !self.jobs.is_empty() {
                 return Ok(Step::Blocked);
             }
-            self.expected = expected;
+            self.input_state = state;
             self.new_commands += 1;
             input.consume(name.end());
             return Ok(Step::Done);
@@ -179,7 +179,7 @@ impl<X: Executor> Session<X> {
             self.refuse_words(command, error, words, &mut context.replies);
         }
         self.frames += 1;
-        self.expected = Expected::skipping(count - words.len(), None);
+        self.input_state = InputState::skipping(count - words.len(), None);
         let end = words.end;
         input.consume(end);
         Ok(Step::Done)
@@ -187,17 +187,17 @@ impl<X: Executor> Session<X> {
 
     /// How a command's arguments are read one by one. `None` if they are read at once.
     #[inline]
-    fn piecewise(&self, command: &'static Command, arguments: usize) -> Option<Expected> {
+    fn piecewise(&self, command: &'static Command, arguments: usize) -> Option<InputState> {
         let left = arguments;
         if command.is_script() || self.transaction.is_some() && command.is_queued() {
             let arguments = Vec::new();
             let call = Call { command, arguments };
-            return Some(Expected::Copied { call, left });
+            return Some(InputState::Copied { call, left });
         }
         let job = command.job;
         command
             .is_long()
-            .then_some(Expected::Arguments(LongCommand {
+            .then_some(InputState::Arguments(LongCommand {
                 job,
                 arguments,
                 left,
@@ -262,21 +262,21 @@ impl<X: Executor> Session<X> {
             command.left -= command.stride();
         };
         self.frames += u64::from(command.left < before);
-        self.expected = Expected::skipping(skipped, Some(command));
+        self.input_state = InputState::skipping(skipped, Some(command));
         step
     }
 
-    /// Copies the arguments of [`Expected::Copied`], and queues the command after the last one.
+    /// Copies the arguments of [`InputState::Copied`], and queues the command after the last one.
     fn copy_arguments(
         &mut self,
         replies: &mut Replies<'_>,
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
         let has_pending = self.has_pending();
-        while let Expected::Copied {
+        while let InputState::Copied {
             call,
             left: left @ 1..,
-        } = &mut self.expected
+        } = &mut self.input_state
         {
             let Some(argument) = parse::argument(input.held(), 0)? else {
                 return Ok(Step::Starved);
@@ -285,7 +285,7 @@ impl<X: Executor> Session<X> {
                 if has_pending {
                     return Ok(Step::Blocked);
                 }
-                self.expected = Expected::skipping(*left, None);
+                self.input_state = InputState::skipping(*left, None);
                 let error = Failure::of_value(argument.bytes)
                     .map_or_else(transaction::too_long, Error::from);
                 self.refuse(None, &error, replies);
@@ -299,7 +299,9 @@ impl<X: Executor> Session<X> {
             self.queued_bytes += WORD_BYTES + word.len();
             input.consume(argument.end());
         }
-        if let Expected::Copied { call, .. } = mem::replace(&mut self.expected, Expected::Command) {
+        if let InputState::Copied { call, .. } =
+            mem::replace(&mut self.input_state, InputState::Command)
+        {
             self.frames += 1;
             self.queue_copied(call, replies);
         }
@@ -319,10 +321,10 @@ impl<X: Executor> Session<X> {
         skip.bytes -= skipped;
         self.frames += 1;
         if skip.bytes > 0 {
-            self.expected = Expected::Skipped(skip);
+            self.input_state = InputState::Skipped(skip);
             return Ok(Step::Starved);
         }
-        self.expected = Expected::skipping(skip.arguments, skip.then);
+        self.input_state = InputState::skipping(skip.arguments, skip.then);
         Ok(Step::Done)
     }
 

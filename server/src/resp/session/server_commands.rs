@@ -119,7 +119,7 @@ impl<X: Executor> Session<X> {
     #[inline]
     pub(super) fn is_cut_off(&mut self) -> bool {
         let is_cut_off = self.sentinel.dismissal() == Some(Availability::CutOff);
-        if is_cut_off {
+        if is_cut_off && !matches!(self.phase, Phase::Ended(SessionEnd::CutOff { .. })) {
             let had_task = matches!(self.phase, Phase::Running(_));
             self.phase = Phase::Ended(SessionEnd::CutOff { had_task });
         }

@@ -32,7 +32,8 @@ impl PartitionGroup for Request {
     const REMEMBERS_CONNECTIONS: bool = true;
 
     fn requirements(&self) -> GroupRequirements {
-        let (steps, cluster) = (&self.memory.steps, self.cluster());
+        let steps = &self.memory.steps;
+        let cluster = self.cluster();
         let is_write = |step: &Step| step.kind().operation() != OperationKind::Get;
         GroupRequirements {
             partition: steps[0].partition(),

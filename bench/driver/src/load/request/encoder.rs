@@ -213,9 +213,14 @@ impl Encoder {
         let stamp = has_value.then(|| self.next_stamp(kind));
         let value_bytes = stamp.map_or(0, |stamp| self.worker.value_bytes(record, stamp));
         let state = &self.worker.updates;
-        let place = (partition, epoch, key, value_bytes);
+        let target = UpdateTarget {
+            partition,
+            epoch,
+            key,
+            value_bytes,
+        };
         let room = match (kind, &state.lifetime) {
-            (StepKind::Increment, _) => write_head(frame, place, &state.increment),
+            (StepKind::Increment, _) => target.write_head(frame, &state.increment),
             (StepKind::Load, _) if !has_value => {
                 let mut room = frame.put(partition, epoch, wire_key(key), 1);
                 room.iter_mut().for_each(|counter| counter.fill(b'0'));
@@ -231,9 +236,9 @@ impl Encoder {
                 let mut head = state.head.borrow_mut();
                 head.clear();
                 update.encode(&mut head);
-                write_head(frame, place, &head)
+                target.write_head(frame, &head)
             }
-            (_, Some(lifetime)) => write_head(frame, place, &lifetime.put_head),
+            (_, Some(lifetime)) => target.write_head(frame, &lifetime.put_head),
         };
         let Some(room) = room else { return false };
         self.worker.wrote(key.as_bytes().len() + room.len());
@@ -375,15 +380,26 @@ impl Encoder {
     }
 }
 
-/// Adds an update that begins with `head`. Returns the room for its value, if it fits the frame.
-#[inline(always)]
-fn write_head<'a>(
-    frame: &'a mut RequestWriter<'_>,
-    (partition, epoch, key, value_bytes): (u32, u64, &FormattedKey, usize),
-    head: &[u8],
-) -> Option<&'a mut [u8]> {
-    let room = frame.update(partition, epoch, wire_key(key), head.len() + value_bytes)?;
-    let (start, value) = room.split_at_mut(head.len());
-    start.copy_from_slice(head);
-    Some(value)
+/// The record of an update, and the length of the value that the update carries.
+struct UpdateTarget<'k> {
+    partition: u32,
+    epoch: u64,
+    key: &'k FormattedKey,
+    value_bytes: usize,
+}
+
+impl UpdateTarget<'_> {
+    /// Adds an update that begins with `head`. Returns the room for its value, if it fits the frame.
+    #[inline(always)]
+    fn write_head<'a>(
+        &self,
+        frame: &'a mut RequestWriter<'_>,
+        head: &[u8],
+    ) -> Option<&'a mut [u8]> {
+        let bytes = head.len() + self.value_bytes;
+        let room = frame.update(self.partition, self.epoch, wire_key(self.key), bytes)?;
+        let (start, value) = room.split_at_mut(head.len());
+        start.copy_from_slice(head);
+        Some(value)
+    }
 }

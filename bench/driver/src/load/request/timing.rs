@@ -9,7 +9,7 @@ use crate::load::memory::{Frame, RequestMemory, TAKEN};
 use crate::load::worker::Worker;
 use crate::load::worker_stats::WorkerStats;
 
-/// A frame's operations are told in groups that span this part of their latency.
+/// A frame's operations are recorded in groups that span this part of their latency.
 const GROUPS_IN_TOTAL: u64 = 100;
 /// And this part of the longest fill.
 const GROUPS_IN_FILL: u64 = 32;

@@ -40,7 +40,8 @@ impl Checker {
         if records.len() > scans::records(self.sending.batch, index as u32) as usize {
             self.scan_fault(step, "more records than were asked for");
         }
-        let (mut last, mut foreign) = (start.as_bytes(), 0);
+        let mut last = start.as_bytes();
+        let mut foreign = 0;
         for (key, value) in found {
             self.worker.read(key.len() + value.len());
             if key <= last {

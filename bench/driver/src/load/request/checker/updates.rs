@@ -24,7 +24,8 @@ impl Checker {
         bytes: &[u8],
     ) -> Result<(), AnswerMismatch> {
         use UpdateStatus::{Stored, Unchanged, Unmet};
-        let (kind, record) = (step.kind(), step.record());
+        let kind = step.kind();
+        let record = step.record();
         let mismatch = || kind.operation().check(&Answer::Updated(bytes));
         let Ok(answer) = UpdateAnswer::decode(bytes) else {
             return mismatch();
