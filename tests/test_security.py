@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import subprocess
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import grpc
 import pytest
+from documents import fenced_block
 from restarts import Cluster, judge, load
 from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, SHORT, programs_absent, run
 
@@ -56,6 +58,22 @@ def output(*words: object, said: str = "") -> str:
         check=False,
     )
     return done.stdout
+
+
+def test_the_first_lines_of_the_manual_lock_one_server(tmp_path: Path) -> None:
+    *making, serving = fenced_block("docs/security.md", "sh", "batchkv-server").splitlines()
+    putting = fenced_block("docs/security.md", "sh", "batchkv-client")
+    place = {"cwd": tmp_path, "env": os.environ | {"PATH": f"{PROGRAMS}:{os.environ['PATH']}"}, "text": True}
+    subprocess.run(["sh", "-ec", "\n".join(making)], check=True, timeout=RUN_SECS_MAX, **place)
+    with subprocess.Popen([*serving.split(), "--listen", "127.0.0.1:0"], stdout=subprocess.PIPE, **place) as server:
+        try:
+            address = "localhost:" + server.stdout.readline().strip().rpartition(":")[2]
+            subprocess.run(putting.replace("localhost:8080", address).split(), check=True, timeout=RUN_SECS_MAX, **place)
+            stranger = ("batchkv-client", "--hosts", address, "--tls-ca", tmp_path / "keys/ca.pem", "get", "fruit")
+            assert "this server has users" in run(*stranger, code=1)
+            assert run(*stranger, "--token-file", tmp_path / "root.token") == "apple"
+        finally:
+            server.terminate()
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("openssl", "redis-cli", "curl"))), reason="needs openssl, redis-cli, curl")

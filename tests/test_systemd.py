@@ -10,11 +10,14 @@ from pathlib import Path
 
 import own_machine
 import pytest
+from documents import fenced_block
 from own_machine import OwnMachine, until
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 SYSTEMD = "/lib/systemd/systemd"
 PAGE = (CHECKOUT / "docs" / "operations.md").read_text(encoding="utf-8")
+SINGLE_SERVER = fenced_block("docs/operations.md", "toml", "# server.toml")
+CLUSTER_LINES = fenced_block("docs/operations.md", "toml", "cluster = true")
 # This machine is kv1; kv2 and kv3 are network namespaces. Its systemd has no units but empty targets, and writes nothing outside.
 MACHINE = """set -eu
 for directory in /etc /usr/local/bin; do
@@ -91,7 +94,7 @@ def operator(tmp_path: Path) -> Iterator[Operator]:
     (tmp_path / "target").mkdir()
     for name, target in {"target/release": PROGRAMS, "docs": CHECKOUT / "docs", "deploy": CHECKOUT / "deploy"}.items():
         (tmp_path / name).symlink_to(target)
-    (tmp_path / "server.toml").write_text(re.search(r"```toml\n(# server.toml.*?)```", PAGE, re.DOTALL)[1])
+    (tmp_path / "server.toml").write_text(SINGLE_SERVER + CLUSTER_LINES)
     with OwnMachine("systemd") as machine:
         machine.run("sh", "-c", MACHINE)
         boot = machine.start(tmp_path / "systemd.log", "unshare", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-c", BOOT)
@@ -116,9 +119,10 @@ def test_the_service_joins_its_cluster_and_returns_after_a_kill(operator: Operat
 
 def test_the_service_takes_the_keys_and_users_of_the_page_on_security(operator: Operator) -> None:
     security = (CHECKOUT / "docs" / "security.md").read_text(encoding="utf-8")
-    making = re.search(r"^    batchkv-admin certificates keys .*?\n\n", security, re.DOTALL | re.MULTILINE)[0]
+    making = re.findall(r"^ *((?:batchkv-admin certificates|batchkv-admin user add|chmod) .*)", security, re.MULTILINE)
     operator.follow("Run as a service")
-    operator.type(f"{making}cp keys/kv1.pem keys/kv1.key keys/ca.pem keys/users /etc/batchkv/")
+    operator.type("\n".join(making))
+    operator.type("cp keys/kv1.pem keys/kv1.key keys/ca.pem keys/users /etc/batchkv/")
     operator.follow("With TLS and users")
     operator.start_the_others("--tls-cert=keys/{}.pem", "--tls-key=keys/{}.key", "--tls-ca=keys/ca.pem", "--auth-file=keys/users")
     operator.wait_until_ready(1)
