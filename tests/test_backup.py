@@ -185,6 +185,7 @@ def test_a_single_servers_backup_is_restored_into_a_cluster(name: str, tmp_path:
         assert [run(*get, key) for key in ("key 2", "key 3", "large")] == ["first 2", "second 3", "a" * 120_000]
         run(*get, "key 1", code=1)
         put("key 3", "newer", address)
+        assert "restore into a new one" in run(*admin, "restore", backup, code=1)
         assert run(*admin, "restore", backup, "--resume").startswith("0 records restored")
         assert run(*get, "key 3") == "newer"
     assert files == {path: path.stat().st_mtime_ns for path in backup.rglob("*")}

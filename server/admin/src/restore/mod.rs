@@ -16,7 +16,7 @@ use batchkv_journal::is_cluster_backup;
 use batchkv_protocol::group_options::VERSION_BYTES;
 use batchkv_protocol::record::{Change, Expiry, Update, unused_versions};
 use batchkv_protocol::snapshot::Part;
-use batchkv_protocol::{OperatorRequest, Refusal};
+use batchkv_protocol::{ClusterStatus, OperatorAnswer, OperatorRequest, Refusal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -41,8 +41,7 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
         single_server::check(from)?;
     }
     let status = crate::status(&mut admin_connection::to_any(hosts)?)?;
-    let records = status.servers.iter().map(|server| server.records).max();
-    if records.unwrap_or(0) > 0 && !resumes {
+    if !resumes && has_records(hosts, &status)? {
         bail!(
             "the cluster has records: restore into a new one; --resume continues an interrupted restore, and keeps records \
              that are newer than the backup's"
@@ -73,6 +72,33 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
         counted(restored, "record"),
         cluster_id(status.cluster)
     ))
+}
+
+/// Whether the cluster has a record. The status lags behind the writes, so only the partitions' leaders can deny it.
+fn has_records(hosts: &[String], status: &ClusterStatus) -> anyhow::Result<bool> {
+    if status.servers.iter().any(|server| server.records > 0) {
+        return Ok(true);
+    }
+    for partition in 0..status.partitions.len() as u32 {
+        if persist(|| count_records(hosts, partition))? > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The records of a partition after all acknowledged writes. Leaders of every release count them at a consistency marker.
+fn count_records(hosts: &[String], partition: u32) -> anyhow::Result<u64> {
+    let link = admin_connection::to_any(hosts)?;
+    let (mut leader, answer) =
+        crate::ask_with_redirects(link, OperatorRequest::Mark { partition })?;
+    let OperatorAnswer::Marked { entry } = answer else {
+        bail!("{}", crate::refusal(&leader, answer));
+    };
+    match leader.ask(OperatorRequest::DigestAt { partition, entry })? {
+        OperatorAnswer::Digest(digest) => Ok(digest.records),
+        other => bail!("{}", crate::refusal(&leader, other)),
+    }
 }
 
 /// Puts the records of all files. Returns the number of records that were put.

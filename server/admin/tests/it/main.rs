@@ -9,3 +9,4 @@ mod access_files;
 mod autoscale;
 mod commands;
 mod fake_server;
+mod restore;
