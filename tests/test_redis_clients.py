@@ -242,6 +242,7 @@ def test_what_clients_send_when_they_connect_is_answered() -> None:
             assert peer.ask(*words) == b"+OK\r\n"
         unknown = b"-ERR unknown subcommand 'MAINT_NOTIFICATIONS'. Try CLIENT HELP.\r\n"
         assert peer.ask("CLIENT", "MAINT_NOTIFICATIONS", "ON") == unknown
+        assert peer.ask("CLIENT", "HELP").startswith(b"-ERR this server has no help texts")
         assert peer.ask("CONFIG", "GET", "save") == b"%1\r\n$4\r\nsave\r\n$0\r\n\r\n"
         assert b"\r\nloading:0\r\n" in peer.ask("INFO")
         # redis-py reads the seventh item and those after it.

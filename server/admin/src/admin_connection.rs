@@ -54,7 +54,8 @@ pub(crate) fn to(address: &str) -> anyhow::Result<AdminConnection> {
     let (link, is_member) = greet(address)?;
     if !is_member {
         bail!(
-            "the server at {address} is in no cluster: it was started without --cluster, and has nothing to administer"
+            "the server at {address} is in no cluster: it was started without --cluster, and has nothing to administer. \
+             `backup DIR TO` copies its data directory"
         );
     }
     Ok(link)

@@ -370,6 +370,10 @@ pub(super) fn check_rights(command: &Command, needed: Rights, rights: Rights) ->
 }
 
 pub(super) fn unknown_subcommand(subcommand: &[u8], command: &str) -> Error {
+    if subcommand.eq_ignore_ascii_case(b"help") {
+        return "ERR this server has no help texts: see redis-clients.md in the manual of batchkv"
+            .into();
+    }
     let help = format!("'. Try {command} HELP.");
     [
         b"ERR unknown subcommand '",

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | 1 | `load/source.rs`, or [`LazyGeneration`] | it is drawn, and becomes a `Step` |
 //! | 2 | [`Encoder`] | its key is written into a frame; the key's hash and the oldest allowed value are noted |
-//! | 3 | [`Checker`] | its value is checked against both, and counted |
+//! | 3 | [`Checker`] | its value is checked against both by `batchkv_workload::values`, and counted |
 //! | 4 | [`Timing`] | its latency is recorded |
 //!
 //! Nothing is allocated per operation, and nothing per request either once enough have been in flight:

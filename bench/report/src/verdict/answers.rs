@@ -6,7 +6,7 @@ use super::causes::misses_a_client;
 use super::facts::{Facts, RunFacts, ServedFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::counts::{Account, Checks, Kinds};
-use crate::text::grouped;
+use crate::text::{counted, grouped};
 
 /// Most examples of faults in one reason.
 const EXAMPLES_MAX: usize = 3;
@@ -257,7 +257,7 @@ pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
     });
     checked_if(
         facts.served.iter().any(|it| it.slack < it.answered),
-        format!("the counts of {} servers", facts.served.len()),
+        format!("the counts of {}", counted(facts.served.len(), "server")),
         problem,
     )
 }
@@ -284,7 +284,7 @@ pub(super) fn counts_not_told(facts: &Facts) -> Checked {
     }
     checked_if(
         !whole.is_empty(),
-        format!("{} connections that were not lost", whole.len()),
+        format!("{} without a loss", counted(whole.len(), "connection")),
         problem,
     )
 }

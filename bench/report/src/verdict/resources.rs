@@ -2,6 +2,7 @@
 
 use super::facts::{Facts, Machine, RunFacts, ServerFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use crate::text::counted;
 
 /// A worker thread that is busy for more than this part of the time is the bottleneck, not the servers.
 const WORKER_BUSY: f64 = 0.9;
@@ -87,7 +88,7 @@ pub(super) fn shared_machine(facts: &Facts) -> Checked {
         )
     });
     checked(
-        format!("the machines of {} servers", facts.servers.len()),
+        format!("the machines of {}", counted(facts.servers.len(), "server")),
         problem,
     )
 }
@@ -133,7 +134,10 @@ fn of_machines(facts: &RunFacts, problem: fn(&Machine) -> Option<String>) -> Che
     }
     let problem = (!problems.is_empty()).then(|| problems.join(" "));
     checked(
-        format!("the samples of {} machines", facts.machines.len()),
+        format!(
+            "the samples of {}",
+            counted(facts.machines.len(), "machine")
+        ),
         problem,
     )
 }
@@ -176,5 +180,8 @@ pub(super) fn link_full(facts: &RunFacts) -> Checked {
             100.0 * use_of(busiest)
         )
     });
-    checked(format!("the links of {} machines", used.len()), note)
+    checked(
+        format!("the links of {}", counted(used.len(), "machine")),
+        note,
+    )
 }

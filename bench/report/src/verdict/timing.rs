@@ -4,7 +4,7 @@ use super::facts::{ClockFacts, Facts, Gap, RunFacts, Stalls, Window};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use super::stutter::has_stop;
 use crate::measurement::statistics::{change, mean, median, standard_error};
-use crate::text::grouped;
+use crate::text::{counted, grouped};
 
 /// A second with less than this part of the usual number of answers is a gap.
 const GAP_PART: f64 = 0.1;
@@ -141,7 +141,10 @@ pub(super) fn clock_rates(facts: &Facts) -> Checked {
     let is_precise = |clock: &ClockFacts| clock.rate.is_some_and(|rate| rate.bound <= RATE_OFF_MAX);
     checked_if(
         facts.clocks.iter().any(is_precise),
-        format!("the steady clocks of {} others", facts.clocks.len()),
+        format!(
+            "the steady clocks of {}",
+            counted(facts.clocks.len(), "other program")
+        ),
         problem,
     )
 }
@@ -181,7 +184,7 @@ pub(super) fn windows_apart(facts: &RunFacts) -> Checked {
             .windows
             .iter()
             .all(|window| window.bound_secs <= APART_SECS_MAX),
-        format!("the windows of {} clients", facts.windows.len()),
+        format!("the windows of {}", counted(facts.windows.len(), "client")),
         problem,
     )
 }

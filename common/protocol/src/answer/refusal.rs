@@ -67,7 +67,9 @@ pub enum Refusal {
     #[error("the server cannot scan: that needs a single server with --engine lsm")]
     NoScans,
     /// The user lacks the role `read` or `write`, which an operation of the group needs.
-    #[error("the user may not do that: gets need the role read, puts and deletes the role write")]
+    #[error(
+        "the user may not do that: gets need the role read, puts and deletes the role write, and writes that return a value both"
+    )]
     NotAllowed,
     /// The server, or another member of its cluster, does not know updates and listings.
     #[error(
