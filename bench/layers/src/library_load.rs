@@ -18,7 +18,7 @@ const WARM_UP_TIME: Duration = Duration::from_millis(300);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// A running server, such as a member of a cluster; 100,000 records are overwritten
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
+    #[arg(long, value_name = "HOST:PORT")]
     host: String,
     /// Tasks that share one client; each has one call at a time
     #[arg(long, default_value_t = 32, value_parser = count(1_usize, 1 << 16))]

@@ -23,8 +23,21 @@ pub(crate) fn arranged(command: &Command, typed: Vec<OsString>) -> Vec<OsString>
     rest.pop_back();
     let (stay, moved) = sorted(command, inner, rest);
     done.extend(stay);
-    let inner_words = [name].into_iter().chain(moved).chain(behind);
-    done.extend(arranged(inner, inner_words.collect()));
+    done.push(name);
+    done.extend(moved);
+    done.extend(doubled_at_each_level(inner, behind));
+    done
+}
+
+/// As [`doubled`], also for the flags of subcommands. No flag moves: clap would join two lists on one level, but prefers the inner one.
+fn doubled_at_each_level(command: &Command, mut words: VecDeque<OsString>) -> Vec<OsString> {
+    let Some(place) = subcommand_place(command, words.make_contiguous()) else {
+        return doubled(command, words);
+    };
+    let inner = subcommand(command, &words[place]);
+    let inner_words = words.split_off(place + 1);
+    let mut done = doubled(command, words);
+    done.extend(doubled_at_each_level(&inner, inner_words));
     done
 }
 
@@ -245,8 +258,10 @@ mod tests {
     #[test]
     fn a_subcommand_of_a_subcommand_takes_the_same_spellings() {
         becomes("user list -file f", "user list --file f");
-        becomes("-tls-ca c user list", "user list --tls-ca c");
-        becomes("user -tls-ca c list", "user list --tls-ca c");
+        becomes(
+            "-tls-ca a user list -tls-ca b",
+            "user --tls-ca a list --tls-ca b",
+        );
     }
 
     #[test]

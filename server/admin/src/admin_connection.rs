@@ -55,7 +55,7 @@ pub(crate) fn to(address: &str) -> anyhow::Result<AdminConnection> {
     if !is_member {
         bail!(
             "the server at {address} is in no cluster: it was started without --cluster, and has nothing to administer. \
-             `backup DIR TO` copies its data directory"
+             For a backup, name its data directory: `backup DIR TO`"
         );
     }
     Ok(link)

@@ -283,7 +283,8 @@ fn a_thousand_unfinished_handshakes_delay_nobody() {
     const ATTEMPTS: usize = 5;
     let files = Files::make("unfinished");
     batchkv_cli::open_file_limit::raise_limit();
-    assert!((0..ATTEMPTS).any(|_| serves_before_handshakes_time_out(&files)));
+    let is_served = (0..ATTEMPTS).any(|_| serves_before_handshakes_time_out(&files));
+    assert!(is_served, "each client waited for the handshakes to end");
 }
 
 /// Whether a new server answers a client while the oldest of many unfinished handshakes is still open.

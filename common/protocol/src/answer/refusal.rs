@@ -68,7 +68,7 @@ pub enum Refusal {
     NoScans,
     /// The user lacks the role `read` or `write`, which an operation of the group needs.
     #[error(
-        "the user may not do that: gets need the role read, puts and deletes the role write, and writes that return a value both"
+        "the user may not do that: gets need the role read, puts and deletes the role write. Increments and writes that return a value need both"
     )]
     NotAllowed,
     /// The server, or another member of its cluster, does not know updates and listings.

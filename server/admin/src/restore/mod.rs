@@ -40,8 +40,12 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
     if backup.is_none() {
         single_server::check(from)?;
     }
-    let status = crate::status(&mut admin_connection::to_any(hosts)?)?;
-    if !resumes && has_records(hosts, &status)? {
+    let mut link = admin_connection::to_any(hosts)?;
+    let status = crate::status(&mut link)?;
+    // Each partition needs new connections, which must not wait for a silent host every time.
+    let answering_first = [&[link.address().to_owned()], hosts].concat();
+    drop(link);
+    if !resumes && has_records(&answering_first, &status)? {
         bail!(
             "the cluster has records: restore into a new one; --resume continues an interrupted restore, and keeps records \
              that are newer than the backup's"
@@ -52,7 +56,7 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
     let version = unused_versions(known.unwrap_or(0), UNIX_EPOCH.elapsed()?.as_nanos() as u64);
     for partition in 0..status.partitions.len() as u32 {
         let raise = OperatorRequest::RaiseVersions { partition, version };
-        persist(|| crate::done(admin_connection::to_any(hosts)?, raise))?;
+        persist(|| crate::done(admin_connection::to_any(&answering_first)?, raise))?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -74,7 +78,7 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
     ))
 }
 
-/// Whether the cluster has a record. The status lags behind the writes, so only the partitions' leaders can deny it.
+/// Whether the cluster has a record. The status lags behind the writes, so only the leaders can confirm that it has none.
 fn has_records(hosts: &[String], status: &ClusterStatus) -> anyhow::Result<bool> {
     if status.servers.iter().any(|server| server.records > 0) {
         return Ok(true);
