@@ -351,6 +351,7 @@ def test_flags_of_the_documents_exist(tmp_path: Path) -> None:
     texts = [page.read_text().replace("\\-", "-") for page in tmp_path.iterdir()]
     texts += [run(script, "--help") for script in ("./run-cluster.sh", "./run-study.sh", "./test.sh", "bench/link-limit.sh")]
     texts += [run("./run-study.sh", command, "--help") for command in OWN_FLAGS]
+    texts.append(run(PROGRAMS / "batchkv-bench", "library-load", "--help"))
     known = set(re.findall(r"--[a-z][a-z-]+", " ".join(texts)))
     # Each switch has its opposite.
     known |= {flag.replace("--", "--no-", 1) for flag in known}
