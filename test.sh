@@ -263,11 +263,10 @@ full_tier() {
     done
     step cargo test --workspace --no-fail-fast --lib --bins --tests -- --include-ignored || failed+=('cargo test')
     step cargo test --workspace --no-fail-fast --doc || failed+=('cargo test --doc')
-    beside 'Python tests' python_tests "${pytest_flags[@]}" -m 'not compiles'
-    joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
-    joined 'Python tests' || failed+=('Python tests')
+    step python_tests "${pytest_flags[@]}" -m 'not compiles' || failed+=('Python tests')
     joined cargo-semver-checks || echo 'test.sh: cargo-semver-checks could not be installed, so its tests are skipped'
     step python_tests "${pytest_flags[@]}" -m compiles -n 0 || failed+=('packages and released interfaces')
+    joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
 }
 
 if [ "$tier" = audit ]; then
