@@ -21,7 +21,8 @@ impl WriteWatermarks {
         Self {
             zero,
             mark_time: MARK_TIME,
-            marks: Vec::new(),
+            // Reserved at once, so that a run copies nothing. Pages that stay unused cost no memory.
+            marks: Vec::with_capacity(MARKS_MAX),
         }
     }
 
@@ -78,6 +79,7 @@ mod tests {
     fn watermarks_are_bounded_and_never_wrong() {
         let zero = Instant::now();
         let mut ends = WriteWatermarks::new(zero);
+        let reserved = ends.marks.capacity();
         // Write k is over at k, when write k + 1 is sent.
         let at = |sequence: u64| zero + MARK_TIME * sequence as u32;
         let writes = 5 * MARKS_MAX as u64;
@@ -86,6 +88,7 @@ mod tests {
         }
         ends.mark(at(writes), writes + 1, true);
         assert!(ends.marks().len() <= MARKS_MAX + 1);
+        assert_eq!(ends.marks.capacity(), reserved);
         for sequence in 1..=writes {
             let by = ends.over_by(sequence).expect("it is over");
             assert!(by >= at(sequence) && by <= at(sequence) + 16 * MARK_TIME);

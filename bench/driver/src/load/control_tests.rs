@@ -147,7 +147,7 @@ fn batches_allocate_nothing() {
             per_million < 1_000_000 / BATCH_SIZE / 4,
             "{per_million} allocations for a million operations"
         );
-        // Less than a pointer of each: histograms grow as well, when an answer takes longer than any before.
+        // Less than a pointer of each: a connection's buffers grow when they hold more than ever before.
         assert!(
             grown < 8 * batches as i64,
             "{grown} bytes more after {batches} batches"
