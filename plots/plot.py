@@ -9,6 +9,7 @@ cannot be drawn, the program prints a sentence that names the file, draws the ot
 from __future__ import annotations
 
 import csv
+import gc
 import json
 import sys
 from dataclasses import replace
@@ -19,6 +20,7 @@ try:
 
     if __name__ == "__main__":
         interrupt.end_quietly()  # before the slow imports
+        gc.set_threshold(100_000)  # matplotlib's many objects live long, so frequent collections find little
     from plots import deployment, events, figures, hdr_log
 except ModuleNotFoundError as error:
     sys.exit(

@@ -8,6 +8,7 @@ ceilings` was saved as ceilings*.json, in the directory or in bench/out/.
 
 from __future__ import annotations
 
+import gc
 import sys
 from pathlib import Path
 
@@ -16,6 +17,7 @@ try:
 
     if __name__ == "__main__":
         interrupt.end_quietly()  # before the slow imports
+        gc.set_threshold(100_000)  # matplotlib's many objects live long, so frequent collections find little
     from plots import page, run_page, stores, study, study_page, turns
 except ModuleNotFoundError as error:
     sys.exit(

@@ -49,6 +49,8 @@ matplotlib.rcParams.update(
         "text.parse_math": False,  # labels hold users' flags, where $ is a letter
         "pdf.fonttype": 42,  # TrueType: publishers refuse the default, Type 3
         "svg.hashsalt": "batchkv",  # the same data gives the same file
+        "figure.autolayout": False,  # `save` computes the layout, whatever the user's matplotlibrc says
+        "figure.constrained_layout.use": False,
         "figure.facecolor": PAPER,
         "axes.facecolor": PAPER,
         "grid.color": GRID,
@@ -81,7 +83,8 @@ def save(figure: Figure, path: Path, warning: str = "") -> None:
         figure.suptitle(warning, x=0.99, ha="right", fontsize=10, fontweight="bold", color=COLOURS[1])
     if engine := figure.get_layout_engine():
         engine.execute(figure)
-    figure.set_layout_engine("none")  # the same layout in all files, computed once
+    # All files get this layout. With "none", savefig would still draw each of them twice.
+    figure.set_layout_engine(None)
     figure.savefig(path.with_suffix(".png"), dpi=DPI)
     figure.savefig(path.with_suffix(".svg"), metadata={"Date": None})
     figure.savefig(path.with_suffix(".pdf"), metadata={"CreationDate": None})
