@@ -9,20 +9,22 @@ const SEEDS: u64 = 200;
 
 fn is_caught(mutant: Mutant) {
     // A cluster that becomes whole too late breaks no guarantee to a client.
-    is_caught_by(mutant, |fault| !fault.contains("not within"));
+    is_caught_by(mutant, 0, |fault| !fault.contains("not within"));
 }
 
-fn is_caught_by(mutant: Mutant, is_broken: impl Fn(&String) -> bool) {
+/// `first_seed` only shortens the search, which still covers all seeds. `--nocapture` shows the seed that finds the mutant.
+fn is_caught_by(mutant: Mutant, first_seed: u64, is_broken: impl Fn(&String) -> bool) {
     let find = |seed| {
         Some((
             seed,
             run(seed, Some(mutant)).outcome.err().filter(&is_broken)?,
         ))
     };
-    let found = (0..SEEDS).find_map(find);
+    let found = (first_seed..SEEDS).chain(0..first_seed).find_map(find);
     let Some((seed, fault)) = found else {
         panic!("none of {SEEDS} seeds finds {mutant:?}");
     };
+    println!("seed {seed} finds {mutant:?}");
     let honest = run(seed, None).outcome;
     assert_eq!(honest, Ok(()), "seed {seed} finds {mutant:?}: {fault}");
 }
@@ -59,14 +61,14 @@ fn an_acknowledgement_before_the_sync_is_caught() {
 
 #[test]
 fn a_server_that_is_dropped_while_it_is_a_member_is_caught() {
-    is_caught_by(Mutant::DroppedInSilence, |fault| {
+    is_caught_by(Mutant::DroppedInSilence, 73, |fault| {
         fault.contains("a whole cluster")
     });
 }
 
 #[test]
 fn a_version_that_is_used_again_is_caught() {
-    is_caught_by(Mutant::VersionUsedAgain, |fault| {
+    is_caught_by(Mutant::VersionUsedAgain, 0, |fault| {
         fault.contains("twice") || fault.contains("used again")
     });
 }

@@ -15,8 +15,9 @@ use std::ops::{Deref, Range};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
-/// The most words in a model: each of loom's words is expensive, and models need few.
-const WORDS_MAX: usize = 768;
+/// The most words in a model. Each of loom's fences visits all words, so a model's time grows with them.
+/// With too few, a table silently does not split; the models of merges then fail.
+const WORDS_MAX: usize = 448;
 /// Models cover a single table.
 pub(crate) const TABLES_MIN: u32 = 1;
 /// Models return freed memory to the system early, and in small pages.
