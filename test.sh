@@ -132,7 +132,7 @@ install_actionlint() {
 # It compares all crates in a minute, so optimising it would take longer than it saves. Its own profile optimises its dependencies
 # even with --debug. Raise its version if it refuses the format of a newer rustdoc.
 install_semver_checks() {
-    env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER -u CARGO_TARGET_DIR CARGO_INCREMENTAL=0 \
+    env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER -u CARGO_TARGET_DIR -u CARGO_BUILD_BUILD_DIR CARGO_INCREMENTAL=0 \
         cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' \
         --root .cache/semver-checks cargo-semver-checks@0.51.0
 }
@@ -191,7 +191,10 @@ check_python() {
 
 # Each skipped test is named, with its reason, just above the last line.
 python_tests() {
-    .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "$@" plots/tests bench/launcher/tests tests
+    # The tests start python3 some thousand times, and a version manager's shim takes longer than the launcher's own start.
+    mkdir -p .cache/python
+    ln -sf "$(python3 -c 'import os, sys; print(os.path.realpath(sys.executable))')" .cache/python/python3
+    PATH=$PWD/.cache/python:$PATH .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "$@" plots/tests bench/launcher/tests tests
 }
 
 # The features of the whole workspace, like every build here: a single crate would compile its dependencies again.
@@ -248,13 +251,14 @@ full_tier() {
         step install_actionlint
         beside 'podman and Kubernetes' install_containers
     fi
+    export -f untimed_checks run_seeds install_semver_checks
+    # The next builds often keep only one core busy.
+    beside cargo-semver-checks nice -n 19 bash -c install_semver_checks
     install_node_clients
     simulation=$(build_simulation)
     loom=$(executable cargo test --workspace --features batchkv-store/loom --test loom --no-run)
-    export -f untimed_checks run_seeds install_semver_checks
     export simulation loom seeds
     beside 'simulation, models, documentation' nice -n 19 bash -euo pipefail -c untimed_checks
-    beside cargo-semver-checks nice -n 19 bash -c install_semver_checks
     build
     if [ "$install" = yes ]; then joined 'podman and Kubernetes'; fi
     # The test of the upgrade would build them, too, but beside tests that have time limits.

@@ -14,6 +14,6 @@ chmod +x "$RUSTC_WORKSPACE_WRAPPER.$$"
 mv "$RUSTC_WORKSPACE_WRAPPER.$$" "$RUSTC_WORKSPACE_WRAPPER"
 
 # The programs in target/debug stay as they are. Cargo 1.90 lacks this setting, and compiles the dependencies again.
-export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:-$checkout/target}
+export CARGO_BUILD_BUILD_DIR=${CARGO_BUILD_BUILD_DIR:-${CARGO_TARGET_DIR:-$checkout/target}}
 export CARGO_TARGET_DIR=$2 CARGO_INCREMENTAL=0
 exec "${@:3}"

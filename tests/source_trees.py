@@ -34,6 +34,11 @@ def side_build(name: str, tree: Path, *words: object, code: int = 0, **variables
     return output_of(script, name, tree / "target", *words, cwd=tree, code=code, env=os.environ | variables)
 
 
+def own_build(directory: Path) -> dict[str, str]:
+    """The environment of a build that shares no files with the checkout's."""
+    return os.environ | dict.fromkeys(("CARGO_TARGET_DIR", "CARGO_BUILD_BUILD_DIR"), str(directory))
+
+
 def copy_checkout(tree: Path) -> Path:
     """With uncommitted changes. The copies are new files, so cargo never takes an earlier build for theirs."""
     for name in output_of("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0"):

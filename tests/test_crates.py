@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 import shutil
 import tarfile
@@ -10,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from documents import commands
-from source_trees import VERSION, commit_all, copy_checkout, output_of, packages, side_build
+from source_trees import VERSION, commit_all, copy_checkout, output_of, own_build, packages, side_build
 from support import CHECKOUT
 
 pytestmark = [pytest.mark.full, pytest.mark.compiles]
@@ -54,7 +53,7 @@ def test_an_installation_of_the_library_fails_and_names_the_driver(tmp_path: Pat
     shutil.copytree(CHECKOUT / "client/src/bin", tree / "client/src/bin")
     (tree / "client/Cargo.toml").write_text('[package]\nname = "batchkv-client"\nedition = "2024"\n')
     commit_all(tree)
-    environment = os.environ | {"CARGO_HOME": str(tmp_path / "home"), "CARGO_TARGET_DIR": str(tmp_path / "target")}
+    environment = own_build(tmp_path / "target") | {"CARGO_HOME": str(tmp_path / "home")}
     install = ("cargo", "install", "--root", tmp_path, "--git", tree.as_uri(), "batchkv-client")
     assert "install the package batchkv-driver" in output_of(*install, cwd=tmp_path, code=101, env=environment)
     output_of("cargo", "build", cwd=tree / "client", env=environment)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from pathlib import Path
 
 import pytest
 from logged_servers import Servers, wait_until
-from source_trees import VERSION, commit_all, output_of
+from source_trees import VERSION, commit_all, output_of, own_build
 from support import CHECKOUT, NAMES, PROGRAMS, run
 from test_metrics import fetch
 
@@ -52,7 +51,7 @@ def test_the_status_has_the_version_of_each_member_that_answers(servers: Servers
 @pytest.mark.full
 def test_a_release_build_names_the_commit_of_its_own_sources(tmp_path: Path) -> None:
     def shown(tree: Path) -> str:
-        environment = os.environ | {"CARGO_TARGET_DIR": str(tree / "target")}
+        environment = own_build(tree / "target")
         return output_of("cargo", "run", "--quiet", "--release", cwd=tree, env=environment)
 
     tree = tmp_path / "tree"
