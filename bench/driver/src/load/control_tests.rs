@@ -5,7 +5,6 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::future::pending;
 use std::net::TcpListener;
-use std::ops::ControlFlow;
 
 use batchkv_cli::parse_with_config;
 use batchkv_client::protocol::PartitionMap;
@@ -76,46 +75,28 @@ fn server() -> String {
     address
 }
 
-/// Takes messages until `seen`, which gets the operations so far, says that it has seen enough.
-async fn hear(
-    reports: &mut UnboundedReceiver<Message>,
-    mut seen: impl FnMut(&Message, u64) -> ControlFlow<()>,
-) {
-    let mut ops = 0;
-    loop {
-        let message = reports.recv().await.expect("the worker goes on");
-        if let Message::Failed(text) | Message::ServerLost(_, text) = &message {
-            panic!("{text}");
-        }
-        if let Message::Second(second) = &message {
-            ops += second.interval.counts.ops();
-        }
-        if seen(&message, ops).is_break() {
-            return;
-        }
+async fn next(reports: &mut UnboundedReceiver<Message>) -> Message {
+    let message = reports.recv().await.expect("the worker goes on");
+    if let Message::Failed(text) | Message::ServerLost(_, text) = &message {
+        panic!("{text}");
     }
+    message
 }
 
 async fn until_done(reports: &mut UnboundedReceiver<Message>) {
-    let done = |message: &Message| matches!(message, Message::Done | Message::Connected(_));
-    hear(reports, |message, _| match done(message) {
-        true => ControlFlow::Break(()),
-        false => ControlFlow::Continue(()),
-    })
-    .await;
+    while !matches!(next(reports).await, Message::Done | Message::Connected(_)) {}
 }
 
 /// Hears of at least `ops` operations more, and gives how many there were, and in how many seconds.
 async fn until_ops(reports: &mut UnboundedReceiver<Message>, ops: u64) -> (u64, u64) {
     let (mut sum, mut seconds) = (0, 0);
-    hear(reports, |_, so_far| {
-        (sum, seconds) = (so_far, seconds + 1);
-        match so_far >= ops {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+    // A stall ends several seconds at once. The histograms of those that still wait would count as growth.
+    while sum < ops || !reports.is_empty() {
+        if let Message::Second(second) = next(reports).await {
+            sum += second.interval.counts.ops();
+            seconds += 1;
         }
-    })
-    .await;
+    }
     (sum, seconds)
 }
 
@@ -147,7 +128,7 @@ fn batches_allocate_nothing() {
             per_million < 1_000_000 / BATCH_SIZE / 4,
             "{per_million} allocations for a million operations"
         );
-        // Less than a pointer of each: a connection's buffers grow when they hold more than ever before.
+        // Up to 8 bytes per batch pass, because a connection's buffers grow when they hold more than ever before.
         assert!(
             grown < 8 * batches as i64,
             "{grown} bytes more after {batches} batches"
