@@ -16,7 +16,6 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 /// The most words in a model. Each of loom's fences visits all words, so a model's time grows with them.
-/// With too few, a table silently does not split; the models of merges then fail.
 const WORDS_MAX: usize = 448;
 /// Models cover a single table.
 pub(crate) const TABLES_MIN: u32 = 1;

@@ -29,6 +29,8 @@ const ELSEWHERE: u8 = 1;
 const VALUE_BYTES: usize = 16;
 /// Records of a table with 16 buckets that grows with the next.
 const RECORDS_BEFORE_SPLIT: u8 = 32;
+/// What its first split adds: 16 more buckets of one line.
+const SEGMENT_BYTES: u64 = 16 * 64;
 
 /// Runs `model` in every order with at most `preemptions` switches away from a thread that could continue.
 fn check(preemptions: usize, model: impl Fn() + Send + Sync + 'static) {
@@ -231,12 +233,14 @@ fn a_put_finds_the_bucket_that_a_split_moves_its_key_to() {
     check(1, || {
         let store = Arc::new(Store::new());
         prepare_split(&store);
+        let live_bytes = store.0.live_bytes();
         let writer = thread::spawn({
             let store = store.clone();
             move || store.put(16, b"new")
         });
         store.put(RECORDS_BEFORE_SPLIT, b"");
         writer.join().unwrap();
+        assert!(store.0.live_bytes() >= live_bytes + SEGMENT_BYTES);
         assert_eq!(store.get(16), Some(b"new".to_vec()));
         let records = u64::from(RECORDS_BEFORE_SPLIT) + 1;
         assert_eq!(store.0.usage().records, records);
