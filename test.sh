@@ -194,7 +194,8 @@ python_tests() {
     # The tests start python3 some thousand times, and a version manager's shim takes longer than the launcher's own start.
     mkdir -p .cache/python
     ln -sf "$(python3 -c 'import os, sys; print(os.path.realpath(sys.executable))')" .cache/python/python3
-    PATH=$PWD/.cache/python:$PATH .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "$@" plots/tests bench/launcher/tests tests
+    local -x PATH=$PWD/.cache/python:$PATH
+    .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "$@" plots/tests bench/launcher/tests tests
 }
 
 # The features of the whole workspace, like every build here: a single crate would compile its dependencies again.
@@ -268,7 +269,10 @@ full_tier() {
     step cargo test --workspace --no-fail-fast --lib --bins --tests -- --include-ignored || failed+=('cargo test')
     step cargo test --workspace --no-fail-fast --doc || failed+=('cargo test --doc')
     step python_tests "${pytest_flags[@]}" -m 'not compiles' || failed+=('Python tests')
-    joined cargo-semver-checks || echo 'test.sh: cargo-semver-checks could not be installed, so its tests are skipped'
+    if ! joined cargo-semver-checks; then
+        echo 'test.sh: cargo-semver-checks could not be installed, so its tests are skipped, or use an older one'
+        if [ "$install" = yes ]; then failed+=('the installation of cargo-semver-checks'); fi
+    fi
     step python_tests "${pytest_flags[@]}" -m compiles -n 0 || failed+=('packages and released interfaces')
     joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
 }
