@@ -13,6 +13,7 @@ fn is_caught(mutant: Mutant) {
 }
 
 /// `first_seed` only shortens the search, which still covers all seeds. `--nocapture` shows the seed that finds the mutant.
+#[expect(clippy::print_stdout, reason = "for the next `first_seed`")]
 fn is_caught_by(mutant: Mutant, first_seed: u64, is_broken: impl Fn(&String) -> bool) {
     let find = |seed| {
         Some((
