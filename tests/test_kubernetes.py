@@ -22,6 +22,8 @@ from own_machine import OwnMachine, until
 from restarts import LOAD, judge
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
+from bench.launcher.stateful_set import StatefulSet
+
 SET = "statefulset/batchkv"
 SERVERS = "batchkv.default.svc:8080"
 NAMES = "batchkv+batchkv.default.svc+*.batchkv-peers.default.svc"
@@ -215,9 +217,11 @@ def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: 
     client = load(kubernetes, results)
     misconfigured.check()
 
-    kubernetes("delete", "pod", "batchkv-1")
+    variables = (f"{name}={value}" for name, value in kubernetes.variables.items())
+    pods = StatefulSet(tuple(kubernetes.machine.command("env", *variables, "kubectl")))
+    pods.delete_pods(1)
     wait(kubernetes)
-    kubernetes("delete", "pod", "--selector", "app=batchkv")
+    pods.delete_pods(0, 1, 2)
     wait(kubernetes)
     allow_tls(kubernetes, tmp_path)
     wait(kubernetes)

@@ -237,7 +237,7 @@ class Events:
         if event.action == "drain":
             self._pods.drain(outcome.server)
         else:
-            self._pods.do("delete", "pod", f"{SET}-{outcome.server}")
+            self._pods.delete_pods(outcome.server)
             self._pods.wait()
 
     def _find(self, event: Event) -> int:

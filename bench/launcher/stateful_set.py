@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+import time
 from typing import Any
 
 from bench.launcher.errors import LaunchError, reason
@@ -14,6 +15,7 @@ from bench.launcher.plan import ADMIN_BINARY
 SET = "batchkv"
 # The time limit for pods to start, and for a cluster to be complete again.
 WAIT_SECS = 300
+POLL_SECS = 0.5
 
 
 class StatefulSet:
@@ -58,6 +60,22 @@ class StatefulSet:
         """Waits until every pod is ready, and the cluster may lose any of them."""
         self.wait_for_pods()
         self.run(ADMIN_BINARY, "status", "--wait", str(WAIT_SECS))
+
+    def delete_pods(self, *numbers: int) -> None:
+        """Returns when these pods have ended. Kubernetes then starts others with their names."""
+        uids = {name: self._uid(name) for name in (f"{SET}-{number}" for number in numbers)}
+        # kubectl's own wait may take the successor for the deleted pod, and then never ends: kubernetes/kubernetes#135562.
+        self.do("delete", "pod", *uids, "--wait=false")
+        deadline = time.monotonic() + WAIT_SECS
+        for name, uid in uids.items():
+            while self._uid(name) == uid:
+                if time.monotonic() > deadline:
+                    raise LaunchError(f"pod {name} was deleted, but has not ended in {WAIT_SECS} s: see `kubectl describe pod {name}`")
+                time.sleep(POLL_SECS)
+
+    def _uid(self, pod: str) -> str:
+        """Empty while there is no pod of this name."""
+        return self.do("get", "pod", pod, "--ignore-not-found", "--output", "jsonpath={.metadata.uid}")
 
     def resize(self, servers: int) -> None:
         """Adds pods, or drains and removes the last ones. Waits until the cluster is complete."""
