@@ -63,19 +63,19 @@ class StatefulSet:
 
     def delete_pods(self, *numbers: int) -> None:
         """Returns when these pods have ended. Kubernetes then starts others with their names."""
-        uids = {name: self._uid(name) for name in (f"{SET}-{number}" for number in numbers)}
+        names = [f"{SET}-{number}" for number in numbers]
         # kubectl's own wait may take the successor for the deleted pod, and then never ends: kubernetes/kubernetes#135562.
-        self.do("delete", "pod", *uids, "--wait=false")
+        self.do("delete", "pod", *names, "--wait=false")
         deadline = time.monotonic() + WAIT_SECS
-        for name, uid in uids.items():
-            while self._uid(name) == uid:
+        for name in names:
+            while self._is_ending(name):
                 if time.monotonic() > deadline:
                     raise LaunchError(f"pod {name} was deleted, but has not ended in {WAIT_SECS} s: see `kubectl describe pod {name}`")
                 time.sleep(POLL_SECS)
 
-    def _uid(self, pod: str) -> str:
-        """Empty while there is no pod of this name."""
-        return self.do("get", "pod", pod, "--ignore-not-found", "--output", "jsonpath={.metadata.uid}")
+    def _is_ending(self, pod: str) -> bool:
+        deleted_at = self.do("get", "pod", pod, "--ignore-not-found", "--output", "jsonpath={.metadata.deletionTimestamp}")
+        return deleted_at != ""
 
     def resize(self, servers: int) -> None:
         """Adds pods, or drains and removes the last ones. Waits until the cluster is complete."""

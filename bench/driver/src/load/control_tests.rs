@@ -128,7 +128,7 @@ fn batches_allocate_nothing() {
             per_million < 1_000_000 / BATCH_SIZE / 4,
             "{per_million} allocations for a million operations"
         );
-        // Up to 8 bytes per batch pass, because a connection's buffers grow when they hold more than ever before.
+        // Up to 8 bytes per batch are allowed, because a connection's buffers grow when they hold more than ever before.
         assert!(
             grown < 8 * batches as i64,
             "{grown} bytes more after {batches} batches"
