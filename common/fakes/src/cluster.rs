@@ -13,7 +13,7 @@ use batchkv_protocol::{
     ServerHello,
 };
 use batchkv_store::Partitioned;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::io::Write as _;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -59,6 +59,8 @@ pub struct FakeCluster {
     script: Mutex<Box<Script>>,
     /// Each connection, and the number of its server. The lock is held while writing to a connection.
     peers: Mutex<Vec<(u32, TcpStream)>>,
+    /// The servers that close a connection when they are asked for its counts.
+    ending: Mutex<HashSet<u32>>,
 }
 
 struct Partition {
@@ -92,6 +94,7 @@ impl FakeCluster {
             partitions: (0..PARTITIONS).map(partition).collect(),
             script: Mutex::new(Box::new(script)),
             peers: Mutex::default(),
+            ending: Mutex::default(),
         });
         for (server, listener) in (0..).zip(listeners) {
             let world = world.clone();
@@ -109,6 +112,11 @@ impl FakeCluster {
     pub fn version(&self, number: u32) -> u64 {
         let partition = self.partitions[number as usize].lock().unwrap();
         partition.replica.version()
+    }
+
+    /// Makes a server act like one that ends between its last answer and the client's request for its counts.
+    pub fn end_before_counts(&self, server: u32) {
+        self.ending.lock().unwrap().insert(server);
     }
 
     fn hello(&self, server: u32) -> ServerHello {
@@ -150,6 +158,9 @@ impl FakeCluster {
         while let Some(body) = peer.frame()? {
             let mut out = SendBuffer::default();
             match frame::kind(&body).unwrap() {
+                Kind::Control if self.ending.lock().unwrap().contains(&server) => {
+                    return peer.stream.shutdown(Shutdown::Both);
+                }
                 Kind::Control => Control::Counters(counters).write(&mut out),
                 _ if self.request(server, &body, &mut counters, &mut out) => {}
                 _ => {

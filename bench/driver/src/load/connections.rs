@@ -289,7 +289,8 @@ fn traffic<'a, X: PipelinedRequest + 'a>(
     sum
 }
 
-/// Closes connections side by side. One to a cluster may have been lost before, and its requests sent over another.
+/// Closes connections side by side. One to a cluster may have been lost before, and its requests sent over another. It may also
+/// be lost while it closes, since a member can end at any moment.
 async fn settle<X: PipelinedRequest + 'static>(
     links: Links<X>,
     is_of_cluster: bool,
@@ -298,16 +299,16 @@ async fn settle<X: PipelinedRequest + 'static>(
 ) -> Vec<(usize, Account)> {
     let deadline = Instant::now() + limit;
     let closing = links.into_iter().map(|(server, connection)| {
-        let cause = connection.lost().filter(|_| is_of_cluster);
-        let is_lost = cause.is_some_and(|cause| !matches!(cause.loss, Loss::ClosedHere));
         let closed = Arc::clone(&connection);
         let counts = spawn_local(async move { timeout_at(deadline, closed.close()).await });
-        (server, connection, is_lost, counts)
+        (server, connection, counts)
     });
     let closing: Vec<_> = closing.collect();
     let mut accounts = Vec::with_capacity(closing.len());
-    for (number, (server, connection, is_lost, counts)) in closing.into_iter().enumerate() {
+    for (number, (server, connection, counts)) in closing.into_iter().enumerate() {
         let counts = counts.await.ok().and_then(Result::ok).and_then(Result::ok);
+        let cause = connection.lost().filter(|_| is_of_cluster);
+        let is_lost = cause.is_some_and(|cause| !matches!(cause.loss, Loss::ClosedHere));
         let answered = counts.map_or_else(|| connection.answered(), |counts| counts.answered);
         let (address, index) = (connection.address(), worker.index());
         let account = Account {

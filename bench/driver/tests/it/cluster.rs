@@ -1,6 +1,6 @@
 //! The driver on a cluster that fails at times set by a test: resent requests take effect once, and count once.
 
-use crate::harness::{Scratch, Server, client};
+use crate::harness::{Scratch, Server, client, reasons};
 use batchkv_client::protocol::Refusal;
 use batchkv_fakes::cluster::{Act, FakeCluster, PARTITIONS};
 use std::collections::{HashMap, HashSet};
@@ -94,6 +94,28 @@ fn under_any_failure_the_run_continues_with_correct_answers() {
         assert!(text.contains("were lost and cannot be compared"));
         assert_eq!(counted.lock().unwrap().len(), 7, "{words}: each happened");
     }
+}
+
+/// A drained member ends by itself, at any moment. The verdict must not depend on that moment.
+#[test]
+fn a_member_that_ends_before_it_tells_its_counts_has_lost_its_connections() {
+    let world = FakeCluster::start(3, |_, _, _| Act::Serve);
+    world.end_before_counts(2);
+    let (summary, text) = good_run(&world, "--workload B");
+    let lost = summary["cluster"]["connections_lost"].as_u64().unwrap();
+    assert!(lost > 0, "{text}");
+    let uncompared = format!("{lost} were lost and cannot be compared");
+    assert!(text.contains(&uncompared), "{text}");
+}
+
+#[test]
+fn a_cluster_that_tells_no_counts_qualifies_the_run() {
+    let world = FakeCluster::start(2, |_, _, _| Act::Serve);
+    world.end_before_counts(0);
+    world.end_before_counts(1);
+    let (summary, _) = good_run(&world, "--workload B");
+    let unchecked = reasons(&summary, "not-checked").join(" ");
+    assert!(unchecked.contains("counts-do-not-fit"), "{summary}");
 }
 
 /// A put that was applied but not answered has its version already. When it is resent, it creates no other version.

@@ -158,10 +158,16 @@ pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
     let accounts = &facts.accounts;
     let count = |is: fn(&&Account) -> bool| accounts.iter().filter(is).count();
     let (told, all) = (count(|account| account.served.is_some()), accounts.len());
+    let lost = count(|account| account.is_lost);
+    if told == 0 && lost > 0 {
+        return not_made(
+            "The connections were lost before any server reported its counts; look at the servers' logs.",
+        );
+    }
     if told == 0 {
         return not_asked("no server reported its counts");
     }
-    let lost = match count(|account| account.is_lost) {
+    let lost = match lost {
         0 => String::new(),
         lost => format!("; {lost} were lost and cannot be compared"),
     };

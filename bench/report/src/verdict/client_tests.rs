@@ -326,6 +326,10 @@ fn missing_evidence_is_no_proof() {
         },
     );
     assert_eq!(verdict_of("counts-not-told"), Verdict::Invalid);
+    provoke("not-checked", &["counts-do-not-fit", "lost"], |facts| {
+        facts.accounts[0].served = None;
+        facts.accounts[0].is_lost = true;
+    });
     provoke(
         "not-checked",
         &["shared-machine", "a:1", "machine"],
