@@ -13,7 +13,7 @@ use batchkv_protocol::{
     ServerHello,
 };
 use batchkv_store::Partitioned;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::io::Write as _;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -49,6 +49,15 @@ pub enum Act {
     Lag,
 }
 
+/// What a server does instead of reporting the counts of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CountsFault {
+    /// Closes the connection, like a server that ends at this moment.
+    Close,
+    /// Sends a frame that only clients may send.
+    WrongFrame,
+}
+
 /// Chooses the server's action for a group, from the server's number, the partition and the group's options.
 pub type Script = dyn FnMut(u32, u32, &GroupOptions) -> Act + Send;
 
@@ -59,8 +68,8 @@ pub struct FakeCluster {
     script: Mutex<Box<Script>>,
     /// Each connection, and the number of its server. The lock is held while writing to a connection.
     peers: Mutex<Vec<(u32, TcpStream)>>,
-    /// The servers that close a connection when they are asked for its counts.
-    ending: Mutex<HashSet<u32>>,
+    /// By the number of the server.
+    counts_faults: Mutex<HashMap<u32, CountsFault>>,
 }
 
 struct Partition {
@@ -94,7 +103,7 @@ impl FakeCluster {
             partitions: (0..PARTITIONS).map(partition).collect(),
             script: Mutex::new(Box::new(script)),
             peers: Mutex::default(),
-            ending: Mutex::default(),
+            counts_faults: Mutex::default(),
         });
         for (server, listener) in (0..).zip(listeners) {
             let world = world.clone();
@@ -114,9 +123,13 @@ impl FakeCluster {
         partition.replica.version()
     }
 
-    /// Makes a server act like one that ends between its last answer and the client's request for its counts.
-    pub fn end_before_counts(&self, server: u32) {
-        self.ending.lock().unwrap().insert(server);
+    /// Makes a server fail each request for its counts.
+    pub fn fail_counts(&self, server: u32, fault: CountsFault) {
+        self.counts_faults.lock().unwrap().insert(server, fault);
+    }
+
+    fn counts_fault(&self, server: u32) -> Option<CountsFault> {
+        self.counts_faults.lock().unwrap().get(&server).copied()
     }
 
     fn hello(&self, server: u32) -> ServerHello {
@@ -158,10 +171,11 @@ impl FakeCluster {
         while let Some(body) = peer.frame()? {
             let mut out = SendBuffer::default();
             match frame::kind(&body).unwrap() {
-                Kind::Control if self.ending.lock().unwrap().contains(&server) => {
-                    return peer.stream.shutdown(Shutdown::Both);
-                }
-                Kind::Control => Control::Counters(counters).write(&mut out),
+                Kind::Control => match self.counts_fault(server) {
+                    None => Control::Counters(counters).write(&mut out),
+                    Some(CountsFault::WrongFrame) => Control::CountersRequest.write(&mut out),
+                    Some(CountsFault::Close) => return peer.stream.shutdown(Shutdown::Both),
+                },
                 _ if self.request(server, &body, &mut counters, &mut out) => {}
                 _ => {
                     peer.stream.write_all(out.pending())?;

@@ -289,8 +289,8 @@ fn traffic<'a, X: PipelinedRequest + 'a>(
     sum
 }
 
-/// Closes connections side by side. One to a cluster may have been lost before, and its requests sent over another. It may also
-/// be lost while it closes, since a member can end at any moment.
+/// Closes connections side by side. A connection to a cluster may be lost before or while it closes, since a member can end or
+/// stand still at any moment.
 async fn settle<X: PipelinedRequest + 'static>(
     links: Links<X>,
     is_of_cluster: bool,
@@ -299,16 +299,22 @@ async fn settle<X: PipelinedRequest + 'static>(
 ) -> Vec<(usize, Account)> {
     let deadline = Instant::now() + limit;
     let closing = links.into_iter().map(|(server, connection)| {
+        let had_ended = connection.lost().is_some();
         let closed = Arc::clone(&connection);
         let counts = spawn_local(async move { timeout_at(deadline, closed.close()).await });
-        (server, connection, counts)
+        (server, connection, had_ended, counts)
     });
     let closing: Vec<_> = closing.collect();
     let mut accounts = Vec::with_capacity(closing.len());
-    for (number, (server, connection, counts)) in closing.into_iter().enumerate() {
+    for (number, (server, connection, had_ended, counts)) in closing.into_iter().enumerate() {
         let counts = counts.await.ok().and_then(Result::ok).and_then(Result::ok);
         let cause = connection.lost().filter(|_| is_of_cluster);
-        let is_lost = cause.is_some_and(|cause| !matches!(cause.loss, Loss::ClosedHere));
+        let is_lost = cause.is_some_and(|cause| match cause.loss {
+            Loss::ClosedHere => false,
+            // A member that sends this instead of its counts is broken.
+            Loss::Malformed(_) | Loss::Unasked(_) | Loss::Answer(_) => had_ended,
+            _ => true,
+        });
         let answered = counts.map_or_else(|| connection.answered(), |counts| counts.answered);
         let (address, index) = (connection.address(), worker.index());
         let account = Account {

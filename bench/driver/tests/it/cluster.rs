@@ -2,7 +2,7 @@
 
 use crate::harness::{Scratch, Server, client, reasons};
 use batchkv_client::protocol::Refusal;
-use batchkv_fakes::cluster::{Act, FakeCluster, PARTITIONS};
+use batchkv_fakes::cluster::{Act, CountsFault, FakeCluster, PARTITIONS};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -98,9 +98,9 @@ fn under_any_failure_the_run_continues_with_correct_answers() {
 
 /// A drained member ends by itself, at any moment. The verdict must not depend on that moment.
 #[test]
-fn a_member_that_ends_before_it_tells_its_counts_has_lost_its_connections() {
+fn a_member_that_ends_before_it_reports_its_counts_has_lost_its_connections() {
     let world = FakeCluster::start(3, |_, _, _| Act::Serve);
-    world.end_before_counts(2);
+    world.fail_counts(2, CountsFault::Close);
     let (summary, text) = good_run(&world, "--workload B");
     let lost = summary["cluster"]["connections_lost"].as_u64().unwrap();
     assert!(lost > 0, "{text}");
@@ -109,13 +109,22 @@ fn a_member_that_ends_before_it_tells_its_counts_has_lost_its_connections() {
 }
 
 #[test]
-fn a_cluster_that_tells_no_counts_qualifies_the_run() {
+fn a_cluster_that_reports_no_counts_qualifies_the_run() {
     let world = FakeCluster::start(2, |_, _, _| Act::Serve);
-    world.end_before_counts(0);
-    world.end_before_counts(1);
+    world.fail_counts(0, CountsFault::Close);
+    world.fail_counts(1, CountsFault::Close);
     let (summary, _) = good_run(&world, "--workload B");
     let unchecked = reasons(&summary, "not-checked").join(" ");
     assert!(unchecked.contains("counts-do-not-fit"), "{summary}");
+}
+
+#[test]
+fn a_member_that_sends_a_wrong_frame_for_its_counts_makes_the_run_invalid() {
+    let world = FakeCluster::start(3, |_, _, _| Act::Serve);
+    world.fail_counts(2, CountsFault::WrongFrame);
+    let (code, text, _) = client(&format!("--hosts {} {SMALL}", world.addresses[0]));
+    assert_eq!(code, 1, "{text}");
+    assert!(text.contains("must report its counts"), "{text}");
 }
 
 /// A put that was applied but not answered has its version already. When it is resent, it creates no other version.

@@ -132,8 +132,7 @@ pub struct Account {
     pub unknown: Kinds,
     /// The operations that the server executed; `None` when the server cannot be asked any more.
     pub served: Option<Kinds>,
-    /// Whether the connection was lost and its unanswered requests were resent over another one. Then counts cannot be
-    /// compared.
+    /// Whether a connection to a cluster was lost before the server reported its counts. Its unanswered requests were resent.
     pub is_lost: bool,
 }
 

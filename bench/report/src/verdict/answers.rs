@@ -167,11 +167,11 @@ pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
     if told == 0 {
         return not_asked("no server reported its counts");
     }
-    let lost = match lost {
+    let uncompared = match lost {
         0 => String::new(),
         lost => format!("; {lost} were lost and cannot be compared"),
     };
-    let on = format!("both sides' counts of {told} of {all} connections{lost}");
+    let on = format!("both sides' counts of {told} of {all} connections{uncompared}");
     match accounts.iter().find_map(counts_do_not_fit) {
         None if facts.is_relayed => store_totals(facts),
         problem => checked(on, problem),
@@ -245,8 +245,8 @@ const SERVED_OFF_MAX: f64 = 0.05;
 pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
     if facts.served.is_empty() {
         return not_asked(
-            "no server reported its counts of the window, it was shorter than 10 s, requests were resent, or a cache has \
-             several servers",
+            "no server reported its counts of the window, it was shorter than 10 s, requests were resent, connections \
+             were lost, or a cache has several servers",
         );
     }
     let is_off = |it: &&ServedFacts| {
