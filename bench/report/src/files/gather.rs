@@ -39,8 +39,10 @@ pub(super) struct ServerTotals {
     /// The file's name, `server-node0.csv`.
     pub(super) name: String,
     pub(super) kinds: Kinds,
-    /// The id of the client that came to it last, which begins with the run's; empty in files of older programs.
+    /// The id of the client that came to it last, which begins with the run's; empty if none came, and in files of older programs.
     pub(super) client: String,
+    /// Whether connections were open at the last row, so that the server may have executed more.
+    pub(super) has_connections: bool,
 }
 
 /// Why there is nothing to merge.
@@ -172,6 +174,8 @@ fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
         let count = text(name).and_then(|text| text.parse().ok());
         count.ok_or_else(|| format!("its last row has no number in column {name}"))
     };
+    // A server writes zeros until a client comes.
+    let client = text("newest_client").filter(|id| id.bytes().any(|digit| digit != b'0'));
     Ok(ServerTotals {
         name: file.into(),
         kinds: Kinds {
@@ -180,6 +184,7 @@ fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
             puts: count("puts")?,
             deletes: count("deletes")?,
         },
-        client: text("newest_client").unwrap_or_default().into(),
+        client: client.unwrap_or_default().into(),
+        has_connections: text("connections").is_some_and(|count| count != "0"),
     })
 }

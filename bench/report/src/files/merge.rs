@@ -208,6 +208,10 @@ fn wrong_totals(summary: &Summary, servers: &[Option<ServerTotals>]) -> Vec<Stri
     let parts = parts.filter(|(part, _)| part.unknown.total() == 0);
     let wrong = parts.filter_map(|(part, served)| {
         let served = served.as_ref()?;
+        // Nothing is unknown of a member that was killed just after the clients' last answers.
+        if cluster.is_some() && served.has_connections {
+            return None;
+        }
         counts_do_not_fit(&Account {
             name: format!("{} ({})", part.address, served.name),
             answered: part.answered,

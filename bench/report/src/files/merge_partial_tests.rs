@@ -7,7 +7,7 @@ use crate::history::audit;
 use crate::history::history_row::RowOperation;
 use crate::history::history_row::tests::row;
 use crate::measurement::counts::Kinds;
-use crate::verdict::Finding;
+use crate::verdict::{Finding, Verdict};
 
 /// A client's results with a change; the second's server totals stay as they are.
 fn write(run: &Run, client: usize, change: impl FnOnce(&mut Results)) {
@@ -108,6 +108,43 @@ fn totals_of_a_server_that_died_are_not_compared() {
         };
     });
     assert!(!speaks(&run, "counts-do-not-fit"));
+}
+
+fn make_cluster(run: &Run) {
+    for client in 0..2 {
+        write(run, client, |results| {
+            results.summary.cluster = Some(ClusterFigures::default());
+        });
+    }
+}
+
+/// Replaces the statistics of a server with one row, in which it has executed nothing.
+fn write_idle_server(run: &Run, server: usize, connections: u64, client: &str) {
+    let header = "gets,hits,puts,deletes,connections,newest_client";
+    let text = format!("{header}\n0,0,0,0,{connections},{client}\n");
+    fs::write(run.0.join(format!("server-node{server}.csv")), text).unwrap();
+}
+
+/// No client notices this kill: all have closed their connections.
+#[test]
+fn totals_of_a_member_that_was_killed_after_the_clients_are_not_compared() {
+    let run = Run::new("killed-late");
+    write_idle_server(&run, 0, 4, "5e01");
+    assert!(speaks(&run, "counts-do-not-fit"));
+    make_cluster(&run);
+    assert!(!speaks(&run, "counts-do-not-fit"));
+    write_idle_server(&run, 0, 0, "5e01");
+    assert!(speaks(&run, "counts-do-not-fit"));
+}
+
+#[test]
+fn an_added_member_that_no_client_has_met_is_of_no_other_run() {
+    let run = Run::new("unmet");
+    make_cluster(&run);
+    write_idle_server(&run, 2, 0, &"0".repeat(32));
+    assert_eq!(run.merge().summary.verdict, Verdict::Valid);
+    write_idle_server(&run, 2, 0, "0a01");
+    assert!(speaks(&run, "files-do-not-fit"));
 }
 
 #[test]
