@@ -58,6 +58,16 @@ def test_a_server_that_the_cluster_took_for_dead_is_started_again(fake: Launcher
     assert (fake.latest / "again-1-kvsserver-node0.log").exists()
 
 
+def test_a_server_that_is_declared_dead_after_the_clients_have_ended_fails_only_a_run_without_events(fake: Launcher) -> None:
+    late = ("--server-args", "--break replaced-late")
+    done = fake.run("2", "1", "--event", "0 stop 1", *late, "--client-args", "--outlive 1", *LOCAL)
+    assert done.returncode == 0, done.stderr
+    assert "the cluster had declared node0 (server) dead" in done.stderr
+    done = fake.run("2", "1", *late, *LOCAL)
+    assert done.returncode == 1
+    assert "node0 (server) ended with exit code 75" in done.stderr
+
+
 def test_an_interrupted_run_leaves_no_paused_server(fake: Launcher) -> None:
     events_far_apart = ("--secs", "7200", "--event", "0 pause 0 7000s", "--event", "6000s kill 0")
     words = (*events_far_apart, "--client-args", "--hang")
@@ -109,7 +119,7 @@ def test_impossible_events_start_nothing(
 
 @pytest.mark.full
 def test_a_follower_that_is_paused_is_found_in_the_real_cluster(real: Launcher) -> None:
-    done = real.run("--replicas", "3", "--event", "200ms pause directory 300ms", *LOCAL, *SHORT)
+    done = real.run("--replicas", "3", "--event", "200ms pause directory 300ms", *LOCAL, *SHORT, "--secs", "5")
     seen = json.loads((real.latest / "cluster-begin.json").read_text())
     (pause,) = events(real)
     assert pause["took"], done.stdout + done.stderr
@@ -128,6 +138,13 @@ def test_a_leader_that_is_killed_and_comes_back_costs_no_operation(real: Launche
     summary = json.loads((real.latest / "summary.json").read_text())
     assert (summary["errors"], summary["unknown_ops"], summary["verify_failures"]) == (0, 0, 0)
     assert summary["cluster"]["retries"]["resent"] > 0
+
+
+@pytest.mark.full
+def test_a_server_that_was_killed_can_be_drained(real: Launcher) -> None:
+    done = real.run("--replicas", "3", "--servers", "4", "--event", "0 kill 1 and 10ms drain 1", *LOCAL, *SHORT)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert [event["server"] for event in events(real)] == [1, 1]
 
 
 @pytest.mark.full

@@ -156,7 +156,7 @@ class Session:
                 elif event.node == shown:
                     shown = None
                 continue
-            if event.code == REPLACED and self._config.events and event.node.role == "server":
+            if event.node.role == "server" and self._is_replaced_by_event(event.code):
                 self._runner.start_again(event.node.index)
                 continue
             waiting.discard(event.node)
@@ -174,13 +174,20 @@ class Session:
         nodes = [program.node for program in self._plan.servers]
         codes = self._supervisor.stop([node for node in nodes if self._supervisor.has_started(node)])
         known = {failure.node for failure in failures}
-        ended = [
-            self._ended_badly(node, code)
-            for node, code in codes.items()
-            if code != 0 and node not in known and not self._supervisor.ended_as_told(node)
-        ]
+        ended: list[NodeFailed] = []
+        for node, code in codes.items():
+            if code == 0 or node in known or self._supervisor.ended_as_told(node):
+                continue
+            if self._is_replaced_by_event(code):
+                warn(f"the cluster had declared {node.label} dead, and the run ended before it could join again")
+            else:
+                ended.append(self._ended_badly(node, code))
         # Servers come first: if one dies, the clients fail because of it.
         return sorted(failures + ended, key=lambda failure: failure.node.index)
+
+    def _is_replaced_by_event(self, code: int | None) -> bool:
+        """Whether a server's exit code says that the cluster declared it dead, in a run whose events can cause that."""
+        return code == REPLACED and bool(self._config.events)
 
     def _ended_badly(self, node: Node, code: int | None) -> NodeFailed:
         if code is None:

@@ -246,8 +246,10 @@ class Supervisor:
         self.signal(node, name)
 
     def expect_end(self, node: Node, why: str) -> None:
-        """From now on, the end of a program with exit code 0 is no failure."""
-        self._running[node].told_to_end = why
+        """From now on, the end of a program with exit code 0 is no failure. A killed program stays excused."""
+        running = self._running[node]
+        if running.told_to_end != "KILL":
+            running.told_to_end = why
 
     def ended_as_told(self, node: Node) -> bool:
         return self._running[node].ended_as_told
