@@ -219,7 +219,9 @@ def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: 
 
     variables = (f"{name}={value}" for name, value in kubernetes.variables.items())
     pods = StatefulSet(tuple(kubernetes.machine.command("env", *variables, "kubectl")))
+    deleted = kubernetes("get", "pod", "batchkv-1", "--output", "jsonpath={.metadata.uid}")
     pods.delete_pods(1)
+    assert deleted not in kubernetes("get", "pods", "--output", "jsonpath={.items[*].metadata.uid}")
     wait(kubernetes)
     pods.delete_pods(0, 1, 2)
     wait(kubernetes)

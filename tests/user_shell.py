@@ -43,7 +43,8 @@ SHORT_GRIDS = {
     "replication": "mix=50/50 tasks=1 ack=leader",
     "faults": "replicas=3 ack=quorum 'event=1s pause leader 1s;' --secs 4",
     "elastic": f"servers=5 'event=1s drain 1;' {SMALL_QUEUE} --secs 3",
-    "kubernetes": f"servers=3 'event=1s stop leader;' {SMALL_QUEUE} --secs 5",
+    # The launcher may see the pod's first lines seconds late, and times the events by them.
+    "kubernetes": f"servers=3 'event=1s stop leader;' {SMALL_QUEUE} --warmup-secs 3 --secs 5",
     "knobs": "batch-size=64 tasks=16 'server-args=--threads 2;' connections=4 'client-args=--dedup-answers;' --client-args '--in-flight 16384'",
     "data-sizes": "records=2000 value-bytes=64,128 --client-args '--in-flight 16384'",
     "honest-runs": "workload=B 'client-args=--batch-size 64;'",
