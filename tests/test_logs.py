@@ -12,7 +12,7 @@ import pytest
 from conformance.deployments import create_credentials
 from logged_servers import LONE_MEMBER, Server, Servers, wait_until
 from redis import AuthenticationError, Redis, ResponseError
-from support import run
+from support import SHORT, Launcher, run
 
 
 def events(server: Server) -> list[dict]:
@@ -72,3 +72,12 @@ def test_raft_warns_of_a_dead_member_with_few_lines_and_not_of_joins(servers: Se
     dead.kill()
     wait_until("the bound", lambda: any("heartbeat" in it["target"] and "repeats are logged" in it["message"] for it in events(first)))
     assert any(it["level"] == "WARN" and "does not answer" in it["message"] for it in events(first))
+
+
+@pytest.mark.full
+def test_a_leader_that_hands_its_only_replica_over_logs_no_refused_change(real: Launcher) -> None:
+    done = real.run("--replicas", "1", "--servers", "3", "--local", "--no-plots", *SHORT)
+    assert done.returncode == 0, done.stdout + done.stderr
+    logs = [log.read_text() for log in real.latest.glob("kvsserver-*.log")]
+    assert len(logs) == 3
+    assert "has to forward request" not in "".join(logs)

@@ -138,7 +138,7 @@ impl<S: Subscriber> Layer<S> for LogLines {
         // Texts of peers must not begin a line of their own.
         let mut message = (fields.message + &fields.others).replace(char::is_control, " ");
         if let Some(warnings) = &self.raft_warnings
-            && *metadata.level() == Level::WARN
+            && *metadata.level() <= Level::WARN
             && is_of_raft(metadata.target())
         {
             let mut warnings = warnings.lock().unwrap_or_else(PoisonError::into_inner);

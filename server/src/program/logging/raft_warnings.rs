@@ -1,17 +1,18 @@
-//! Tells openraft's warnings about faults from those that a healthy cluster causes too. This module has no clock.
+//! Tells openraft's warnings and errors about faults from those that a healthy cluster causes too. This module has no clock.
 //!
 //! Only their texts tell them apart. openraft's version is pinned, and `tests/test_logs.py` reads a healthy cluster's log.
 
 use std::time::{Duration, Instant};
 
-/// Messages and answers that were under way while a group began, ended or changed its leader.
-const ROUTINE: [&str; 6] = [
+/// Messages, answers and changes of members that were under way while a group began, ended or changed its leader.
+const ROUTINE: [&str; 7] = [
     "the group does not run there",
     "A message will be ignored",
     "not found in progress tracker",
     "ignore vote from target",
     "Leader-transfer",
     "tx.send: is_ok: false",
+    "step error: has to forward request",
 ];
 /// A message to another member has failed. Raft repeats it, so only a lasting failure matters.
 const FAILED_MESSAGE: [&str; 5] = [
