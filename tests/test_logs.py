@@ -80,4 +80,5 @@ def test_a_leader_that_hands_its_only_replica_over_logs_no_refused_change(real: 
     assert done.returncode == 0, done.stdout + done.stderr
     logs = [log.read_text() for log in real.latest.glob("kvsserver-*.log")]
     assert len(logs) == 3
+    assert all("was elected leader of" in log for log in logs)
     assert "has to forward request" not in "".join(logs)

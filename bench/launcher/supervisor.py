@@ -145,9 +145,13 @@ class _Running:
             self._events.put(Exit(self.node, self.exit_code, self.ended_as_told))
 
     @property
+    def is_killed(self) -> bool:
+        return self.told_to_end == "KILL"
+
+    @property
     def ended_as_told(self) -> bool:
         told, code = self.told_to_end, self.exit_code
-        return (told == "KILL" and code is not None) or (told is not None and code == 0)
+        return (self.is_killed and code is not None) or (told is not None and code == 0)
 
     def _skip_login(self, output: IO[bytes]) -> list[bytes]:
         """Reads the output before the program's own; if the program's output never began, returns all output."""
@@ -248,7 +252,7 @@ class Supervisor:
     def expect_end(self, node: Node, why: str) -> None:
         """From now on, the end of a program with exit code 0 is no failure. A killed program stays excused."""
         running = self._running[node]
-        if running.told_to_end != "KILL":
+        if not running.is_killed:
             running.told_to_end = why
 
     def ended_as_told(self, node: Node) -> bool:

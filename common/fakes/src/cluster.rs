@@ -4,7 +4,7 @@ use crate::server::{self, Peer};
 use batchkv_cluster::{
     GroupRefusal, Proposal, ProposalAnswer as Applied, Replica, Write, WriteOutcome,
 };
-use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_MAP};
+use batchkv_protocol::control::{ErrorFrame, FEATURE_CLUSTER, FEATURE_MAP};
 use batchkv_protocol::frame::{self, Kind};
 use batchkv_protocol::group_options::{RESTORED, VERSION_BYTES};
 use batchkv_protocol::{
@@ -56,6 +56,8 @@ pub enum CountsFault {
     Close,
     /// Sends a frame that only clients may send.
     WrongFrame,
+    /// Sends an error.
+    Error,
 }
 
 /// Chooses the server's action for a group, from the server's number, the partition and the group's options.
@@ -68,7 +70,7 @@ pub struct FakeCluster {
     script: Mutex<Box<Script>>,
     /// Each connection, and the number of its server. The lock is held while writing to a connection.
     peers: Mutex<Vec<(u32, TcpStream)>>,
-    /// By the number of the server.
+    /// The fault of each server that has one, by its number.
     counts_faults: Mutex<HashMap<u32, CountsFault>>,
 }
 
@@ -174,6 +176,10 @@ impl FakeCluster {
                 Kind::Control => match self.counts_fault(server) {
                     None => Control::Counters(counters).write(&mut out),
                     Some(CountsFault::WrongFrame) => Control::CountersRequest.write(&mut out),
+                    Some(CountsFault::Error) => {
+                        let text = "no counts".to_owned();
+                        Control::Error(ErrorFrame { text }).write(&mut out);
+                    }
                     Some(CountsFault::Close) => return peer.stream.shutdown(Shutdown::Both),
                 },
                 _ if self.request(server, &body, &mut counters, &mut out) => {}

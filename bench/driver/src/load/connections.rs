@@ -311,9 +311,10 @@ async fn settle<X: PipelinedRequest + 'static>(
         let cause = connection.lost().filter(|_| is_of_cluster);
         let is_lost = cause.is_some_and(|cause| match cause.loss {
             Loss::ClosedHere => false,
-            // A member that sends this instead of its counts is broken.
-            Loss::Malformed(_) | Loss::Unasked(_) | Loss::Answer(_) => had_ended,
-            _ => true,
+            Loss::ClosedByServer | Loss::CutOff | Loss::Silent(_) => true,
+            Loss::Read(_) | Loss::Write(_) | Loss::Abandoned | Loss::Dropped => true,
+            // An error or a wrong frame in place of the counts shows a broken member, and excuses nothing.
+            _ => had_ended,
         });
         let answered = counts.map_or_else(|| connection.answered(), |counts| counts.answered);
         let (address, index) = (connection.address(), worker.index());

@@ -139,7 +139,8 @@ fn read_back(config: &Config, outcome: &RunOutcome) -> Audit {
     read_back
 }
 
-/// The longest time that operations waited to be sent or answered; 0 if requests were resent, since the retries tell that time.
+/// The longest time that operations waited to be sent or answered; 0 after resent requests or lost connections, since
+/// the longest pause tells that time.
 fn longest_wait_secs(summary: &Summary) -> f64 {
     let parts = summary.latency_parts_us.as_ref();
     let has_retries = { summary.cluster.as_ref() }.is_some_and(|cluster| cluster.has_retries());

@@ -119,12 +119,14 @@ fn a_cluster_that_reports_no_counts_qualifies_the_run() {
 }
 
 #[test]
-fn a_member_that_sends_a_wrong_frame_for_its_counts_makes_the_run_invalid() {
-    let world = FakeCluster::start(3, |_, _, _| Act::Serve);
-    world.fail_counts(2, CountsFault::WrongFrame);
-    let (code, text, _) = client(&format!("--hosts {} {SMALL}", world.addresses[0]));
-    assert_eq!(code, 1, "{text}");
-    assert!(text.contains("must report its counts"), "{text}");
+fn a_member_that_sends_another_frame_for_its_counts_makes_the_run_invalid() {
+    for fault in [CountsFault::WrongFrame, CountsFault::Error] {
+        let world = FakeCluster::start(3, |_, _, _| Act::Serve);
+        world.fail_counts(2, fault);
+        let (code, text, _) = client(&format!("--hosts {} {SMALL}", world.addresses[0]));
+        assert_eq!(code, 1, "{fault:?}: {text}");
+        assert!(text.contains("must report its counts"), "{fault:?}: {text}");
+    }
 }
 
 /// A put that was applied but not answered has its version already. When it is resent, it creates no other version.

@@ -14,7 +14,7 @@ pub struct ClusterFigures {
     pub reads: String,
     pub partitions: usize,
     pub retries: Retries,
-    /// Connections that were lost and made again; their counts are not compared with the servers'.
+    /// Connections that were lost; their counts are not compared with the servers'.
     pub connections_lost: u64,
     /// Partitions that each server led, by the servers' places.
     pub leaders: Leaders,
@@ -56,7 +56,8 @@ impl ClusterFigures {
         }
     }
 
-    /// Whether counts of whole servers cannot be compared: what was sent again may have been executed twice.
+    /// Whether counts of whole servers cannot be compared: what was sent again may have been executed twice, and a server
+    /// that lost a connection may have ended.
     pub fn has_retries(&self) -> bool {
         self.retries.resent > 0 || self.connections_lost > 0
     }

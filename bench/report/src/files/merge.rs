@@ -197,7 +197,6 @@ fn missing_servers(summary: &Summary, servers: &[Option<ServerTotals>]) -> Optio
 
 /// The totals of servers that do not fit what all clients together counted.
 fn wrong_totals(summary: &Summary, servers: &[Option<ServerTotals>]) -> Vec<String> {
-    // Servers may have executed resent requests twice.
     let cluster = summary.cluster.as_ref();
     let is_certain = !cluster.is_some_and(ClusterFigures::has_retries);
     if !is_certain || summary.per_server.len() != servers.len() {
@@ -208,7 +207,7 @@ fn wrong_totals(summary: &Summary, servers: &[Option<ServerTotals>]) -> Vec<Stri
     let parts = parts.filter(|(part, _)| part.unknown.total() == 0);
     let wrong = parts.filter_map(|(part, served)| {
         let served = served.as_ref()?;
-        // Nothing is unknown of a member that was killed just after the clients' last answers.
+        // A member that was killed after the clients' last answers has a stale last row.
         if cluster.is_some() && served.has_connections {
             return None;
         }
@@ -255,7 +254,7 @@ fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts
     }
 }
 
-/// The servers' own counts of the window. There are none if requests were resent: servers may have executed those twice.
+/// The servers' own counts of the window. There are none after resent requests or lost connections.
 fn served(summary: &Summary) -> Vec<ServedFacts> {
     let has_retries = { summary.cluster.as_ref() }.is_some_and(ClusterFigures::has_retries);
     let is_long = summary.measured_secs >= COUNTED_SECS_MIN;
