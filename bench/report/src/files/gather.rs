@@ -121,17 +121,23 @@ pub(super) fn read_clients(
     Ok(clients)
 }
 
+/// The totals of each server, or `None` if they are unknown.
 pub(super) fn read_servers(
     dir: &Path,
+    is_cluster: bool,
     faults: &mut Vec<String>,
 ) -> Result<Vec<Option<ServerTotals>>, MergeError> {
     let mut servers = Vec::new();
     for name in entries(dir, SERVER_PREFIX, ".csv")? {
-        let told = parse(dir, &name, |csv| served(&name, csv));
+        let told = parse(dir, &name, |csv| match served(&name, csv)? {
+            // A cluster goes on without a member that was killed before its first row.
+            None if !is_cluster => Err("it has no row".to_owned()),
+            totals => Ok(totals),
+        });
         if let Err(error) = &told {
             faults.push(unreadable(&name, error));
         }
-        servers.push(told.ok());
+        servers.push(told.ok().flatten());
     }
     Ok(servers)
 }
@@ -161,11 +167,13 @@ pub(super) fn number_in(name: &str) -> u64 {
     digits.parse().unwrap_or(u64::MAX)
 }
 
-/// What a server executed, and its last client, from its statistics: the text of `file`.
-fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
+/// What a server executed, and its last client, from its statistics: the text of `file`. `None` without a row.
+fn served(file: &str, csv: &str) -> Result<Option<ServerTotals>, String> {
     let lines = csv_table::lines(csv)?;
     let (header, rows) = lines.split_first().ok_or("it has no line")?;
-    let last = rows.last().ok_or("it has no row")?;
+    let Some(last) = rows.last() else {
+        return Ok(None);
+    };
     let text = |name: &str| {
         let column = header.iter().position(|column| column == name)?;
         last.get(column)
@@ -176,7 +184,7 @@ fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
     };
     // A server writes zeros until a client comes.
     let client = text("newest_client").filter(|id| id.bytes().any(|digit| digit != b'0'));
-    Ok(ServerTotals {
+    Ok(Some(ServerTotals {
         name: file.into(),
         kinds: Kinds {
             gets: count("gets")?,
@@ -186,5 +194,5 @@ fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
         },
         client: client.unwrap_or_default().into(),
         has_connections: text("connections").is_some_and(|count| count != "0"),
-    })
+    }))
 }

@@ -147,6 +147,17 @@ fn an_added_member_that_no_client_has_met_is_of_no_other_run() {
     assert!(speaks(&run, "files-do-not-fit"));
 }
 
+/// A server writes its first row a second after its start.
+#[test]
+fn only_a_member_may_be_killed_before_its_first_row() {
+    let run = Run::new("no-row");
+    let header = "gets,hits,puts,deletes,connections,newest_client\n";
+    fs::write(run.0.join("server-node1.csv"), header).unwrap();
+    run.expect_invalid(&["server-node1.csv", "no row"]);
+    make_cluster(&run);
+    assert_eq!(run.merge().summary.verdict, Verdict::Valid);
+}
+
 #[test]
 fn a_run_by_count_lasts_until_its_slowest_client_ends() {
     let run = Run::new("counted");
