@@ -58,6 +58,14 @@ class Links(Protocol):
         """Whether the kernels list no cut and no limit."""
 
 
+def waits_for(event: Event, earlier: Event) -> bool:
+    """Whether a restart or a drain waits for an earlier event. The drain of one server may need the restart of another."""
+    if event.action != "restart" or earlier.action != "drain":
+        return True
+    are_numbers = all((target or "").isdigit() for target in (event.target, earlier.target))
+    return not are_numbers or event.target == earlier.target
+
+
 class EventRunner:
     """The events of one run, from the start of its measured window."""
 
@@ -164,7 +172,9 @@ class EventRunner:
             return
         if outcome.event.action in ("restart", "drain"):
             # Earlier events must have ended or added their servers, which may take longer than planned.
-            self._await(lambda: all(done.is_set() for done in self._done[:number]))
+            earlier = zip(self.outcomes[:number], self._done)
+            needed = [done for other, done in earlier if waits_for(outcome.event, other.event)]
+            self._await(lambda: all(done.is_set() for done in needed))
         if outcome.event.action == "drain":
             # The added server is to take the partitions of the drained one.
             self._await(self._all_are_ready)

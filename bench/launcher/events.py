@@ -202,8 +202,10 @@ def check(
     check_pauses(events)
     ended = False
     for event in sorted(events, key=lambda event: event.at_secs):
-        if event.at_secs + (event.secs or 0) >= window_secs:
-            raise _wrong(event.text, f"the measured window is over after {window_secs:g} s")
+        end_secs = event.at_secs + (event.secs or 0)
+        if end_secs >= window_secs:
+            lasts = f"it would end at {end_secs:g} s, and " if event.secs else ""
+            raise _wrong(event.text, f"{lasts}the measured window is over after {window_secs:g} s")
         roles = any(ROLES.get(target, False) for target in event.targets)
         if roles and not is_cluster:
             raise _wrong(event.text, "only a cluster has leaders: add --replicas")

@@ -57,6 +57,29 @@ def test_a_drain_waits_for_the_server_that_was_added_before() -> None:
     assert servers.was_ready
 
 
+def test_a_restart_does_not_wait_for_a_drain_that_needs_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_runner, "EFFECT_SECS", 600)
+    running, restarted = {0, 1}, threading.Event()
+    nodes = Mock()  # the supervisor and the cluster
+    nodes.runs.side_effect = running.__contains__
+    nodes.is_ready.return_value = True
+    nodes.end.side_effect = lambda node, _signal: running.remove(node)
+    nodes.exit_codes.return_value = {1: 137}
+    nodes.drain.side_effect = lambda _host: restarted.wait(600) and running.remove(0)
+
+    def start(server: int) -> None:
+        running.add(server)
+        restarted.set()
+
+    plan = SimpleNamespace(servers=[SimpleNamespace(node=node) for node in range(2)], hosts=["a", "b"], founders=2)
+    runner = EventRunner((parse("0 drain 0"), parse("0 kill 1"), parse("0 restart 1")), 1, nodes, plan, nodes, start, None)
+    runner.begin()
+    assert restarted.wait(240)
+    assert runner._await(lambda: running == {1})
+    runner.finish()
+    assert [outcome.took for outcome in runner.outcomes] == [True, True, True]
+
+
 @pytest.mark.parametrize(
     ("what", "detail"),
     [

@@ -65,7 +65,7 @@ def test_invalid_events_are_named(text: str, complaint: str) -> None:
     ("texts", "is_cluster", "complaint"),
     [
         (["10s kill 0"], True, "the measured window is over after 10 s"),
-        (["8s pause 0 3s"], True, "the measured window is over after 10 s"),
+        (["8s pause 0 3s"], True, "it would end at 11 s, and the measured window is over after 10 s"),
         (["1s pause 0 3s", "2s pause 0 3s"], False, "'1s pause 0 3s' still pauses that server"),
         (["1s kill 3"], True, "there are the servers 0 to 2"),
         (["1s cut 0|3"], True, "there are the servers 0 to 2"),
