@@ -34,7 +34,7 @@ impl Client {
 }
 
 /// A server's statistics, of which the last row counts.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct ServerTotals {
     /// The file's name, `server-node0.csv`.
     pub(super) name: String,
@@ -121,23 +121,17 @@ pub(super) fn read_clients(
     Ok(clients)
 }
 
-/// The totals of each server, or `None` if they are unknown.
 pub(super) fn read_servers(
     dir: &Path,
-    is_cluster: bool,
     faults: &mut Vec<String>,
 ) -> Result<Vec<Option<ServerTotals>>, MergeError> {
     let mut servers = Vec::new();
     for name in entries(dir, SERVER_PREFIX, ".csv")? {
-        let told = parse(dir, &name, |csv| match served(&name, csv)? {
-            // A cluster goes on without a member that was killed before its first row.
-            None if !is_cluster => Err("it has no row".to_owned()),
-            totals => Ok(totals),
-        });
+        let told = parse(dir, &name, |csv| served(&name, csv));
         if let Err(error) = &told {
             faults.push(unreadable(&name, error));
         }
-        servers.push(told.ok().flatten());
+        servers.push(told.ok());
     }
     Ok(servers)
 }
@@ -167,12 +161,16 @@ pub(super) fn number_in(name: &str) -> u64 {
     digits.parse().unwrap_or(u64::MAX)
 }
 
-/// What a server executed, and its last client, from its statistics: the text of `file`. `None` without a row.
-fn served(file: &str, csv: &str) -> Result<Option<ServerTotals>, String> {
+/// What a server executed, and its last client, from its statistics: the text of `file`.
+fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
     let lines = csv_table::lines(csv)?;
     let (header, rows) = lines.split_first().ok_or("it has no line")?;
     let Some(last) = rows.last() else {
-        return Ok(None);
+        // The server was killed in its first second. If it has answered clients, its counts do not fit theirs.
+        return Ok(ServerTotals {
+            name: file.into(),
+            ..ServerTotals::default()
+        });
     };
     let text = |name: &str| {
         let column = header.iter().position(|column| column == name)?;
@@ -184,7 +182,7 @@ fn served(file: &str, csv: &str) -> Result<Option<ServerTotals>, String> {
     };
     // A server writes zeros until a client comes.
     let client = text("newest_client").filter(|id| id.bytes().any(|digit| digit != b'0'));
-    Ok(Some(ServerTotals {
+    Ok(ServerTotals {
         name: file.into(),
         kinds: Kinds {
             gets: count("gets")?,
@@ -194,5 +192,5 @@ fn served(file: &str, csv: &str) -> Result<Option<ServerTotals>, String> {
         },
         client: client.unwrap_or_default().into(),
         has_connections: text("connections").is_some_and(|count| count != "0"),
-    }))
+    })
 }

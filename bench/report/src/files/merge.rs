@@ -41,10 +41,7 @@ const COUNTED_SECS_MIN: f64 = 10.0;
 pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     let mut faults = Vec::new();
     let clients = read_clients(dir, &mut faults)?;
-    let is_cluster = clients
-        .iter()
-        .any(|it| it.results.summary.cluster.is_some());
-    let servers = read_servers(dir, is_cluster, &mut faults)?;
+    let servers = read_servers(dir, &mut faults)?;
     if clients.is_empty() {
         return Err(MergeError::NoClient(dir.into(), faults.join(" ")));
     }

@@ -149,13 +149,14 @@ fn an_added_member_that_no_client_has_met_is_of_no_other_run() {
 
 /// A server writes its first row a second after its start.
 #[test]
-fn only_a_member_may_be_killed_before_its_first_row() {
+fn only_a_member_that_has_answered_nothing_may_lack_rows() {
     let run = Run::new("no-row");
     let header = "gets,hits,puts,deletes,connections,newest_client\n";
-    fs::write(run.0.join("server-node1.csv"), header).unwrap();
-    run.expect_invalid(&["server-node1.csv", "no row"]);
     make_cluster(&run);
+    fs::write(run.0.join("server-node1.csv"), header).unwrap();
     assert_eq!(run.merge().summary.verdict, Verdict::Valid);
+    fs::write(run.0.join("server-node0.csv"), header).unwrap();
+    run.expect_invalid(&["server-node0.csv", "the server 0 executed"]);
 }
 
 #[test]
