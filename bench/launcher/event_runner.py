@@ -62,8 +62,10 @@ def waits_for(event: Event, earlier: Event) -> bool:
     """Whether a restart or a drain waits for an earlier event. The drain of one server may need the restart of another."""
     if event.action != "restart" or earlier.action != "drain":
         return True
-    are_numbers = all((target or "").isdigit() for target in (event.target, earlier.target))
-    return not are_numbers or event.target == earlier.target
+    restarted, drained = event.target or "", earlier.target or ""
+    if not restarted.isdigit() or not drained.isdigit():
+        return True
+    return int(restarted) == int(drained)
 
 
 class EventRunner:

@@ -57,6 +57,21 @@ def test_a_drain_waits_for_the_server_that_was_added_before() -> None:
     assert servers.was_ready
 
 
+@pytest.mark.parametrize(
+    ("earlier", "later", "waits"),
+    [
+        ("drain 1", "restart 1", True),
+        ("drain 1", "restart", True),
+        ("drain follower", "restart 1", True),
+        ("drain 0", "drain 1", True),
+        ("kill 0", "restart 1", True),
+        ("drain 0", "restart 1", False),
+    ],
+)
+def test_only_the_drain_of_another_server_is_not_waited_for(earlier: str, later: str, waits: bool) -> None:
+    assert event_runner.waits_for(parse(f"2s {later}"), parse(f"1s {earlier}")) == waits
+
+
 def test_a_restart_does_not_wait_for_a_drain_that_needs_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_runner, "EFFECT_SECS", 600)
     running, restarted = {0, 1}, threading.Event()
