@@ -71,7 +71,9 @@ def test_raft_warns_of_a_dead_member_with_few_lines_and_not_of_joins(servers: Se
     assert "does not run there" not in first.log.read_text()
     dead.kill()
     wait_until("the bound", lambda: any("heartbeat" in it["target"] and "repeats are logged" in it["message"] for it in events(first)))
-    assert any(it["level"] == "WARN" and "does not answer" in it["message"] for it in events(first))
+    # On a busy machine heartbeats may have reached the bound before the kill.
+    silent = f"({dead.host}) does not answer"
+    wait_until("the warning", lambda: any(it["level"] == "WARN" and silent in it["message"] for it in events(first)))
 
 
 @pytest.mark.full
