@@ -56,8 +56,8 @@ impl ClusterFigures {
         }
     }
 
-    /// Whether counts of whole servers cannot be compared: what was sent again may have been executed twice, and a server
-    /// that lost a connection may have ended.
+    /// Whether counts of whole servers cannot be compared. A resent request may have been executed twice.
+    /// A server that lost a connection may have ended.
     pub fn has_retries(&self) -> bool {
         self.retries.resent > 0 || self.connections_lost > 0
     }
