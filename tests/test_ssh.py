@@ -269,10 +269,8 @@ def test_the_autoscaler_starts_a_server_where_the_login_shell_is_tcsh(tmp_path: 
         for program, expected in (("absent", "has failed"), ("server", "started a server")):
             said = next(line for line in start(*scale, tmp_path / program).stdout if "ssh" in line)
             assert expected in said
-        flags = tmp_path / "flags"
-        # The shell creates the file before it writes.
-        wait_until(lambda: flags.exists() and "--data-dir" in flags.read_text())
-    assert flags.read_text().endswith("--data-dir\na b!c\n")
+        wait_until((tmp_path / "flags").exists)
+    assert (tmp_path / "flags").read_text().endswith("--data-dir\na b!c\n")
 
 
 def test_another_architecture_is_refused(fake: Launcher, nodes: Callable[[int], Nodes]) -> None:

@@ -61,6 +61,7 @@ def test_a_drain_waits_for_the_server_that_was_added_before() -> None:
     ("earlier", "later", "waits"),
     [
         ("drain 1", "restart 1", True),
+        ("drain 01", "restart 1", True),
         ("drain 1", "restart", True),
         ("drain follower", "restart 1", True),
         ("drain 0", "drain 1", True),

@@ -166,7 +166,7 @@ fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
     let lines = csv_table::lines(csv)?;
     let (header, rows) = lines.split_first().ok_or("it has no line")?;
     let Some(last) = rows.last() else {
-        // The server was killed in its first second. If it has answered clients, its counts do not fit theirs.
+        // The server was killed in its first second. Where totals are compared, any answer of it is a fault.
         return Ok(ServerTotals {
             name: file.into(),
             ..ServerTotals::default()

@@ -149,7 +149,7 @@ fn an_added_member_that_no_client_has_met_is_of_no_other_run() {
 
 /// A server writes its first row a second after its start.
 #[test]
-fn only_a_member_that_has_answered_nothing_may_lack_rows() {
+fn only_a_server_that_has_answered_nothing_may_lack_rows() {
     let run = Run::new("no-row");
     let header = "gets,hits,puts,deletes,connections,newest_client\n";
     make_cluster(&run);
