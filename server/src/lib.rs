@@ -21,14 +21,17 @@
 //! - `program`: the binary `batchkv-server`: flags, output and metrics.
 //!
 //! [`config`] has a server's settings, and `startup` chooses its engine. [`handle`] and [`stats`] give access to a running one.
+//! `dyn_executor` and `memory_engine` keep the compiler from copying all this for each executor and engine.
 
 pub mod config;
 mod cpu_time;
 #[cfg(feature = "dispatch")]
 #[doc(hidden)]
 pub mod dispatch;
+mod dyn_executor;
 pub mod executor;
 pub mod handle;
+mod memory_engine;
 mod native;
 mod net;
 #[doc(hidden)]

@@ -14,6 +14,7 @@ use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::dyn_executor::DynExecutor;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::sweeper::Sweeper;
 use crate::executor::{Executor, ImmediateExecutor};
@@ -109,6 +110,7 @@ pub async fn serve_with<X: Executor>(
     let map = Arc::new(SharedMap::new(&config.map, config.addresses.clone()));
     let executor = Arc::new(executor(map.clone()));
     let mut sweeper = Sweeper::start(executor.clone(), config.map.partitioning().partitions())?;
+    let executor: Arc<dyn DynExecutor<Resumption = X::Resumption>> = executor;
     let mut stats = Stats::new(config.threads);
     stats.evictor = executor.evictor().cloned().unwrap_or_default();
     let stats = Arc::new(stats);
@@ -173,7 +175,7 @@ pub async fn serve_with<X: Executor>(
     })
 }
 
-fn observer<X: Executor>(
+fn observer<X: Executor + ?Sized>(
     config: &Config,
     executor: &Arc<X>,
     stats: &Arc<Stats>,
@@ -203,7 +205,7 @@ fn observer<X: Executor>(
 
 /// The way in for the other protocols. `native` accepts native clients.
 #[cfg(feature = "dispatch")]
-fn dispatcher<X: Executor>(
+fn dispatcher<X: DynExecutor + ?Sized>(
     config: &Config,
     executor: &Arc<X>,
     (native, access): (&std::net::TcpListener, &batchkv_security::AccessControl),

@@ -11,10 +11,11 @@ use std::io;
 use std::path::Path;
 use std::pin::Pin;
 
-use batchkv_store::{Dashmap, Exportable, Partitioned, memory_limit};
+use batchkv_store::{Exportable, memory_limit};
 
 use crate::config::{Config, EngineKind};
 use crate::handle::Handle;
+use crate::memory_engine::MemoryEngine;
 use crate::net::listeners::Listeners;
 
 /// A boxed future.
@@ -84,19 +85,16 @@ impl<'a> Startup<'a> {
             true => memory_limit::engine_limit(self.config.max_memory_bytes),
             false => self.config.max_memory_bytes,
         };
-        match self.config.engine {
-            EngineKind::Partitioned => {
-                Box::pin(service.serve(self, move |partitions| Partitioned::new(partitions, max)))
-            }
-            EngineKind::Dashmap => {
-                Box::pin(service.serve(self, move |partitions| Dashmap::new(partitions, max)))
-            }
+        let engine: fn(u32, Option<u64>) -> MemoryEngine = match self.config.engine {
+            EngineKind::Partitioned => MemoryEngine::partitioned,
+            EngineKind::Dashmap => MemoryEngine::dashmap,
             #[cfg(feature = "lsm")]
             EngineKind::Lsm(memory) => {
-                Box::pin(service.serve_on_disk(self, move |files, partitions| {
+                return Box::pin(service.serve_on_disk(self, move |files, partitions| {
                     batchkv_store::Lsm::open(files, partitions, memory)
-                }))
+                }));
             }
-        }
+        };
+        Box::pin(service.serve(self, move |partitions| engine(partitions, max)))
     }
 }

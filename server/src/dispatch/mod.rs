@@ -31,9 +31,10 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use self::forwarder::Forwarder;
 pub use self::pipeline::{Drained, Pipeline};
 use self::store_figures::Census;
+use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::executor::member_api::MemberApi;
-use crate::executor::{Executor, SendFuture, clock};
+use crate::executor::{SendFuture, clock};
 
 /// Tells whether a key is meant.
 pub type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
@@ -69,7 +70,7 @@ pub trait Store: Send + Sync {
     /// The partitions that a listing walks.
     fn partitioning(&self) -> Partitioning;
 
-    /// See [`Executor::now`].
+    /// See [`Executor::now`](crate::executor::Executor::now).
     fn now(&self, partition: Option<u32>) -> Option<Duration> {
         let _ = partition;
         Some(clock::now())
@@ -77,7 +78,7 @@ pub trait Store: Send + Sync {
 }
 
 /// Executes operations here, or has them executed by their leaders. All threads share it.
-pub struct Dispatcher<X> {
+pub struct Dispatcher<X: ?Sized> {
     executor: Arc<X>,
     partitioning: Partitioning,
     /// `None` if this server has all records.
@@ -87,7 +88,7 @@ pub struct Dispatcher<X> {
     count: Box<dyn Fn(Counters, u64) + Send + Sync>,
 }
 
-impl<X: Executor> Dispatcher<X> {
+impl<X: DynExecutor + ?Sized> Dispatcher<X> {
     /// This server accepts native clients at `address`. A member forwards operations by tasks of the current runtime.
     pub fn new(
         executor: Arc<X>,
@@ -114,7 +115,7 @@ impl<X: Executor> Dispatcher<X> {
             .then(|| self.executor.usage().records)
     }
 
-    /// See [`Executor::member`].
+    /// See [`Executor::member`](crate::executor::Executor::member).
     #[must_use]
     pub fn member(&self) -> Option<&dyn MemberApi> {
         self.executor.member()
@@ -145,9 +146,9 @@ impl<X: Executor> Dispatcher<X> {
             window.clear();
             let end = batch.len().min(next + WINDOW_OPERATIONS);
             window.extend((next..end).map(|at| self.place(&batch, at)));
-            next += pipeline.submit(&window, &mut answers);
+            next += pipeline.submit_by(X::apply_for_batch, &window, &mut answers);
             if next < end || next == batch.len() {
-                while pipeline.drain(&mut answers) == Drained::Waiting {
+                while pipeline.drain_by(X::apply_for_batch, &mut answers) == Drained::Waiting {
                     pipeline.ready().await;
                 }
             }
@@ -173,7 +174,7 @@ impl<X: Executor> Dispatcher<X> {
     }
 }
 
-impl<X: Executor> Store for Dispatcher<X> {
+impl<X: DynExecutor + ?Sized> Store for Dispatcher<X> {
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers> {
         Box::pin(self.execute_batch(batch))
     }

@@ -6,15 +6,16 @@ use batchkv_protocol::{Counters, Operation, Refusal};
 use batchkv_store::{ExportCursor, Exportable, PackedKeys};
 
 use super::{Dispatcher, KeyChoice, is_durable};
-use crate::executor::{Executor, own_operations};
+use crate::dyn_executor::DynExecutor;
+use crate::executor::own_operations;
 
 /// Other connections of the thread wait for one page. `dashmap` reads a whole partition for each page, so pages are not shorter.
 const PAGE_KEYS: usize = 8192;
 
 /// Tells the engine of a mass delete, which ends when this is dropped.
-struct MassDelete<X: Executor>(Arc<X>);
+struct MassDelete<X: DynExecutor + ?Sized>(Arc<X>);
 
-impl<X: Executor> MassDelete<X> {
+impl<X: DynExecutor + ?Sized> MassDelete<X> {
     fn begin(executor: &Arc<X>) -> Self {
         if let Some(engine) = executor.records() {
             engine.begin_mass_delete();
@@ -35,7 +36,7 @@ impl<X: Executor> MassDelete<X> {
     }
 }
 
-impl<X: Executor> Drop for MassDelete<X> {
+impl<X: DynExecutor + ?Sized> Drop for MassDelete<X> {
     fn drop(&mut self) {
         if let Some(engine) = self.0.records() {
             engine.end_mass_delete();
@@ -43,7 +44,7 @@ impl<X: Executor> Drop for MassDelete<X> {
     }
 }
 
-impl<X: Executor> Dispatcher<X> {
+impl<X: DynExecutor + ?Sized> Dispatcher<X> {
     /// See [`Store::delete_own`](super::Store::delete_own).
     pub(super) async fn delete_from(
         &self,
@@ -129,8 +130,7 @@ impl<X: Executor> Dispatcher<X> {
         let deletes = chosen.map(|(key, _)| Operation::Delete { key: key.into() });
         let mut counters = Counters::default();
         let deleted = own_operations::apply_all(partition, deletes, |window, results| {
-            self.executor
-                .apply_ungrouped(window, results, &mut counters);
+            self.executor.apply_own(window, results, &mut counters);
         });
         (self.count)(counters, counters.refused);
         deleted.map(|()| next)

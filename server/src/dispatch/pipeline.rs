@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use super::Dispatcher;
 use super::plan::{self, MissingAnswer, Source};
+use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
 use crate::executor::Executor;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
@@ -37,7 +38,7 @@ pub enum Drained {
 /// Takes operations, and passes their answers on in the same order, each with the position that its caller gave it.
 ///
 /// The caller submits what it has, and then drains. It sends the answers only as [`Executor::commit_wait`] allows.
-pub struct Pipeline<X> {
+pub struct Pipeline<X: ?Sized> {
     dispatcher: Arc<Dispatcher<X>>,
     counters: Counters,
     queue: Queue,
@@ -76,7 +77,27 @@ struct Response {
     replicas: Option<ConfirmedReplicas>,
 }
 
+/// Executes a window with the executor `X`, and passes the answers to `A`.
+type Apply<X, A> = fn(&X, UngroupedWindow<'_>, &mut A) -> usize;
+
 impl<X: Executor> Pipeline<X> {
+    /// Takes operations from the start of one window, and returns their number. It may answer them at once. If it leaves some, the
+    /// caller drains the pipeline and makes room in `answers`. Keys and values must keep the limits.
+    pub fn submit(
+        &mut self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+    ) -> usize {
+        self.submit_by(apply_window, window, answers)
+    }
+
+    /// Starts the submitted operations, and passes on the answers that have come.
+    pub fn drain(&mut self, answers: &mut impl AnswerSink) -> Drained {
+        self.drain_by(apply_window, answers)
+    }
+}
+
+impl<X: DynExecutor + ?Sized> Pipeline<X> {
     /// An empty pipeline.
     #[must_use]
     pub fn new(dispatcher: Arc<Dispatcher<X>>) -> Self {
@@ -89,19 +110,21 @@ impl<X: Executor> Pipeline<X> {
         }
     }
 
-    /// Takes operations from the start of one window, and returns their number. It may answer them at once. If it leaves some, the
-    /// caller drains the pipeline and makes room in `answers`. Keys and values must keep the limits.
+    /// [`submit`](Self::submit) for an executor that may be a trait object.
     #[inline]
-    pub fn submit(
+    pub(crate) fn submit_by<A>(
         &mut self,
+        apply: Apply<X, A>,
         window: &[WindowOperation<'_>],
-        answers: &mut impl AnswerSink,
+        answers: &mut A,
     ) -> usize {
         if self.dispatcher.forwarder.is_none() {
-            return self
-                .dispatcher
-                .executor
-                .apply_ungrouped(window, answers, &mut self.counters);
+            let window = UngroupedWindow {
+                operations: window,
+                replicas: None,
+                counters: &mut self.counters,
+            };
+            return apply(&self.dispatcher.executor, window, answers);
         }
         let queue = &mut self.queue;
         if !queue.sources.is_empty() || queue.bytes() >= BATCH_BYTES {
@@ -121,8 +144,12 @@ impl<X: Executor> Pipeline<X> {
         self.queue.places.is_empty()
     }
 
-    /// Starts the submitted operations, and passes on the answers that have come.
-    pub fn drain(&mut self, answers: &mut impl AnswerSink) -> Drained {
+    /// [`drain`](Self::drain) for an executor that may be a trait object.
+    pub(crate) fn drain_by<A: AnswerSink>(
+        &mut self,
+        apply: Apply<X, A>,
+        answers: &mut A,
+    ) -> Drained {
         while !self.is_empty() {
             if self.queue.is_waiting && !self.receive() {
                 return Drained::Waiting;
@@ -139,7 +166,7 @@ impl<X: Executor> Pipeline<X> {
                     self.start();
                     continue;
                 }
-                Some(Source::Replica) => match self.read(answers) {
+                Some(Source::Replica) => match self.read(apply, answers) {
                     true => continue,
                     false => return Drained::Full,
                 },
@@ -223,7 +250,7 @@ impl<X: Executor> Pipeline<X> {
     }
 
     /// Reads a window from the replicas, or fetches what they cannot answer. Returns `false` if `answers` is full.
-    fn read(&mut self, answers: &mut impl AnswerSink) -> bool {
+    fn read<A>(&mut self, apply: Apply<X, A>, answers: &mut A) -> bool {
         let Queue {
             batch,
             places,
@@ -251,10 +278,12 @@ impl<X: Executor> Pipeline<X> {
             self.fetch();
             return true;
         }
-        let read =
-            self.dispatcher
-                .executor
-                .read_confirmed(replicas, &window, answers, &mut self.counters);
+        let reads = UngroupedWindow {
+            operations: &window,
+            replicas: Some(replicas),
+            counters: &mut self.counters,
+        };
+        let read = apply(&self.dispatcher.executor, reads, answers);
         *next += read;
         read == window.len() || replicas.slot(places[*next].1).is_none()
     }

@@ -52,7 +52,7 @@ use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 /// A boxed future that any thread can poll.
 pub type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Executes groups of operations. All threads share it; dispatch is static throughout.
+/// Executes groups of operations. All threads share it.
 ///
 /// Operations of one connection on one partition take effect in the order in which they came. Clients rely on this
 /// order for the operations of a batch. A session calls the executor in that order, and an executor that defers groups

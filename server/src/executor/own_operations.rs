@@ -6,7 +6,7 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
 /// Has room for all answers to one window, and keeps only the outcomes of its writes.
 #[derive(Debug, Default)]
-pub(crate) struct WriteResults {
+pub struct WriteResults {
     answers: usize,
     /// One bit for each delete that has found a record.
     existed: u64,

@@ -19,7 +19,7 @@ pub(crate) struct AcceptedConnection {
 type Admission = Result<(PeerAccess, OpenConnection), String>;
 
 /// Completes the TLS handshake, if there is one. `None` if the peer cannot be told anything.
-pub(crate) async fn admit<X>(
+pub(crate) async fn admit<X: ?Sized>(
     accepted: AcceptedConnection,
     context: &ThreadContext<X>,
 ) -> Option<(SecureStream<TcpStream>, Admission)> {

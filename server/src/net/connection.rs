@@ -33,7 +33,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
@@ -59,7 +59,7 @@ const LINGER_TIME: Duration = Duration::from_secs(2);
 const LINGER_BYTES_MAX: usize = 16 << 20;
 
 /// The state that the connections of one thread share.
-pub(crate) struct ThreadContext<X> {
+pub(crate) struct ThreadContext<X: ?Sized> {
     /// Decides who may connect.
     pub(crate) access: AccessControl,
     pub(crate) executor: Arc<X>,
@@ -102,7 +102,7 @@ impl From<io::Error> for ConnectionEnd {
     }
 }
 
-struct Connection<'a, X: Executor, P: Protocol<X>> {
+struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     context: &'a ThreadContext<X>,
     stream: SecureStream<TcpStream>,
     socket_buffer: SocketBuffer,
@@ -137,7 +137,7 @@ struct Connection<'a, X: Executor, P: Protocol<X>> {
 
 /// Serves one connection until it ends. A connection that ends with answers unsent or a frame unfinished counts as
 /// dropped.
-pub(crate) async fn serve<X: Executor, P: Protocol<X>>(
+pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
     (stream, peer): (SecureStream<TcpStream>, PeerAccess),
     mut open: OpenConnection,
     context: &ThreadContext<X>,
@@ -179,7 +179,7 @@ pub(crate) async fn serve<X: Executor, P: Protocol<X>>(
 }
 
 /// Sends the reason for the refusal to a peer that is not served.
-pub(crate) async fn refuse<X: Executor, P: Protocol<X>>(
+pub(crate) async fn refuse<X: DynExecutor + ?Sized, P: Protocol<X>>(
     stream: SecureStream<TcpStream>,
     context: &ThreadContext<X>,
     text: &str,
@@ -189,7 +189,7 @@ pub(crate) async fn refuse<X: Executor, P: Protocol<X>>(
     connection.linger().await;
 }
 
-impl<'a, X: Executor, P: Protocol<X>> Connection<'a, X, P> {
+impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
     fn new(stream: SecureStream<TcpStream>, context: &'a ThreadContext<X>) -> Self {
         Self {
             context,

@@ -113,6 +113,7 @@ impl OpenConnection {
     }
 }
 
+#[allow(deprecated, reason = "Rust 1.90 lacks the new name of `fetch_update`")]
 fn take_reserved(stats: &Stats) -> bool {
     let take = |used| (used < RESERVED_CONNECTIONS).then_some(used + 1);
     stats

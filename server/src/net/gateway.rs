@@ -78,7 +78,7 @@ pub(crate) fn protocol(kind: ProtocolKind) -> Protocol {
 }
 
 /// Serves or refuses one connection.
-pub(crate) async fn serve<X>(accepted: AcceptedConnection, context: Rc<ThreadContext<X>>) {
+pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<ThreadContext<X>>) {
     let protocol = protocol(accepted.protocol);
     let (stream, peer, _open) = match admit(accepted, &context).await {
         Some((stream, Ok((peer, open)))) => (stream, peer, open),

@@ -14,7 +14,7 @@ use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::native::session::Session;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::protocol::Protocol;
@@ -31,7 +31,7 @@ pub(crate) struct ConnectionThread {
 }
 
 impl ConnectionThread {
-    pub(crate) fn start<X: Executor>(context: ThreadContext<X>) -> io::Result<Self> {
+    pub(crate) fn start<X: DynExecutor + ?Sized>(context: ThreadContext<X>) -> io::Result<Self> {
         let (accepted, inbox) = mpsc::unbounded_channel();
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
@@ -57,7 +57,7 @@ impl ConnectionThread {
 }
 
 /// Serves or refuses one connection.
-async fn serve<X: Executor, P: Protocol<X>>(
+async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
     accepted: AcceptedConnection,
     context: Rc<ThreadContext<X>>,
 ) {
@@ -72,7 +72,7 @@ async fn serve<X: Executor, P: Protocol<X>>(
 
 /// Serves the connections from `inbox` until the server stops. Returns the number of connections that ended in a
 /// panic. A panic is a fault of the server and affects no other connection.
-async fn serve_connections<X: Executor>(
+async fn serve_connections<X: DynExecutor + ?Sized>(
     mut context: ThreadContext<X>,
     mut inbox: mpsc::UnboundedReceiver<AcceptedConnection>,
 ) -> u64 {

@@ -136,7 +136,7 @@ impl Tally {
 }
 
 /// Receives answers, and writes their replies.
-pub(super) struct ReplySink<'r, 'o> {
+pub struct ReplySink<'r, 'o> {
     pub(super) replies: &'r mut Replies<'o>,
     pub(super) tally: &'r mut Tally,
 }

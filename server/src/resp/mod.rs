@@ -18,7 +18,7 @@
 //!
 //! Replies and errors are those of Redis 7, byte by byte; `tests/test_redis_clients.py` compares them.
 
-mod answers;
+pub(crate) mod answers;
 mod arguments;
 mod bounded_map;
 mod buffered_record;
@@ -58,7 +58,7 @@ pub use session::Session;
 
 use std::sync::Arc;
 
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::native::session::{Progress, WindowBuffer};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::{OutputBuffers, Protocol};
@@ -86,7 +86,7 @@ pub(crate) fn error_line(text: &str) -> Vec<u8> {
     format!("-ERR {text}\r\n").into_bytes()
 }
 
-impl<X: Executor> Protocol<X> for Session<X> {
+impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X> {
     type Input = Bytes;
     type Output = Bytes;
     const REQUEST: &'static str = "command";

@@ -11,11 +11,11 @@ use super::fast_path;
 use super::replies::Replies;
 use super::staging::Staging;
 use crate::dispatch::{Dispatcher, Drained, Pipeline, Store as _};
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::native::session::WindowBuffer;
 
 /// Operations wait in `staging` until they fill a window, and then in `pipeline` until they are answered.
-pub(super) struct Operations<X> {
+pub(super) struct Operations<X: ?Sized> {
     pub(super) staging: Staging,
     pub(super) pipeline: Pipeline<X>,
     pub(super) tally: Tally,
@@ -29,7 +29,7 @@ pub(super) struct FastWindow {
     pub(super) submitted: usize,
 }
 
-impl<X: Executor> Operations<X> {
+impl<X: DynExecutor + ?Sized> Operations<X> {
     pub(super) fn new(dispatcher: &Arc<Dispatcher<X>>) -> Self {
         Self {
             staging: Staging::default(),
@@ -62,9 +62,11 @@ impl<X: Executor> Operations<X> {
         let mut submitted = 0;
         if read > 0 {
             let tally = &mut self.tally;
-            submitted = self
-                .pipeline
-                .submit(&window, &mut ReplySink { replies, tally });
+            submitted = self.pipeline.submit_by(
+                X::apply_for_redis,
+                &window,
+                &mut ReplySink { replies, tally },
+            );
         }
         scratch.give_back(window);
         if submitted > 0 {
@@ -81,9 +83,11 @@ impl<X: Executor> Operations<X> {
         let mut window = scratch.take();
         window.extend(self.staging.window(self.partitioning));
         let tally = &mut self.tally;
-        let submitted = self
-            .pipeline
-            .submit(&window, &mut ReplySink { replies, tally });
+        let submitted = self.pipeline.submit_by(
+            X::apply_for_redis,
+            &window,
+            &mut ReplySink { replies, tally },
+        );
         scratch.give_back(window);
         self.staging.consume(submitted);
     }
@@ -100,7 +104,9 @@ impl<X: Executor> Operations<X> {
                 return Drained::Full;
             }
             let tally = &mut self.tally;
-            let drained = self.pipeline.drain(&mut ReplySink { replies, tally });
+            let drained = self
+                .pipeline
+                .drain_by(X::apply_for_redis, &mut ReplySink { replies, tally });
             if drained != Drained::All {
                 return drained;
             }

@@ -33,7 +33,7 @@ use super::server_state::ServerState;
 use super::task::Task;
 use super::transaction::{Transaction, Watch};
 use crate::dispatch::{Dispatcher, Drained};
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::stats::Stats;
 
@@ -45,7 +45,7 @@ const TURN_TASKS: usize = 16;
 /// The protocol state of one connection.
 ///
 /// Replies keep their order: a command that does not go through the pipeline first waits until all earlier ones are answered.
-pub struct Session<X> {
+pub struct Session<X: ?Sized> {
     phase: Phase,
     input_state: InputState,
     /// An inline command in the other form, as far as it is not used yet.
@@ -109,7 +109,7 @@ enum Step {
 }
 
 /// The arguments of one call of [`Session::advance`].
-struct AdvanceContext<'t, 'o, X> {
+struct AdvanceContext<'t, 'o, X: ?Sized> {
     executor: &'t X,
     scratch: &'t mut WindowBuffer,
     replies: Replies<'o>,
@@ -117,7 +117,7 @@ struct AdvanceContext<'t, 'o, X> {
     tasks: usize,
 }
 
-impl<X: Executor> Session<X> {
+impl<X: DynExecutor + ?Sized> Session<X> {
     /// The session of a connection that shares nothing with others but the store. It does not use the statistics.
     #[must_use]
     pub fn new(dispatcher: Arc<Dispatcher<X>>, _: Arc<Stats>) -> Self {

@@ -3,12 +3,12 @@
 use super::protocol::{OutputBuffer, Protocol};
 use super::response_queue::{ServedFrames, keep};
 use super::{Connection, ConnectionEnd};
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::native::session::Progress;
 use crate::stats::CloseReason;
 
-impl<X: Executor, P: Protocol<X>> Connection<'_, X, P> {
+impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// The log position of the operations executed since `entry`, if their answers may not be sent now.
     #[inline]
     pub(super) fn mark_to_wait_for(

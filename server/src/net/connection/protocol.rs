@@ -11,7 +11,7 @@ use batchkv_protocol::{Counters, ReceiveBuffer, SendBuffer};
 use batchkv_security::{PeerAccess, SecureStream};
 use tokio::net::TcpStream;
 
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{Progress, Session, WindowBuffer};
@@ -73,7 +73,7 @@ impl<B: Default> Default for OutputBuffers<B> {
 
 /// One connection's protocol state, without a socket. The defaults suit a protocol that has no handshake and answers
 /// each request before it reads the next one.
-pub(crate) trait Protocol<X: Executor>: Sized {
+pub(crate) trait Protocol<X: DynExecutor + ?Sized>: Sized {
     type Input: InputBuffer;
     type Output: OutputBuffer;
 
@@ -186,7 +186,7 @@ pub(crate) trait Protocol<X: Executor>: Sized {
     }
 }
 
-impl<X: Executor> Protocol<X> for Session<X::Resumption> {
+impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
     type Input = ReceiveBuffer;
     type Output = SendBuffer;
     const REQUEST: &'static str = "frame";
@@ -219,7 +219,7 @@ impl<X: Executor> Protocol<X> for Session<X::Resumption> {
         out: &mut SendBuffer,
         bytes: usize,
     ) -> Progress {
-        self.advance(executor, scratch, input, out, bytes)
+        executor.advance_native(self, scratch, input, out, bytes)
     }
 
     fn counters(&self) -> Counters {

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::protocol::Protocol;
 use super::{Connection, ConnectionEnd};
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::net::budget::Budget;
 use crate::stats::CloseReason;
 
@@ -96,7 +96,7 @@ impl ReadAhead {
     }
 }
 
-impl<X: Executor, P: Protocol<X>> Connection<'_, X, P> {
+impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// As [`drain`](Self::drain), and reads ahead meanwhile.
     #[cold]
     pub(super) async fn drain_reading_ahead(&mut self) -> Result<(), ConnectionEnd> {

@@ -8,7 +8,7 @@ use batchkv_security::Rights;
 
 use super::{AdvanceContext, Phase, Session, SessionEnd};
 use crate::dispatch::{Drained, Store};
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::resp::answers::Failure;
 use crate::resp::commands::{self, Command, Job, Words};
 use crate::resp::database::Database;
@@ -23,7 +23,7 @@ use crate::resp::transaction::{
     Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch, too_long,
 };
 
-impl<X: Executor> Session<X> {
+impl<X: DynExecutor + ?Sized> Session<X> {
     /// Checks that the client may now send this command with `count` words.
     #[inline]
     pub(super) fn admit(&self, command: &Command, count: usize) -> Result<(), Error> {

@@ -7,7 +7,7 @@ use batchkv_security::Rights;
 
 use super::{AdvanceContext, Phase, Session, SessionEnd, Step};
 use crate::dispatch::Drained;
-use crate::executor::Executor;
+use crate::dyn_executor::DynExecutor;
 use crate::resp::answers::{Failure, ReplySink};
 use crate::resp::arguments::{LongCommand, Next};
 use crate::resp::bytes::Bytes;
@@ -60,7 +60,7 @@ impl InputState {
     }
 }
 
-impl<X: Executor> Session<X> {
+impl<X: DynExecutor + ?Sized> Session<X> {
     /// Uses the next part of `input`.
     pub(super) fn step(
         &mut self,
