@@ -11,7 +11,7 @@ from pathlib import Path
 
 from support import CHECKOUT
 
-RELEASE = "33a2a93"
+RELEASE = "365a309a"
 (VERSION,) = re.findall(r'^version = "(.+)"$', (CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"), re.MULTILINE)
 
 

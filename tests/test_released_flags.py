@@ -25,6 +25,7 @@ CHECKED = (
     "client --config /dev/null --verify --no-strict --no-scatter -theta 0.99 -workload YCSB-B -numClients 128 -batchSize 8192",
     "client --mix read=0.5,incr=0.5 --ttl 30s --rate 50000 --arrivals poisson --linger 1ms --ack leader --reads any",
     "client --target redis://127.0.0.1:1 --target-options multi,wait=1 --in-flight 1024 -p recordcount=1000",
+    "client -p recordcount=1000 -threads 4 -target 100 -t -s --prop operationcount=10 --table t",
     "client --cache --workload C --client 0/2 --barrier 127.0.0.1:1 --keys user --value-bytes 100..156",
 )
 # Lines with positional arguments. They fail only because nothing listens and no file exists.
@@ -49,7 +50,7 @@ OF_STUDIES = (
     "course --server-args '--threads 1' --client-args '--window 1' --quick --retry-failed --dry-run --no-report -- --local",
 )
 OF_STUDIES_IN_TURNS = {
-    "compare": "--rounds=5 --fail-on-regression=3% --fail-on-latency=0.25",
+    "compare": "--rounds=5 --fail-on-regression=3% --fail-on-latency=0.25 --interleaved",
     "idle": "--servers=3 --replicas=3 --partitions=16",
     "knee": "--p99=5ms",
     "replication-cost": "--rounds=1 --secs=1 --programs=bin",

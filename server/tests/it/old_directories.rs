@@ -7,8 +7,9 @@
 //! 2. Every third key was put again as `second N`, and `key 1`, `key 8`, `key 15`, `key 22` and `key 29` were deleted.
 //! 3. The server was killed; or it was stopped and started again, and `key 30` was put as `third 30`.
 //!
-//! 33a2a93 also wrote these records, with the prefix `early ` in step 1 and `late ` in step 2: `lasting` expires in the year 2100,
-//! `version` holds the version of `lasting`, `expired` lived for five minutes, and `counter` was incremented by 5.
+//! 33a2a93 and 365a309a also wrote these records, with the prefix `early ` in step 1 and `late ` in step 2: `lasting` expires in the year
+//! 2100, `version` holds the version of `lasting`, `expired` lived for up to five minutes, and `counter` was incremented by 5.
+//! 365a309a also read the version of the record `plain`, which a single server logs as a row of its own. `plain version` holds it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -83,8 +84,11 @@ async fn check(client: &Client, was_killed: bool) {
     assert!(matches!(answers.get(31), Some(Outcome::Value(value)) if is_whole(value)));
 }
 
-/// Checks the records that only 33a2a93 wrote.
-async fn check_updated_records(client: &Client, versions: Versions) {
+/// Checks the records that only releases with updates wrote into the directory with this name.
+async fn check_updated_records(client: &Client, name: &str, versions: Versions) {
+    if name.starts_with("f114f96") || name.starts_with("b2cc451") {
+        return;
+    }
     for step in ["early", "late"] {
         let get = async |name| client.get(format!("{step} {name}")).await.unwrap();
         assert_eq!(get("expired").await, None);
@@ -98,6 +102,17 @@ async fn check_updated_records(client: &Client, versions: Versions) {
         );
         if versions == Versions::Kept {
             assert_eq!(get("version").await.unwrap(), lasting.version.to_string());
+        }
+        if versions == Versions::Kept && !name.starts_with("33a2a93") {
+            let plain = client
+                .update(format!("{step} plain"), Update::get())
+                .await
+                .unwrap();
+            assert_eq!(plain.value.unwrap(), "read once");
+            assert_eq!(
+                get("plain version").await.unwrap(),
+                plain.version.to_string()
+            );
         }
     }
 }
@@ -129,9 +144,7 @@ fn open_twice(directory: &Path, name: &str, versions: Versions, flags: &[&str]) 
         let record = runtime().block_on(async {
             let client = patient(server.address).await;
             check(&client, was_killed).await;
-            if name.starts_with("33a2a93") {
-                check_updated_records(&client, versions).await;
-            }
+            check_updated_records(&client, name, versions).await;
             let record = update(&client, start).await;
             client.close().await.unwrap();
             record
@@ -150,12 +163,19 @@ fn a_servers_directory_of_an_earlier_program_is_whole() {
     open("b2cc451-static-killed", &[]);
     open("33a2a93-static-killed", &[]);
     open("33a2a93-static-backup", &[]);
+    open("365a309a-static-killed", &[]);
+    open("365a309a-static-backup", &[]);
 }
 
-/// These two directories have no checkpoint.
+/// These directories have no checkpoint.
 #[test]
 fn directories_with_an_assignment_of_an_earlier_program_are_whole() {
-    let root = unpack("33a2a93-assigned-killed");
+    open_assigned("33a2a93-assigned-killed");
+    open_assigned("365a309a-assigned-killed");
+}
+
+fn open_assigned(name: &str) {
+    let root = unpack(name);
     let servers = ["0", "1"].map(|index| {
         let data = format!("--data-dir={}", root.join(index).display());
         Server::start(&[
@@ -174,7 +194,7 @@ fn directories_with_an_assignment_of_an_earlier_program_are_whole() {
             .silence_time(TIMEOUT);
         let client = builder.connect(&hosts).await.unwrap();
         check(&client, true).await;
-        check_updated_records(&client, Versions::Kept).await;
+        check_updated_records(&client, name, Versions::Kept).await;
     });
 }
 
@@ -203,12 +223,21 @@ fn a_members_directory_of_an_earlier_program_is_whole() {
         "33a2a93-member-killed",
         &["--cluster", "--listen", "127.83.71.8:8383"],
     );
+    open(
+        "365a309a-member-killed",
+        &["--cluster", "--listen", "127.83.71.9:8383"],
+    );
 }
 
 #[cfg(feature = "lsm")]
 #[test]
 fn an_engines_files_of_an_earlier_program_are_whole() {
-    for name in ["f114f96-lsm", "b2cc451-lsm", "33a2a93-lsm-killed"] {
+    for name in [
+        "f114f96-lsm",
+        "b2cc451-lsm",
+        "33a2a93-lsm-killed",
+        "365a309a-lsm-killed",
+    ] {
         open(name, &["--engine", "lsm", "--cache-bytes", "64MiB"]);
     }
 }
@@ -219,6 +248,8 @@ fn a_backup_of_an_earlier_program_is_restored_into_a_cluster() {
     restore("b2cc451-cluster-backup", Versions::Kept);
     restore("33a2a93-cluster-backup", Versions::Kept);
     restore("33a2a93-static-backup", Versions::New);
+    restore("365a309a-cluster-backup", Versions::Kept);
+    restore("365a309a-static-backup", Versions::New);
 }
 
 fn restore(name: &str, versions: Versions) {
