@@ -40,10 +40,11 @@ use batchkv_report::files::directory::prepare;
 use batchkv_report::files::{Results, merge, report};
 use batchkv_report::verdict::{self, Verdict};
 use command::args::{Args, Command, KeyCommand, RunArgs};
-use command::config::{Config, ConfigError};
+use command::config::{Config, ConfigError, Overwrite};
 use command::lookup::look_up;
 use command::{verify, ycsb};
 use run::Measured;
+use run::overwrite_guard::OverwriteRefused;
 use terminal::{complain, say, show};
 use tokio::runtime;
 
@@ -85,9 +86,18 @@ fn main() -> ExitCode {
     };
     done.unwrap_or_else(|error| {
         complain(format_args!("{error:#}"));
-        let usage = error.is::<ConfigError>();
+        if error.is::<OverwriteRefused>() {
+            show_short_help();
+        }
+        let usage = error.is::<ConfigError>() || error.is::<OverwriteRefused>();
         ExitCode::from(if usage { WRONG_USAGE } else { FAILED })
     })
+}
+
+fn show_short_help() {
+    if let Err(help) = parse_with_config::<Args>(["batchkv-client", "-h"]) {
+        say(format_args!("\n{}", help.to_string().trim_end()));
+    }
 }
 
 /// The arguments, with the flags that YCSB's properties stand for, and the notice about these.
@@ -133,6 +143,10 @@ fn measure(
         return Ok(ExitCode::SUCCESS);
     }
     config.access = credentials.access().map_err(anyhow::Error::msg)?;
+    // A user who types only the program's name may just want to see its usage.
+    if std::env::args_os().len() <= 1 {
+        config.overwrite = Overwrite::Never;
+    }
     let (output, alone) = (config.output.clone(), config.member.clients == 1);
     if let Some(dir) = &output {
         prepare(dir).map_err(|error| ConfigError::output(dir, &error))?;

@@ -186,6 +186,9 @@ pub(crate) struct RunArgs {
     /// Begins every key with this text, like bench:, so that the run leaves a store's other keys alone
     #[arg(long, value_name = "TEXT", help_heading = help::WORKLOAD)]
     pub(crate) key_prefix: Option<batchkv_workload::KeyPrefix>,
+    /// Does not look first whether the run's keys hold values that no benchmark wrote, and so neither asks nor warns
+    #[arg(long, help_heading = help::WORKLOAD)]
+    pub(crate) overwrite: bool,
     /// Permutes the ranks, so that hot records are spread over all record numbers
     #[arg(long, help_heading = help::WORKLOAD)]
     pub(crate) scatter: bool,

@@ -48,6 +48,16 @@ impl ConfigError {
     }
 }
 
+/// Whether a run overwrites values that no benchmark wrote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overwrite {
+    Never,
+    /// After a question at a terminal, and after a warning elsewhere.
+    Ask,
+    /// It does not look for them.
+    Always,
+}
+
 /// The configuration of a measured run.
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
@@ -56,6 +66,9 @@ pub(crate) struct Config {
     /// Another store, which is measured instead of servers of batchkv.
     pub(crate) target: Option<Target>,
     pub(crate) spec: Spec,
+    /// The flag that has chosen the kinds of operations, and its value.
+    pub(crate) typed_mix: (&'static str, String),
+    pub(crate) overwrite: Overwrite,
     /// Before the clients met, and so before any write of the run.
     pub(crate) created: Instant,
     /// The seed of the random streams.
@@ -146,14 +159,24 @@ impl Config {
         let hosts = target
             .as_ref()
             .map_or(hosts, |target| vec![target.to_string()]);
+        let typed_mix = match args.mix {
+            Some(mix) => ("mix", mix.to_string()),
+            None => ("workload", args.workload.to_string()),
+        };
         if hosts.len() > 1 && spec.mix().share(Kind::Scan) > 0.0 {
-            return Err(wrong("workload", args.workload, SCANS_NEED));
+            return Err(wrong(typed_mix.0, typed_mix.1, SCANS_NEED));
         }
         let window = args.window.unwrap_or(1);
         Ok(Self {
             hosts,
             target,
             spec,
+            typed_mix,
+            overwrite: if args.overwrite {
+                Overwrite::Always
+            } else {
+                Overwrite::Ask
+            },
             created: Instant::now(),
             seed: args.seed,
             load_origin: load.origin,
@@ -555,7 +578,11 @@ fn check_workers(place: ClientPosition, threads: usize) -> Result<(), ConfigErro
         .map_err(|error| wrong("client", place, error))
 }
 
-fn wrong(flag: &'static str, value: impl ToString, allowed: impl ToString) -> ConfigError {
+pub(crate) fn wrong(
+    flag: &'static str,
+    value: impl ToString,
+    allowed: impl ToString,
+) -> ConfigError {
     ConfigError {
         flag,
         value: value.to_string(),

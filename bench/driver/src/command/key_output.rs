@@ -138,7 +138,7 @@ pub(super) fn print(bytes: &[u8]) -> anyhow::Result<()> {
 
 /// Formats bytes as part of a line. Text stays as it is. Backslashes, control characters and bytes that are not text are
 /// escaped in the form that `printf %b` reads: `\\`, `\n`, `\t`, `\r` and `\xFF`.
-pub(super) fn escaped(bytes: &[u8]) -> String {
+pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let escape = |text: &mut String, bytes: &[u8]| {
         for byte in bytes {

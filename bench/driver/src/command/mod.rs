@@ -7,7 +7,7 @@ pub(crate) mod config;
 pub(crate) mod consistency_levels;
 mod help;
 mod key_args;
-mod key_output;
+pub(crate) mod key_output;
 pub(crate) mod load_size;
 pub(crate) mod lookup;
 pub(crate) mod offered_load;

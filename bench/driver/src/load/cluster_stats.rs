@@ -43,6 +43,7 @@ pub(crate) fn destination(partition: u32, kind: StepKind) -> usize {
                 | StepKind::VersionedGet
                 | StepKind::CounterGet
                 | StepKind::LeftoverGet
+                | StepKind::SurveyGet
         ))
 }
 
@@ -113,7 +114,8 @@ impl ClusterStats {
             | StepKind::Delete
             | StepKind::Scan
             | StepKind::CounterGet
-            | StepKind::LeftoverGet => self.get_bytes + key_bytes,
+            | StepKind::LeftoverGet
+            | StepKind::SurveyGet => self.get_bytes + key_bytes,
             StepKind::Increment => KEY_FRAMING_BYTES + key_bytes + VALUE_FRAMING_BYTES + HEAD_BYTES,
             // The conditional puts that follow a group must fit one group, too.
             StepKind::VersionedGet

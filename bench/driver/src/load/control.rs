@@ -1,6 +1,7 @@
 //! A worker's thread: makes its connections, and does what the main thread commands.
 
 use std::io;
+use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread;
@@ -15,7 +16,7 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{interval, sleep_until};
 
 use crate::clock::never;
-use crate::command::config::{Config, SCANS_NEED};
+use crate::command::config::{Config, ConfigError, SCANS_NEED, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::connections::WorkerConnections;
 use crate::load::precise_timer::PreciseTimer;
@@ -38,6 +39,8 @@ const PROGRESS_TIME: Duration = Duration::from_millis(500);
 pub(crate) enum Command {
     /// Before the load: the client has this many tasks from now on.
     SetTasks(u32),
+    /// Look for records that no benchmark wrote.
+    Survey,
     /// Put the worker's share of the records, set its share of the counters to 0, and look for leftovers.
     Load,
     /// Begin the workload, as warm-up.
@@ -115,7 +118,9 @@ async fn work(
         Err(error) => {
             let text = error.to_string();
             let message = match error {
-                ConnectError::Order { .. } | ConnectError::Maps { .. } => Message::WrongHosts(text),
+                ConnectError::Order { .. } | ConnectError::Maps { .. } => {
+                    Message::WrongFlag(ConfigError::hosts(&config.hosts, &text))
+                }
                 _ => Message::Failed(text),
             };
             let _ = report.send(message);
@@ -128,7 +133,7 @@ async fn work(
     let mut worker = Worker::new(config, run, index, routes, traffic, presence, report);
     worker.cluster = links.cluster.clone();
     if let Some(fault) = misfit(config, &links) {
-        return worker.send(Message::WrongHosts(fault.into()));
+        return worker.send(Message::WrongFlag(fault));
     }
     if config.offer.is_some() {
         let timer = match PreciseTimer::new() {
@@ -164,6 +169,7 @@ async fn follow_commands(
             command = commands.recv() => match command {
                 None => return,
                 Some(Command::SetTasks(count)) => tasks.set_tasks(count),
+                Some(Command::Survey) => tasks.survey(),
                 Some(Command::Load) => tasks.load(),
                 Some(Command::Run) => tasks.warm_up(),
                 Some(Command::Measure(start, secs)) => worker.stats.borrow_mut().measure(start, secs),
@@ -179,6 +185,10 @@ async fn follow_commands(
                 Some(Command::Finish) => break,
             },
             Some(_) = tasks.running.join_next() => if tasks.running.is_empty() {
+                let found = mem::take(&mut worker.stats.borrow_mut().user_records);
+                if found.count > 0 {
+                    worker.send(Message::UserRecords(found));
+                }
                 report_last_answer();
                 worker.send(Message::Done);
             },
@@ -192,23 +202,35 @@ async fn follow_commands(
     worker.send(Message::Finished(Box::new(totals)));
 }
 
-/// What the run asks for that its servers do not have.
-fn misfit(config: &Config, links: &WorkerConnections) -> Option<&'static str> {
-    let has = |kind| config.spec.mix().share(kind) > 0.0;
-    match &links.cluster {
-        _ if has(Kind::Scan) && !links.can_scan => Some(SCANS_NEED),
-        _ if config.spec.needs_updates() && !links.has_updates => Some(
-            "a server is too old for --ttl, incr, cas and F-atomic; upgrade all servers, or leave these out",
-        ),
-        Some(cluster) if has(Kind::ReadModifyWrite) && !cluster.has_room() => Some(
-            "a cluster takes get and put of a read-modify-write in one group of at most 16 KiB; allowed are shorter \
-             --value-bytes",
-        ),
-        None if config.levels != ConsistencyLevels::default() => {
-            Some("these servers are in no cluster, and --ack and --reads need one; leave them out")
-        }
-        _ => None,
+/// The flag that asks for something that the servers do not have.
+fn misfit(config: &Config, links: &WorkerConnections) -> Option<ConfigError> {
+    let spec = &config.spec;
+    let has = |kind| spec.mix().share(kind) > 0.0;
+    let (mix_flag, mix) = &config.typed_mix;
+    if has(Kind::Scan) && !links.can_scan {
+        return Some(wrong(mix_flag, mix, SCANS_NEED));
     }
+    if spec.needs_updates() && !links.has_updates {
+        let reason = "a server is too old for --ttl, incr, cas and F-atomic; upgrade all servers, or leave these out";
+        return Some(match spec.ttl() {
+            Some(ttl) => wrong("ttl", format!("{ttl:?}"), reason),
+            None => wrong(mix_flag, mix, reason),
+        });
+    }
+    if has(Kind::ReadModifyWrite) && links.cluster.as_ref().is_some_and(|it| !it.has_room()) {
+        let reason = "a cluster takes get and put of a read-modify-write in one group of at most 16 KiB; allowed are shorter values";
+        return Some(wrong("value-bytes", spec.value_sizes(), reason));
+    }
+    let levels = config.levels;
+    if links.cluster.is_none() && levels != ConsistencyLevels::default() {
+        let reason =
+            "these servers are in no cluster, and --ack and --reads need one; leave them out";
+        if levels.ack != ConsistencyLevels::default().ack {
+            return Some(wrong("ack", levels.ack_name(), reason));
+        }
+        return Some(wrong("reads", levels.reads_name(), reason));
+    }
+    None
 }
 
 /// What the worker's life came to.

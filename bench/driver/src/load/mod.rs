@@ -23,6 +23,7 @@ pub(crate) mod server_registry;
 pub(crate) mod source;
 pub(crate) mod start_times;
 pub(crate) mod step;
+pub(crate) mod survey;
 pub(crate) mod task;
 mod task_set;
 mod update_state;

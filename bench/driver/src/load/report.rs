@@ -7,8 +7,10 @@ use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::history::increments::IncrementAudit;
 use batchkv_report::measurement::counts::{Account, Checks};
 
+use crate::command::config::ConfigError;
 use crate::history::recorder::WorkerRecording;
 use crate::load::interval::Interval;
+use crate::load::survey::UserRecords;
 use crate::load::worker_stats::FinishedSecond;
 
 /// What a worker says.
@@ -24,8 +26,10 @@ pub(crate) enum Message {
     ServerLost(usize, String),
     /// Every task of the stage has ended.
     Done,
-    /// The servers do not fit the list of hosts; what differs.
-    WrongHosts(String),
+    /// Before `Done` of a survey that has found some.
+    UserRecords(UserRecords),
+    /// The servers do not fit a flag.
+    WrongFlag(ConfigError),
     /// Something went wrong; a sentence.
     Failed(String),
     /// The last message.

@@ -36,6 +36,8 @@ pub(crate) enum StepKind {
     CounterGet = 11,
     /// A get that only asks whether an earlier run has left the record.
     LeftoverGet = 12,
+    /// A get that only asks whether a benchmark wrote the value.
+    SurveyGet = 13,
 }
 
 impl StepKind {
@@ -47,7 +49,8 @@ impl StepKind {
             | Self::ModifyGet
             | Self::VersionedGet
             | Self::CounterGet
-            | Self::LeftoverGet => OperationKind::Get,
+            | Self::LeftoverGet
+            | Self::SurveyGet => OperationKind::Get,
             Self::Delete => OperationKind::Delete,
             Self::Scan => OperationKind::Scan,
             Self::Update
@@ -62,7 +65,13 @@ impl StepKind {
     /// Whether it is a get whose value has no stamp of this run.
     #[inline]
     pub(crate) fn is_unstamped(self) -> bool {
-        matches!(self, Self::CounterGet | Self::LeftoverGet)
+        self == Self::CounterGet || self.is_unverified()
+    }
+
+    /// Whether it is a get that may find any value.
+    #[inline]
+    pub(crate) fn is_unverified(self) -> bool {
+        matches!(self, Self::LeftoverGet | Self::SurveyGet)
     }
 
     /// Counts an operation of this kind.
@@ -106,7 +115,7 @@ const KIND_BITS: u32 = 64 - RECORD_BITS - PARTITION_BITS;
 const KINDS: [StepKind; 1 << KIND_BITS] = {
     use StepKind::{
         ConditionalPut, CounterGet, Delete, Get, Increment, Insert, LeftoverGet, Load, ModifyGet,
-        ModifyPut, Scan, Update, VersionedGet,
+        ModifyPut, Scan, SurveyGet, Update, VersionedGet,
     };
     let mut kinds = [Load; 16];
     let known = [
@@ -123,6 +132,7 @@ const KINDS: [StepKind; 1 << KIND_BITS] = {
         ConditionalPut,
         CounterGet,
         LeftoverGet,
+        SurveyGet,
     ];
     let mut number = 0;
     while number < known.len() {
@@ -210,6 +220,7 @@ mod tests {
             StepKind::ConditionalPut,
             StepKind::CounterGet,
             StepKind::LeftoverGet,
+            StepKind::SurveyGet,
         ];
         for kind in kinds {
             for (record, partition) in [

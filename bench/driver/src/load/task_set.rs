@@ -19,6 +19,7 @@ use crate::load::pacing::{Open, Pacing};
 use crate::load::schedule::Schedule;
 use crate::load::source::{CLOSING_TASKS, Source};
 use crate::load::step::StepKind;
+use crate::load::survey;
 use crate::load::task::Task;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::Stage;
@@ -50,6 +51,14 @@ impl TaskSet {
     pub(super) fn set_tasks(&mut self, tasks: u32) {
         self.config.tasks = tasks;
         self.config.loading_tasks = tasks;
+    }
+
+    pub(super) fn survey(&mut self) {
+        let records = survey::records(&self.config);
+        let share = records
+            .skip(self.worker.index())
+            .step_by(self.config.threads);
+        self.spawn_loaders(&Source::gets(StepKind::SurveyGet, share.collect()));
     }
 
     pub(super) fn load(&mut self) {

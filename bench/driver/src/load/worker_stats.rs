@@ -11,6 +11,7 @@ use batchkv_report::measurement::counts::{Checks, Counts, Offered};
 use batchkv_report::measurement::latency::Latencies;
 
 use crate::load::interval::{Interval, Volume};
+use crate::load::survey::UserRecords;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Faults that are kept in words.
@@ -23,7 +24,7 @@ pub(crate) enum Stage {
     WarmUp,
     /// The window that the results are of.
     Measured,
-    /// Behind the window's end: what is still answered counts in no second.
+    /// Before the load and after the window: answers count in no second.
     Over,
 }
 
@@ -57,6 +58,8 @@ pub(crate) struct WorkerStats {
     pub(crate) examples: Vec<String>,
     /// The first record of an earlier run that was found.
     pub(crate) leftover: Option<u64>,
+    /// The findings of the survey, until they are reported.
+    pub(crate) user_records: UserRecords,
     /// The longest delay after which the worker noticed the end of a second of the window, and when that was.
     pub(crate) late: (Duration, Instant),
 }
@@ -87,6 +90,7 @@ impl WorkerStats {
             checks: Checks::default(),
             examples: Vec::new(),
             leftover: None,
+            user_records: UserRecords::default(),
             late: (Duration::ZERO, now),
         }
     }

@@ -2,9 +2,11 @@
 
 pub(crate) mod build_results;
 mod closing;
+mod connecting;
 mod end_signals;
 pub(crate) mod interval_aggregator;
 mod memory_estimate;
+pub(crate) mod overwrite_guard;
 mod run_outcome;
 mod server_shares;
 
@@ -20,7 +22,6 @@ use batchkv_report::verdict::{MISSES_A_CLIENT, StoreFacts};
 use batchkv_targets::Target;
 use batchkv_telemetry::metrics;
 use batchkv_version::{COMMIT, VERSION};
-use batchkv_workload::{Kind, Presence};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep_until, timeout};
@@ -28,13 +29,11 @@ use tokio::time::{sleep_until, timeout};
 use crate::client_barrier::barrier::{Barrier, BarrierError, BarrierPoint, PeerDeparture};
 use crate::clock::{never, unix_secs};
 use crate::command::config::{Config, ConfigError};
-use crate::command::load_size::{LoadOrigin, tasks_for_logging_servers};
-use crate::command::one_cluster;
 use crate::load::cluster_stats::DEADLINE;
-use crate::load::control::{self, Command, SETTLE_TIME};
+use crate::load::control::{Command, SETTLE_TIME};
 use crate::load::leftovers;
 use crate::load::report::Message;
-use crate::load::server_registry::ServerRegistry;
+use crate::load::survey::UserRecords;
 use crate::load::task::CATCH_UP_TIME;
 use crate::observation::metrics::{Exposition, figures};
 use crate::observation::sampling::ResourceSampling;
@@ -67,7 +66,8 @@ pub(crate) struct Measured {
 /// Does the run.
 ///
 /// # Errors
-/// When the run could not begin: there was no server, no other client or no thread. Later failures are part of the results.
+/// When the run could not begin: there was no server, no other client, no thread, or no consent to overwrite.
+/// Later failures are part of the results.
 pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
     let mut config = config;
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
@@ -104,20 +104,12 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         tokio::spawn(served);
     }
     run.connect().await?;
-    let sampling = ResourceSampling::start(&run.outcome.roster.addresses());
     run.fit_default_load();
+    run.guard_user_records().await?;
+    let sampling = ResourceSampling::start(&run.outcome.roster.addresses());
     say(run.config.load_text());
     let window_start = run.stages().await;
     run.finish(window_start, sampling).await
-}
-
-/// Tracks which records exist in a workload with deletes; `None` where other clients may delete, too.
-fn presence(config: &Config) -> Option<Presence> {
-    let deletes = config.spec.mix().share(Kind::Delete) > 0.0;
-    let alone = deletes && config.member.clients == 1 && config.levels.is_linearizable();
-    alone
-        .then(|| Presence::new(config.spec.records(), config.load))
-        .flatten()
 }
 
 async fn bind_metrics(config: &Config) -> anyhow::Result<Option<TcpListener>> {
@@ -140,8 +132,9 @@ struct Run {
     exposition: Arc<Mutex<Exposition>>,
     /// The number of workers that have finished the current step.
     done: usize,
-    /// The servers are not the ones that `--hosts` describes.
-    wrong_hosts: bool,
+    /// The first flag that does not fit the servers.
+    wrong_flag: Option<ConfigError>,
+    user_records: UserRecords,
     /// The client has abandoned its requests. Later failures follow from that.
     has_aborted: bool,
     /// Each worker reports a lost server, with the error of its own connection. The first report is enough.
@@ -162,7 +155,8 @@ impl Run {
             intervals: IntervalAggregator::new(config.threads),
             exposition: Arc::default(),
             done: 0,
-            wrong_hosts: false,
+            wrong_flag: None,
+            user_records: UserRecords::default(),
             has_aborted: false,
             lost_servers: HashSet::new(),
             last_answer: Instant::now(),
@@ -174,94 +168,9 @@ impl Run {
         }
     }
 
-    /// Starts new workers for `config`. Earlier ones end.
-    fn start_workers(&mut self, config: Arc<Config>) -> anyhow::Result<()> {
-        let (report, reports) = unbounded_channel();
-        let presence = presence(&config).map(Arc::new);
-        let roster = Arc::new(ServerRegistry::new(&config.hosts));
-        let start = |index| {
-            let config = Arc::clone(&config);
-            let shared = (presence.clone(), Arc::clone(&roster));
-            control::start(config, self.outcome.run, index, shared, report.clone())
-        };
-        let workers = (0..config.threads).map(start).collect::<Result<_, _>>();
-        self.workers = workers.context("a worker's thread cannot be started")?;
-        self.reports = reports;
-        self.intervals = IntervalAggregator::new(config.threads);
-        self.exposition().connections = 0;
-        self.done = 0;
-        self.outcome.roster = roster;
-        self.config = config;
-        Ok(())
-    }
-
-    async fn wait_for_connections(&mut self) -> anyhow::Result<()> {
-        self.all_done(None).await;
-        if let Some(failure) = self.outcome.failures.first() {
-            if self.wrong_hosts {
-                return Err(ConfigError::hosts(&self.config.hosts, failure).into());
-            }
-            bail!("{failure}");
-        }
-        if self.outcome.interrupted {
-            bail!("interrupted before the run began");
-        }
-        Ok(())
-    }
-
-    /// Only the servers tell whether they are a cluster. If its load differs, new workers connect again.
-    async fn connect(&mut self) -> anyhow::Result<()> {
-        self.start_workers(Arc::clone(&self.config))?;
-        let connected = self.wait_for_connections().await;
-        // Servers of two clusters may also be the cause of a failure.
-        one_cluster::check(&self.config.hosts, &self.config.credentials()).await?;
-        connected?;
-        if self.outcome.roster.is_of_cluster()
-            && let Some(config) = self.config.for_cluster()
-        {
-            self.start_workers(Arc::new(config))?;
-            self.wait_for_connections().await?;
-        }
-        let connections = self.exposition().connections as usize;
-        let addresses = self.outcome.roster.addresses();
-        say(format_args!(
-            "connected to {}: {}, {}",
-            addresses.join(", "),
-            counted(connections, "connection"),
-            counted(self.config.threads, "worker thread"),
-        ));
-        let snapshots = &mut self.outcome.snapshots;
-        let id = self.config.member.client_id(self.outcome.run);
-        let observed = match &self.config.target {
-            Some(target) => vec![target.serve(id).await?.to_string()],
-            None => addresses,
-        };
-        let credentials = self.config.credentials();
-        snapshots
-            .connect(observed, &self.outcome.roster, id, credentials)
-            .await;
-        snapshots.look(false).await;
-        match memory_estimate::hopeless(&self.config, snapshots.first_told().as_deref()) {
-            Some(reason) => bail!("{reason}"),
-            None => Ok(()),
-        }
-    }
-
-    /// Deepens the default load if the servers have turned out to write a log.
-    fn fit_default_load(&mut self) {
-        let is_durable = self.outcome.snapshots.settings(0).contains_key("sync");
-        let has_log = is_durable || self.outcome.roster.is_of_cluster();
-        if !has_log || self.config.load_origin != LoadOrigin::Default {
-            return;
-        }
-        let tasks = tasks_for_logging_servers(self.config.threads).max(self.config.tasks);
-        Arc::make_mut(&mut self.config).tasks = tasks;
-        self.broadcast(Command::SetTasks(tasks));
-    }
-
     /// Does the load, the warm-up and the window; returns the window's start.
     async fn stages(&mut self) -> Option<Instant> {
-        if !self.config.cache {
+        if !self.config.cache && !self.is_ending() {
             let begin = Instant::now();
             self.command(Command::Load);
             self.all_done(None).await;
@@ -484,9 +393,10 @@ impl Run {
                     say(line);
                 }
             }
-            Message::WrongHosts(text) => {
-                self.wrong_hosts = true;
-                self.outcome.failures.push(text);
+            Message::UserRecords(found) => self.user_records.merge(found),
+            Message::WrongFlag(error) => {
+                self.outcome.failures.push(error.to_string());
+                self.wrong_flag.get_or_insert(error);
             }
             Message::Failed(_) | Message::ServerLost(..) if self.has_aborted => {}
             Message::ServerLost(server, text) => {

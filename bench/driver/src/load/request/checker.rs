@@ -25,7 +25,7 @@ use crate::load::inflight_window::InflightWindow;
 use crate::load::memory::RequestMemory;
 use crate::load::step::{Step, StepKind};
 use crate::load::worker::Worker;
-use crate::load::worker_stats::{Stage, StatsDelta};
+use crate::load::worker_stats::StatsDelta;
 
 /// A request's part in operations of two round trips.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -354,9 +354,19 @@ impl Checker {
         step: Step,
         answer: Answer<'_>,
     ) {
-        self.gain.checks.errors += 1;
         let record = step.record();
         step.kind().count(&mut self.answered);
+        // Redis refuses to get a hash or a list, but a put replaces it.
+        let has_other_type = || {
+            self.worker
+                .store_refusal()
+                .is_some_and(|it| it.contains("WRONGTYPE"))
+        };
+        if step.is(StepKind::SurveyGet) && has_other_type() {
+            self.worker.stats.borrow_mut().user_records.add(record);
+            return;
+        }
+        self.gain.checks.errors += 1;
         if let Answer::WrongOwner(known) = answer {
             self.worker.routes.live().offer(step.partition(), known);
         }
@@ -410,8 +420,12 @@ impl Checker {
         }
         self.answered.gets += gain.counts.hits + gain.counts.misses;
         self.answered.hits += gain.counts.hits;
-        // The only gets of the load look for leftovers, whose values are not checked.
-        if self.worker.verify && self.worker.stage() != Stage::Load {
+        // Such gets share no request with other operations.
+        let is_unverified = memory
+            .steps
+            .first()
+            .is_some_and(|step| step.kind().is_unverified());
+        if self.worker.verify && !is_unverified {
             gain.checks.verified += gain.counts.hits;
         }
         if self.worker.is_reading_back() {

@@ -159,9 +159,11 @@ impl Encoder {
         let wire = wire_key(key);
         let mut bytes = key.as_bytes().len();
         let (fits, sequence) = match kind {
-            StepKind::Get | StepKind::ModifyGet | StepKind::CounterGet | StepKind::LeftoverGet => {
-                (frame.get(partition, epoch, wire), 0)
-            }
+            StepKind::Get
+            | StepKind::ModifyGet
+            | StepKind::CounterGet
+            | StepKind::LeftoverGet
+            | StepKind::SurveyGet => (frame.get(partition, epoch, wire), 0),
             StepKind::Scan => {
                 let records = scans::records(self.sending.batch, index as u32);
                 (frame.scan((partition, epoch), wire, records), 0)

@@ -13,6 +13,7 @@ use batchkv_workload::counters::FIRST_RECORD;
 use super::{Checker, FollowUp};
 use crate::load::memory::{RequestMemory, VersionRead};
 use crate::load::step::{Step, StepKind};
+use crate::load::survey;
 
 impl Checker {
     #[inline(never)]
@@ -94,17 +95,20 @@ impl Checker {
         memory.versions.push(VersionRead { index, version });
     }
 
-    /// Takes the final value of a counter, or a leftover.
+    /// Takes the final value of a counter, a leftover, or a value of the survey.
     #[cold]
     pub(super) fn take_unstamped(&mut self, step: Step, value: Option<&[u8]>) {
         self.gain.counts.reads += 1;
         self.gain.counts.hits += u64::from(value.is_some());
         self.gain.counts.misses += u64::from(value.is_none());
-        if step.kind() == StepKind::LeftoverGet {
-            if let Some(value) = value {
-                self.worker.read(value.len());
-                let mut stats = self.worker.stats.borrow_mut();
+        if step.kind().is_unverified() {
+            let Some(value) = value else { return };
+            self.worker.read(value.len());
+            let mut stats = self.worker.stats.borrow_mut();
+            if step.is(StepKind::LeftoverGet) {
                 stats.leftover.get_or_insert(step.record());
+            } else if !survey::is_of_benchmark(&self.worker.spec, step.record(), value) {
+                stats.user_records.add(step.record());
             }
             return;
         }

@@ -1,0 +1,63 @@
+//! Looks before the first write whether the run's keys hold values that no benchmark wrote.
+//!
+//! Each client reads all surveyed records. So the client that loads a record has seen it before, and the clients need no barrier.
+
+use batchkv_protocol::record::parse_number;
+use batchkv_workload::counters::FIRST_RECORD;
+use batchkv_workload::{Kind, Spec, values};
+
+use crate::command::config::Config;
+
+/// The survey reads at most so many records, and as many counters.
+const RECORDS_MAX: u64 = 1 << 16;
+
+/// Records whose values no benchmark wrote.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct UserRecords {
+    pub(crate) count: u64,
+    pub(crate) lowest: Option<u64>,
+}
+
+impl UserRecords {
+    pub(crate) fn add(&mut self, record: u64) {
+        self.merge(Self {
+            count: 1,
+            lowest: Some(record),
+        });
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.count += other.count;
+        self.lowest = self.lowest.into_iter().chain(other.lowest).min();
+    }
+}
+
+/// The first records that the run may overwrite or delete.
+pub(crate) fn records(config: &Config) -> impl Iterator<Item = u64> + use<> {
+    let spec = &config.spec;
+    let has = |kind| spec.mix().share(kind) > 0.0;
+    let writes = [
+        Kind::Update,
+        Kind::ReadModifyWrite,
+        Kind::CompareAndSet,
+        Kind::Delete,
+    ];
+    // A check of histories ends with puts.
+    let is_writing = config.load || config.watch_list.is_some() || writes.into_iter().any(has);
+    let first = if is_writing { 0 } else { spec.records() };
+    let end = if has(Kind::Insert) {
+        u64::MAX
+    } else {
+        spec.records()
+    };
+    let counters = FIRST_RECORD..FIRST_RECORD + spec.counters().min(RECORDS_MAX);
+    (first..end.min(first + RECORDS_MAX)).chain(counters)
+}
+
+/// Whether some run of the benchmark can have left this value in this record.
+pub(super) fn is_of_benchmark(spec: &Spec, record: u64, value: &[u8]) -> bool {
+    if record >= FIRST_RECORD {
+        return parse_number(value).is_some_and(|count| count >= 0);
+    }
+    values::check(spec.keys().key(record).hash(), value).is_ok()
+}

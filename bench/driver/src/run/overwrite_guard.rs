@@ -1,0 +1,96 @@
+//! Decides whether a run may overwrite the records that the [survey] has found.
+
+use std::io::{self, IsTerminal, Write};
+use std::thread;
+
+use anyhow::{Context, bail};
+use nix::unistd::{getpgrp, tcgetpgrp};
+use tokio::sync::oneshot;
+
+use super::Run;
+use crate::command::config::Overwrite;
+use crate::command::key_output::escaped;
+use crate::load::control::Command;
+use crate::load::survey;
+use crate::terminal::grouped;
+
+const CURE: &str =
+    "--key-prefix bench: gives the benchmark keys of its own, and --overwrite skips this check.";
+
+/// The run has ended before its first write, because of this finding.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}. The benchmark did not start, and wrote nothing.\n{CURE}")]
+pub(crate) struct OverwriteRefused(String);
+
+impl Run {
+    /// # Errors
+    /// When the run must not write.
+    pub(super) async fn guard_user_records(&mut self) -> anyhow::Result<()> {
+        if self.config.overwrite == Overwrite::Always {
+            return Ok(());
+        }
+        self.command(Command::Survey);
+        self.all_done(None).await;
+        let Some(finding) = self.finding().filter(|_| !self.is_ending()) else {
+            return Ok(());
+        };
+        if self.config.overwrite == Overwrite::Never {
+            bail!(OverwriteRefused(finding));
+        }
+        if !has_terminal() {
+            // Without the program's name: the launcher takes such a line for the client's last one.
+            let warning = format!("warning: {finding}. The run overwrites such values. {CURE}\n");
+            let _nobody_may_read = io::stderr().write_all(warning.as_bytes());
+            return Ok(());
+        }
+        write!(io::stderr(), "{finding}.\n{CURE}\nOverwrite? [y/N] ")?;
+        let answer = self.read_answer().await?;
+        if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+            bail!("the benchmark did not start, and wrote nothing");
+        }
+        Ok(())
+    }
+
+    fn finding(&self) -> Option<String> {
+        let key = self.config.spec.keys().key(self.user_records.lowest?);
+        let key = escaped(key.as_bytes());
+        let count = self.user_records.count;
+        let surveyed = grouped(survey::records(&self.config).count() as u64);
+        let holds = if count == 1 {
+            "holds a value"
+        } else {
+            "hold values"
+        };
+        Some(format!(
+            "{} of the run's first {surveyed} keys {holds} that no benchmark wrote, beginning with the key '{key}'",
+            grouped(count)
+        ))
+    }
+
+    /// A line from the terminal. It is empty if a signal ends the run first.
+    async fn read_answer(&mut self) -> anyhow::Result<String> {
+        let (sender, mut answer) = oneshot::channel();
+        // The runtime would wait at its end for a blocking task, but not for a thread.
+        thread::Builder::new().spawn(move || {
+            let mut line = String::new();
+            sender.send(io::stdin().read_line(&mut line).map(|_| line))
+        })?;
+        while !self.is_ending() {
+            tokio::select! {
+                line = &mut answer => return line?.context("the answer cannot be read"),
+                _ = self.event(None) => {}
+            }
+        }
+        writeln!(io::stderr())?;
+        match self.outcome.failures.first() {
+            Some(failure) => bail!("{failure}"),
+            None => Ok(String::new()),
+        }
+    }
+}
+
+/// Whether a user sees the question and can answer. Reading the terminal would stop a job in the background.
+fn has_terminal() -> bool {
+    let is_in_background = tcgetpgrp(io::stdin()).is_ok_and(|group| group != getpgrp());
+    io::stdin().is_terminal() && io::stderr().is_terminal() && !is_in_background
+}
