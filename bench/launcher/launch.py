@@ -30,6 +30,7 @@ from bench.launcher import (
     scripts,
     sudo_user,
     tools,
+    unknown_flags,
 )
 from bench.launcher.arguments import Config
 from bench.launcher.connections import Connections
@@ -261,8 +262,8 @@ def assign_flags(config: Config, programs: Programs, servers: int) -> Config:
         # flag. Some flags are valid only outside a cluster.
         lambda words: any(tools.takes(server, (*mode, *words)) for mode in (("--cluster", "--bootstrap"), ())),
     )
-    tools.check_flags(server, flags.server_flags(assigned, servers))
-    tools.check_flags(client, assigned.client_args)
+    unknown_flags.check(server, flags.server_flags(assigned, servers))
+    unknown_flags.check(client, assigned.client_args)
     return assigned
 
 

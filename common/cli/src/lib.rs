@@ -8,6 +8,7 @@
 //! home             `~` in paths                           text_file       text files from any editor
 //! open_file_limit  the limit of open files        credentials     the flags for servers with TLS and users
 //! passwords        no message repeats the login of a URL
+//! unknown_flag     the error for an unknown long flag with one dash
 //! help             the layout of -h and --help
 //! ```
 //! Start at [`parse_with_config`]. Apart from those of `credentials`, the crate knows no flag of any program.
@@ -23,6 +24,7 @@ pub mod open_file_limit;
 mod passwords;
 pub mod stop_signals;
 pub mod terminal;
+mod unknown_flag;
 pub mod value_parsers;
 
 use std::ffi::OsString;
@@ -94,7 +96,8 @@ fn matched<Args: FromArgMatches>(
     typed: Vec<OsString>,
 ) -> Result<Args, Error> {
     let typed = flag_spelling::without_undone(&command, typed);
-    let matches = command.try_get_matches_from_mut(typed)?;
+    let matches = command.try_get_matches_from_mut(&typed);
+    let matches = matches.map_err(|error| unknown_flag::named_whole(&mut command, typed, error))?;
     match completions::generated(&mut command, &matches) {
         Some(Ok(text)) => Err(shown(text)),
         Some(Err(text)) => Err(command.error(ErrorKind::Io, text)),
