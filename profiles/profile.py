@@ -7,7 +7,8 @@ Wait until the startup command of every node has finished; its output is in `/lo
     ./run-cluster.sh
     ./run-study.sh course
 
-The study goes on if you log out. Copy `/local/repository/studies/course/report.html` before the experiment expires.
+The study goes on if you log out. Copy the folder `/local/repository/studies/course` before the experiment expires.
+It has `report.html`, the charts as PDFs, and the data.
 """
 
 # CloudLab shows the text above. Its portal may run this file with Python 2.7, so the types are in comments.

@@ -16,16 +16,18 @@ as_user() {
 # All nodes get the same key from CloudLab. It has a file of its own, and ssh uses it only for the experiment's nodes.
 set_up_ssh() {
     local key=$home/.ssh/batchkv-experiment
-    local authorized=$home/.ssh/authorized_keys
-    local private entry
+    local private entry authorized
     private=$(geni-get key)
     as_user mkdir -p -m 700 "$home/.ssh"
-    as_user sh -c 'umask 077 && cat >"$1" && touch "$2"' sh "$key" "$authorized" <<<"$private"
+    as_user sh -c 'umask 077 && cat >"$1"' sh "$key" <<<"$private"
     entry="from=\"$lan\" $(as_user ssh-keygen -y -f "$key")"
-    if ! as_user grep -qxF "$entry" "$authorized"; then
-        # The file's last line may lack its line feed.
-        printf '\n%s\n' "$entry" | as_user tee -a "$authorized" >/dev/null
-    fi
+    # CloudLab rewrites the first file when a member of the project changes a key. By default sshd reads both.
+    for authorized in "$home"/.ssh/authorized_keys{,2}; do
+        if ! as_user grep -qsxF "$entry" "$authorized"; then
+            # The file's last line may lack its line feed.
+            printf '\n%s\n' "$entry" | as_user sh -c 'umask 077 && cat >>"$1"' sh "$authorized"
+        fi
+    done
     cat >/etc/ssh/ssh_config.d/batchkv.conf <<END
 Match localuser $user originalhost node?,node??,node???,${lan%0/24}*
     IdentityFile $key
@@ -50,9 +52,11 @@ install_packages() {
 
 # Ubuntu's own Rust is too old.
 install_rust() {
+    local tested
+    tested=$(sed -n 's/^tested-rust = "\(.*\)"/\1/p' Cargo.toml)
     if ! as_user "$home/.cargo/bin/cargo" --version; then
         curl --proto '=https' --tlsv1.2 -sSf --retry 5 https://sh.rustup.rs |
-            as_user sh -s -- -y --no-modify-path --default-toolchain stable --profile minimal --component clippy,rustfmt
+            as_user sh -s -- -y --no-modify-path --default-toolchain "$tested" --profile minimal --component clippy,rustfmt
     fi
     # Every login shell searches this directory, tcsh too.
     ln -sf "$home"/.cargo/bin/{cargo,rustc,rustup} /usr/local/bin/

@@ -85,6 +85,10 @@ def test_the_set_up_keeps_the_users_keys_and_changes_nothing_at_later_boots(clou
     cloud.run_profile()
     assert node.run(state) == first
     assert node.run(f"cd {HOME}/.ssh; cat id_rsa config; head -1 authorized_keys") == f"own\nHost own\n{own_key}\n"
+    assert "--default-toolchain 1." in node.run(f"cat {HOME}/.cargo/installer-flags")
+    # CloudLab does this when a member of the project changes a key.
+    for each in cloud.nodes:
+        each.write(f"{HOME}/.ssh/authorized_keys", own_key)
     login = cloud.log_in(forwards_agent=False)
     assert "cargo 1." in login.run("ssh -n node1 ssh node0 cargo --version")
     login.log_out()

@@ -211,6 +211,7 @@ def assign_roles(
 ) -> list[Node]:
     """Assigns a role to every node: the first hosts are servers, half of them unless the counts differ.
 
+    Without counts, a cluster gets a server for each replica, as long as one host remains for a client.
     A host of None is a namespace of this machine. The last `added` servers join later, and `servers` does not count them.
 
     Without hosts, all nodes are processes of this machine: by default one client, and one server or as many as a
@@ -220,7 +221,7 @@ def assign_roles(
         roles = ["server"] * ((servers or replicas or 1) + added) + ["client"] * (clients or 1)
         return [Node(index, role, None) for index, role in enumerate(roles)]
     servers = None if servers is None else servers + added
-    servers, clients = _split_counts(len(hosts), servers, clients)
+    servers, clients = _split_counts(len(hosts), servers, clients, replicas + added if replicas else 0)
     roles = ["server"] * servers + ["client"] * clients
     return [Node(index, role, host) for index, (role, host) in enumerate(zip(roles, hosts))]
 
@@ -247,9 +248,9 @@ def colocate_roles(
     return nodes + [Node(servers + index, "client", hosts[index], beside=index) for index in range(clients)]
 
 
-def _split_counts(nodes: int, servers: int | None, clients: int | None) -> tuple[int, int]:
+def _split_counts(nodes: int, servers: int | None, clients: int | None, servers_min: int) -> tuple[int, int]:
     if servers is None:
-        servers_used = nodes // 2 if clients is None else nodes - clients
+        servers_used = max(nodes // 2, min(servers_min, nodes - 1)) if clients is None else nodes - clients
     else:
         servers_used = servers
     clients_used = nodes - servers_used if clients is None else clients

@@ -39,8 +39,8 @@ Servers and clients:
                        balanced by the workload's load, with --dedup-answers by its bytes.
                        modulo: server p mod N owns partition p
   --assignment OWNERS  the server of each partition instead, like 0,1,1,0
-  --replicas R         the servers are a replicated cluster: each partition is on R of them; on this
-                       machine R servers unless --servers says otherwise
+  --replicas R         the servers are a replicated cluster: each partition is on R of them; without
+                       counts at least R servers, as long as a node remains for a client
   --server-args ARGS   flags for every batchkv-server, in one shell-quoted string; of -port and
                        --listen only the port counts, the address is always the node's own
   --client-args ARGS   flags for every batchkv-client, in one shell-quoted string

@@ -159,3 +159,9 @@ def test_servers_that_are_added_have_nodes_from_the_begin() -> None:
 def test_counts_that_do_not_fit(servers: int | None, clients: int | None) -> None:
     with pytest.raises(UsageError, match=r"there are 3 node\(s\)"):
         assign_roles([Host("a"), Host("b"), Host("c")], servers, clients)
+
+
+@pytest.mark.parametrize(("hosts", "replicas", "added", "servers"), [(4, 3, 0, 3), (8, 3, 0, 4), (8, 5, 0, 5), (3, 3, 0, 2), (6, 3, 1, 4)])
+def test_each_replica_gets_a_host_while_one_remains_for_a_client(hosts: int, replicas: int, added: int, servers: int) -> None:
+    nodes = assign_roles([Host(f"h{index}") for index in range(hosts)], None, None, replicas, added)
+    assert [node.role for node in nodes] == ["server"] * servers + ["client"] * (hosts - servers)
