@@ -1,13 +1,12 @@
 # The three programs and the C libraries that they load, without a shell:  docker build --tag batchkv .
 #
-# Without a registry, IMAGE can have these files in /files:  docker build --build-arg FILES=IMAGE .
+# With BuildKit or podman and no registry, IMAGE can have these files in /files:  docker build --build-arg FILES=IMAGE .
 ARG FILES=build
 
-FROM rust:1-bookworm AS build
+FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo build --release --locked --bin batchkv-server --bin batchkv-client --bin batchkv-admin \
+RUN cargo build --release --locked --bin batchkv-server --bin batchkv-client --bin batchkv-admin \
     && cd target/release && install -D -s -t /files/root/usr/local/bin batchkv-server batchkv-client batchkv-admin \
     && ldd /files/root/usr/local/bin/* | grep -o '\s/\S*' | sort -u | xargs cp --parents -t /files/root \
     && mkdir /files/data

@@ -35,10 +35,15 @@ class ArchiveWithCommit(sdist):
 
 
 class WheelForAnyPython(bdist_wheel):
-    """The programs depend on the machine, but not on the version of Python."""
+    """The programs depend on the CPU and the C library, but not on the version of Python."""
 
     def get_tag(self) -> tuple[str, str, str]:
         _, _, platform = super().get_tag()
+        programs = Path(self.bdist_dir or "").glob("*.data/scripts/*")
+        # A program names each version of glibc whose symbols it needs. With the tag, pip refuses a system that is too old.
+        minors = [int(minor) for path in programs for minor in re.findall(rb"\0GLIBC_2\.(\d+)", path.read_bytes())]
+        if minors and platform.startswith("linux_"):
+            platform = platform.replace("linux", f"manylinux_2_{max(minors)}")
         return "py3", "none", platform
 
 

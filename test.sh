@@ -1,17 +1,27 @@
 #!/usr/bin/env bash
-# Says whether a change may go in: format, lints, types and tests, in a quick tier and a full one.
+# Says whether a change may go in: format, lints, types and tests, in groups. Each test belongs to one group.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-usage='Usage: ./test.sh [--full] [--all-seeds] [--install-system-packages] [-- COMMAND...] | --audit
+usage='Usage: ./test.sh [--full | --only GROUP,...] [--without GROUP,...] [--all-seeds]
+                 [--install-system-packages] [-- COMMAND...] | --audit
 
-Without flags: format, lints, types, every quick test, one real run, each protocol and 4 seeds
-of the simulation. It needs no root and no other server.
+Groups:
+  quick         the default: format, lints, types, the quick tests, one real run and each
+                protocol. It needs no root, no git and no other server
+  system        the slow tests of real programs: faults, studies, the stand-in for CloudLab,
+                the commands of the documents, the upgrade from the last release
+  simulation    whole clusters in one thread: the scenarios and 8 seeds
+  interfaces    the released interfaces, rustdoc, the minimal server, the Python pins
+  models        loom, the mutants, and the simulation up to 40 seeds
+  packages      a real first build and run, the wheel, the crates, the fuzz targets, the
+                upgrades from older releases
+  deployments   Kubernetes, Compose, systemd, the studies of large clusters
 
-Tiers:
-  --full                      also the slow tests: real clusters with faults, the upgrade, 40 seeds,
-                              mutants, loom, rustdoc, the packages and the released interfaces. A
-                              test that lacks root or a program is skipped, and named at the end
+Options:
+  --full                      all groups. A test that lacks root or a program is skipped, and named
+  --only GROUP,...            these groups
+  --without GROUP,...         all groups but these
   --all-seeds                 --full with 200 seeds of the simulation
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
@@ -19,46 +29,102 @@ Tiers:
                               their services masked, Prometheus, redis_exporter, HAProxy and
                               nutcracker. With micromamba, into .cache/: podman,
                               Kubernetes, geni-lib and actionlint. A skipped test then fails
+                              --only and --without also narrow these two options
 
 Instead of the tests:
   --audit                     checks licences, sources and known faults of all crates with
                               cargo-deny, which fetches its database from the network
-  -- COMMAND...               runs this command with the compiler flags of the tier, so that both
+  -- COMMAND...               runs this command with the compiler flags of the groups, so that both
                               share one build: ./test.sh -- cargo test --workspace'
 
-tier=quick
-install=no
-seeds=0..40
+all_groups='quick system simulation interfaces models packages deployments'
+last_release=365a309a
+older_releases='b2cc451 33a2a93'
+
+refuse() {
+    printf 'test.sh: %s\n%s\n' "$1" "$usage" >&2
+    exit 2
+}
+
+# is_among WORD WORDS
+is_among() {
+    [[ " $2 " = *" $1 "* ]]
+}
+
+# group_names FLAG LIST: prints the groups of a list with commas.
+group_names() {
+    local name names
+    IFS=', ' read -ra names <<<"${2:-}"
+    if [ "${#names[@]}" = 0 ]; then refuse "$1 needs one or more groups"; fi
+    for name in "${names[@]}"; do
+        is_among "$name" "$all_groups" || refuse "unknown group '$name'; the groups are: $all_groups"
+    done
+    echo " ${names[*]}"
+}
+
+wanted=quick only='' without='' is_audit=no
+export install=no seeds_end=40
 while [ $# != 0 ]; do
     case $1 in
-        --full) tier=full ;;
-        --install-system-packages) tier=full install=yes ;;
-        --all-seeds) tier=full seeds=0..200 ;;
-        --audit) tier=audit ;;
+        --full) wanted=$all_groups ;;
+        --only=* | --without=*) set -- "${1%%=*}" "${1#*=}" "${@:2}" && continue ;;
+        --only) only+=$(group_names "$@") && shift || exit ;;
+        --without) wanted=$all_groups without+=$(group_names "$@") && shift || exit ;;
+        --install-system-packages) wanted=$all_groups install=yes ;;
+        --all-seeds) wanted=$all_groups seeds_end=200 ;;
+        --audit) is_audit=yes ;;
         --) shift && break ;;
         '#') set -- && break ;; # an interactive tcsh passes the comment of a pasted line on
         -h | --help) echo "$usage" && exit 0 ;;
-        *) printf 'test.sh: unknown argument %s\n%s\n' "$1" "$usage" >&2 && exit 2 ;;
+        *) refuse "unknown argument $1" ;;
     esac
     shift
 done
+export groups=''
+left_out=''
+for group in $all_groups; do
+    if is_among "$group" "${only:-$wanted}" && ! is_among "$group" "$without"; then
+        groups+=${groups:+ }$group
+    else
+        left_out+=${left_out:+,}$group
+    fi
+done
+if [ -z "$groups" ]; then refuse '--without leaves no group'; fi
 
-# rustup changes PATH only for later logins.
-command -v rustup >/dev/null || PATH=${CARGO_HOME:-${HOME:-}/.cargo}/bin:$PATH
+# runs GROUP...: whether one of these groups runs.
+runs() {
+    local group
+    for group; do
+        if is_among "$group" "$groups"; then return 0; fi
+    done
+    return 1
+}
+
+# rustup changes PATH only for later logins. As in run-cluster.sh, its cargo replaces only one that is missing or too old.
+rust_version() {
+    { cargo --version 2>/dev/null || echo 'cargo 0.0'; } | cut -d ' ' -f 2 | cut -d . -f 1,2
+}
+oldest_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+tested_rust=$(sed -n 's/^tested-rust = "\(.*\)"/\1/p' Cargo.toml)
+printf '%s\n' "$oldest_rust" "$(rust_version)" | sort --check=quiet --version-sort || PATH=${CARGO_HOME:-${HOME:-}/.cargo}/bin:$PATH
+rust=$(rust_version)
+# Each version has its own lints, and clippy denies some of them by itself.
+if [ "$rust" = "$tested_rust" ]; then lints='-D warnings'; else lints='--cap-lints warn'; fi
 # One set of flags for all builds, so that dependencies are compiled once. The simulation needs tokio_unstable.
 # rustc's own ThinLTO between the units of a crate would take longer than all else. `lto` in the profile would turn it off
 # too, but then each command compiles all dependencies again.
-export RUSTFLAGS="--cfg tokio_unstable -D warnings -C lto=off"
+export RUSTFLAGS="--cfg tokio_unstable $lints -C lto=off" RUSTDOCFLAGS=$lints
 # Lines for debuggers take time to write. A panic still names its line.
 export CARGO_PROFILE_DEV_DEBUG=false
 # As `cargo clippy` does it; but the linted code is also the tested code, and nothing is read twice.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver
 # The same cases for every change; PROPTEST_RNG_SEED=$RANDOM searches for others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-42}
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 # The tests start the launcher some hundred times.
 unset PYTHONDONTWRITEBYTECODE
-# Optimising these two crates takes longer than all their quick tests. Only the full tier gains by it.
-if [ "$tier" = quick ]; then
+# Optimising these two crates takes longer than all their quick tests. Only the other groups gain by it.
+if [ "$groups" = quick ]; then
     cargo() { command cargo --config=profile.dev.package.batchkv-{consensus,cluster}.opt-level=0 "$@"; }
 fi
 if [ $# != 0 ]; then
@@ -66,233 +132,187 @@ if [ $# != 0 ]; then
     exit
 fi
 
-# install_package COMMAND PACKAGE [SERVICE]: installs the package where the command is missing. SERVICE is masked first: it would
-# listen on all addresses, now and after each boot.
-install_package() {
-    PATH=$PATH:/usr/sbin command -v "$1" >/dev/null && return
-    local as_root=()
-    if [ "$(id -u)" != 0 ]; then as_root=(sudo); fi
-    if [ $# = 3 ]; then "${as_root[@]}" systemctl mask "$3"; fi
-    "${as_root[@]}" apt-get update -qq
-    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-        apt-get install -y -qq --no-install-recommends "$2"
+source tests/steps.sh
+source tests/install.sh
+
+lacks() {
+    echo "test.sh: $1" >&2
+    exit 1
 }
 
-install_system_packages() {
-    install_package sshd openssh-server
-    install_package ssh openssh-client
-    install_package ss iproute2
-    install_package iptables iptables
-    install_package chromium chromium
-    install_package chromedriver chromium-driver
-    install_package redis-server redis-server
-    install_package redis-benchmark redis-tools
-    install_package prometheus-redis-exporter prometheus-redis-exporter prometheus-redis-exporter.service
-    install_package haproxy haproxy haproxy.service
-    install_package nutcracker nutcracker nutcracker.service
-    install_package memcached memcached
-    install_package etcd etcd-server
-    install_package npm npm
-    install_package strip binutils
-    install_package systemd-analyze systemd
-    install_package prometheus prometheus prometheus.service
-    install_package promtool promtool # older Debians have it in the package above
-    install_package prometheus-node-exporter prometheus-node-exporter prometheus-node-exporter.service
-    install_package faketime faketime
-    install_package tcsh tcsh
-    install_package sudo sudo
-    install_package pgrep procps
-    install_package containerd containerd
-    install_package /usr/lib/cni/bridge containernetworking-plugins
-    # sshd run as root wants this directory, which a boot would make.
-    if [ "$(id -u)" = 0 ]; then mkdir -p /run/sshd; fi
-}
-
-# Kubernetes and podman, which Debian does not have, or too old. Later versions may refuse control groups of version 1.
-# The programs find their libraries by the prefix, so it is absolute.
-install_containers() {
-    [ -x .cache/containers/bin/kubelet ] && return
-    micromamba create --yes --quiet --prefix "$PWD/.cache/containers" --channel conda-forge \
-        kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 coredns etcd \
-        podman=5 netavark aardvark-dns conmon runc docker-compose
-}
-
-# The library of CloudLab's profiles, which runs only on Python 2.7. A profile needs few of its dependencies.
-install_geni_lib() {
-    [ -d .cache/geni/lib/python2.7/site-packages/geni ] && return
-    micromamba create --yes --quiet --prefix "$PWD/.cache/geni" --channel conda-forge python=2.7 lxml six pip ipaddress
-    .cache/geni/bin/python -m pip install --quiet --no-deps geni-lib==0.9.9.4
-}
-
-install_actionlint() {
-    [ -x .cache/actionlint/bin/actionlint ] && return
-    micromamba create --yes --quiet --prefix "$PWD/.cache/actionlint" --channel conda-forge actionlint=1.7
-}
-
-# It compares all crates in a minute, so optimising it would take longer than it saves. Its own profile optimises its dependencies
-# even with --debug. Raise its version if it refuses the format of a newer rustdoc.
-install_semver_checks() {
-    env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER -u CARGO_TARGET_DIR -u CARGO_BUILD_BUILD_DIR CARGO_INCREMENTAL=0 \
-        cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' \
-        --root .cache/semver-checks cargo-semver-checks@0.51.0
-}
-
-# Clients of --resp-listen for Node.js.
-install_node_clients() {
-    if [ -d .cache/node/node_modules/connect-redis ] || ! command -v npm >/dev/null; then return; fi
-    npm install --prefix .cache/node --cache .cache/npm --silent --ignore-scripts --no-audit --no-fund ioredis@6.2.0 \
-        redis@6.4.0 express@5.3.0 express-session@1.19.0 connect-redis@9.0.0
-}
-
-step() {
-    printf '\n== %s\n' "$*"
-    "$@"
-}
-
-# beside NAME COMMAND...: runs a command beside the next steps; `joined NAME` waits for it and shows what it printed.
-logs=$(mktemp -d)
-declare -A beside=()
-set -m # each in a process group of its own, which ends with this script
-trap 'for group in "${beside[@]}"; do kill -- "-$group" 2>/dev/null || true; done; rm -rf "$logs"' EXIT
-beside() {
-    printf '\n== beside the next steps: %s\n' "$1"
-    "${@:2}" >"$logs/$1" 2>&1 </dev/null &
-    beside[$1]=$!
-}
-joined() {
-    local code=0
-    wait "${beside[$1]}" || code=$?
-    unset "beside[$1]"
-    printf '\n== %s\n' "$1"
-    cat "$logs/$1"
-    return "$code"
-}
-
-# executable COMMAND...: runs a `cargo test --no-run` of one test program, and prints where that is.
-executable() {
-    step "$@" 2>&1 | tee >(cat >&2) | sed -n 's/^ *Executable .*(\(.*\))$/\1/p'
-}
-
-# Known faults come from a database on the network; all else is checked without it.
-audit() {
-    if ! command -v cargo-deny >/dev/null; then
-        echo 'test.sh: cargo-deny is missing: cargo install cargo-deny --locked' >&2
-        exit 1
+check_tools() {
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null ||
+        lacks 'python3 3.10 or newer is missing: sudo apt-get install python3 python3-venv'
+    python3 -m bench.launcher.tools
+    clippy-driver --version &>/dev/null || lacks 'clippy is missing: rustup component add clippy rustfmt'
+    cargo fmt --version &>/dev/null || lacks 'rustfmt is missing: rustup component add rustfmt'
+    if runs system interfaces packages; then check_history; fi
+    if [ "$install" = yes ] && runs system deployments && ! command -v micromamba >/dev/null; then
+        lacks 'micromamba is missing: install it, or leave out --install-system-packages'
     fi
-    step cargo deny check licenses bans sources
-    step cargo deny check advisories
 }
 
-check_python() {
+check_history() {
+    local commit need='the groups system, interfaces and packages build earlier releases from git'
+    [ -e .git ] || lacks "$need, but this is no clone: use git clone, or --without system,interfaces,packages"
+    command -v git >/dev/null || lacks "$need, which is missing: sudo apt-get install git"
+    for commit in $last_release $older_releases; do
+        git cat-file -e "$commit^{commit}" || lacks "$need, but this clone lacks $commit: git fetch --unshallow"
+    done
+}
+
+check_format() {
+    if cargo fmt --check && rustfmt --check --edition 2024 fuzz/fuzz_targets/*.rs; then return; fi
+    # Another version may lay the code out differently.
+    [ "$rust" != "$tested_rust" ]
+}
+
+install_python_packages() {
     python3 -m bench.launcher.tools plots/requirements.txt tests/requirements.txt
-    .venv/bin/python -m ruff check
-    .venv/bin/python -m mypy
 }
 
-# Each skipped test is named, with its reason, just above the last line.
-python_tests() {
-    # The tests start python3 some thousand times, and a version manager's shim takes longer than the launcher's own start.
-    mkdir -p .cache/python
-    ln -sf "$(python3 -c 'import os, sys; print(os.path.realpath(sys.executable))')" .cache/python/python3
-    local -x PATH=$PWD/.cache/python:$PATH
-    .venv/bin/python -m pytest -n 4 --dist loadgroup -rs --no-fold-skipped "$@" plots/tests bench/launcher/tests tests
+# build_test NAME FEATURE: builds a test program that needs a feature, as $records/NAME. It has the features of the whole workspace,
+# like every build here: a single crate would compile its dependencies again.
+build_test() {
+    cargo test --workspace --features "$2" --test "$1" --no-run --color never 2>&1 | tee "$records/$1.log"
+    ln -sr "$(sed -n 's/^ *Executable .*(\(.*\))$/\1/p' "$records/$1.log")" "$records/$1"
 }
 
-# The features of the whole workspace, like every build here: a single crate would compile its dependencies again.
-build_simulation() {
-    executable cargo test --workspace --features batchkv-server/simulation --test simulation --no-run
+# passes COUNT COMMAND...: runs tests that a filter selects. It fails also if fewer than COUNT match.
+passes() {
+    "${@:2}" | awk -v least="$1" '{ print } /^test result/ { passed += $4 } END { exit passed < least }'
 }
 
-# run_seeds RANGE: for the library's clients and for those of the Redis port. It fails also if the filter misses one of them.
+# run_seeds RANGE: for the library's clients and for those of the Redis port.
 run_seeds() {
-    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$1} "$simulation" seeds_keep_every_promise | awk '{ print } / 2 passed/ { ran = 1 } END { exit !ran }'
+    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$1} passes 2 "$records/simulation" seeds_keep_every_promise
 }
 
-# After the simulation, so that the programs are those that users have.
-build() {
-    step cargo build --workspace --all-targets
-    joined 'Python packages, ruff, mypy'
-}
-
-# All tests are run, whichever fails. Those of Rust never run beside those of Python: the launcher starts each program in a
-# session of its own, and Linux shares the cores among sessions first, so they would stand still for seconds.
-failed=()
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
-
-quick_tier() {
-    simulation=$(build_simulation)
-    build
-    beside simulation run_seeds 0..4
-    step cargo test --workspace --no-fail-fast || failed+=('cargo test')
-    joined simulation || failed+=(simulation)
-    step python_tests -m 'not full' || failed+=('Python tests')
-    printf '\nThe quick tier left out the tests marked "full", the other seeds and scenarios of the simulation, loom and rustdoc.\n'
-    printf './test.sh --full runs them.\n'
-}
-
-# These checks know no real clock, so they get the CPU time that the other steps leave.
-untimed_checks() {
-    "$simulation" --include-ignored --skip seeds_keep_every_promise
-    run_seeds "$seeds"
-    "$loom" --include-ignored
-    # The server that run-cluster.sh builds first.
-    cargo check -p batchkv-server --no-default-features
-    RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
-    # The fuzz targets, with the versions of crates that the programs have.
+# With the versions of crates that the programs have.
+check_fuzz_targets() {
     cp Cargo.lock fuzz/
-    cargo fmt --check --manifest-path fuzz/Cargo.toml
     cargo check --manifest-path fuzz/Cargo.toml --no-default-features --target-dir "${CARGO_TARGET_DIR:-target}"
 }
 
-full_tier() {
-    local pytest_flags=()
-    if [ "$install" = yes ]; then
-        pytest_flags=(-p tests.no_skips)
-        step install_geni_lib
-        step install_actionlint
-        beside 'podman and Kubernetes' install_containers
-    fi
-    export -f untimed_checks run_seeds install_semver_checks
-    # The next builds often keep only one core busy.
-    beside cargo-semver-checks nice -n 19 bash -c install_semver_checks
-    install_node_clients
-    simulation=$(build_simulation)
-    loom=$(executable cargo test --workspace --features batchkv-store/loom --test loom --no-run)
-    export simulation loom seeds
-    beside 'simulation, models, documentation' nice -n 19 bash -euo pipefail -c untimed_checks
-    build
-    if [ "$install" = yes ]; then joined 'podman and Kubernetes'; fi
-    # The test of the upgrade would build them, too, but beside tests that have time limits.
-    for commit in b2cc451 33a2a93; do
-        step tests/released-server.sh "$commit" || failed+=("the server of $commit")
-    done
-    step cargo test --workspace --no-fail-fast --lib --bins --tests -- --include-ignored || failed+=('cargo test')
-    step cargo test --workspace --no-fail-fast --doc || failed+=('cargo test --doc')
-    step python_tests "${pytest_flags[@]}" -m 'not compiles' || failed+=('Python tests')
-    if ! joined cargo-semver-checks; then
-        echo 'test.sh: cargo-semver-checks could not be installed, so its tests are skipped, or use an older one'
-        if [ "$install" = yes ]; then failed+=('the installation of cargo-semver-checks'); fi
-    fi
-    step python_tests "${pytest_flags[@]}" -m compiles -n 0 || failed+=('packages and released interfaces')
-    joined 'simulation, models, documentation' || failed+=('simulation, models, documentation')
+# python_tests GROUP [FLAG...]: each skipped test is named, with its reason, just above the last line.
+python_tests() {
+    local flags=(-n 4 --dist loadgroup -rsfE --no-fold-skipped -p tests.groups --group "$@")
+    if [ "$install" = yes ]; then flags+=(-p tests.no_skips); fi
+    # The tests start python3 some thousand times, and a version manager's shim takes longer than the launcher's own start.
+    mkdir "$records/python-$1"
+    ln -s "$(python3 -c 'import os, sys; print(os.path.realpath(sys.executable))')" "$records/python-$1/python3"
+    PATH=$records/python-$1:$PATH .venv/bin/python -m pytest "${flags[@]}" plots/tests bench/launcher/tests tests
 }
 
-if [ "$tier" = audit ]; then
-    audit
+rust_tests() {
+    cargo test --workspace --no-fail-fast "$@"
+}
+
+prepare() {
+    if [ "$install" = yes ] && runs system packages deployments; then needed 'install system packages' install_system_packages; fi
+    if [ "$install" = yes ] && runs system; then
+        needed 'install geni-lib' install_geni_lib
+        needed 'install actionlint' install_actionlint
+    fi
+    if [ "$install" = yes ] && runs deployments; then needed 'install podman and Kubernetes' install_containers; fi
+    if runs system; then step 'install clients for Node.js' install_node_clients; fi
+    if runs quick system interfaces packages deployments; then needed 'install Python packages' install_python_packages; fi
+}
+
+python_lints() {
+    step 'quick: ruff' .venv/bin/python -m ruff check
+    step 'quick: mypy' .venv/bin/python -m mypy
+}
+
+build() {
+    local commit
+    if runs simulation models; then needed 'build the simulation' build_test simulation batchkv-server/simulation; fi
+    if runs models; then needed 'build the models' build_test loom batchkv-store/loom; fi
+    beside simulated_checks
+    # After those two, so that the programs are those that users have.
+    if runs quick system packages deployments; then needed 'build programs and tests' cargo build --workspace --all-targets; fi
+    # The tests of upgrades would build them, too, but beside tests that have time limits.
+    if runs system; then step "build the server of $last_release" tests/released-server.sh "$last_release"; fi
+    for commit in $older_releases; do
+        if runs packages; then step "build the server of $commit" tests/released-server.sh "$commit"; fi
+    done
+}
+
+# These checks know no real clock, so they run beside the others. The name of each mutant's test ends with is_caught.
+simulated_checks() {
+    if runs simulation; then
+        step 'simulation: scenarios' "$records/simulation" --include-ignored --skip seeds_keep_every_promise --skip is_caught
+        step 'simulation: seeds' run_seeds 0..8
+    fi
+    if runs models; then
+        step 'models: mutants' passes 1 "$records/simulation" --include-ignored is_caught
+        step 'models: seeds' run_seeds "8..$seeds_end"
+        step 'models: loom' "$records/loom" --include-ignored
+    fi
+}
+
+semver_checks() {
+    step 'install cargo-semver-checks' install_semver_checks_or_skip
+}
+
+install_semver_checks_or_skip() {
+    if install_semver_checks; then return; fi
+    echo 'test.sh: cargo-semver-checks could not be installed, so its tests are skipped, or use an older one'
+    [ "$install" = no ]
+}
+
+# They hold cargo's lock, so they begin after the Rust tests.
+compiler_checks() {
+    if runs interfaces; then
+        # The server that run-cluster.sh builds first.
+        step 'interfaces: minimal server' cargo check -p batchkv-server --no-default-features
+        step 'interfaces: rustdoc' cargo doc --workspace --no-deps
+    fi
+    if runs packages; then step 'packages: fuzz targets' check_fuzz_targets; fi
+}
+
+# Tests of Rust never run beside those of Python: each program of the launcher would get as much CPU time as all of them together.
+run_groups() {
+    local group
+    if runs quick; then
+        needed 'quick: rustfmt' check_format
+        beside python_lints
+    fi
+    if runs interfaces; then beside semver_checks; fi
+    build
+    if runs quick; then
+        joined python_lints
+        step 'quick: Rust tests' rust_tests
+    fi
+    if runs system; then step 'system: Rust tests' rust_tests --tests -- --ignored --skip older_releases::; fi
+    if runs packages; then step 'packages: older releases' passes 1 rust_tests --tests -- --ignored older_releases::; fi
+    beside compiler_checks
+    for group in quick system deployments; do
+        if runs "$group"; then step "$group: Python tests" python_tests "$group"; fi
+    done
+    joined compiler_checks
+    if runs interfaces; then joined semver_checks; fi
+    for group in interfaces packages; do
+        if runs "$group"; then step "$group: Python tests" python_tests "$group" -n 0; fi
+    done
+    joined simulated_checks
+}
+
+if [ "$is_audit" = yes ]; then
+    command -v cargo-deny >/dev/null || lacks 'cargo-deny is missing: cargo install cargo-deny --locked'
+    cargo deny check licenses bans sources
+    # Known faults come from a database on the network.
+    cargo deny check advisories
     exit
 fi
-if [ "$install" = yes ]; then install_system_packages; fi
-if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
-    echo "test.sh: python3 3.10 or newer is missing: sudo apt-get install python3 python3-venv" >&2
-    exit 1
-fi
-
-step python3 -m bench.launcher.tools
-beside 'Python packages, ruff, mypy' check_python
-step cargo fmt --check
-"${tier}_tier"
-if [ "${#failed[@]}" != 0 ]; then
-    printf 'test.sh: failed, see above: %s\n' "${failed[@]}" >&2
-    exit 1
-fi
-echo "test.sh: the $tier tier passed"
+check_tools
+prepare
+run_groups
+summarise
+if [ "$rust" != "$tested_rust" ]; then echo "test.sh: this is Rust $rust. Warnings and rustfmt fail only with the tested Rust $tested_rust"; fi
+if [ "$left_out" ]; then echo "test.sh: these groups were left out: ./test.sh --only $left_out"; fi
+case $groups in
+    quick) echo 'test.sh: the quick tier passed' ;;
+    "$all_groups") echo 'test.sh: the full tier passed' ;;
+    *) echo "test.sh: these groups passed: $groups" ;;
+esac

@@ -9,7 +9,7 @@ export RUSTC_WORKSPACE_WRAPPER=$checkout/.cache/compilers/$1
 mkdir -p "$checkout/.cache/compilers"
 # Today's lints do not apply to these sources. sh would drop cargo's variables that have a hyphen in their names.
 # shellcheck disable=SC2016
-printf '#!/usr/bin/env bash\nexec "$@" --cap-lints allow\n' >"$RUSTC_WORKSPACE_WRAPPER.$$"
+printf '#!/usr/bin/env bash\nexec "$1" --cap-lints allow "${@:2}"\n' >"$RUSTC_WORKSPACE_WRAPPER.$$"
 chmod +x "$RUSTC_WORKSPACE_WRAPPER.$$"
 mv "$RUSTC_WORKSPACE_WRAPPER.$$" "$RUSTC_WORKSPACE_WRAPPER"
 

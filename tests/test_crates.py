@@ -12,7 +12,7 @@ from documents import commands
 from source_trees import VERSION, commit_all, copy_checkout, output_of, own_build, packages, side_build
 from support import CHECKOUT
 
-pytestmark = [pytest.mark.full, pytest.mark.compiles]
+pytestmark = [pytest.mark.full, pytest.mark.packages]
 
 
 def test_packaged_crates_have_their_texts_and_compile(tmp_path: Path) -> None:

@@ -160,7 +160,7 @@ KNOWN = {
     "./test.sh": lambda *_: run("./test.sh", "--help"),
     "bench/": measurement,
     "cargo bench": ignored,
-    "cargo build": ignored,  # bench/launcher/tests/test_tools.py, test.sh
+    "cargo build": ignored,  # tests/test_first_run.py
     "cargo doc": ignored,  # test.sh
     "cargo run": ignored,  # test.sh builds them
     "cargo test": ignored,  # test.sh

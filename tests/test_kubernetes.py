@@ -48,6 +48,7 @@ def why_not() -> str | None:
 
 pytestmark = [
     pytest.mark.full,
+    pytest.mark.deployments,
     pytest.mark.skipif(why_not() is not None, reason=str(why_not())),
     pytest.mark.xdist_group("containers"),
 ]

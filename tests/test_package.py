@@ -6,6 +6,7 @@ Its wheel is built from its source archive, with unoptimised programs. The sourc
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -30,7 +31,7 @@ from user_shell import (
     write_script,
 )
 
-pytestmark = [pytest.mark.full, pytest.mark.compiles]
+pytestmark = [pytest.mark.full, pytest.mark.packages]
 nodes = test_ssh.nodes
 
 
@@ -62,7 +63,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Installation:
     side_build("wheel", tree, sys.executable, "-m", "build", "--outdir", root, SETUPTOOLS_RUST_CARGO_PROFILE="dev")
     assert output_of("git", "status", "--porcelain", cwd=tree) == ""
     shutil.rmtree(tree)
-    (wheel,) = root.glob(f"batchkv-{VERSION}-py3-none-linux_*.whl")
+    (wheel,) = root.glob(f"batchkv-{VERSION}-py3-none-*.whl")
     venv = root / "my tools"
     output_of(sys.executable, "-m", "venv", venv)
     output_of(venv / "bin/pip", "install", wheel, "--constraint", "plots/requirements.txt")
@@ -98,6 +99,12 @@ def test_the_wheel_has_one_package_and_three_programs_of_one_version(installed: 
     assert [path.name for path in programs] == ["batchkv", "batchkv-admin", "batchkv-client", "batchkv-server"]
     for path in programs:
         assert output_of(path, "--version") == f"{path.name} {VERSION} ({installed.commit})\n"
+
+
+def test_the_tag_names_the_c_library_that_the_programs_need(installed: Installation) -> None:
+    needs = output_of("readelf", "--version-info", *installed.venv.glob("bin/batchkv-*"))
+    newest = max(map(int, re.findall(r"Name: GLIBC_2\.(\d+)", needs)))
+    assert f"-manylinux_2_{newest}_" in installed.wheel.name
 
 
 def test_a_run_and_its_report(user: User, installed: Installation) -> None:

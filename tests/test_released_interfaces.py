@@ -25,7 +25,7 @@ RUSTDOC_AS_JSON = 'RUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --out
 USERS_IN_CRATES = ("examples", "tests", "benches")
 PROGRAMS = ("bench/driver/src", "bench/layers/src", "server/admin/src", "server/src/program")
 
-pytestmark = [pytest.mark.full, pytest.mark.compiles]
+pytestmark = [pytest.mark.full, pytest.mark.interfaces]
 needs_semver_checks = pytest.mark.skipif(not SEMVER_CHECKS.exists(), reason="./test.sh --full installs cargo-semver-checks, with Rust 1.93 or newer")
 
 

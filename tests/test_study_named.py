@@ -26,6 +26,7 @@ from bench.launcher.study import arguments, servers
 from bench.launcher.study.turns_commands import OWN_FLAGS
 
 STUDIES = (*arguments.COMMANDS, *OWN_FLAGS)
+OF_LARGE_CLUSTERS = ("elastic", "kills", "large-cluster")
 # replication-cost has no flags for its records, its warm-up, its rows and its idle seconds.
 # The rows of the standard job are left out: unoptimised clusters may need seconds for their first answer to it.
 SHORT_REPLICATION_COST = f"""
@@ -150,7 +151,10 @@ def test_a_sweep_works_with_its_default_repetitions(shell: UserShell) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("name", [name for name in STUDIES if not has_other_test(name)])
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=[pytest.mark.deployments] if name in OF_LARGE_CLUSTERS else []) for name in STUDIES if not has_other_test(name)],
+)
 def test_a_study_repeats_its_points(name: str, shell: UserShell) -> None:
     if name in WITHOUT_GRID:
         WITHOUT_GRID[name](shell)

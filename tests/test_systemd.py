@@ -51,7 +51,7 @@ def why_not() -> str | None:
     return own_machine.why_not() or (None if shutil.which(SYSTEMD) else "systemd is missing: apt-get install systemd")
 
 
-pytestmark = [pytest.mark.full, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
+pytestmark = [pytest.mark.full, pytest.mark.deployments, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
 
 
 @dataclass

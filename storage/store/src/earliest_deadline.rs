@@ -49,6 +49,7 @@ impl EarliestDeadline {
     }
 
     pub(crate) fn begin_sweep(&self) {
+        #[allow(deprecated, reason = "Rust 1.90 lacks the new name of `fetch_update`")]
         let _always = self.written.fetch_update(SeqCst, SeqCst, |written| {
             self.swept.fetch_min(written, SeqCst);
             Some(NONE)

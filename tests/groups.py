@@ -1,0 +1,25 @@
+"""A pytest plugin (`-p tests.groups --group NAME`) that selects a group of test.sh. Its marks put each test into exactly one."""
+
+from __future__ import annotations
+
+import pytest
+
+# The first of these marks that a test has decides.
+GROUP_OF_MARK = {"interfaces": "interfaces", "packages": "packages", "deployments": "deployments", "full": "system"}
+UNMARKED = "quick"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--group", choices=[UNMARKED, *GROUP_OF_MARK.values()], default=UNMARKED)
+
+
+def group_of(item: pytest.Item) -> str:
+    return next((group for mark, group in GROUP_OF_MARK.items() if item.get_closest_marker(mark)), UNMARKED)
+
+
+# The hooks of conftest.py add marks.
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    group = config.getoption("group")
+    config.hook.pytest_deselected(items=[item for item in items if group_of(item) != group])
+    items[:] = [item for item in items if group_of(item) == group]

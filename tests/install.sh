@@ -1,0 +1,72 @@
+# shellcheck shell=bash
+# Installs what the slow tests need. test.sh reads this file.
+
+as_root() {
+    if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
+}
+
+# install_packages COMMAND:PACKAGE[:masked]...: installs the packages whose commands are missing. A service is masked first if it would
+# listen on all addresses, now and after each boot.
+install_packages() {
+    local entry program package is_masked missing=()
+    for entry; do
+        IFS=: read -r program package is_masked <<<"$entry"
+        if PATH=$PATH:/usr/sbin command -v "$program" >/dev/null; then continue; fi
+        if [ "$is_masked" ]; then as_root systemctl mask "$package.service"; fi
+        missing+=("$package")
+    done
+    if [ "${#missing[@]}" = 0 ]; then return; fi
+    as_root apt-get update -qq
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"
+}
+
+install_system_packages() {
+    # Its systemctl masks the services.
+    install_packages systemd-analyze:systemd
+    install_packages sshd:openssh-server ssh:openssh-client ss:iproute2 iptables:iptables tcsh:tcsh sudo:sudo pgrep:procps \
+        chromium:chromium chromedriver:chromium-driver npm:npm strip:binutils faketime:faketime \
+        redis-server:redis-server redis-benchmark:redis-tools memcached:memcached etcd:etcd-server \
+        haproxy:haproxy:masked nutcracker:nutcracker:masked prometheus:prometheus:masked \
+        prometheus-redis-exporter:prometheus-redis-exporter:masked prometheus-node-exporter:prometheus-node-exporter:masked
+    # Older Debians have it in the package prometheus.
+    install_packages promtool:promtool
+    # sshd run as root wants this directory, which a boot would make.
+    if [ "$(id -u)" = 0 ]; then mkdir -p /run/sshd; fi
+}
+
+# Kubernetes and podman, which Debian does not have, or too old. Later versions may refuse control groups of version 1.
+# The programs find their libraries by the prefix, so it is absolute.
+install_containers() {
+    install_packages containerd:containerd /usr/lib/cni/bridge:containernetworking-plugins
+    [ -x .cache/containers/bin/kubelet ] && return
+    micromamba create --yes --quiet --prefix "$PWD/.cache/containers" --channel conda-forge \
+        kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 coredns etcd \
+        podman=5 netavark aardvark-dns conmon runc docker-compose
+}
+
+# The library of CloudLab's profiles, which runs only on Python 2.7. A profile needs few of its dependencies.
+install_geni_lib() {
+    [ -d .cache/geni/lib/python2.7/site-packages/geni ] && return
+    micromamba create --yes --quiet --prefix "$PWD/.cache/geni" --channel conda-forge python=2.7 lxml six pip ipaddress
+    .cache/geni/bin/python -m pip install --quiet --no-deps geni-lib==0.9.9.4
+}
+
+install_actionlint() {
+    [ -x .cache/actionlint/bin/actionlint ] && return
+    micromamba create --yes --quiet --prefix "$PWD/.cache/actionlint" --channel conda-forge actionlint=1.7
+}
+
+# It compares all crates in a minute, so optimising it would take longer than it saves. Its own profile optimises its dependencies
+# even with --debug. Raise its version if it refuses the format of a newer rustdoc.
+install_semver_checks() {
+    env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER -u CARGO_TARGET_DIR -u CARGO_BUILD_BUILD_DIR CARGO_INCREMENTAL=0 \
+        cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' \
+        --root .cache/semver-checks cargo-semver-checks@0.51.0
+}
+
+# Clients of --resp-listen for Node.js.
+install_node_clients() {
+    if [ -d .cache/node/node_modules/connect-redis ] || ! command -v npm >/dev/null; then return; fi
+    npm install --prefix .cache/node --cache .cache/npm --silent --ignore-scripts --no-audit --no-fund ioredis@6.2.0 \
+        redis@6.4.0 express@5.3.0 express-session@1.19.0 connect-redis@9.0.0
+}

@@ -1,0 +1,35 @@
+"""README's first two lines, as a new user types them: from an archive, with the real cargo and pip, and with all defaults."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+import pytest
+from documents import readme_runs
+from source_trees import copy_checkout, output_of
+from user_shell import check_course_lines, check_report, read_json
+
+pytestmark = [pytest.mark.full, pytest.mark.packages]
+# The settings of test.sh and .ci/run.
+OF_TESTS = re.compile(r"RUST(DOC)?FLAGS|RUSTC_WORKSPACE_WRAPPER|CARGO_(PROFILE_.*|BUILD_BUILD_DIR|TARGET_DIR|INCREMENTAL)")
+
+
+def test_the_first_builds_and_runs(tmp_path: Path) -> None:
+    tree = copy_checkout(tmp_path / "my batchkv")
+    environment = {name: value for name, value in os.environ.items() if not OF_TESTS.fullmatch(name)}
+    compiled = []
+    for command, servers in zip(readme_runs(), (1, 3)):
+        said = output_of(*command.split(), "--local", cwd=tree, env=environment)
+        files = tree / "logs/latest"
+        assert len(read_json(files / "summary.json")["per_server"]) == servers
+        check_course_lines(said, files)
+        check_report(files)
+        compiled.append(set(re.findall(r"Compiling (\S+) (v\S+)", said)))
+    first, second = compiled
+    again = {name for name, _ in first & second}
+    assert "batchkv-server" in again
+    # gRPC needs HTTP/2 of the first two. A macro of the whole server has its own copy of the third.
+    others = {name for name in again if not name.startswith("batchkv-")}
+    assert others <= {"hyper", "hyper-util", "num-traits"}, "give both builds the same features, in bench/driver/Cargo.toml"
