@@ -19,7 +19,7 @@ use crate::native::session::{Progress, Session, WindowBuffer};
 #[cfg(feature = "resp")]
 use crate::resp::answers::ReplySink;
 
-/// Every [`Executor`] is one. See the module.
+/// Executes operations without type parameters. Every [`Executor`] implements it.
 pub trait DynExecutor: Executor {
     /// [`Session::advance`] with this executor.
     fn advance_native(

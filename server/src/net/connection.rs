@@ -37,10 +37,11 @@ use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
+use crate::net::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
 use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
-use protocol::{InputBuffer, OutputBuffer, OutputBuffers, Protocol};
+use protocol::Protocol;
 use read_ahead::ReadAhead;
 use response_queue::DelayedResponses;
 

@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub(crate) mod admission;
 pub mod budget;
+pub(crate) mod buffers;
 pub(crate) mod connection;
 pub(crate) mod connection_limit;
 #[cfg(feature = "gateway")]

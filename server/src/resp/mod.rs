@@ -60,8 +60,9 @@ use std::sync::Arc;
 
 use crate::dyn_executor::DynExecutor;
 use crate::native::session::{Progress, WindowBuffer};
+use crate::net::buffers::OutputBuffers;
 use crate::net::connection::ThreadContext;
-use crate::net::connection::protocol::{OutputBuffers, Protocol};
+use crate::net::connection::protocol::Protocol;
 use batchkv_protocol::Counters;
 use batchkv_security::{PeerAccess, SecureStream};
 use tokio::net::TcpStream;
