@@ -12,6 +12,7 @@ import pytest
 from logged_servers import LONE_MEMBER, Servers
 from support import PROGRAMS, RUN_SECS_MAX, Launcher, run
 
+from bench.launcher.study import measurement
 from bench.launcher.study import servers as stores
 
 CLIENT = PROGRAMS / "batchkv-client"
@@ -104,10 +105,20 @@ def test_the_launcher_shows_the_warning_and_the_lines_after_it(real: Launcher, s
     assert done.returncode == 0 and "measuring for" in done.stdout.partition(FINDING)[2], done.stdout + done.stderr
 
 
+def test_a_study_of_a_running_store_shows_the_warning(servers: Servers, tmp_path: Path, capfd: pytest.CaptureFixture) -> None:
+    server = servers.start()
+    server.ask("SET", "17", "seventeen")
+    measurement.run_client(PROGRAMS, ["--hosts", server.host, *SHORT], tmp_path / "run")
+    assert f"{FINDING} '17'" in capfd.readouterr().err
+
+
 @pytest.mark.full
 @pytest.mark.skipif(not stores.installed("redis"), reason="redis-server is not installed")
-def test_a_hash_of_redis_is_found_and_is_no_error() -> None:
+def test_a_hash_of_redis_is_found_and_a_value_beyond_the_limit_stays() -> None:
     with stores.running("redis", PROGRAMS) as store:
         flag, url = store.words[:2]
         subprocess.run(["redis-cli", "-u", url, "HSET", "17", "name", "alice"], check=True)
         assert f"{FINDING} '17'" in warnings(flag, url)
+        subprocess.run(["redis-cli", "-u", url, "SETRANGE", "17", "1500000", "x"], check=True)
+        assert "--overwrite" in run("batchkv-client", *SHORT, flag, url, code=1)
+        assert subprocess.check_output(["redis-cli", "-u", url, "STRLEN", "17"]) == b"1500001\n"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -21,8 +22,9 @@ from bench.launcher.study.outcome import complaint, ssh_failure
 from bench.launcher.study.programs import digests
 from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.study.turns_parser import TurnsParser
-from bench.launcher.terminal import say
+from bench.launcher.terminal import say, warn
 
+OVERWRITE_WARNING = re.compile(r"^warning: .* that no benchmark wrote.*", re.MULTILINE)
 Summary = dict[str, Any]
 # Gets the line by which the client announces its measured window.
 WindowHook = Callable[[str], None]
@@ -126,6 +128,9 @@ def run(
             running.wait()
             complaints = hidden(errors.read_text(encoding="utf-8", errors="replace"))
             errors.write_text(complaints, encoding="utf-8")
+    # The client has it on its error output, and a launcher among the client's other lines.
+    for warning in OVERWRITE_WARNING.findall(complaints + (files / "output.log").read_text(encoding="utf-8")):
+        warn(warning, installation.STUDY_NAME)
     if running.returncode != 0 and (failure := ssh_failure(complaints)):
         raise SshFailed(failure)
     if collect:

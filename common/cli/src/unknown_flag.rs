@@ -40,7 +40,7 @@ fn may_have_caused(word: &str, error: &Error) -> bool {
     let (short, rest) = word.split_at(2);
     match error.kind() {
         ErrorKind::UnknownArgument => names(error, ContextKind::InvalidArg, short),
-        ErrorKind::DisplayHelp => short == "-h",
+        ErrorKind::DisplayHelp => short == "-h" && rest.len() > 1,
         _ => names(error, ContextKind::InvalidValue, rest),
     }
 }
@@ -71,6 +71,7 @@ mod tests {
             ("x -port 80", "unexpected argument '-port'"),
             ("x --name -nobody -nodes 4", "unexpected argument '-nodes'"),
             ("x -p5 -q", "unexpected argument '-q'"),
+            ("x -hh", "Options:"),
             ("x -help", "Options:"),
         ] {
             let text = crate::parse::<Args>(line.split(' '))

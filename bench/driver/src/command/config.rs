@@ -2,7 +2,7 @@
 //! default and its allowed values.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
@@ -17,6 +17,7 @@ use batchkv_workload::{Kind, Options, Spec, SpecError, WatchList, WorkerPosition
 use crate::command::address::{ClientPosition, Hosts};
 use crate::command::args::{HostsArgs, RunArgs};
 use crate::command::cluster_load::ClusterLoad;
+use crate::command::config_error::{ConfigError, MixFlag, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::command::load_size::{LoadOrigin, LoadSize};
 use crate::command::offered_load::OfferedLoad;
@@ -24,29 +25,6 @@ use crate::terminal::{counted, grouped};
 
 /// The number of records in the closing part of a run that checks histories.
 const CLOSING_RECORDS: usize = 16;
-
-/// A flag whose value is not allowed, in the same form as errors of the command line.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid value '{value}' for '--{flag}': {allowed}")]
-pub(crate) struct ConfigError {
-    flag: &'static str,
-    value: String,
-    /// The problem, and the allowed values.
-    allowed: String,
-}
-
-impl ConfigError {
-    /// The error for hosts that are not the servers that `--hosts` describes.
-    pub(crate) fn hosts(hosts: &[String], fault: &str) -> Self {
-        wrong("hosts", hosts.join(","), fault)
-    }
-
-    /// The error for a results directory that cannot be written.
-    pub(crate) fn output(dir: &Path, fault: &std::io::Error) -> Self {
-        let allowed = format!("{fault}; allowed is a directory to write in, or to make");
-        wrong("output", dir.display(), allowed)
-    }
-}
 
 /// Whether a run overwrites values that no benchmark wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,8 +44,7 @@ pub(crate) struct Config {
     /// Another store, which is measured instead of servers of batchkv.
     pub(crate) target: Option<Target>,
     pub(crate) spec: Spec,
-    /// The flag that has chosen the kinds of operations, and its value.
-    pub(crate) typed_mix: (&'static str, String),
+    pub(crate) mix_flag: MixFlag,
     pub(crate) overwrite: Overwrite,
     /// Before the clients met, and so before any write of the run.
     pub(crate) created: Instant,
@@ -159,19 +136,18 @@ impl Config {
         let hosts = target
             .as_ref()
             .map_or(hosts, |target| vec![target.to_string()]);
-        let typed_mix = match args.mix {
-            Some(mix) => ("mix", mix.to_string()),
-            None => ("workload", args.workload.to_string()),
-        };
+        let mix_flag = args
+            .mix
+            .map_or(MixFlag::Workload(args.workload), MixFlag::Mix);
         if hosts.len() > 1 && spec.mix().share(Kind::Scan) > 0.0 {
-            return Err(wrong(typed_mix.0, typed_mix.1, SCANS_NEED));
+            return Err(mix_flag.wrong(SCANS_NEED));
         }
         let window = args.window.unwrap_or(1);
         Ok(Self {
             hosts,
             target,
             spec,
-            typed_mix,
+            mix_flag,
             overwrite: if args.overwrite {
                 Overwrite::Always
             } else {
@@ -576,18 +552,6 @@ fn check_workers(place: ClientPosition, threads: usize) -> Result<(), ConfigErro
     share
         .map(drop)
         .map_err(|error| wrong("client", place, error))
-}
-
-pub(crate) fn wrong(
-    flag: &'static str,
-    value: impl ToString,
-    allowed: impl ToString,
-) -> ConfigError {
-    ConfigError {
-        flag,
-        value: value.to_string(),
-        allowed: allowed.to_string(),
-    }
 }
 
 #[cfg(test)]

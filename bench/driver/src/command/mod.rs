@@ -4,6 +4,7 @@ pub(crate) mod address;
 pub(crate) mod args;
 mod cluster_load;
 pub(crate) mod config;
+pub(crate) mod config_error;
 pub(crate) mod consistency_levels;
 mod help;
 mod key_args;

@@ -8,7 +8,7 @@ use batchkv_client::pipelined_request::NoRequest;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::command::config::ConfigError;
+use crate::command::config_error::ConfigError;
 
 /// A server that is slower than this may hang, and must not hold up a client that can do without it.
 const ANSWER_TIME: Duration = Duration::from_secs(1);

@@ -16,7 +16,8 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{interval, sleep_until};
 
 use crate::clock::never;
-use crate::command::config::{Config, ConfigError, SCANS_NEED, wrong};
+use crate::command::config::{Config, SCANS_NEED};
+use crate::command::config_error::{ConfigError, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::load::connections::WorkerConnections;
 use crate::load::precise_timer::PreciseTimer;
@@ -206,15 +207,14 @@ async fn follow_commands(
 fn misfit(config: &Config, links: &WorkerConnections) -> Option<ConfigError> {
     let spec = &config.spec;
     let has = |kind| spec.mix().share(kind) > 0.0;
-    let (mix_flag, mix) = &config.typed_mix;
     if has(Kind::Scan) && !links.can_scan {
-        return Some(wrong(mix_flag, mix, SCANS_NEED));
+        return Some(config.mix_flag.wrong(SCANS_NEED));
     }
     if spec.needs_updates() && !links.has_updates {
         let reason = "a server is too old for --ttl, incr, cas and F-atomic; upgrade all servers, or leave these out";
         return Some(match spec.ttl() {
             Some(ttl) => wrong("ttl", format!("{ttl:?}"), reason),
-            None => wrong(mix_flag, mix, reason),
+            None => config.mix_flag.wrong(reason),
         });
     }
     if has(Kind::ReadModifyWrite) && links.cluster.as_ref().is_some_and(|it| !it.has_room()) {

@@ -7,7 +7,7 @@ use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::history::increments::IncrementAudit;
 use batchkv_report::measurement::counts::{Account, Checks};
 
-use crate::command::config::ConfigError;
+use crate::command::config_error::ConfigError;
 use crate::history::recorder::WorkerRecording;
 use crate::load::interval::Interval;
 use crate::load::survey::UserRecords;

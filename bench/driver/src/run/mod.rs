@@ -28,7 +28,8 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::client_barrier::barrier::{Barrier, BarrierError, BarrierPoint, PeerDeparture};
 use crate::clock::{never, unix_secs};
-use crate::command::config::{Config, ConfigError};
+use crate::command::config::Config;
+use crate::command::config_error::ConfigError;
 use crate::load::cluster_stats::DEADLINE;
 use crate::load::control::{Command, SETTLE_TIME};
 use crate::load::leftovers;

@@ -12,14 +12,14 @@ use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::load::control::Command;
 use crate::load::survey;
-use crate::terminal::grouped;
+use crate::terminal::{complain, grouped};
 
 const CURE: &str =
     "--key-prefix bench: gives the benchmark keys of its own, and --overwrite skips this check.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}. The benchmark did not start, and wrote nothing.\n{CURE}")]
+#[error("{0}. The benchmark did not start, and wrote no record.\n{CURE}")]
 pub(crate) struct OverwriteRefused(String);
 
 impl Run {
@@ -31,6 +31,12 @@ impl Run {
         }
         self.command(Command::Survey);
         self.all_done(None).await;
+        if self.config.target.is_some() && !self.outcome.failures.is_empty() {
+            complain(format_args!(
+                "the check for values that no benchmark wrote has failed, so the run wrote no record. A value of over 1 MiB has that \
+                 effect. {CURE}"
+            ));
+        }
         let Some(finding) = self.finding().filter(|_| !self.is_ending()) else {
             return Ok(());
         };
@@ -46,7 +52,7 @@ impl Run {
         write!(io::stderr(), "{finding}.\n{CURE}\nOverwrite? [y/N] ")?;
         let answer = self.read_answer().await?;
         if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-            bail!("the benchmark did not start, and wrote nothing");
+            bail!("the benchmark did not start, and wrote no record");
         }
         Ok(())
     }
