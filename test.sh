@@ -22,7 +22,7 @@ Options:
   --full                      all groups. A test that lacks root or a program is skipped, and named
   --only GROUP,...            these groups
   --without GROUP,...         all groups but these
-  --all-seeds                 --full with 200 seeds of the simulation
+  --all-seeds                 --full, with 200 seeds in the group models
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
                               npm, tcsh, sudo, pgrep, faketime, systemd, containerd; and, with
@@ -251,7 +251,7 @@ simulated_checks() {
     fi
 }
 
-semver_checks() {
+prepare_semver_checks() {
     step 'install cargo-semver-checks' install_semver_checks_or_skip
 }
 
@@ -278,7 +278,7 @@ run_groups() {
         needed 'quick: rustfmt' check_format
         beside python_lints
     fi
-    if runs interfaces; then beside semver_checks; fi
+    if runs interfaces; then beside prepare_semver_checks; fi
     build
     if runs quick; then
         joined python_lints
@@ -291,7 +291,7 @@ run_groups() {
         if runs "$group"; then step "$group: Python tests" python_tests "$group"; fi
     done
     joined compiler_checks
-    if runs interfaces; then joined semver_checks; fi
+    if runs interfaces; then joined prepare_semver_checks; fi
     for group in interfaces packages; do
         if runs "$group"; then step "$group: Python tests" python_tests "$group" -n 0; fi
     done

@@ -15,10 +15,8 @@ step() {
     # The outer subshell has no other children, whose time would count.
     (
         TIMEFORMAT='%0R %0U %0S'
-        time (
-            set -e
-            "${@:2}" 2>&3 3>&-
-        )
+        # Without the braces, a function that fails would print the time to its own error output.
+        time { (set -e && "${@:2}" 2>&3 3>&-); }
     ) 3>&2 2>"$timing"
     code=$?
     set -e
