@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import shutil
 import sys
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent 
 from user_shell import UserShell  # noqa: E402
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Of several test processes, only one executes all runs on nodes: tests identify what a run leaves there by its
     second.
@@ -25,6 +27,20 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if "nodes" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.xdist_group("nodes"))
+        elif item.get_closest_marker("loaded_cluster") and not item.get_closest_marker("xdist_group"):
+            # Otherwise all test processes could be waiting for the lock.
+            item.add_marker(pytest.mark.xdist_group("loaded clusters"))
+
+
+@pytest.fixture(autouse=True)
+def one_loaded_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Two such clusters take each other's CPU time, and miss their heartbeats. The Rust tests lock the same file."""
+    if not request.node.get_closest_marker("loaded_cluster") or programs_absent():
+        yield
+        return
+    with (PROGRAMS / "loaded-cluster.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 @pytest.fixture

@@ -16,8 +16,14 @@ CHECKOUT = Path(__file__).resolve().parent.parent
 RUN_SECS_MAX = 600
 # The programs that `cargo test` builds: these tests check their behaviour, never their speed.
 PROGRAMS = Path(os.environ.get("CARGO_TARGET_DIR") or CHECKOUT / "target") / "debug"
-# The time limit for a run of the real programs that takes seconds.
+# A short run by time, for tests of its seconds or events.
 SHORT = ("--secs", "2", "--warmup-secs", "1", "--records", "20000", "--batch-size", "1024", "--tasks", "8")
+# Ends a run after a count of answers, so that a busy machine only makes it longer. It overrides the times of earlier flags.
+NO_TIME_LIMIT = ("--secs", str(RUN_SECS_MAX), "--warmup-secs", "0")
+ANSWERS = ("--operations", "5000")
+BY_COUNT = (*NO_TIME_LIMIT, *ANSWERS)
+# The environment of members that wait 5 s and more for a silent leader.
+SLOW_ELECTIONS = {"BATCHKV_SLOW_ELECTIONS": "1"}
 NAMES = ("server", "client", "admin", "bench")
 
 

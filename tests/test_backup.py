@@ -73,6 +73,7 @@ def version(key: str, address: str) -> int:
     return int(got.splitlines()[-1].removeprefix("version "))
 
 
+@pytest.mark.loaded_cluster
 def test_a_cluster_that_is_lost_as_a_whole_comes_back_from_its_backup(tmp_path: Path) -> None:
     backup, keys = tmp_path / "backup", [f"key {number}" for number in range(20)]
     with cluster(tmp_path / "old", 3, "--replicas", "3") as address:

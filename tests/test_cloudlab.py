@@ -13,14 +13,15 @@ import pytest
 from cloudlab.experiment import HOME, REPOSITORY, SETUP, USER, Experiment, started, why_not
 from documents import code_lines
 from own_machine import until
-from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
+from support import ANSWERS, CHECKOUT, NO_TIME_LIMIT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 from bench.launcher.nodes import manifest_nodes
 
 GENI_PYTHON = CHECKOUT / ".cache/geni/bin/python"
-SHORT = "--secs 1 --warmup-secs 0"
-SMALL = "--records 1000 --tasks 2 --batch-size 64"
-SWEEP = f"./run-study.sh sweep theta=0.5 --repetitions 2 --pause 0 --no-report {SHORT} -- {SMALL}"
+TIMES = " ".join(NO_TIME_LIMIT)
+FEW = f"--records 1000 {' '.join(ANSWERS)}"
+SMALL = f"{FEW} --tasks 2 --batch-size 64"
+SWEEP = f"./run-study.sh sweep theta=0.5 --repetitions 2 --pause 0 --no-report {TIMES} -- {SMALL}"
 ANNOUNCED = "the runs take about .*\n"
 
 pytestmark = pytest.mark.full
@@ -104,8 +105,8 @@ def test_the_page_leads_from_the_profile_to_a_report_on_the_laptop(cloud: Experi
     cloud.run_profile()
     login = cloud.log_in(forwards_agent=False)
     login.run(cd)
-    assert "over ssh" in login.run(f"{run} {SHORT} --records 1000 --no-plots")
-    login.type(f"{study} batch-size=64 tasks=2 {SHORT} -- --records 1000")
+    assert "over ssh" in login.run(f"{run} {TIMES} {FEW} --no-plots")
+    login.type(f"{study} batch-size=64 tasks=2 {TIMES} -- {FEW}")
     login.read_until(ANNOUNCED)
     login.disconnect()
     await_no_process(cloud)
@@ -119,9 +120,9 @@ def test_the_page_leads_from_the_profile_to_a_report_on_the_laptop(cloud: Experi
     [
         (SWEEP, "sweep/runs/1/latest/summary.json"),
         # tcsh's nohup leaves the output on the terminal.
-        (f"nohup ./run-study.sh compare '--theta 0' '--theta 0.5' --rounds 2 -- {SHORT} {SMALL} &", "compare/report.html"),
-        (f"./run-study.sh stores batchkv --rounds 1 --no-trials --hosts-file nodes -- {SHORT} {SMALL} &", "stores/report.html"),
-        (f"./run-study.sh knee --p99 100s -- {SHORT} {SMALL}", "knee/report.html"),
+        (f"nohup ./run-study.sh compare '--theta 0' '--theta 0.5' --rounds 2 -- {TIMES} {SMALL} &", "compare/report.html"),
+        (f"./run-study.sh stores batchkv --rounds 1 --no-trials --hosts-file nodes -- {TIMES} {SMALL} &", "stores/report.html"),
+        (f"./run-study.sh knee --p99 100s -- {TIMES} {SMALL}", "knee/report.html"),
     ],
     ids=["sweep", "compare", "stores", "knee"],
 )
@@ -184,7 +185,7 @@ def test_a_login_without_an_agent_gets_one_cure(cloud: Experiment) -> None:
 def test_a_lost_connection_stops_the_study_and_leaves_its_runs_pending(cloud: Experiment) -> None:
     cloud.prepare_by_hand()
     login = cloud.log_in(forwards_agent=True)
-    endless = SWEEP.replace("--secs 1", "--secs 7200")
+    endless = f"{SWEEP} --operations 1e15"
     login.type(endless)
     until(lambda: cloud.nodes[0].succeeds(f"grep measuring {REPOSITORY}/studies/sweep/runs/0/launcher.log"), "the first run")
     # The node has a process namespace of its own, so this is the study's connection.

@@ -156,6 +156,7 @@ def up(seen: dict) -> list[dict]:
 
 
 @pytest.mark.full
+@pytest.mark.loaded_cluster
 def test_servers_come_and_go_with_the_load() -> None:
     with server("--bootstrap", "--replicas", "1") as first:
         words = ["--hosts", first, "autoscale", "--executor", "local", "--min", "1", "--max", "2"]
@@ -178,6 +179,7 @@ def test_servers_come_and_go_with_the_load() -> None:
 
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM])
 @pytest.mark.full
+@pytest.mark.loaded_cluster
 def test_a_run_goes_on_when_the_busiest_leader_ends(
     ending: signal.Signals, tmp_path: Path
 ) -> None:

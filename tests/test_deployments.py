@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent, run
+from support import BY_COUNT, CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent, run
 
 from bench.launcher import calibration, projection
 from bench.launcher.arguments import parse
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 needs_root = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("tc"), reason="needs root and iproute2")
 
 SMALL = ("--no-plots", "--secs", "1", "--warmup-secs", "0", "--records", "1000", "--batch-size", "256")
-LOCAL = ("--local", "--tasks", "2", *SMALL)
+LOCAL = ("--local", "--tasks", "2", *SMALL, *BY_COUNT)
 
 
 def summary_of(launcher: Launcher, *words: str) -> tuple[dict, str]:
@@ -102,7 +102,7 @@ def test_programs_without_assignments_get_p_mod_n(fake: Launcher) -> None:
 
 
 def test_colocation_is_named_and_is_no_finding(real: Launcher) -> None:
-    summary, said = summary_of(real, "--colocate", "2", *LOCAL, "--secs", "2")
+    summary, said = summary_of(real, "--colocate", "2", "--local", "--tasks", "2", *SMALL, "--secs", "2")
     assert "colocated" in said and not rules(summary) & {"shared-machine", "not-checked"}
     assert sorted((node["name"], node["role"]) for node in summary["nodes"]) == [
         (name, role) for name in ("node0", "node1") for role in ("client", "server")

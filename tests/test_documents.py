@@ -18,7 +18,7 @@ from threading import Timer
 import pytest
 from documents import BY_HAND, DOCUMENTS, commands, readme_runs
 from source_trees import packages
-from support import CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
+from support import BY_COUNT, CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
 from bench.launcher import events
 from bench.launcher.arguments import parse
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 # The servers in the documents: 10.10.1.1:8080 or kv1:8080, and so on.
 SERVER = re.compile(r"(?:10\.10\.1\.|kv)([1-4]):8080")
 # Small values for a run that takes seconds; if a flag is given twice, the last one counts.
-SMALL = "--secs 1 --warmup-secs 0 --records 1000 --tasks 2 --batch-size 64"
+SMALL = (*BY_COUNT, "--records", "1000", "--tasks", "2", "--batch-size", "64")
 
 
 def run(*words: object, code: int = 0, cwd: Path = CHECKOUT) -> str:
@@ -71,7 +71,7 @@ def cluster(command: str, tmp_path: Path) -> None:
     if "--replicas" not in words:
         words = ["1" if re.fullmatch(r"\d", word) else word for word in words]
     fixed = ("--local", "--no-plots", "--bin-dir", str(PROGRAMS), "--logs", str(tmp_path / "logs"))
-    run("./run-cluster.sh", *words, *fixed, *SMALL.split())
+    run("./run-cluster.sh", *words, *fixed, *SMALL)
 
 
 def cluster_as_root(command: str, tmp_path: Path) -> None:
@@ -258,7 +258,7 @@ def _here(words: list[str], ports: list[int], tmp_path: Path) -> list[str]:
         words += [flag, "kv1:8080"]
     if "--output" in words:
         words[words.index("--output") + 1] = str(tmp_path / "results")
-        words += SMALL.split()
+        words += SMALL
     words = [SERVER.sub(lambda found: f"127.0.0.1:{ports[int(found[1]) - 1]}", word) for word in words]
     words = [word.replace("ssh:nodes", f"ssh:{tmp_path}/nodes") for word in words]
     return [words[0].replace("target/release", str(PROGRAMS)), *words[1:]]

@@ -41,6 +41,7 @@ def redis_client(member: Server) -> redis.Redis:
     return redis.Redis(host, int(port), socket_timeout=RUN_SECS_MAX, retry=None)
 
 
+@pytest.mark.loaded_cluster
 def test_a_cluster_answers_in_every_protocol_while_its_leader_dies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each member answers for all keys. Writes that were acknowledged before and after the death are there."""
     monkeypatch.syspath_prepend(tmp_path)

@@ -73,6 +73,7 @@ def wait_until_there_is_room(said: Path) -> None:
         time.sleep(0.05)
 
 
+@pytest.mark.loaded_cluster
 def test_a_cluster_serves_while_a_members_disk_is_full(tmp_path: Path) -> None:
     with ExitStack() as members:
         first, _, _ = members.enter_context(

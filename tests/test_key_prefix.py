@@ -9,12 +9,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support import PROGRAMS, PROGRAMS_ABSENT, programs_absent, run
+from support import BY_COUNT, PROGRAMS, PROGRAMS_ABSENT, programs_absent, run
 
 from bench.launcher.study import servers
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
-SHORT = ("--records", "500", "--tasks", "4", "--batch-size", "64", "--secs", "1", "--warmup-secs", "0")
+SHORT = ("--records", "500", "--tasks", "4", "--batch-size", "64", *BY_COUNT)
 CHECKS = ("--workload", "A", "--audit", "--check-linearizability", "1")
 LONGEST = "p" * 99 + ":"
 

@@ -50,7 +50,7 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.deployments,
     pytest.mark.skipif(why_not() is not None, reason=str(why_not())),
-    pytest.mark.xdist_group("containers"),
+    pytest.mark.loaded_cluster,
 ]
 
 

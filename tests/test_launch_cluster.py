@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 
 import pytest
-from support import SHORT, Launcher
+from support import BY_COUNT, SHORT, SLOW_ELECTIONS, Launcher
 
 LOCAL = ("--local", "--no-plots")
 
 
 @pytest.mark.full
+@pytest.mark.loaded_cluster
 def test_a_replicated_cluster_is_loaded_and_measured(real: Launcher) -> None:
     flags = ("--replicas", "3", "--reads", "lease", "--partitions", "4")
+    real.environment |= SLOW_ELECTIONS
     done = real.run(*flags, *LOCAL, *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "the cluster of 3 server(s) is complete" in done.stdout
@@ -31,7 +33,7 @@ def test_a_replicated_cluster_is_loaded_and_measured(real: Launcher) -> None:
 
 @pytest.mark.full
 def test_fewer_servers_than_replicas_serve_and_are_told(real: Launcher) -> None:
-    done = real.run("--servers", "2", "--replicas", "3", *LOCAL, *SHORT)
+    done = real.run("--servers", "2", "--replicas", "3", *LOCAL, *SHORT, *BY_COUNT)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "--replicas 3 needs as many servers, but there are 2" in done.stderr
     seen = json.loads((real.latest / "cluster-begin.json").read_text())
@@ -40,7 +42,7 @@ def test_fewer_servers_than_replicas_serve_and_are_told(real: Launcher) -> None:
 
 @pytest.mark.full
 def test_servers_without_replicas_are_static(real: Launcher) -> None:
-    done = real.run("--servers", "3", *LOCAL, *SHORT)
+    done = real.run("--servers", "3", *LOCAL, *SHORT, *BY_COUNT)
     assert done.returncode == 0, done.stdout + done.stderr
     assert json.loads((real.latest / "run.json").read_text())["cluster"] is None
     assert not (real.latest / "cluster-begin.json").exists()

@@ -77,6 +77,7 @@ def test_raft_warns_of_a_dead_member_with_few_lines_and_not_of_joins(servers: Se
 
 
 @pytest.mark.full
+@pytest.mark.loaded_cluster
 def test_a_leader_that_hands_its_only_replica_over_logs_no_refused_change(real: Launcher) -> None:
     done = real.run("--replicas", "1", "--servers", "3", "--local", "--no-plots", *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -19,9 +19,9 @@ import pytest
 import test_ssh
 from documents import readme_commands
 from source_trees import VERSION, commit_all, copy_checkout, output_of, side_build
+from support import BY_COUNT
 from user_shell import (
     FEW_RECORDS,
-    FEW_SECONDS,
     check_grid,
     check_report,
     check_summary,
@@ -109,7 +109,7 @@ def test_the_tag_names_the_c_library_that_the_programs_need(installed: Installat
 
 def test_a_run_and_its_report(user: User, installed: Installation) -> None:
     assert {"batchkv run", "batchkv report logs/latest"} <= set(readme_commands())
-    user.batchkv("run", "--local", *FEW_SECONDS, *FEW_RECORDS, "#", "a", "comment", "in", "tcsh")
+    user.batchkv("run", "--local", *BY_COUNT, *FEW_RECORDS, "#", "a", "comment", "in", "tcsh")
     files = user.directory / "logs/latest"
     summary = read_json(files / "summary.json")
     check_summary(summary)
@@ -128,7 +128,7 @@ def test_a_run_copies_the_programs_to_its_nodes(user: User, nodes: Callable[[int
     for index in range(2):
         test_ssh.no_shared_directory(started.bin(index))
     shutil.copy(started.hosts_file(), user.directory / "nodes")
-    flags = ("--hosts-file", "nodes", "--replicas", 1, "--tls", *started.options(), *FEW_SECONDS, *FEW_RECORDS)
+    flags = ("--hosts-file", "nodes", "--replicas", 1, "--tls", *started.options(), *BY_COUNT, *FEW_RECORDS)
     load = ("--tasks", 2, "--batch-size", 64)
     assert "over ssh" in user.batchkv("run", 1, 1, f"-port {test_ssh.adjacent_ports()}", *flags, *load)
     check_summary(read_json(user.directory / "logs/latest/summary.json"))
@@ -149,7 +149,7 @@ def test_a_study_and_its_report(user: User) -> None:
 
 def test_a_comparison_of_flags_starts_further_launchers(user: User) -> None:
     sides = ("--engine partitioned", "--engine dashmap")
-    user.batchkv("study", "compare", *sides, "--rounds", 2, "--", "--local", *FEW_SECONDS, *FEW_RECORDS)
+    user.batchkv("study", "compare", *sides, "--rounds", 2, "--", "--local", *BY_COUNT, *FEW_RECORDS)
     check_report(user.directory / "studies/compare")
 
 

@@ -1,5 +1,6 @@
-"""README's runs and studies work as they are typed, with their default load, repetitions, seeds and report.
+"""README's runs and studies work as they are typed, with their default repetitions, seeds and report.
 
+The runs keep their default load. Those of the studies end after a count of answers.
 test_documents.py executes README's other commands.
 """
 
@@ -25,7 +26,7 @@ def test_each_command_has_a_test() -> None:
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("command", readme_runs())
+@pytest.mark.parametrize("command", [pytest.param(it, marks=[pytest.mark.loaded_cluster] if "--replicas" in it else []) for it in readme_runs()])
 def test_a_command_works_with_its_defaults(command: str, shell: UserShell) -> None:
     if command.startswith("sudo ") and (os.geteuid() != 0 or not shutil.which("tc")):
         pytest.skip("needs root and iproute2")

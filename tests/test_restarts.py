@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PRO
 
 
 @pytest.mark.parametrize(("seed", "sync"), [(1, "always"), (4, "none")])
+@pytest.mark.loaded_cluster
 def test_restarts_lose_nothing(tmp_path: Path, seed: int, sync: str) -> None:
     done = run(PROGRAMS, tmp_path, servers=3, secs=10, seed=seed, flags=["--sync", sync])
     assert "writes audited" in done, done

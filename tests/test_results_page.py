@@ -136,6 +136,7 @@ def number(text: str) -> float:
     ],
     ids=["speed", "memory", "pauses"],
 )
+@pytest.mark.loaded_cluster
 def test_runs_make_a_row(section: RunSeries, title: str, column: str, tmp_path: Path) -> None:
     short = replace(section, flags=f"{section.flags} {SMALL}", variants={title: section.variants[title]}, rounds=1)
     (row,) = table_of(short, tmp_path)

@@ -185,6 +185,7 @@ def change(cluster: Cluster, flags: list[str], output: Path) -> str:
         client.kill()
 
 
+@pytest.mark.loaded_cluster
 def test_a_running_cluster_gets_tls_and_users_without_a_failed_operation(tmp_path: Path) -> None:
     keys = Keys(tmp_path / "keys")
     cluster = Cluster(PROGRAMS, tmp_path, 3, [])

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, SHORT, Launcher, programs_absent, wait_for_end
+from support import BY_COUNT, CHECKOUT, PROGRAMS, RUN_SECS_MAX, SHORT, Launcher, programs_absent, wait_for_end
 
 from bench.launcher.isolation import Isolation, isolated
 from bench.launcher.preflight import claim, local_ports
@@ -243,7 +243,7 @@ def test_a_run_over_ipv6(real: Launcher, tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text(f"[::1]:{port}\n" * 2)
     words = ("--hosts-file", str(tmp_path / "hosts"), "--no-plots", "--server-args", f"-port {adjacent_ports()}")
     with sshd(tmp_path / "node", port, tmp_path / "key.pub", "[::1]"):
-        done = real.run(*words, *Nodes(tmp_path, []).options(), *SHORT)
+        done = real.run(*words, *Nodes(tmp_path, []).options(), *SHORT, *BY_COUNT)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -315,7 +315,7 @@ def test_remote_programs_do_not_outlive_a_killed_launcher(
 def test_the_real_programs_over_ssh(real: Launcher, nodes: Callable[[int], Nodes]) -> None:
     there = nodes(4)
     no_shared_directory(there.bin(3))
-    done = real.run("2", "2", *there.words(*SHORT))
+    done = real.run("2", "2", *there.words(*SHORT, *BY_COUNT))
     assert done.returncode == 0, done.stdout + done.stderr
     summary = json.loads((real.latest / "summary.json").read_text())
     assert (summary["clients"], len(summary["per_server"])) == (2, 2)
@@ -329,7 +329,7 @@ def test_a_cluster_over_ssh(real: Launcher, nodes: Callable[[int], Nodes]) -> No
     # The node that asks the cluster gets the program for that.
     no_shared_directory(there.bin(0))
     counts = ("--servers", "3", "--replicas", "2")
-    done = real.run(*counts, *there.words(*SHORT, server_args="--partitions 4"))
+    done = real.run(*counts, *there.words(*SHORT, *BY_COUNT, server_args="--partitions 4"))
     assert done.returncode == 0, done.stdout + done.stderr
     seen = json.loads((real.latest / "cluster-end.json").read_text())
     assert (len(seen["servers"]), len(seen["partitions"]), seen["replicas"]) == (3, 4, 2)
@@ -337,7 +337,7 @@ def test_a_cluster_over_ssh(real: Launcher, nodes: Callable[[int], Nodes]) -> No
 
 
 def test_tls_over_ssh_leaves_no_key(real: Launcher, nodes: Callable[[int], Nodes]) -> None:
-    done = real.run("2", "1", *nodes(3).words("--tls", *SHORT))
+    done = real.run("2", "1", *nodes(3).words("--tls", *SHORT, *BY_COUNT))
     assert (done.returncode, done.stderr) == (0, "")
     assert left_behind(real) == []
     for path in real.latest.rglob("*"):
@@ -388,6 +388,7 @@ def wait_until(is_so: Callable[[], bool]) -> None:
 
 @pytest.mark.xdist_group("nodes")
 @pytest.mark.parametrize("cut", ["0|rest", "0>rest"])
+@pytest.mark.loaded_cluster
 def test_a_leader_that_is_cut_off_loses_its_partitions(
     real: Launcher, experiment: Experiment, monkeypatch: pytest.MonkeyPatch, cut: str
 ) -> None:
@@ -433,6 +434,7 @@ def test_stores_are_compared_on_the_hosts_of_a_file(tmp_path: Path, nodes: Calla
     found = nodes(4)
     no_shared_directory(found.bin(3))
     own = ["--hosts-file", found.hosts_file(), *found.options(), "--bin-dir", str(PROGRAMS), "--studies", str(tmp_path)]
+    # Only a run by time measures the members' CPU time.
     short = ["--records", "2000", "--secs", "1", "--warmup-secs", "0", "--batch-size", "16"]
     command = [str(CHECKOUT / "run-study.sh"), "stores", "redis", "batchkv-replicated", "--rounds", "1", "--no-trials", *own, "--", *short]
     done = subprocess.run(command, capture_output=True, text=True, timeout=2 * RUN_SECS_MAX, check=False)

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import shlex
+import shutil
 import sys
 from collections.abc import Callable
 
 import pytest
 from documents import readme_runs
-from support import PROGRAMS
+from support import BY_COUNT, PROGRAMS
 from user_shell import (
     FEW_RECORDS,
-    FEW_SECONDS,
     SHORT_GRIDS,
     UserShell,
     check_grid,
@@ -26,13 +27,16 @@ from bench.launcher.study import arguments, servers
 from bench.launcher.study.turns_commands import OWN_FLAGS
 
 STUDIES = (*arguments.COMMANDS, *OWN_FLAGS)
-OF_LARGE_CLUSTERS = ("elastic", "kills", "large-cluster")
+MARKS = {
+    "faults": [pytest.mark.loaded_cluster],
+    **{name: [pytest.mark.loaded_cluster, pytest.mark.deployments] for name in ("elastic", "kills", "large-cluster")},
+}
 # replication-cost has no flags for its records, its warm-up, its rows and its idle seconds.
 # The rows of the standard job are left out: unoptimised clusters may need seconds for their first answer to it.
 SHORT_REPLICATION_COST = f"""
 import sys
 from bench.launcher.study import idle, main, replication_cost as study
-short = " {shlex.join([*FEW_RECORDS, *FEW_SECONDS])}"
+short = " {shlex.join([*FEW_RECORDS, *BY_COUNT])}"
 kept = {{name: study.ROWS[name] for name in ("3 replicas, equal load, B", "redis, WAIT 1, B", "etcd, B")}}
 study.ROWS = {{name: (store, flags + short) for name, (store, flags) in kept.items()}}
 study.LOW_LOAD += short
@@ -49,7 +53,7 @@ def require(*stores: str) -> None:
 
 def compare(shell: UserShell) -> None:
     """The sides have different servers, so the study must also make their load equal."""
-    shell.study("compare", "--servers 1", "--servers 2", "--rounds", 2, "--", "--local", *FEW_SECONDS, *FEW_RECORDS)
+    shell.study("compare", "--servers 1", "--servers 2", "--rounds", 2, "--", "--local", *BY_COUNT, *FEW_RECORDS)
     page = read_json(shell.studies / "compare/page.json")
     assert any("servers" in notice for notice in page["notices"])
     runs = page["runs"]
@@ -61,7 +65,7 @@ def compare(shell: UserShell) -> None:
 
 def stores(shell: UserShell) -> None:
     require("redis")
-    shell.study("stores", "batchkv", "redis", "--rounds", 2, "--", *FEW_SECONDS, *FEW_RECORDS)
+    shell.study("stores", "batchkv", "redis", "--rounds", 2, "--", *BY_COUNT, *FEW_RECORDS)
     for run in ("1-batchkv", "1-redis", "2-batchkv", "2-redis"):
         check_summary(read_json(shell.studies / "stores" / run / "summary.json"))
     check_report(shell.studies / "stores")
@@ -69,14 +73,14 @@ def stores(shell: UserShell) -> None:
 
 def knee(shell: UserShell) -> None:
     """No machine meets this limit, so the search takes all its steps at any speed, and ends with exit code 1."""
-    shell.study("knee", "--p99", "1us", "--", *FEW_SECONDS, *FEW_RECORDS, codes=(1,))
+    shell.study("knee", "--p99", "1us", "--", "--secs", 1, "--warmup-secs", 0, *FEW_RECORDS, codes=(1,))
     closed_loop, *offered = read_json(shell.studies / "knee/page.json")["runs"]
     rates = [float(run["flags"]["rate"]) for run in offered]
     assert "rate" not in closed_loop["flags"]
     assert len(rates) > 1 and rates == sorted(set(rates), reverse=True)
     check_report(shell.studies / "knee")
     # Every machine meets this one.
-    shell.study("knee", "--p99", "1000s", "--", *FEW_SECONDS, *FEW_RECORDS)
+    shell.study("knee", "--p99", "1000s", "--", *BY_COUNT, *FEW_RECORDS)
 
 
 def replication_cost(shell: UserShell) -> None:
@@ -131,7 +135,7 @@ def has_other_test(name: str) -> bool:
 @pytest.mark.full
 def test_an_interleaved_comparison_has_one_run_of_each_side_in_a_round(shell: UserShell) -> None:
     sides = ("--keys decimal", "--keys user")
-    shell.study("compare", *sides, "--interleaved", "--rounds", 2, "--", "--local", *FEW_SECONDS, *FEW_RECORDS, "--secs", 2)
+    shell.study("compare", *sides, "--interleaved", "--rounds", 2, "--", "--local", *FEW_RECORDS, "--secs", 2, "--warmup-secs", 0)
     page = read_json(shell.studies / "compare/page.json")
     assert page["sides"] == ["A: --keys decimal", "B: --keys user"] * 2
     assert ["user" in run["workload"]["line"] for run in page["runs"]] == [False, True] * 2
@@ -151,10 +155,18 @@ def test_a_sweep_works_with_its_default_repetitions(shell: UserShell) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(name, marks=[pytest.mark.deployments] if name in OF_LARGE_CLUSTERS else []) for name in STUDIES if not has_other_test(name)],
-)
+@pytest.mark.deployments
+@pytest.mark.loaded_cluster
+@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("tc"), reason="needs root and iproute2")
+def test_the_study_record_with_the_time_to_fill_its_links(shell: UserShell) -> None:
+    """Only runs that fill their links get a calibration and a projection."""
+    shell.short_study("record", "--secs", "3", "--", "--testbed", "m510")
+    (overview,) = shell.studies.glob("*/study.json")
+    check_grid(overview.parent, repetitions=3)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", [pytest.param(name, marks=MARKS.get(name, ())) for name in STUDIES if not has_other_test(name)])
 def test_a_study_repeats_its_points(name: str, shell: UserShell) -> None:
     if name in WITHOUT_GRID:
         WITHOUT_GRID[name](shell)

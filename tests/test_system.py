@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from support import PROGRAMS, PROGRAMS_ABSENT, SHORT, Launcher, programs_absent
+from support import BY_COUNT, PROGRAMS, PROGRAMS_ABSENT, SHORT, Launcher, programs_absent
 
 PNG_MAGIC = b"\x89PNG\r\n\x1a\n"
 
@@ -62,7 +62,7 @@ def test_a_run_leaves_the_whole_tree(real: Launcher, servers: int, clients: int)
 
 @pytest.mark.full
 def test_merged_seconds_are_the_sum_of_the_clients(real: Launcher) -> None:
-    assert real.run("1", "2", "--local", *SHORT).returncode == 0
+    assert real.run("1", "2", "--local", "--no-plots", *SHORT).returncode == 0
     run = real.latest
     merged = sum(int(row["ops"]) for row in rows(run / "throughput.csv"))
     parts = [rows(run / f"client-node{node}" / "throughput.csv") for node in (1, 2)]
@@ -71,7 +71,7 @@ def test_merged_seconds_are_the_sum_of_the_clients(real: Launcher) -> None:
 
 @pytest.mark.full
 def test_the_baseline_engine_runs(real: Launcher) -> None:
-    done = real.run("1", "1", "--engine dashmap", "--local", *SHORT, "--no-plots")
+    done = real.run("1", "1", "--engine dashmap", "--local", *SHORT, *BY_COUNT, "--no-plots")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -102,14 +102,14 @@ def test_wrong_usage_starts_nothing(real: Launcher, flags: tuple[str, ...], name
 
 @pytest.mark.full
 def test_without_verification_a_run_is_qualified(real: Launcher) -> None:
-    done = real.run("--local", *SHORT, "--no-plots", "--client-args", "--no-verify")
+    done = real.run("--local", *SHORT, *BY_COUNT, "--no-plots", "--client-args", "--no-verify")
     assert done.returncode == 0, done.stdout + done.stderr
     assert json.loads((real.latest / "summary.json").read_text())["verdict"] == "QUALIFIED"
 
 
 @pytest.mark.full
 def test_repeated_answers_are_sent_once(real: Launcher) -> None:
-    done = real.run("--local", *SHORT, "--no-plots", "--client-args", "--dedup-answers")
+    done = real.run("--local", *SHORT, *BY_COUNT, "--no-plots", "--client-args", "--dedup-answers")
     assert done.returncode == 0, done.stdout + done.stderr
     summary = json.loads((real.latest / "summary.json").read_text())
     assert "repeated-answers" in {finding["rule"] for finding in summary["findings"]}

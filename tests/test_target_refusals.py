@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 from own_machine import until
-from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
+from support import ANSWERS, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
 from bench.launcher.preflight import local_ports
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
-SHORT = "--records 2000 --tasks 4 --batch-size 64 --secs 1 --warmup-secs 0"
+SHORT = f"--records 2000 --tasks 4 --batch-size 64 {' '.join(ANSWERS)}"
 MEMCACHED = "memcached -l 127.0.0.1 -p {port} -u root"
 REDIS = "redis-server --bind 127.0.0.1 --port {port}"
 ETCD = (

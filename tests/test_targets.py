@@ -6,12 +6,14 @@ import csv
 import json
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from own_machine import until
-from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
+from source_trees import output_of
+from support import BY_COUNT, CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
 from bench.launcher.preflight import local_ports
 from bench.launcher.study import servers
@@ -21,6 +23,15 @@ SHORT = ("--records", "2000", "--tasks", "4", "--batch-size", "64", "--secs", "1
 # Few records are written twice.
 RARE_WRITES = ("--warmup-secs", "1", "--records", "50000", "--rate", "5000", "--mix", "update=1", "--chooser", "uniform")
 CHECKS = ("--workload", "A", "--audit", "--check-linearizability", "1")
+# Sentinels that split their votes wait two minutes. So only the third one gets a quorum that it can reach; the others still vote.
+WITH_ONE_CANDIDATE = """
+import sys, types
+from bench.launcher.study import main, servers
+assert "{first} 2" in servers.SENTINEL
+texts = [servers.SENTINEL.replace("{first} 2", "{first} " + quorum) for quorum in "992"]
+servers.SENTINEL = types.SimpleNamespace(format=lambda **values: texts.pop(0).format(**values))
+sys.exit(main.main(sys.argv[1:]))
+"""
 
 
 def needs(name: str) -> pytest.MarkDecorator:
@@ -29,7 +40,7 @@ def needs(name: str) -> pytest.MarkDecorator:
 
 
 def measured(tmp_path: Path, *words: object, code: int = 0) -> dict:
-    run("batchkv-client", *SHORT, *words, "--output", tmp_path, code=code)
+    run("batchkv-client", *SHORT, *BY_COUNT, *words, "--output", tmp_path, code=code)
     return json.loads((tmp_path / "summary.json").read_text())
 
 
@@ -136,9 +147,9 @@ def test_a_redis_with_tls(tmp_path: Path) -> None:
             server.kill()
 
 
-def study(directory: Path, *words: str, flags: tuple[str, ...] = SHORT) -> str:
+def study(directory: Path, *words: str) -> str:
     own = ("--bin-dir", str(PROGRAMS), "--studies", str(directory))
-    command = [str(CHECKOUT / "run-study.sh"), words[0], *own, *words[1:], "--", *flags]
+    command = [str(CHECKOUT / "run-study.sh"), words[0], *own, *words[1:], "--", *SHORT, *BY_COUNT]
     done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -160,7 +171,8 @@ def test_equal_programs_are_compared_and_stores_have_a_table(tmp_path: Path) -> 
 @needs("redis")
 def test_the_client_goes_on_when_sentinels_name_another_primary(tmp_path: Path) -> None:
     words = ("redis-replicated", "--rounds", "1", "--event", "1s kill leader", "--down-after-ms", "500")
-    study(tmp_path, "stores", *words, flags=(*SHORT, "--secs", "6", "--rate", "2000", "--mix", "update=1"))
+    load = (*SHORT, *BY_COUNT, "--operations", "12000", "--rate", "2000", "--mix", "update=1")
+    output_of(sys.executable, "-c", WITH_ONE_CANDIDATE, "stores", "--bin-dir", PROGRAMS, "--studies", tmp_path, *words, "--", *load)
     summary = json.loads((tmp_path / "stores/1-redis-replicated/summary.json").read_text())
     assert summary["audit"]["lost"] == 0
     assert {found["rule"] for found in summary["findings"]} & {"refused", "lost-writes", "failed"} == set()

@@ -26,7 +26,7 @@ def test_a_run_knows_the_flags_of_all_its_programs(real: Launcher, line: str, me
     assert done.returncode == 2 and message in done.stderr, done.stderr
 
 
-@pytest.mark.parametrize("words", ["--workload E", "--mix scan=1", "--ack all", "--reads any"])
+@pytest.mark.parametrize("words", ["--workload YCSB-E", "--mix scan=1", "--ack all", "--reads any"])
 def test_a_flag_that_the_server_cannot_serve_is_named(servers: Servers, words: str) -> None:
     flag, value = words.split()
     assert f"'{value}' for '{flag}'" in run("batchkv-client", "--hosts", servers.start().host, flag, value, code=2)

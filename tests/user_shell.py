@@ -1,6 +1,6 @@
 """Runs run-cluster.sh and run-study.sh with the real programs and the defaults that users get, and checks their files.
 
-Only seconds, records, queues and the length of a grid shrink. A stand-in for cargo hands the scripts the programs that are already built.
+Only the length of a run, records, queues and the length of a grid shrink. A stand-in for cargo hands the scripts the programs that are already built.
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from support import CHECKOUT, NAMES, PROGRAMS, RUN_SECS_MAX
+from support import ANSWERS, CHECKOUT, NAMES, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX
 
 from bench.launcher.study.outcome import COUNTED
 
 FEW_RECORDS = ("--records", "2000")
-FEW_SECONDS = ("--secs", "1", "--warmup-secs", "0")
 # A study has tens of runs.
 STUDY_SECS_MAX = 2 * RUN_SECS_MAX
 CARGO = """case $1 in
@@ -33,9 +32,10 @@ QUEUED_PER_SEC_MAX = 50_000
 # A cluster has these batches for each of its partitions.
 SMALL_QUEUE = "tasks=4 batch-size=128"
 # The words that shorten each grid study. Most leave two points or more, because a study compares its points with each other.
+# Runs end by a count of answers, unless --secs gives them the time for their events.
 SHORT_GRIDS = {
     # The testbed's own load queues for seconds, which its warm-up absorbs. Without a warm-up the queue must shrink, too.
-    "record": "--secs 3 batch-size=256",
+    "record": "batch-size=256",
     "course": "split=1+1,2+2 batch-size=64 tasks=1",
     "scaling": "batch-size=64 tasks=1 servers=2 clients=2 server-threads=1,2",
     "load": "mix=95/5,5/95 tasks=2",
@@ -98,12 +98,13 @@ def write_script(path: Path, commands: str) -> None:
 
 
 def shortened(name: str, *words: str) -> list[str]:
-    """The words after a grid study's name, with few seconds, records and points. They end with flags of run-cluster.sh."""
+    """The words after a grid study's name, with few answers, records and points. They end with flags of run-cluster.sh."""
     assert name in SHORT_GRIDS, f"no test shortens the study {name}: add it to SHORT_GRIDS"
     at = words.index("--") if "--" in words else len(words)
-    own = [*words[:at], *FEW_SECONDS, "--pause", "0", *shlex.split(SHORT_GRIDS[name])]
+    own = [*words[:at], "--pause", "0", *shlex.split(SHORT_GRIDS[name])]
+    count = () if "--secs" in own else ANSWERS
     has_records_axis = any(word.startswith("records=") for word in own)
-    return [*own, "--", *words[at + 1 :], *(() if has_records_axis else FEW_RECORDS)]
+    return [*NO_TIME_LIMIT, *own, "--", *words[at + 1 :], *count, *(() if has_records_axis else FEW_RECORDS)]
 
 
 def read_json(path: Path) -> dict:
@@ -128,8 +129,10 @@ def check_summary(summary: dict) -> None:
 
 
 def check_queue(summary: dict) -> None:
-    """Fails on every machine if the verdict would depend on the machine's speed."""
+    """Fails on every machine if the verdict would depend on the machine's speed. That of a run by count does not."""
     flags = summary["flags"]
+    if "operations" in flags:
+        return
     queues = summary["cluster"]["partitions"] if summary["cluster"] else len(summary["per_server"])
     batches = int(flags["tasks"]) * int(flags["window"]) * queues
     queued = summary["clients"] * int(flags.get("in-flight", batches * int(flags["batch-size"])))

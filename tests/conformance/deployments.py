@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -9,7 +10,7 @@ from pathlib import Path
 from threading import Timer
 from typing import NamedTuple
 
-from support import PROGRAMS, RUN_SECS_MAX, run
+from support import PROGRAMS, RUN_SECS_MAX, SLOW_ELECTIONS, run
 
 from bench.launcher.preflight import local_ports
 
@@ -99,7 +100,8 @@ def running(deployment: Deployment, directory: Path, credentials: Path) -> Itera
     with ExitStack() as stack:
         servers = []
         for flags in server_flags(deployment, directory):
-            servers.append(stack.enter_context(subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True)))
+            server = subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True, env=os.environ | SLOW_ELECTIONS)
+            servers.append(stack.enter_context(server))
             stack.callback(servers[-1].kill)
         found = [listeners(server) for server in servers]
         hosts, http = ",".join(each["ready"] for each in found), found[0].get("http", "").rpartition("/")[2]

@@ -170,6 +170,7 @@ fn apply(executor: &impl Executor, load: Load<'_>, records: &[u64], counters: &m
 #[cfg(test)]
 mod tests {
     #[test]
+    #[ignore = "full tier"]
     fn sixteen_threads_seldom_take_a_shared_lock() {
         for (name, locks) in super::measure(16, 400_000) {
             let allowed = match name {

@@ -74,6 +74,7 @@ fn flags(policy: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn single_servers_evict() {
     for policy in ["evict", "evict-expiring"] {
         let directory = directory(policy);

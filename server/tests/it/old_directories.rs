@@ -157,6 +157,7 @@ fn open_twice(directory: &Path, name: &str, versions: Versions, flags: &[&str]) 
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_servers_directory_of_an_earlier_program_is_whole() {
     open("f114f96-static", &[]);
     open("f114f96-static-killed", &[]);
@@ -199,6 +200,7 @@ fn open_assigned(name: &str) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_members_directory_of_an_earlier_program_is_whole() {
     // The servers return at their former addresses, which no other program may use.
     open(
@@ -231,6 +233,7 @@ fn a_members_directory_of_an_earlier_program_is_whole() {
 
 #[cfg(feature = "lsm")]
 #[test]
+#[ignore = "full tier"]
 fn an_engines_files_of_an_earlier_program_are_whole() {
     for name in [
         "f114f96-lsm",

@@ -4,7 +4,8 @@
 mod older_releases;
 
 use crate::common::cluster::{
-    KEYS, check_all, is_whole, key, patient, until, update_when_upgraded, write_until,
+    KEYS, check_all, is_whole, key, lock_for_load, patient, until, update_when_upgraded,
+    write_until,
 };
 use crate::common::running::runtime;
 use crate::common::{TIMEOUT, admin, directory, exclusive_address};
@@ -170,12 +171,14 @@ fn roll(mut members: Vec<Member>) -> Vec<Member> {
 #[test]
 #[ignore = "full tier"]
 fn servers_in_memory_are_restarted_by_their_readiness_and_no_operation_fails() {
+    let _lock = lock_for_load();
     roll(cluster(Path::new(CURRENT), 3, "5", None));
 }
 
 #[test]
 #[ignore = "full tier"]
 fn five_servers_with_disks_are_restarted_by_their_readiness_and_no_operation_fails() {
+    let _lock = lock_for_load();
     let root = directory("rolled-with-disks");
     roll(cluster(Path::new(CURRENT), 5, "5", Some(root)));
 }
@@ -188,6 +191,7 @@ fn a_cluster_of_the_last_release_is_upgraded_and_each_increment_counts_once() {
 
 /// Upgrades a cluster with expiry times and counters, in memory and on disk.
 fn upgrade_with_counters(commit: &str, version: &str) {
+    let _lock = lock_for_load();
     for root in [None, Some(directory(&format!("upgraded-{commit}")))] {
         let members = cluster(&released(commit), 3, "3", root);
         let seed = members[0].listen.clone();

@@ -2,8 +2,8 @@
 
 use crate::common::Server;
 use crate::common::cluster::{
-    KEYS, bootstrap, check_all, is_whole, join, operate, order, patient, put_all, until,
-    write_until,
+    KEYS, bootstrap, check_all, is_whole, join, lock_for_load, operate, order, patient, put_all,
+    until, write_until,
 };
 use crate::common::running::runtime;
 use batchkv_protocol::operator::{Digest, OperatorAnswer, OperatorRequest, ServerState};
@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 
 /// Drains the first server of a cluster under load. The cluster has one server more than it has replicas.
 fn drain_the_first(replicas: u32) {
+    let _lock = lock_for_load();
     let first = bootstrap(&replicas.to_string());
     let others: Vec<Server> = (0..replicas).map(|_| join(first.address, &[])).collect();
     let any = others[0].address;
@@ -67,6 +68,7 @@ fn digests(servers: &[&Server], partition: u32) -> Option<Vec<Digest>> {
 #[test]
 #[ignore = "full tier"]
 fn replicas_are_compared_at_one_entry_while_clients_write() {
+    let _lock = lock_for_load();
     let first = bootstrap("3");
     let others = [join(first.address, &[]), join(first.address, &[])];
     let any = others[0].address;
@@ -93,6 +95,7 @@ fn replicas_are_compared_at_one_entry_while_clients_write() {
 #[test]
 #[ignore = "full tier"]
 fn drain_on_exit_drains_before_the_end() {
+    let _lock = lock_for_load();
     let first = bootstrap("1");
     let drains = ["--drain-on-exit", "--drain-secs", "200"];
     let second = join(first.address, &drains);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{Lie, SMALL, Scratch, Server, client, measure_with_two, reasons};
+use crate::harness::{COUNTED, Lie, SMALL, Scratch, Server, client, measure_with_two, reasons};
 
 /// In the window, reads are compared only with the same worker's writes. Here the values of other workers return.
 const TWO_WORKERS: &str = "--workload A --threads 2";
@@ -35,7 +35,7 @@ fn an_honest_server_passes_and_says_how_much_was_looked_at() {
     ] {
         let output = scratch.path().display();
         let (code, text, complaints) = client(&format!(
-            "--hosts {} {SMALL} {words} --audit --output {output}",
+            "--hosts {} {COUNTED} {words} --audit --output {output}",
             server.address
         ));
         assert_eq!(code, 0, "{words}: {text}{complaints}");
@@ -51,7 +51,7 @@ fn an_honest_server_passes_and_says_how_much_was_looked_at() {
 fn an_audit_that_was_not_made_is_no_proof() {
     let server = Server::start(0, 1);
     let (_, text, _) = client(&format!(
-        "--hosts {} {SMALL} --workload A --audit --no-verify",
+        "--hosts {} {COUNTED} --workload A --audit --no-verify",
         server.address
     ));
     assert!(text.contains("Not checked: lost-writes."), "{text}");

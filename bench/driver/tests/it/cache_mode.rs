@@ -30,6 +30,7 @@ fn a_record_is_missed_until_its_put_arrives() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_cache_may_forget_but_must_not_return_old_values() {
     for words in [
         "--rate 40000",

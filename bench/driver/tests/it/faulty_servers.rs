@@ -1,6 +1,6 @@
 //! Wrong servers and wrong usage: the driver must not report a wrong result as valid.
 
-use crate::harness::{Asked, Lie, SMALL, Scratch, Server, client, outcome};
+use crate::harness::{Asked, COUNTED, Lie, SMALL, Scratch, Server, client, outcome};
 use batchkv_fakes::server as fake_server;
 use batchkv_protocol::{Answer, AnswerWriter, Position, Refusal, RequestFrame, SendBuffer};
 use batchkv_workload::{Identity, Inserts, Kind, Options, Phase, Spec, Stream, WorkerPosition};
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 fn caught(lie: Lie, workload: &str, words: &[&str]) {
     let server = Server::lying(lie);
     let (code, text, complaints) =
-        client(&format!("--hosts {} {SMALL} {workload}", server.address));
+        client(&format!("--hosts {} {COUNTED} {workload}", server.address));
     assert_eq!(code, 1, "{lie:?}: {text}{complaints}");
     assert!(text.contains("verdict     INVALID"), "{lie:?}: {text}");
     for word in words {
@@ -75,7 +75,7 @@ fn writes_that_nobody_reads_are_read_back() {
 fn values_of_an_earlier_run_are_no_excuse() {
     let server = Server::lying(Lie::DropsOverwrites);
     let run = |words: &str| {
-        let line = format!("--hosts {} {SMALL} {words}", server.address);
+        let line = format!("--hosts {} {COUNTED} {words}", server.address);
         client(&line)
     };
     let (_, text, _) = run("--workload C");
@@ -90,7 +90,7 @@ fn values_of_an_earlier_run_are_no_excuse() {
 fn values_of_another_length_than_asked_for_are_found() {
     let server = Server::start(0, 1);
     for (loaded, asked) in [("64", "128"), ("8", "128"), ("128", "8")] {
-        let run = |words: &str| client(&format!("--hosts {} {SMALL} {words}", server.address));
+        let run = |words: &str| client(&format!("--hosts {} {COUNTED} {words}", server.address));
         let (code, text, _) = run(&format!("--value-bytes {loaded} --workload C"));
         assert_eq!(code, 0, "{text}");
         let (code, text, _) = run(&format!("--value-bytes {asked} --workload C --no-load"));
@@ -115,7 +115,7 @@ fn honest_servers_are_not_blamed_for_deletes() {
         "--mix read=0.5,insert=0.25,update=0.15,delete=0.1 --chooser latest",
     ] {
         let (code, text, complaints) =
-            client(&format!("--hosts {} {SMALL} {words}", server.address));
+            client(&format!("--hosts {} {COUNTED} {words}", server.address));
         assert_eq!(code, 0, "{words}: {text}{complaints}");
     }
 }
@@ -226,7 +226,7 @@ fn refusals_before_a_lost_connection_are_not_unknown() {
     let one = format!("--threads 1 --tasks 1 --window 1 --connections 1 --batch-size {BATCH_SIZE}");
     let output = scratch.path().display();
     let (code, text, _) = client(&format!(
-        "--hosts {address} --records 1000 --no-load --workload A --warmup-secs 0 --secs 1 {one} --output {output}"
+        "--hosts {address} --records 1000 --no-load --overwrite --workload A --warmup-secs 0 --secs 1 {one} --output {output}"
     ));
     assert_eq!(code, 1, "{text}");
     let summary = scratch.summary("");
@@ -375,7 +375,7 @@ fn sent_operations_equal_the_generated_streams() {
     let server = Server::noting(asked.clone());
     let (code, _, said) = client(&format!(
         "--hosts {} --records 5000 --tasks 1 --threads 1 --batch-size {BATCH_SIZE} --secs 1 --warmup-secs 0 \
-         --no-load --no-verify --seed 7",
+         --no-load --overwrite --no-verify --seed 7",
         server.address
     ));
     // The server stores nothing, so records are lost.

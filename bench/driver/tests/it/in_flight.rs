@@ -45,6 +45,7 @@ fn the_bound_holds_for_a_cluster() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_bound_or_a_rate_goes_to_a_cluster_from_few_tasks() {
     let world = FakeCluster::start(3, |_, _, _| Act::Serve);
     let server = Server::start(0, 1);

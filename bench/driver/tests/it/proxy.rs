@@ -169,7 +169,7 @@ fn run(fault: Fault, flags: &str) -> (i32, serde_json::Value) {
     let scratch = Scratch::new(&format!("proxy-{fault:?}{}", flags.len()));
     let (address, output) = (faulty(&server.address, fault), scratch.path().display());
     let (code, text, complaints) = client(&format!(
-        "--hosts {address} {SMALL} {flags} --output {output}"
+        "--hosts {address} {SMALL} --overwrite {flags} --output {output}"
     ));
     assert!(text.contains("verdict "), "{fault:?}: {text}{complaints}");
     (code, scratch.summary(""))
@@ -227,6 +227,7 @@ fn repeated_requests_and_answers_are_found() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn dropped_requests_and_answers_are_unknown() {
     caught(Fault::DropsRequests, "unknown");
     caught(Fault::DropsAnswers, "unknown");

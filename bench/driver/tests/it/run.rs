@@ -1,7 +1,7 @@
 //! End-to-end tests: the program `batchkv-client` against servers in this process.
 
 use crate::harness::{
-    SMALL, Scratch, Server, client, measure_with_two, outcome, program, start_two,
+    COUNTED, SMALL, Scratch, Server, client, measure_with_two, outcome, program, start_two,
 };
 use batchkv_client::protocol::limits::FRAME_BYTES;
 use std::fs;
@@ -163,11 +163,11 @@ fn every_workload_is_true() {
         "--workload D",
         "--workload F --batch-size 3 --window 4",
         "--mix read=0.5,update=0.3,insert=0.1,delete=0.1 --chooser hotspot",
-        "--chooser ycsb --batch-size 1 --tasks 1",
+        "--chooser ycsb --batch-size 1 --tasks 1 --operations 2000",
     ];
     for workload in workloads {
         let (code, text, complaints) =
-            client(&format!("--hosts {} {SMALL} {workload}", server.address));
+            client(&format!("--hosts {} {COUNTED} {workload}", server.address));
         assert_eq!(code, 0, "{workload}: {text}{complaints}");
         assert!(text.contains("verdict     QUALIFIED"), "{workload}: {text}");
     }
@@ -177,7 +177,7 @@ fn every_workload_is_true() {
 #[ignore = "full tier"]
 fn unchecked_or_unloaded_runs_are_qualified() {
     let server = Server::start(0, 1);
-    let hosts = format!("--hosts {} {SMALL}", server.address);
+    let hosts = format!("--hosts {} {COUNTED}", server.address);
     let (code, text, _) = client(&format!("{hosts} --no-verify"));
     assert_eq!(code, 0);
     assert!(

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use batchkv_workload::random::Random;
 
-use crate::harness::{SMALL, client};
+use crate::harness::{COUNTED, SMALL, client};
 
 /// The fault of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -204,7 +204,7 @@ pub fn command(input: &mut impl BufRead) -> io::Result<Option<Vec<Vec<u8>>>> {
 /// A run has this exit code, and its output these words.
 fn measured(lie: Lie, words: &[&str], code: i32) {
     let target = start(lie);
-    let (ended, text, complaints) = client(&format!("--target {target} {SMALL} --workload A"));
+    let (ended, text, complaints) = client(&format!("--target {target} {COUNTED} --workload A"));
     let text = text + &complaints;
     assert_eq!(ended, code, "{lie:?}: {text}");
     for word in words {

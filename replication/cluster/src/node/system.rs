@@ -64,7 +64,13 @@ impl WallClock {
 
 /// The settings of each group.
 pub(super) fn config() -> Config {
-    Config::default()
+    let mut config = Config::default();
+    // A busy machine delays heartbeats, so tests whose leaders must stay set this variable. Release builds ignore it.
+    if cfg!(debug_assertions) && std::env::var_os("BATCHKV_SLOW_ELECTIONS").is_some() {
+        config.election_min *= 20;
+        config.election_max *= 20;
+    }
+    config
 }
 
 /// Resolves `host:port`.

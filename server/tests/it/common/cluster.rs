@@ -1,6 +1,8 @@
 //! Servers that are members of a cluster, their operators and their clients.
 
+use std::fs::File;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -13,6 +15,16 @@ use batchkv_protocol::{Control, Hello, Role, SendBuffer};
 use super::{Peer, Server, TIMEOUT};
 
 pub const KEYS: u32 = 300;
+
+/// Waits until no other test has a cluster under load, and keeps those out until the file is dropped. Two such clusters take each
+/// other's CPU time, and miss their heartbeats. The Python tests lock the same file.
+#[must_use]
+pub fn lock_for_load() -> File {
+    let server = Path::new(env!("CARGO_BIN_EXE_batchkv-server"));
+    let file = File::create(server.with_file_name("loaded-cluster.lock")).unwrap();
+    file.lock().unwrap();
+    file
+}
 
 pub fn bootstrap(replicas: &str) -> Server {
     Server::start(&["--cluster", "--bootstrap", "--replicas", replicas])

@@ -8,7 +8,7 @@ use std::process::Command;
 use batchkv_client::{Client, Update};
 
 use super::{CURRENT, cluster, counters, released, roll, upgrade_with_counters};
-use crate::common::cluster::{is_whole, patient, until, update_when_upgraded};
+use crate::common::cluster::{is_whole, lock_for_load, patient, until, update_when_upgraded};
 use crate::common::running::runtime;
 use crate::common::{Server, TIMEOUT, directory, exclusive_address};
 
@@ -26,6 +26,7 @@ fn a_cluster_with_deadlines_and_counters_is_upgraded_and_each_increment_counts_o
 #[test]
 #[ignore = "full tier"]
 fn a_released_cluster_is_upgraded_in_memory_and_on_disk_and_no_operation_fails() {
+    let _lock = lock_for_load();
     for root in [None, Some(directory("upgraded"))] {
         let mut members = cluster(&released(WITHOUT_UPDATES), 3, "3", root);
         let (seed, first) = (

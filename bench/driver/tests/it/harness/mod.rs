@@ -298,7 +298,10 @@ impl Engine for Liar {
     }
 }
 
-/// A small and short run.
+/// A small run that ends after a count of answers, so that a busy machine only makes it longer.
+pub const COUNTED: &str =
+    "--records 5000 --batch-size 256 --tasks 6 --threads 2 --operations 40000";
+/// The same by time, for tests of a run's seconds.
 pub const SMALL: &str =
     "--records 5000 --batch-size 256 --tasks 6 --threads 2 --secs 1 --warmup-secs 0";
 
