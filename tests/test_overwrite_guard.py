@@ -17,7 +17,7 @@ from bench.launcher.study import servers as stores
 
 CLIENT = PROGRAMS / "batchkv-client"
 SHORT = ("--records", "100", "--operations", "100", "--tasks", "2", "--batch-size", "64")
-FINDING = "that no benchmark wrote, beginning with the key"
+FINDING = "that no benchmark wrote; the first is the key"
 
 
 def warnings(*words: str) -> str:
@@ -57,13 +57,15 @@ def test_it_looks_at_the_keys_that_the_run_may_write(servers: Servers, key: str,
 
 
 @pytest.mark.parametrize(("answer", "code"), [(b"y\n", 0), (b"\n", 1), (b"no\n", 1), (b"\x04", 1), (None, 1)])
-def test_a_terminal_gets_a_question(servers: Servers, answer: bytes | None, code: int) -> None:
+@pytest.mark.parametrize("has_log", [False, True])
+def test_a_terminal_gets_a_question(servers: Servers, answer: bytes | None, code: int, has_log: bool) -> None:
     server = servers.start()
     server.ask("SET", "17", "seventeen")
     user, terminal = pty.openpty()
     servers.callback(os.close, user)
-    command = [CLIENT, *SHORT, "--hosts", server.host]
-    client = servers.enter_context(subprocess.Popen(command, stdin=terminal, stdout=subprocess.DEVNULL, stderr=terminal))
+    command = ["setsid", "--ctty", CLIENT, *SHORT, "--hosts", server.host]
+    errors = subprocess.DEVNULL if has_log else terminal
+    client = servers.enter_context(subprocess.Popen(command, stdin=terminal, stdout=subprocess.DEVNULL, stderr=errors))
     servers.callback(client.kill)
     os.close(terminal)
     shown = b""

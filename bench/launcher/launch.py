@@ -216,7 +216,7 @@ def choose_nodes(config: Config) -> list[Node]:
     if config.replicas is not None and servers < config.replicas:
         warn(
             f"--replicas {config.replicas} needs as many servers, but there are {servers}: the cluster "
-            "runs with fewer replicas, and reports them as missing"
+            "runs with fewer replicas, and reports them as missing. Use more servers or nodes, or --colocate"
         )
     if config.has_namespaces:
         if hosts:

@@ -1,5 +1,6 @@
 //! Decides whether a run may overwrite the records that the [survey] has found.
 
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::thread;
 
@@ -14,8 +15,7 @@ use crate::load::control::Command;
 use crate::load::survey;
 use crate::terminal::{complain, grouped};
 
-const CURE: &str =
-    "--key-prefix bench: gives the benchmark keys of its own, and --overwrite skips this check.";
+const CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite skips this check.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
@@ -43,14 +43,17 @@ impl Run {
         if self.config.overwrite == Overwrite::Never {
             bail!(OverwriteRefused(finding));
         }
-        if !has_terminal() {
+        let Some(mut terminal) = terminal() else {
             // Without the program's name: the launcher takes such a line for the client's last one.
             let warning = format!("warning: {finding}. The run overwrites such values. {CURE}\n");
             let _nobody_may_read = io::stderr().write_all(warning.as_bytes());
             return Ok(());
-        }
-        write!(io::stderr(), "{finding}.\n{CURE}\nOverwrite? [y/N] ")?;
+        };
+        write!(terminal, "{finding}.\n{CURE}\nOverwrite? [y/N] ")?;
         let answer = self.read_answer().await?;
+        if !answer.ends_with('\n') {
+            writeln!(terminal)?;
+        }
         if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             bail!("the benchmark did not start, and wrote no record");
         }
@@ -68,7 +71,7 @@ impl Run {
             "hold values"
         };
         Some(format!(
-            "{} of the run's first {surveyed} keys {holds} that no benchmark wrote, beginning with the key '{key}'",
+            "{} of the run's first {surveyed} keys {holds} that no benchmark wrote; the first is the key '{key}'",
             grouped(count)
         ))
     }
@@ -87,7 +90,6 @@ impl Run {
                 _ = self.event(None) => {}
             }
         }
-        writeln!(io::stderr())?;
         match self.outcome.failures.first() {
             Some(failure) => bail!("{failure}"),
             None => Ok(String::new()),
@@ -95,8 +97,16 @@ impl Run {
     }
 }
 
-/// Whether a user sees the question and can answer. Reading the terminal would stop a job in the background.
-fn has_terminal() -> bool {
+/// The place for the question, if a user can answer it. Reading the terminal would stop a job in the background.
+fn terminal() -> Option<Box<dyn Write>> {
     let is_in_background = tcgetpgrp(io::stdin()).is_ok_and(|group| group != getpgrp());
-    io::stdin().is_terminal() && io::stderr().is_terminal() && !is_in_background
+    if !io::stdin().is_terminal() || is_in_background {
+        return None;
+    }
+    if io::stderr().is_terminal() {
+        return Some(Box::new(io::stderr()));
+    }
+    // The error output goes to a log. Opening fails if the process has left its terminal's session.
+    let terminal = File::options().write(true).open("/dev/tty").ok()?;
+    Some(Box::new(terminal))
 }
