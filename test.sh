@@ -42,7 +42,7 @@ last_release=365a309a
 older_releases='b2cc451 33a2a93'
 
 refuse() {
-    printf 'test.sh: %s\n%s\n' "$1" "$usage" >&2
+    echo "test.sh: $1. See ./test.sh --help" >&2
     exit 2
 }
 

@@ -14,6 +14,8 @@ from support import RUN_SECS_MAX, SHORT, SLOW_ELECTIONS, Launcher
 
 LOCAL = ("--local", "--no-plots")
 
+pytestmark = pytest.mark.full
+
 
 def events(launcher: Launcher) -> list[dict]:
     """The events in run.json, after a check that events.csv contains the same."""
@@ -87,7 +89,6 @@ def namespaces() -> set[str]:
     os.geteuid() != 0 or not shutil.which("ip") or not shutil.which("tc"),
     reason="namespaces need root and iproute2",
 )
-@pytest.mark.full
 def test_an_interrupted_run_leaves_no_namespace(fake: Launcher) -> None:
     before = namespaces()
     cut = ("--event", "0 cut 0|1", "--event", "0 slow 0 1000000", "--client-args", "--hang")
@@ -117,7 +118,6 @@ def test_impossible_events_start_nothing(
     assert not fake.logs.exists()
 
 
-@pytest.mark.full
 @pytest.mark.loaded_cluster
 def test_a_follower_that_is_paused_is_found_in_the_real_cluster(real: Launcher) -> None:
     real.environment |= SLOW_ELECTIONS
@@ -131,7 +131,6 @@ def test_a_follower_that_is_paused_is_found_in_the_real_cluster(real: Launcher) 
     assert pause["server"] == ids.index(seen["directory"]["leader"])
 
 
-@pytest.mark.full
 @pytest.mark.loaded_cluster
 def test_a_leader_that_is_killed_and_comes_back_costs_no_operation(real: Launcher) -> None:
     kill = ("--event", "1s kill leader", "--event", "2s restart")
@@ -143,7 +142,6 @@ def test_a_leader_that_is_killed_and_comes_back_costs_no_operation(real: Launche
     assert summary["cluster"]["retries"]["resent"] > 0
 
 
-@pytest.mark.full
 @pytest.mark.loaded_cluster
 def test_the_drain_of_a_killed_server_does_not_fail_the_run(real: Launcher) -> None:
     done = real.run("--replicas", "3", "--servers", "4", "--event", "1s kill 1 and 1.1s drain 1", *LOCAL, *SHORT, "--secs", "5")
@@ -151,7 +149,6 @@ def test_the_drain_of_a_killed_server_does_not_fail_the_run(real: Launcher) -> N
     assert [event["server"] for event in events(real)] == [1, 1]
 
 
-@pytest.mark.full
 @pytest.mark.loaded_cluster
 def test_a_server_that_joins_and_one_that_is_drained_cost_no_operation(real: Launcher) -> None:
     moves = ("--event", "1s add", "--event", "2s drain 1")

@@ -19,6 +19,8 @@ LOCAL = ("--local", "--no-plots")
 # The output of a login script: it resembles answers and progress, and its last line has no end.
 NOISE = "ready when you are\\n\\nbatchkv-answer\\n1 s 5 ops/s\\n\\nverdict VALID\\nWelcome"
 
+pytestmark = pytest.mark.full
+
 
 def script(path: Path, body: str) -> None:
     path.parent.mkdir(exist_ok=True)

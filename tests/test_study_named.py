@@ -149,7 +149,7 @@ def test_each_study_has_a_test() -> None:
 
 
 def test_a_sweep_works_with_its_default_repetitions(shell: UserShell) -> None:
-    """It takes more than 3 s, but the quick tier needs one real study."""
+    """It takes more than 2 s, but the quick tier needs one real study."""
     shell.short_study("sweep")
     check_grid(shell.studies / "sweep", repetitions=3)
 

@@ -208,7 +208,9 @@ def ensure_venv(requirements: Path, venv: Path = VENV) -> Path:
             f"sudo apt-get install python3-venv): {made}"
         )
     pip = [str(python), "-m", "pip", "--disable-pip-version-check", "--retries", "1"]
-    failed = _run_quietly([*pip, "install", "--timeout", "10", "-r", str(requirements)])
+    # The tests import few of their packages' modules.
+    bytecode = "--compile" if requirements.resolve() == PLOT_REQUIREMENTS else "--no-compile"
+    failed = _run_quietly([*pip, "install", bytecode, "--timeout", "10", "-r", str(requirements)])
     if failed:
         names = ", ".join(package_names(requirements.read_text(encoding="utf-8")))
         raise LaunchError(

@@ -14,6 +14,8 @@ import pytest
 CHECKOUT = Path(__file__).resolve().parents[3]
 PATIENCE_SECS = 240
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def kubectl(tmp_path: Path) -> Path:
@@ -27,7 +29,6 @@ def start(kubectl: Path, *words: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
-@pytest.mark.full
 def test_a_pod_is_deleted_and_the_results_come_home(kubectl: Path) -> None:
     with start(kubectl, "--servers", "4", "--event", "0s stop leader", "--tasks", "8") as run:
         output, errors = run.communicate(timeout=PATIENCE_SECS)

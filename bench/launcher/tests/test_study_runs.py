@@ -14,6 +14,8 @@ CHECKOUT = Path(__file__).resolve().parents[3]
 LAUNCHER = Path(__file__).resolve().parent / "data" / "study_launcher.sh"
 PATIENCE_SECS = 240
 
+pytestmark = pytest.mark.full
+
 
 @dataclass
 class Studies:

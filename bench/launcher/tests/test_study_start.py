@@ -12,6 +12,8 @@ from bench.launcher.study.progress import duration
 from bench.launcher.study.turns_commands import OWN_FLAGS
 from bench.launcher.tools import CHECKOUT
 
+pytestmark = pytest.mark.full
+
 
 def printed(*words: str) -> list[str]:
     return subprocess.run([CHECKOUT / "run-study.sh", *words], capture_output=True, text=True, check=True).stdout.splitlines()

@@ -105,6 +105,7 @@ fn values_sent(spec: &Spec, map: &PartitionMap) -> Vec<f64> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn with_repeated_values_the_bytes_are_even() {
     let spec = spec("zipf", 0.99, 200_000, "decimal");
     let [by_bytes, by_operations] = [Some(BATCH_SIZE), None]

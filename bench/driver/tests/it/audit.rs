@@ -67,6 +67,7 @@ fn merged(server: &Server, scratch: &Scratch, words: &str) -> (i32, String) {
 
 /// The server's own statistics are missing, which is another reason. This test looks only for the audit's reason.
 #[test]
+#[ignore = "full tier"]
 fn a_loss_is_found_between_two_clients() {
     let server = Server::lying(Lie::KeepsTheFirstWriter);
     let scratch = Scratch::new("lost");
@@ -84,6 +85,7 @@ fn a_loss_is_found_between_two_clients() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn between_two_clients_of_an_honest_server_nothing_is_lost() {
     let server = Server::start(0, 1);
     let scratch = Scratch::new("kept");

@@ -10,6 +10,7 @@ fn count(summary: &Value, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_record_is_missed_until_its_put_arrives() {
     let servers = [0, 1].map(|index| Server::start(index, 2));
     let hosts = format!("{},{}", servers[0].address, servers[1].address);

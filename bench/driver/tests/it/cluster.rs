@@ -98,6 +98,7 @@ fn under_any_failure_the_run_continues_with_correct_answers() {
 
 /// A drained member ends by itself, at any moment. The verdict must not depend on that moment.
 #[test]
+#[ignore = "full tier"]
 fn a_member_that_ends_before_it_reports_its_counts_has_lost_its_connections() {
     let world = FakeCluster::start(3, |_, _, _| Act::Serve);
     world.fail_counts(2, CountsFault::Close);
@@ -109,6 +110,7 @@ fn a_member_that_ends_before_it_reports_its_counts_has_lost_its_connections() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_cluster_that_reports_no_counts_qualifies_the_run() {
     let world = FakeCluster::start(2, |_, _, _| Act::Serve);
     world.fail_counts(0, CountsFault::Close);
@@ -119,6 +121,7 @@ fn a_cluster_that_reports_no_counts_qualifies_the_run() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_member_that_sends_another_frame_for_its_counts_makes_the_run_invalid() {
     for fault in [CountsFault::WrongFrame, CountsFault::Error] {
         let world = FakeCluster::start(3, |_, _, _| Act::Serve);
@@ -131,6 +134,7 @@ fn a_member_that_sends_another_frame_for_its_counts_makes_the_run_invalid() {
 
 /// A put that was applied but not answered has its version already. When it is resent, it creates no other version.
 #[test]
+#[ignore = "full tier"]
 fn loading_through_lost_connections_applies_once() {
     let counted = Arc::default();
     let mut act = faults(&counted, 3);
@@ -158,6 +162,7 @@ fn a_load_of_unknown_outcome_is_no_load() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_leader_that_hangs_is_left_for_the_next() {
     let mut groups = 0;
     let world = FakeCluster::start(3, move |_, _, options| {
@@ -193,6 +198,7 @@ fn a_pause_without_resends_is_reported() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn losses_that_a_level_allows_are_still_counted() {
     let world = FakeCluster::start(3, |_, _, _| Act::Serve);
     let (summary, text) = good_run(&world, "--workload A --ack leader --reads any --audit");
@@ -243,6 +249,7 @@ fn reads_at_any_replica_say_how_fresh_they_were() {
 /// The client requires a state that includes writes acknowledged while the read waits. Otherwise the driver would report values
 /// as stale that no replica promised.
 #[test]
+#[ignore = "full tier"]
 fn reads_at_a_replica_that_is_as_late_as_it_may_be_are_none_that_are_stale() {
     let world = FakeCluster::start(3, |_, _, _| Act::Lag);
     let (summary, _) = good_run_of(CROWDED, &world, "--workload A --reads any");
@@ -250,6 +257,7 @@ fn reads_at_a_replica_that_is_as_late_as_it_may_be_are_none_that_are_stale() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_resent_write_brings_no_old_value_back_to_a_late_replica() {
     let mut writes = 0;
     let world = FakeCluster::start(3, move |_, _, options| {

@@ -28,6 +28,7 @@ fn run(hosts: &str, words: &str, operations: u64) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_count_is_exact_for_each_pacing() {
     for (words, operations) in [
         ("", 1),

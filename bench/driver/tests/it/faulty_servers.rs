@@ -32,6 +32,7 @@ fn dropped_overwrites_are_stale_reads() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn no_record_is_too_hot_or_too_cold_to_be_watched() {
     for lie in [Lie::FreezesTheHottest, Lie::FreezesTheColdest] {
         caught(

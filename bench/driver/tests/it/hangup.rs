@@ -38,6 +38,7 @@ fn a_hangup_ends_the_run_and_leaves_results() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn under_nohup_a_hangup_is_ignored() {
     let (code, summary) = hung_up(&["nohup"], "3");
     assert_eq!(

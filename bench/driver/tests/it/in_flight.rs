@@ -29,6 +29,7 @@ fn in_flight(summary: &serde_json::Value) -> f64 {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_bound_holds_for_several_servers() {
     let servers = [0, 1, 2].map(|index| Server::start(index, 3));
     let hosts = servers.each_ref().map(|it| it.address.as_str()).join(",");

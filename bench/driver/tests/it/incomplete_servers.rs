@@ -35,6 +35,7 @@ fn run(name: &str, tells_counts: bool) -> (i32, serde_json::Value) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn missing_server_counts_are_no_proof() {
     let (code, summary) = run("counts", false);
     let told = reasons(&summary, "counts-not-told");
@@ -106,6 +107,7 @@ fn clocks_of_other_speeds_are_found() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn all_connections_of_a_run_are_one_clients_and_another_run_is_another_client() {
     let (store, (told, ids)) = (fake_server::Store::default(), mpsc::channel());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

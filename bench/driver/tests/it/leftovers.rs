@@ -14,6 +14,7 @@ fn not_loaded(server: &Server, words: &str) -> String {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_run_names_the_leftovers_that_change_its_figures() {
     let server = Server::start(0, 1);
     assert_eq!(not_loaded(&server, "--records 5000 --workload D"), "");

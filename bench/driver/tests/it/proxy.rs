@@ -196,6 +196,7 @@ fn caught_with(flags: &str, fault: Fault, rule: &str) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn stale_answers_contradict_the_recorded_histories() {
     let flags = "--check-linearizability 0.02";
     let summary = caught_with(flags, Fault::MakesAnswersStale, "not-linearizable");
@@ -240,6 +241,7 @@ fn connections_that_are_cut_are_failures() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_slow_way_is_no_fault_and_shows_in_the_latency() {
     let (code, summary) = run(Fault::DelaysAnswers, "");
     assert_eq!(

@@ -109,6 +109,7 @@ fn latency_is_whole(summary: &serde_json::Value) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_servers_time_splits_the_service() {
     let server = Server::start(0, 1);
     let scratch = Scratch::new("server-time");
@@ -336,6 +337,7 @@ fn two_clients_meet_and_are_merged() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_client_whose_peer_dies_ends_and_is_invalid() {
     let server = Server::start(0, 1);
     let words = format!("--hosts {} {SMALL} --secs 600", server.address);

@@ -275,6 +275,7 @@ fn single_keys_work_with_a_target() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_store_that_only_gets_and_sets_is_measured() {
     for unknown in [
         Unknown::Error,

@@ -98,6 +98,7 @@ pub fn counted(hosts: &str, words: &str, status: i32) -> Value {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn each_run_on_the_same_servers_audits_its_own_increments() {
     let servers = [0, 1].map(|index| Server::start(index, 2));
     let hosts = format!("{},{}", servers[0].address, servers[1].address);
@@ -147,6 +148,7 @@ fn of_a_batch_on_one_version_one_compare_and_set_succeeds() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn compare_and_sets_pass_the_other_checks_at_any_pacing() {
     let server = Server::start(0, 1);
     for pacing in ["--ttl 1h", "--rate 40000", "--in-flight 20"] {
@@ -164,6 +166,7 @@ fn compare_and_sets_pass_the_other_checks_at_any_pacing() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_miss_is_a_fault_unless_the_record_may_have_expired() {
     let server = lying(Lie::Deadline(1));
     let summary = counted(&server.address, "--workload A --audit --ttl 1ms", 0);

@@ -39,6 +39,7 @@ fn a_million_records_are_found_and_cost_little() {
 
 /// Overwrites everything ten times with values of 1 to 1024 bytes.
 #[test]
+#[ignore = "full tier"]
 fn churn_does_not_leak() {
     const RECORDS: usize = 60_000;
     let engine = Partitioned::new(PARTITIONS, None);
@@ -90,6 +91,7 @@ fn fill(engine: &impl Exportable, first: u64, value_bytes: usize) -> u64 {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn memory_of_deleted_records_takes_values_of_another_size() {
     let new = || Partitioned::new(PARTITIONS, Some(4 << 20));
     for (before, after) in [
@@ -245,6 +247,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "full tier"]
     fn accounting_follows_fills_deletes_and_shifts_of_size(
         limit in prop_oneof![Just(None), (128_u64 << 10..2 << 20).prop_map(Some)],
         steps in vec(step(), 1..10),

@@ -76,6 +76,7 @@ proptest! {
 
     /// Runs of operations on one key, mostly gets, as the driver sends them. Keys of zeros differ only in their lengths.
     #[test]
+    #[ignore = "full tier"]
     fn references_change_no_answer(windows in vec(vec((key(), vec(operation(), 1..90)), 1..6), 1..12)) {
         let run = |(key, operations): (Vec<u8>, Vec<Owned>)| {
             let key: Vec<u8> = key.iter().map(|byte| byte % 2).collect();

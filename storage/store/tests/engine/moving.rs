@@ -354,6 +354,7 @@ fn a_full_store_refuses_an_import() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn memory_of_a_cleared_partition_is_used_again() {
     let engine = Partitioned::new(PARTITIONS, None);
     let value = [7; 3000];
