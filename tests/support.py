@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-import select
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -125,12 +125,11 @@ def command_line(pid: int) -> list[bytes]:
 
 
 def wait_for_end(pid: int, secs: float = RUN_SECS_MAX) -> bool:
-    """Waits until a process has ended, whatever its parent is."""
-    try:
-        handle = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return True
-    try:
-        return bool(select.select([handle], [], [], secs)[0])
-    finally:
-        os.close(handle)
+    """Waits until one of `Launcher.processes` has ended, whatever its parent is."""
+    # Some builds of Python lack os.pidfd_open.
+    end = time.monotonic() + secs
+    while any(command_line(pid)):
+        if time.monotonic() > end:
+            return False
+        time.sleep(0.01)
+    return True

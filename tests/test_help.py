@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -16,7 +17,9 @@ pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
 
 def output(program: Path, *words: str) -> str:
-    return subprocess.run([program, *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True).stdout
+    # Some builds of Python export a width, and the programs would wrap long lines to it.
+    environment = {name: value for name, value in os.environ.items() if name != "COLUMNS"}
+    return subprocess.run([program, *words], env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True).stdout
 
 
 @pytest.mark.parametrize("program", BINARIES + SCRIPTS, ids=lambda path: path.name)

@@ -112,4 +112,4 @@ def test_a_study_in_turns_takes_its_flags(name: str) -> None:
     flags = [*shlex.split(OF_STUDIES_IN_TURNS[name]), "--bin-dir=bin", "--studies=out"]
     text = help_after(CHECKOUT / "run-study.sh", name, *flags)
     # argparse checks the values before --help, but not the names.
-    assert text and {flag.partition("=")[0] for flag in flags} <= set(text.split())
+    assert text and {flag.partition("=")[0] for flag in flags} <= set(text.replace(",", " ").split())

@@ -44,7 +44,8 @@ use crate::mover::Side;
 const SUMMARY: &str = "\
 Commands:
   All layers  ceilings, counts
-  One layer   serving, locks, rounds, durability, single-gets, library-load, mover
+  One layer   serving, locks, rounds, durability, single-gets, library-load,
+              mover
   Shell       completions, man
 
 --help explains them and has examples. COMMAND --help has a command's options.";
