@@ -7,7 +7,7 @@ checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 log=/local/setup.log
 # As in profile.py.
 lan=10.10.1.0/24
-packages=(build-essential curl python3-venv iproute2 iptables)
+packages=(build-essential curl python3-venv python3-tomli iproute2 iptables)
 
 as_user() {
     sudo --set-home --user "$user" -- "$@"

@@ -10,10 +10,11 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any
 
-from bench.launcher import text_file
+from bench.launcher import installation, text_file
 from bench.launcher.errors import UsageError
 
 # Keys whose flags have another name.
@@ -38,6 +39,8 @@ def load(flag: str, path: Path) -> dict[str, Any]:
     try:
         import tomllib
     except ImportError:  # Python 3.10
+        # The first report or test of a checkout installs it there.
+        sys.path.append(str(installation.SOURCES / ".venv/lib/python3.10/site-packages"))
         try:
             import tomli as tomllib
         except ImportError:
