@@ -116,11 +116,13 @@ def test_a_study_of_a_running_store_shows_the_warning(servers: Servers, tmp_path
 
 @pytest.mark.full
 @pytest.mark.skipif(not stores.installed("redis"), reason="redis-server is not installed")
-def test_a_hash_of_redis_is_found_and_a_value_beyond_the_limit_stays() -> None:
+def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
     with stores.running("redis", PROGRAMS) as store:
         flag, url = store.words[:2]
         subprocess.run(["redis-cli", "-u", url, "HSET", "17", "name", "alice"], check=True)
         assert f"{FINDING} '17'" in warnings(flag, url)
-        subprocess.run(["redis-cli", "-u", url, "SETRANGE", "17", "1500000", "x"], check=True)
-        assert "--overwrite" in run("batchkv-client", *SHORT, flag, url, code=1)
-        assert subprocess.check_output(["redis-cli", "-u", url, "STRLEN", "17"]) == b"1500001\n"
+        for options in ("", "?mget"):
+            subprocess.run(["redis-cli", "-u", url, "SETRANGE", "18", "5000000", "x"], check=True)
+            assert f"1 of the run's first 100 keys cannot be read or holds a value {FINDING} '18'" in warnings(flag, url + options)
+        subprocess.run(["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~batchkv*", "(+set ~*)"], check=True)
+        assert "100 of the run's first 100 keys cannot be read" in warnings(flag, url, "--mix", "update=1")

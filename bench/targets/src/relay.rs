@@ -15,6 +15,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use batchkv_protocol::frame::{self, Kind};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::UpdateAnswer;
 use batchkv_protocol::{
     Answer, AnswerWriter, Control, Counters, Operation, Position, Refusal, RequestFrame, SendBuffer,
@@ -74,9 +75,16 @@ impl<P: StoreProtocol> StoreConnection<P> {
     }
 
     fn reply(&mut self) -> Result<Option<Reply<'_>>, Fault> {
-        match &mut self.regrouping {
+        let reply = match &mut self.regrouping {
             Some(regrouping) => regrouping.reply(&mut self.protocol, &mut self.stream.received),
             None => self.stream.received.reply(&mut self.protocol),
+        };
+        match reply {
+            // No frame for the driver can hold it.
+            Ok(Some(Reply::Answer(Answer::Value(value)))) if value.len() > VALUE_BYTES_MAX => {
+                Ok(Some(Reply::Answer(Answer::Refused(Refusal::ValueTooLong))))
+            }
+            reply => reply,
         }
     }
 

@@ -23,6 +23,8 @@ pub(crate) const ABSENT_KEY: &str = "batchkv-probe";
 const READ_BYTES: usize = 64 << 10;
 /// No store's line of control text is longer.
 const LINE_BYTES_MAX: usize = 64 << 10;
+/// The longest value of memcached, and twice that of Redis.
+const STORED_BYTES_MAX: u64 = 1 << 30;
 
 /// Why a store cannot be used, or not any more.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -391,6 +393,12 @@ pub(crate) fn value(received: &[u8], at: usize, bytes: usize) -> Parsed<&[u8]> {
         Some(b"\r\n") => Ok(Some((end + 2, &received[at..end]))),
         Some(_) => Err(Fault::new("a value is longer than its announced length")),
     }
+}
+
+/// The announced length of a record's value, if a store can have such a value.
+pub(crate) fn value_length(digits: &[u8]) -> Option<usize> {
+    let length = number(digits)?;
+    (length <= STORED_BYTES_MAX).then_some(length as usize)
 }
 
 /// A decimal number without a sign.

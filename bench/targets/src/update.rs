@@ -1,9 +1,10 @@
 //! The updates that the benchmark sends, and their answers. The relay translates no others, so its hello announces none.
 
-use batchkv_protocol::Answer;
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{
     Change, Expiry, Meta, Returns, Update, UpdateAnswer, UpdateStatus, When,
 };
+use batchkv_protocol::{Answer, Refusal};
 
 use crate::store::Fault;
 
@@ -56,6 +57,9 @@ impl AnswerBuffer {
     /// The answer to a get that found this value and version.
     pub(crate) fn read(&mut self, found: Option<(&[u8], u64)>) -> Answer<'_> {
         let (value, version) = found.unzip();
+        if value.is_some_and(|value| value.len() > VALUE_BYTES_MAX) {
+            return Answer::Refused(Refusal::ValueTooLong);
+        }
         self.encode(
             UpdateStatus::Unchanged,
             found.is_some(),

@@ -15,7 +15,7 @@ Main options:
   --target URL           Another store: redis://, memcached:// or etcd://
   --workload NAME        YCSB workload, A to F [default: B]
   --records COUNT        Records to load [default: 1000000]
-  --key-prefix TEXT      Begins all keys, which else are 0, 1, 2 and so on
+  --key-prefix TEXT      A prefix for the keys 0, 1, 2 and so on
   --secs SECONDS         Length of the measured window [default: 30]
   --tasks COUNT          Concurrent tasks [default: by threads and servers]
   --batch-size COUNT     Operations per request

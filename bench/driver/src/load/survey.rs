@@ -16,6 +16,8 @@ const RECORDS_MAX: u64 = 1 << 16;
 pub(crate) struct UserRecords {
     pub(crate) count: u64,
     pub(crate) lowest: Option<u64>,
+    /// Some count only because the store did not show them.
+    pub(crate) has_unread: bool,
 }
 
 impl UserRecords {
@@ -23,11 +25,13 @@ impl UserRecords {
         self.merge(Self {
             count: 1,
             lowest: Some(record),
+            has_unread: false,
         });
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
         self.count += other.count;
+        self.has_unread |= other.has_unread;
         self.lowest = self.lowest.into_iter().chain(other.lowest).min();
     }
 }

@@ -13,7 +13,7 @@ use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::load::control::Command;
 use crate::load::survey;
-use crate::terminal::{complain, grouped};
+use crate::terminal::grouped;
 
 const CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite skips this check.";
 
@@ -31,12 +31,6 @@ impl Run {
         }
         self.command(Command::Survey);
         self.all_done(None).await;
-        if self.config.target.is_some() && !self.outcome.failures.is_empty() {
-            complain(format_args!(
-                "the check for values that no benchmark wrote has failed, so the run wrote no record. A value of over 1 MiB has that \
-                 effect. {CURE}"
-            ));
-        }
         let Some(finding) = self.finding().filter(|_| !self.is_ending()) else {
             return Ok(());
         };
@@ -70,8 +64,13 @@ impl Run {
         } else {
             "hold values"
         };
+        let unread = if self.user_records.has_unread {
+            "cannot be read or "
+        } else {
+            ""
+        };
         Some(format!(
-            "{} of the run's first {surveyed} keys {holds} that no benchmark wrote; the first is the key '{key}'",
+            "{} of the run's first {surveyed} keys {unread}{holds} that no benchmark wrote; the first is the key '{key}'",
             grouped(count)
         ))
     }

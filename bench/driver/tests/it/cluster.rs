@@ -11,6 +11,9 @@ use std::time::Duration;
 /// Groups are short enough for the cluster's frames, and there are many of them.
 const SMALL: &str = "--records 2000 --batch-size 64 --tasks 6 --threads 2 --secs 2 --warmup-secs 0";
 
+/// The same by count, for faults that come after some hundred groups.
+const COUNTED: &str = "--records 2000 --batch-size 64 --tasks 6 --threads 2 --operations 80000";
+
 /// Requests must wait for each other.
 const CROWDED: &str = "--records 2000 --batch-size 256 --tasks 32 --threads 1 --connections 1 --secs 2 --warmup-secs 0";
 
@@ -75,7 +78,7 @@ fn under_any_failure_the_run_continues_with_correct_answers() {
         let counted = Arc::default();
         let mut act = faults(&counted, 41);
         let world = FakeCluster::start(3, move |_, _, _| act());
-        let (summary, text) = good_run(&world, words);
+        let (summary, text) = good_run_of(COUNTED, &world, words);
         let cluster = &summary["cluster"];
         let retries = &cluster["retries"];
         assert!(retries["resent"].as_u64().unwrap() > 20, "{words}: {text}");
@@ -172,7 +175,7 @@ fn a_leader_that_hangs_is_left_for_the_next() {
             false => Act::Serve,
         }
     });
-    let (summary, text) = good_run(&world, "--workload A");
+    let (summary, text) = good_run_of(COUNTED, &world, "--workload A");
     let retries = &summary["cluster"]["retries"];
     assert!(retries["resent"].as_u64().unwrap() > 0, "{text}");
 }
@@ -190,7 +193,7 @@ fn a_pause_without_resends_is_reported() {
         }
         Act::Serve
     });
-    let (summary, text) = good_run(&world, "--workload A");
+    let (summary, text) = good_run_of(COUNTED, &world, "--workload A");
     let retries = &summary["cluster"]["retries"];
     assert_eq!(retries["resent"], 0, "{text}");
     let longest = retries["longest_pause_secs"].as_f64().unwrap();
@@ -213,18 +216,14 @@ fn losses_that_a_level_allows_are_still_counted() {
 #[test]
 #[ignore = "full tier"]
 fn unknown_outcomes_make_the_run_invalid() {
-    let mut groups = 0;
-    let world = FakeCluster::start(2, move |_, _, options| {
-        groups += u32::from(options.sequence.is_some());
-        match groups > 100 && options.sequence.is_some() {
-            true => Act::Unsettle,
-            false => Act::Serve,
-        }
+    let world = FakeCluster::start(2, |_, _, options| match options.sequence {
+        Some(_) => Act::Unsettle,
+        None => Act::Serve,
     });
     let scratch = Scratch::new("unsettled");
     let (hosts, output) = (world.addresses.join(","), scratch.path().display());
     let (code, text, _) = client(&format!(
-        "--hosts {hosts} {SMALL} --workload A --output {output}"
+        "--hosts {hosts} {SMALL} --workload A --no-load --output {output}"
     ));
     assert_eq!(code, 1, "{text}");
     let summary = scratch.summary("");
@@ -235,7 +234,7 @@ fn unknown_outcomes_make_the_run_invalid() {
 #[test]
 fn reads_at_any_replica_say_how_fresh_they_were() {
     let world = FakeCluster::start(3, |_, _, _| Act::Serve);
-    let (summary, text) = good_run(&world, "--workload B --reads any");
+    let (summary, text) = good_run_of(COUNTED, &world, "--workload B --reads any");
     let cluster = &summary["cluster"];
     assert_eq!(cluster["reads"], "any");
     let entries = &cluster["staleness"]["entries"]["by_digits"][0];
@@ -268,6 +267,20 @@ fn a_resent_write_brings_no_old_value_back_to_a_late_replica() {
         Act::Lag
     });
     good_run_of(CROWDED, &world, "--workload A --reads any");
+}
+
+#[test]
+fn an_unbatched_run_surveys_its_keys_in_batches() {
+    let groups = Arc::new(Mutex::new(0));
+    let counted = Arc::clone(&groups);
+    let world = FakeCluster::start(1, move |_, _, _| {
+        *counted.lock().unwrap() += 1;
+        Act::Serve
+    });
+    let words = "--records 5000 --batch-size 1 --tasks 1 --operations 10";
+    let (code, text, complaints) = client(&format!("--hosts {} {words}", world.addresses[0]));
+    assert_eq!(code, 0, "{text}{complaints}");
+    assert!(*groups.lock().unwrap() < 500, "{groups:?}");
 }
 
 #[test]

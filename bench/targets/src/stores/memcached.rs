@@ -7,13 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Counters, Operation, Refusal};
 
 use crate::endpoint::Endpoint;
 use crate::store::{
     ABSENT_KEY, Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream, line,
-    number, put_number, value,
+    number, put_number, value, value_length,
 };
 use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
@@ -443,9 +442,8 @@ impl Memcached {
 
 /// The value that follows a head of `at` bytes, which has announced `length`.
 fn found<'a>(received: &'a [u8], at: usize, length: &[u8]) -> Parsed<Reply<'a>> {
-    let length = number(length).filter(|length| *length <= VALUE_BYTES_MAX as u64);
-    let length = length.ok_or_else(|| Fault::foreign(NAME, received))?;
-    let found = value(received, at, length as usize)?;
+    let length = value_length(length).ok_or_else(|| Fault::foreign(NAME, received))?;
+    let found = value(received, at, length)?;
     Ok(found.map(|(used, value)| (used, Reply::Answer(Answer::Value(value)))))
 }
 

@@ -312,7 +312,7 @@ fn replies_to_other_commands_are_named() {
         (b"-ERR Connection timed out\r\n", "Connection timed out"),
         (b"+OK\r\n", "out of order"),
         (b"HTTP/1.1 400 Bad Request\r\n", "another protocol"),
-        (b"$99999999\r\n", "another protocol"),
+        (b"$9999999999\r\n", "another protocol"),
         (b"$3\r\nsweet\r\n", "longer than its announced length"),
     ];
     for (reply, words) in faults {

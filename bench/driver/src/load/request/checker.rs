@@ -344,6 +344,16 @@ impl Checker {
             let why = "the store lost a server, and the outcome of a write is unknown; load the records again";
             self.worker.load_failed(why);
         }
+        if step.is(StepKind::SurveyGet) {
+            self.note_unread(step.record());
+        }
+    }
+
+    /// A put may replace what a get cannot show, such as a hash of Redis or a value beyond our limit.
+    fn note_unread(&self, record: u64) {
+        let found = &mut self.worker.stats.borrow_mut().user_records;
+        found.add(record);
+        found.has_unread = true;
     }
 
     #[cold]
@@ -356,20 +366,13 @@ impl Checker {
     ) {
         let record = step.record();
         step.kind().count(&mut self.answered);
-        // Redis refuses to get a hash or a list, but a put replaces it.
-        let has_other_type = || {
-            self.worker
-                .store_refusal()
-                .is_some_and(|it| it.contains("WRONGTYPE"))
-        };
-        if step.is(StepKind::SurveyGet) && has_other_type() {
-            self.worker.stats.borrow_mut().user_records.add(record);
-            return;
-        }
-        self.gain.checks.errors += 1;
         if let Answer::WrongOwner(known) = answer {
             self.worker.routes.live().offer(step.partition(), known);
         }
+        if step.is(StepKind::SurveyGet) {
+            return self.note_unread(record);
+        }
+        self.gain.checks.errors += 1;
         // It certainly did not happen: should the connection be lost, it is none of the unknown writes.
         memory.notes.retain(|noted| noted.index != index as u32);
         // A write that was not done is never acknowledged, nor what was sent behind it.

@@ -20,7 +20,6 @@ use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Operation, Refusal};
 
 use self::errors::{fault, is_of_state, refusal};
@@ -30,7 +29,7 @@ use self::value::{Value, ask, put_head, put_word};
 use crate::endpoint::Endpoint;
 use crate::store::{
     Fault, Parsed, Redirect, Reply, StoreProtocol, StoreStatus, StoreStream, line, number,
-    put_number, value,
+    put_number, value, value_length,
 };
 use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
@@ -531,9 +530,8 @@ impl ExpectedReplies {
             (Command::Update, b"+OK") => return updated(buffer.stored(None)),
             (Command::Update, b":0" | b":1") => return updated(buffer.conflict(head == b":1")),
             (Command::Get | Command::MGet | Command::VersionedGet, [b'$', length @ ..]) => {
-                let length = number(length).filter(|length| *length <= VALUE_BYTES_MAX as u64);
-                let length = length.ok_or_else(|| Fault::foreign(NAME, received))?;
-                let Some((used, value)) = value(received, at, length as usize)? else {
+                let length = value_length(length).ok_or_else(|| Fault::foreign(NAME, received))?;
+                let Some((used, value)) = value(received, at, length)? else {
                     return Ok(None);
                 };
                 let version = || value.last_chunk().copied().map_or(0, u64::from_le_bytes);
