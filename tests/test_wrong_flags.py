@@ -15,6 +15,7 @@ from support import Launcher, run
         ("1 1 '-num-shards 128'", "unexpected argument '-num-shards'"),
         ("1 1 '-numClients 128'", "'-numClients' for batchkv-server: it is a flag of batchkv-client, so give it in --client-args"),
         ("1 1 '' '-partitions 4'", "'-partitions' for batchkv-client: it is a flag of batchkv-server"),
+        ("--client-args=--port=1", "'--port' for batchkv-client: it is a flag of batchkv-server"),
         ("--client-args '--no-plots'", "so give it outside"),
         ("--host-file nodes", "'--host-file': the nearest flag is --hosts-file"),
         ("-host-file nodes", "'-host-file': the nearest flag is --hosts-file"),

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 from bench.launcher import tools
-from bench.launcher.arguments import RESERVED_FLAGS, SWITCHES, VALUE_FLAGS
+from bench.launcher.arguments import RESERVED_CLIENT_FLAGS, RESERVED_SERVER_FLAGS, SWITCHES, VALUE_FLAGS
 from bench.launcher.errors import UsageError
 from bench.launcher.installation import RUN_NAME
 from bench.launcher.plan import CLIENT_BINARY, SERVER_BINARY
@@ -48,4 +48,4 @@ def _flags_of(program: Path) -> list[str]:
     """The flags in a program's help, except those that the launcher sets."""
     text = subprocess.run([program, "--help"], capture_output=True, text=True, check=False).stdout
     listed = re.findall(r"^(?:  -\w,| {5}) (--[\w-]+)", text, re.MULTILINE)
-    return [flag for flag in listed if flag not in RESERVED_FLAGS]
+    return [flag for flag in listed if flag not in (*RESERVED_SERVER_FLAGS, *RESERVED_CLIENT_FLAGS)]

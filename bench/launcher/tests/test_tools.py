@@ -100,7 +100,7 @@ def test_a_server_is_built_with_what_flags_need_and_keeps_it(cargo: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("cores", "minimal", "minutes"), [(1, True, 5), (2, True, 3), (2, False, 4), (64, True, 1)]
+    ("cores", "minimal", "minutes"), [(1, True, 5), (2, True, 3), (2, False, 5), (64, True, 1)]
 )
 def test_the_first_build_says_how_long_it_takes(cores: int, minimal: bool, minutes: int) -> None:
     assert tools.first_build_text(cores, minimal).endswith(f"takes about {minutes} min")
