@@ -73,7 +73,7 @@ while [ $# != 0 ]; do
         --install-system-packages) wanted=$all_groups install=yes ;;
         --all-seeds) wanted=$all_groups seeds_end=200 ;;
         --audit) is_audit=yes ;;
-        --) shift && break ;;
+        --) if [ $# = 1 ]; then refuse '-- needs a command'; else shift && break; fi ;;
         '#') set -- && break ;; # an interactive tcsh passes the comment of a pasted line on
         -h | --help) echo "$usage" && exit 0 ;;
         *) refuse "unknown argument $1" ;;
@@ -116,6 +116,8 @@ if [ "$rust" = "$tested_rust" ]; then lints='-D warnings'; else lints='--cap-lin
 export RUSTFLAGS="--cfg tokio_unstable $lints -C lto=off" RUSTDOCFLAGS=$lints
 # Lines for debuggers take time to write. A panic still names its line.
 export CARGO_PROFILE_DEV_DEBUG=false
+# Incremental data take time and over a gigabyte, and pay only after an edit.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 # As `cargo clippy` does it; but the linted code is also the tested code, and nothing is read twice.
 export RUSTC_WORKSPACE_WRAPPER=clippy-driver
 # The same cases for every change; PROPTEST_RNG_SEED=$RANDOM searches for others.
@@ -225,12 +227,13 @@ python_lints() {
 }
 
 build() {
-    local commit
+    local commit targets=(--bins --tests --examples)
+    if runs system; then targets+=(--benches); fi
     if runs simulation models; then needed 'build the simulation' build_test simulation batchkv-server/simulation; fi
     if runs models; then needed 'build the models' build_test loom batchkv-store/loom; fi
     beside simulated_checks
     # After those two, so that the programs are those that users have.
-    if runs quick system packages deployments; then needed 'build programs and tests' cargo build --workspace --all-targets; fi
+    if runs quick system packages deployments; then needed 'build programs and tests' cargo build --workspace "${targets[@]}"; fi
     # The tests of upgrades would build them, too, but beside tests that have time limits.
     if runs system; then step "build the server of $last_release" tests/released-server.sh "$last_release"; fi
     for commit in $older_releases; do
@@ -284,7 +287,10 @@ run_groups() {
         joined python_lints
         step 'quick: Rust tests' rust_tests
     fi
-    if runs system; then step 'system: Rust tests' rust_tests --tests -- --ignored --skip older_releases::; fi
+    if runs system; then
+        step 'system: Rust tests' rust_tests --tests -- --ignored --skip older_releases::
+        step 'system: batchkv-bench' passes 1 rust_tests --bin batchkv-bench -- --include-ignored
+    fi
     if runs packages; then step 'packages: older releases' passes 1 rust_tests --tests -- --ignored older_releases::; fi
     beside compiler_checks
     for group in quick system deployments; do

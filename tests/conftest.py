@@ -12,7 +12,7 @@ import pytest
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE))
-pytest.register_assert_rewrite("user_shell", "logged_servers")
+pytest.register_assert_rewrite("conformance", "user_shell", "logged_servers")
 
 from logged_servers import Servers  # noqa: E402
 from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402

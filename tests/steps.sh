@@ -5,6 +5,8 @@ records=$(mktemp -d)
 touch "$records/times" "$records/failed"
 declare -A background=()
 trap 'for group in "${background[@]}"; do kill -- "-$group" 2>/dev/null || true; done; rm -rf "$records"' EXIT
+# pytest catches Ctrl-C, and bash would then go on with the next step.
+trap 'exit 130' INT
 
 # step NAME COMMAND...: runs a command or a function, and prints its time. A failure is recorded, and the next steps still run.
 # Never call it in a condition: bash would then ignore the failed commands of a function.

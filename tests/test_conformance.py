@@ -8,13 +8,10 @@ from functools import cache, lru_cache
 from pathlib import Path
 
 import pytest
-
-pytest.register_assert_rewrite("conformance")
-
-from conformance.cases import CASES, Subject, a_full_store_gives_versions_and_deadlines  # noqa: E402
-from conformance.deployments import DEPLOYMENTS, Deployment, create_credentials, running  # noqa: E402
-from conformance.interfaces import CommandLine, Grpc, Http, Interface, Library  # noqa: E402
-from support import PROGRAMS_ABSENT, programs_absent  # noqa: E402
+from conformance.cases import CASES, Subject, a_full_store_gives_versions_and_deadlines
+from conformance.deployments import DEPLOYMENTS, Deployment, create_credentials, running
+from conformance.interfaces import CommandLine, Grpc, Http, Interface, Library
+from support import PROGRAMS_ABSENT, programs_absent
 
 pytestmark = pytest.mark.skipif(programs_absent() or not Library.PROGRAM.exists(), reason=f"{PROGRAMS_ABSENT} --all-targets")
 

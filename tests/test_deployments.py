@@ -101,6 +101,7 @@ def test_programs_without_assignments_get_p_mod_n(fake: Launcher) -> None:
     assert json.loads((fake.latest / "deployment.json").read_text())["placement"] == "modulo"
 
 
+@pytest.mark.full
 def test_colocation_is_named_and_is_no_finding(real: Launcher) -> None:
     summary, said = summary_of(real, "--colocate", "2", "--local", "--tasks", "2", *SMALL, "--secs", "2")
     assert "colocated" in said and not rules(summary) & {"shared-machine", "not-checked"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -28,6 +29,13 @@ def test_a_failed_step_ends_at_once_and_the_next_one_runs(script: str) -> None:
 def test_no_step_runs_after_a_needed_one_has_failed() -> None:
     assert "second" not in steps("needed first fails; step second true", code=1)
     assert "second" in steps("needed first true; step second true", code=0)
+
+
+def test_ctrl_c_ends_all_steps_also_if_a_program_catches_it() -> None:
+    script = "source tests/steps.sh; step first bash -c 'trap \"exit 2\" INT; kill -INT 0'; step second true"
+    command = ["env", "--default-signal=INT", "bash", "-c", script]
+    done = subprocess.run(command, cwd=CHECKOUT, start_new_session=True, capture_output=True, text=True, check=False)
+    assert done.returncode == 130 and "second" not in done.stdout
 
 
 @pytest.mark.parametrize("words", ["--only", "--only=", "--only quick,other", "--without other", "--only quick --without quick"])
