@@ -221,11 +221,6 @@ prepare() {
     if runs quick system interfaces packages deployments; then needed 'install Python packages' install_python_packages; fi
 }
 
-python_lints() {
-    step 'quick: ruff' .venv/bin/python -m ruff check
-    step 'quick: mypy' .venv/bin/python -m mypy
-}
-
 build() {
     local commit targets=(--bins --tests --examples)
     if runs system; then targets+=(--benches); fi
@@ -279,14 +274,12 @@ run_groups() {
     local group
     if runs quick; then
         needed 'quick: rustfmt' check_format
-        beside python_lints
+        step 'quick: ruff' .venv/bin/python -m ruff check
+        step 'quick: mypy' .venv/bin/python -m mypy
     fi
     if runs interfaces; then beside prepare_semver_checks; fi
     build
-    if runs quick; then
-        joined python_lints
-        step 'quick: Rust tests' rust_tests
-    fi
+    if runs quick; then step 'quick: Rust tests' rust_tests; fi
     if runs system; then
         step 'system: Rust tests' rust_tests --tests -- --ignored --skip older_releases::
         step 'system: batchkv-bench' passes 1 rust_tests --bin batchkv-bench -- --include-ignored
