@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from logged_servers import LONE_MEMBER, Servers
-from support import PROGRAMS, RUN_SECS_MAX, Launcher, run
+from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, Launcher, run
 
 from bench.launcher.study import measurement
 from bench.launcher.study import servers as stores
@@ -25,6 +25,21 @@ def warnings(*words: str) -> str:
     done = subprocess.run([CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stderr
+
+
+def at_the_question(servers: Servers, *command: str | Path, has_log: bool = False) -> tuple[subprocess.Popen, int]:
+    """A program that waits for the answer, and the user's side of its terminal."""
+    user, terminal = pty.openpty()
+    servers.callback(os.close, user)
+    errors = subprocess.DEVNULL if has_log else terminal
+    program = subprocess.Popen(["setsid", "--ctty", *command], stdin=terminal, stdout=subprocess.DEVNULL, stderr=errors)
+    servers.enter_context(program)
+    servers.callback(program.kill)
+    os.close(terminal)
+    shown = b""
+    while not shown.endswith(b"[y/N] "):
+        shown += os.read(user, 1000)
+    return program, user
 
 
 @pytest.mark.parametrize("flags", [(), LONE_MEMBER], ids=["single", "member"])
@@ -61,16 +76,7 @@ def test_it_looks_at_the_keys_that_the_run_may_write(servers: Servers, key: str,
 def test_a_terminal_gets_a_question(servers: Servers, answer: bytes | None, code: int, has_log: bool) -> None:
     server = servers.start()
     server.ask("SET", "17", "seventeen")
-    user, terminal = pty.openpty()
-    servers.callback(os.close, user)
-    command = ["setsid", "--ctty", CLIENT, *SHORT, "--hosts", server.host]
-    errors = subprocess.DEVNULL if has_log else terminal
-    client = servers.enter_context(subprocess.Popen(command, stdin=terminal, stdout=subprocess.DEVNULL, stderr=errors))
-    servers.callback(client.kill)
-    os.close(terminal)
-    shown = b""
-    while not shown.endswith(b"[y/N] "):
-        shown += os.read(user, 1000)
+    client, user = at_the_question(servers, CLIENT, *SHORT, "--hosts", server.host, has_log=has_log)
     if answer is None:
         client.send_signal(signal.SIGINT)
     else:
@@ -121,8 +127,24 @@ def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
         flag, url = store.words[:2]
         subprocess.run(["redis-cli", "-u", url, "HSET", "17", "name", "alice"], check=True)
         assert f"{FINDING} '17'" in warnings(flag, url)
-        for options in ("", "?mget"):
+        for options in ((), ("--target-options", "mget")):
             subprocess.run(["redis-cli", "-u", url, "SETRANGE", "18", "5000000", "x"], check=True)
-            assert f"1 of the run's first 100 keys cannot be read or holds a value {FINDING} '18'" in warnings(flag, url + options)
-        subprocess.run(["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~batchkv*", "(+set ~*)"], check=True)
+            assert f"1 of the run's first 100 keys cannot be read or holds a value {FINDING} '18'" in warnings(flag, url, *options)
+        # The keys below 100 can only be written.
+        subprocess.run(["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~???*", "(+set ~*)"], check=True)
         assert "100 of the run's first 100 keys cannot be read" in warnings(flag, url, "--mix", "update=1")
+
+
+@pytest.mark.full
+@pytest.mark.skipif(not stores.installed("redis"), reason="redis-server is not installed")
+def test_a_no_ends_a_study_and_a_yes_outlasts_the_idle_connections(servers: Servers, tmp_path: Path) -> None:
+    flag, url = servers.enter_context(stores.running("redis", PROGRAMS)).words[:2]
+    subprocess.run(["redis-cli", "-u", url, "SET", "17", "mine"], check=True)
+    study, user = at_the_question(servers, CHECKOUT / "run-study.sh", "stores", url, "--bin-dir", PROGRAMS, "--studies", tmp_path)
+    os.write(user, b"n\n")
+    assert study.wait(RUN_SECS_MAX) == 130
+    assert subprocess.check_output(["redis-cli", "-u", url, "GET", "17"]) == b"mine\n"
+    client, user = at_the_question(servers, CLIENT, *SHORT, flag, url)
+    subprocess.run(["redis-cli", "-u", url, "CLIENT", "KILL", "TYPE", "normal"], check=True)
+    os.write(user, b"y\n")
+    assert client.wait(RUN_SECS_MAX) == 0

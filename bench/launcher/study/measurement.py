@@ -25,6 +25,7 @@ from bench.launcher.study.turns_parser import TurnsParser
 from bench.launcher.terminal import say, warn
 
 OVERWRITE_WARNING = re.compile(r"^warning: .* that no benchmark wrote.*", re.MULTILINE)
+OVERWRITE_DECLINED = "the benchmark did not start, and wrote no record"
 Summary = dict[str, Any]
 # Gets the line by which the client announces its measured window.
 WindowHook = Callable[[str], None]
@@ -112,10 +113,11 @@ def run(
     files.mkdir(parents=True, exist_ok=True)
     summary.unlink(missing_ok=True)
     errors = files / "errors.log"
+    # The client asks before it overwrites a user's records. But in a background job, an ssh that reads the terminal would be suspended.
+    stdin = None if Path(command[0]).name == CLIENT_BINARY else subprocess.DEVNULL
     with (
         errors.open("w") as said,
-        # In a background job, an ssh that reads the terminal would be suspended.
-        subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running,
+        subprocess.Popen(command, stdin=stdin, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running,
     ):
         try:
             if on_start:
@@ -128,6 +130,9 @@ def run(
             running.wait()
             complaints = hidden(errors.read_text(encoding="utf-8", errors="replace"))
             errors.write_text(complaints, encoding="utf-8")
+    if OVERWRITE_DECLINED in complaints:
+        # The answer ends the whole study. After a failed run, the next one would ask again.
+        raise KeyboardInterrupt
     # The client has it on its error output, and a launcher among the client's other lines.
     for warning in OVERWRITE_WARNING.findall(complaints + (files / "output.log").read_text(encoding="utf-8")):
         warn(warning, installation.STUDY_NAME)

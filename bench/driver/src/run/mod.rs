@@ -105,8 +105,8 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         tokio::spawn(served);
     }
     run.connect().await?;
-    run.fit_default_load();
     run.guard_user_records().await?;
+    run.fit_default_load();
     let sampling = ResourceSampling::start(&run.outcome.roster.addresses());
     say(run.config.load_text());
     let window_start = run.stages().await;

@@ -13,6 +13,7 @@ use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::load::control::Command;
 use crate::load::survey;
+use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
 const CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite skips this check.";
@@ -50,6 +51,11 @@ impl Run {
         }
         if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             bail!("the benchmark did not start, and wrote no record");
+        }
+        if self.config.target.is_some() {
+            // Another store may have closed the idle connections meanwhile.
+            self.outcome.snapshots = Snapshots::default();
+            self.connect().await?;
         }
         Ok(())
     }

@@ -99,7 +99,8 @@ fn a_bound_or_a_rate_goes_to_a_cluster_from_few_tasks() {
     ] {
         let scratch = Scratch::new("in-flight");
         let output = scratch.path().display();
-        let job = "--records 2000 --batch-size 64 --operations 3000";
+        // The fake answers a group in one frame, also the survey's long ones.
+        let job = "--records 2000 --batch-size 64 --operations 3000 --value-bytes 32";
         let (code, text, complaints) =
             client(&format!("--hosts {host} {job} {flags} --output {output}"));
         assert_eq!(code, 0, "{flags}: {text}{complaints}");
