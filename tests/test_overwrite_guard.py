@@ -132,7 +132,7 @@ def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
             assert f"1 of the run's first 100 keys cannot be read or holds a value {FINDING} '18'" in warnings(flag, url, *options)
         # The keys below 100 can only be written.
         subprocess.run(["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~???*", "(+set ~*)"], check=True)
-        assert "100 of the run's first 100 keys cannot be read" in warnings(flag, url, "--mix", "update=1")
+        assert "100 of the run's first 100 keys cannot be read" in warnings(flag, url, "--mix", "update=1", "--no-verify")
 
 
 @pytest.mark.full
