@@ -27,8 +27,8 @@ PLOT_REQUIREMENTS = CHECKOUT / "plots" / "requirements.txt"
 # The packages whose name differs from their program's.
 PACKAGES = {"batchkv-client": "batchkv-driver"}
 # The time that the first build of client and server takes on one core, with a minimal server and with a whole one.
-# Measured in a new clone on a Zen 3.
-FIRST_BUILD_CPU_SECS = {True: 250, False: 550}
+# Estimated for a Zen 3, from the builds in bench/RESULTS.md.
+FIRST_BUILD_CPU_SECS = {True: 250, False: 600}
 # What a server's version says if the server lacks its optional parts, and its error for a flag that needs one.
 MINIMAL = "(minimal)"
 PART_IS_MISSING = "was built without"

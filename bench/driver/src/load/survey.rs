@@ -10,6 +10,10 @@ use crate::command::config::Config;
 
 /// The survey reads at most so many records, and as many counters.
 const RECORDS_MAX: u64 = 1 << 16;
+/// The records that a request should cover. With more, a store would have to buffer much of an earlier run's long values.
+const BATCH_BYTES: f64 = 128_000.0;
+/// Only the run's own batches may be longer.
+const BATCH_SIZE_MAX: usize = 1024;
 
 /// Records whose values no benchmark wrote.
 #[derive(Debug, Clone, Copy, Default)]
@@ -56,6 +60,12 @@ pub(crate) fn records(config: &Config) -> impl Iterator<Item = u64> + use<> {
     };
     let counters = FIRST_RECORD..FIRST_RECORD + spec.counters().min(RECORDS_MAX);
     (first..end.min(first + RECORDS_MAX)).chain(counters)
+}
+
+/// Gets in a request. With the batches of a run for latencies, the survey of a distant store would take minutes.
+pub(super) fn batch_size(config: &Config) -> usize {
+    let fitting = (BATCH_BYTES / config.spec.record_bytes()) as usize;
+    config.batch_size.max(fitting.min(BATCH_SIZE_MAX))
 }
 
 /// Whether some run of the benchmark can have left this value in this record.

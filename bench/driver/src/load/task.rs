@@ -22,11 +22,12 @@ use crate::load::pacing::{Open, Pacing};
 use crate::load::request::{LazyGeneration, Request};
 use crate::load::source::{CLOSING_BATCH_SIZE, Source};
 use crate::load::step::StepKind;
+use crate::load::survey;
 use crate::load::wave_queue::WaveQueue;
 use crate::load::worker::Worker;
 
-/// Least operations in a request of the survey and the load: small batches are for latencies, which nobody
-/// measures there.
+/// Least operations in a request of the load: small batches are for latencies, which nobody measures
+/// while loading.
 const LOAD_BATCH_SIZE_MIN: usize = 1024;
 
 /// Longest sleep, so that a worker's stop is seen soon.
@@ -89,12 +90,11 @@ impl Task {
     ) -> Self {
         let pairs = worker.spec.mix().share(Kind::ReadModifyWrite) > 0.0;
         let full_steps = match source {
-            Source::Load(_) | Source::Counters(..) | Source::Gets(StepKind::SurveyGet, _) => {
-                worker.batch_size.max(LOAD_BATCH_SIZE_MIN)
-            }
+            Source::Load(_) | Source::Counters(..) => worker.batch_size.max(LOAD_BATCH_SIZE_MIN),
             Source::Closing { .. } => CLOSING_BATCH_SIZE,
             // Room for both halves of a read-modify-write is left.
             Source::Run { .. } => worker.batch_size - usize::from(pairs),
+            Source::Gets(StepKind::SurveyGet, _) => survey::batch_size(config),
             Source::Gets(..) => worker.batch_size,
         };
         let is_run = matches!(source, Source::Run(_));
