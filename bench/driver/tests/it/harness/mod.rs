@@ -312,6 +312,8 @@ pub fn program(words: &str) -> Command {
     // The tests of a run check the whole output.
     let measures = words.starts_with("--") || words.starts_with("merge");
     command.args(measures.then_some("--details"));
+    // At the terminal of whoever runs the tests, the client might ask whether to overwrite.
+    command.stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
