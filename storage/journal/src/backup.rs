@@ -8,12 +8,11 @@ use crate::directory::{Directory, File};
 use crate::error::OpenError;
 use crate::format::{UNFINISHED_COPY, length_without_zeros};
 use crate::recovery::JournalFiles;
+use crate::segment_reader::PIECE_BYTES;
 use std::io;
 
 /// The unit in which the system reads.
 const PAGE_BYTES: usize = 4096;
-/// The unit in which a checkpoint is copied. A checkpoint does not change, so the unit can be larger.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// The open files that a start would read.
 #[derive(Debug)]
@@ -88,12 +87,16 @@ impl<F: File> BackupFiles<F> {
 
     fn copy_files(&self, directory: &impl Directory) -> io::Result<()> {
         for (name, segment) in self.segments.iter().rev() {
-            let content = read_backwards(segment)?;
-            let used = length_without_zeros(&content);
             let copy = directory.create(name, 0)?;
-            copy.write_at(&content[..used], 0)?;
+            let bytes = read_backwards(segment, |piece, offset| {
+                let used = &piece[..length_without_zeros(piece)];
+                if used.is_empty() {
+                    return Ok(());
+                }
+                copy.write_at(used, offset)
+            })?;
             // A record may end in zeros.
-            copy.cut(content.len() as u64)?;
+            copy.cut(bytes as u64)?;
             copy.sync()?;
         }
         if let Some((name, checkpoint)) = &self.checkpoint {
@@ -112,16 +115,24 @@ impl<F: File> BackupFiles<F> {
     }
 }
 
-/// Reads a segment from its last page to its first. The journal cuts the zeros off a segment that it leaves; the read then
-/// starts again.
-fn read_backwards(segment: &impl File) -> io::Result<Vec<u8>> {
+/// Reads a segment from its last page to its first, passes its pieces and their offsets to `take`, and returns its length.
+/// The journal cuts the zeros off a segment that it leaves; the read then starts again.
+fn read_backwards(
+    segment: &impl File,
+    mut take: impl FnMut(&[u8], u64) -> io::Result<()>,
+) -> io::Result<usize> {
+    let mut piece = Vec::new();
     loop {
-        let mut content = vec![0; length(segment)?];
-        let mut pages = content.chunks_mut(PAGE_BYTES).enumerate().rev();
-        let read = pages
-            .try_for_each(|(number, page)| segment.read_at(page, (number * PAGE_BYTES) as u64));
-        if read.is_ok() || length(segment)? >= content.len() {
-            return read.map(|()| content);
+        let bytes = length(segment)?;
+        let read = (0..bytes).step_by(PIECE_BYTES).rev().try_for_each(|start| {
+            piece.resize(PIECE_BYTES.min(bytes - start), 0);
+            for (number, page) in piece.chunks_mut(PAGE_BYTES).enumerate().rev() {
+                segment.read_at(page, (start + number * PAGE_BYTES) as u64)?;
+            }
+            take(&piece, start as u64)
+        });
+        if read.is_ok() || length(segment)? >= bytes {
+            return read.map(|()| bytes);
         }
     }
 }
@@ -174,11 +185,16 @@ mod tests {
     fn a_segment_is_read_again_only_if_it_was_cut() {
         let read = |bytes_after_read| {
             let was_read = Cell::new(false);
-            read_backwards(&Segment {
+            let segment = Segment {
                 bytes_after_read,
                 was_read,
-            })
-            .ok()
+            };
+            let mut content = Vec::new();
+            let read = read_backwards(&segment, |piece, _| {
+                content = piece.to_vec();
+                Ok(())
+            });
+            read.is_ok().then_some(content)
         };
         assert_eq!(read(5000), Some(vec![1; 5000]));
         assert_eq!(read(3 * PAGE_BYTES as u64), None);

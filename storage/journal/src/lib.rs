@@ -37,6 +37,8 @@ mod old_names;
 mod recovery;
 mod recovery_progress;
 mod replay;
+mod segment_reader;
+mod segment_replay;
 mod write_buffer;
 mod writer;
 

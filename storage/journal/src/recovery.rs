@@ -1,27 +1,17 @@
 //! Recovery: reads the checkpoint and the log of a directory when a store starts.
 
-use crate::checkpoint::{check_header, read};
+use crate::checkpoint::read;
 use crate::directory::{Directory, File};
 use crate::error::{Damage, OpenError};
 use crate::format::{
-    FileKind, FramedRecord, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_CHECKPOINT,
-    UNFINISHED_COPY, UNFINISHED_SEGMENT, length_without_zeros,
+    FileKind, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_CHECKPOINT, UNFINISHED_COPY,
+    UNFINISHED_SEGMENT,
 };
-use crate::last_segment::LastSegment;
-use crate::replay::{RecoveryReport, Replay};
+use crate::last_segment::{self, LastSegment};
+use crate::replay::{Preview, RecoveryReport, Replay};
+use crate::segment_replay::SegmentReplay;
 use crate::writer::{Journal, Options};
 use std::collections::VecDeque;
-use std::io;
-
-/// The end of a segment's records.
-struct LogEnd {
-    /// Its offset, in bytes.
-    offset: usize,
-    /// The offset up to which a later record proves that all bytes were synced.
-    synced: usize,
-    /// The sequence number of the last record.
-    last: u64,
-}
 
 /// Reads the content of `directory` into `replay`, and returns the journal that continues after it. An existing store keeps
 /// its id, see [`Journal::store`]. Only a new store gets the id in `options`.
@@ -82,7 +72,7 @@ pub(crate) struct JournalFiles {
     checkpoint: Option<u64>,
     /// The segments to read, by the sequence numbers of their first records.
     needed: Vec<u64>,
-    /// Names of unfinished files, and of segments that the checkpoint replaces.
+    /// Names of unfinished files, and of files that the checkpoint replaces.
     superfluous: Vec<String>,
 }
 
@@ -106,7 +96,10 @@ impl JournalFiles {
         let needed = firsts.split_off(needed.unwrap_or(0));
         let unfinished = [UNFINISHED_CHECKPOINT, UNFINISHED_SEGMENT, SPARE_SEGMENT];
         let unfinished = unfinished.map(str::to_owned).into_iter();
-        let superfluous = unfinished.filter(|name| names.contains(name));
+        let replaced = numbers(FileKind::Checkpoint).filter(|number| Some(*number) < checkpoint);
+        let superfluous = unfinished
+            .filter(|name| names.contains(name))
+            .chain(replaced.map(|number| FileKind::Checkpoint.name(number)));
         Ok(Self {
             checkpoint,
             needed,
@@ -134,6 +127,11 @@ impl JournalFiles {
     }
 
     fn remove_superfluous<D: Directory>(&self, directory: &D) -> Result<(), OpenError> {
+        // The last process may have ended before the name of its newest checkpoint was durable.
+        if !self.superfluous.is_empty() {
+            let synced = directory.sync();
+            synced.map_err(|cause| OpenError::system("the directory", cause))?;
+        }
         for name in &self.superfluous {
             let removed = directory.remove(name);
             removed.map_err(|cause| OpenError::system(name, cause))?;
@@ -163,14 +161,13 @@ impl JournalFiles {
         if let Some(checkpoint) = self.checkpoint {
             read(directory, store, checkpoint, replay)?;
         }
-        let mut found = OpenedLog {
-            recovered,
-            store,
-            last: 0,
-            end: None,
-        };
-        for index in 0..self.needed.len() {
-            self.read_segment(directory, index, &mut found, replay)?;
+        let mut previewed = 0;
+        if replay.wants_preview() {
+            previewed = self.read_log(directory, store, recovered, &mut Preview(replay))?.last;
+        }
+        let mut found = self.read_log(directory, store, recovered, replay)?;
+        if found.last < previewed {
+            return Err(OpenError::system("the log", last_segment::changed()));
         }
         let checkpoint = self.checkpoint.unwrap_or(0);
         if found.last < checkpoint && replay.is_whole_without_log() {
@@ -190,12 +187,31 @@ impl JournalFiles {
         Ok(found)
     }
 
+    fn read_log<D: Directory>(
+        &self,
+        directory: &D,
+        store: [u8; 16],
+        recovered: RecoveryReport,
+        replay: &mut dyn Replay,
+    ) -> Result<OpenedLog<D::File>, OpenError> {
+        let mut found = OpenedLog {
+            recovered,
+            store,
+            last: 0,
+            end: None,
+        };
+        for index in 0..self.needed.len() {
+            self.read_segment(directory, index, &mut found, replay)?;
+        }
+        Ok(found)
+    }
+
     fn read_segment<D: Directory>(
         &self,
         directory: &D,
         index: usize,
         found: &mut OpenedLog<D::File>,
-        replay: &mut impl Replay,
+        replay: &mut dyn Replay,
     ) -> Result<(), OpenError> {
         let (first, checkpoint) = (self.needed[index], self.checkpoint.unwrap_or(0));
         let name = FileKind::Segment.name(first);
@@ -213,25 +229,20 @@ impl JournalFiles {
         }
         let file = directory.open(&name);
         let file = file.map_err(|cause| OpenError::system(&name, cause))?;
-        let segment = LoadedSegment::new(&name, &file, (found.store, first))?;
         let next = self.needed.get(index + 1).copied();
-        let end = segment.replay((checkpoint, next), &mut found.recovered, replay)?;
-        if let Some(damage) = segment.damage(&end, next) {
-            Err(damage)?;
-        }
+        let mut segment = SegmentReplay::new(&name, &file, found.store, first, next)?;
+        let end = segment.replay(checkpoint, &mut found.recovered, replay)?;
+        let garbage_bytes = segment.check_rest(&end)?;
         found.last = end.last;
         if next.is_none() {
-            found.recovered.cut_bytes = segment.garbage_bytes(&end) as u64;
-            let mut unproven = segment.bytes;
-            unproven.truncate(end.offset);
-            unproven.drain(..end.synced);
+            found.recovered.cut_bytes = garbage_bytes;
             found.end = Some(LastSegment {
                 name,
                 first,
                 last: end.last,
                 file,
-                from: end.synced as u64,
-                unproven,
+                from: end.synced,
+                end: end.offset,
             });
         }
         Ok(())
@@ -269,111 +280,3 @@ fn bytes<D: Directory>(
     names.into_iter().map(bytes).sum()
 }
 
-/// A segment in memory.
-struct LoadedSegment<'a> {
-    name: &'a str,
-    first: u64,
-    bytes: Vec<u8>,
-}
-
-impl<'a> LoadedSegment<'a> {
-    fn new(
-        name: &'a str,
-        file: &impl File,
-        (store, first): ([u8; 16], u64),
-    ) -> Result<Self, OpenError> {
-        let read = || -> io::Result<Vec<u8>> {
-            let bytes = usize::try_from(file.bytes()?).map_err(io::Error::other)?;
-            let mut buffer = vec![0; bytes];
-            file.read_at(&mut buffer, 0)?;
-            Ok(buffer)
-        };
-        let bytes = read().map_err(|cause| OpenError::system(name, cause))?;
-        check_header(
-            name,
-            Header::decode(FileKind::Segment, &bytes),
-            (store, first),
-        )?;
-        Ok(Self { name, first, bytes })
-    }
-
-    /// Passes the complete records from the beginning on to `replay`. It skips records that the checkpoint includes. It also
-    /// stops at record `next`, with which the next segment begins: during the change of segments both got all records.
-    fn replay(
-        &self,
-        (checkpoint, next): (u64, Option<u64>),
-        recovered: &mut RecoveryReport,
-        replay: &mut impl Replay,
-    ) -> Result<LogEnd, OpenError> {
-        let (mut offset, mut last) = (HEADER_BYTES, self.first - 1);
-        // Records that no later record proves to be synced yet, with the offsets of their ends.
-        let (mut synced, mut unproven) = (offset, VecDeque::new());
-        while let Some(record) = FramedRecord::read(&self.bytes[offset..]) {
-            let is_mark = record.body.is_empty();
-            let is_in_next = !is_mark && next == Some(record.numbers[0]);
-            if record.numbers[0] != last + u64::from(!is_mark) || is_in_next {
-                break;
-            }
-            offset += record.bytes();
-            last = record.numbers[0];
-            while let Some(&(_, end)) = unproven
-                .front()
-                .filter(|(number, _)| *number <= record.numbers[1])
-            {
-                synced = end;
-                unproven.pop_front();
-            }
-            if !is_mark {
-                unproven.push_back((last, offset));
-            }
-            if !is_mark && last > checkpoint {
-                let refused = |reason| OpenError::Refused {
-                    file: self.name.to_owned(),
-                    reason,
-                };
-                replay.record(last, record.body).map_err(refused)?;
-                recovered.records += 1;
-                recovered.record_bytes += record.bytes() as u64;
-            }
-        }
-        replay.progress(self.bytes.len() as u64);
-        Ok(LogEnd {
-            offset,
-            synced,
-            last,
-        })
-    }
-
-    /// Returns the number of bytes from the end of the records to the last byte that is not zero.
-    fn garbage_bytes(&self, end: &LogEnd) -> usize {
-        length_without_zeros(&self.bytes[end.offset..])
-    }
-
-    /// Returns the damage after the last complete record, if there is any. In a segment with a `next` one, records must reach
-    /// up to `next`. A mark after them may be torn, because marks are not always synced. In the last segment, only a record
-    /// that later bytes prove to have been synced counts as damaged.
-    fn damage(&self, end: &LogEnd, next: Option<u64>) -> Option<Damage> {
-        let garbage = self.garbage_bytes(end);
-        let is_damaged = match next {
-            Some(next) => garbage > 0 && end.last + 1 < next,
-            None => self.is_synced_after(end, garbage),
-        };
-        is_damaged.then(|| Damage {
-            file: self.name.to_owned(),
-            offset: end.offset as u64,
-            what: "a record that was synced is damaged",
-        })
-    }
-
-    /// Whether a record or mark after the end proves that the record expected there was synced.
-    fn is_synced_after(&self, end: &LogEnd, garbage_bytes: usize) -> bool {
-        (end.offset..end.offset + garbage_bytes).any(|at| {
-            // Nearly all offsets are ruled out by their sequence number, before a checksum is computed.
-            let is_near = |number: u64| number.wrapping_sub(end.last) <= u64::from(u32::MAX);
-            let bytes = &self.bytes[at..];
-            let sequence = bytes.get(8..16).and_then(|bytes| bytes.first_chunk());
-            sequence.is_some_and(|&bytes| is_near(u64::from_le_bytes(bytes)))
-                && FramedRecord::read(bytes).is_some_and(|record| record.numbers[1] > end.last)
-        })
-    }
-}

@@ -14,6 +14,19 @@ pub trait Replay {
     /// As for a block.
     fn record(&mut self, sequence: u64, body: &[u8]) -> Result<(), String>;
 
+    /// Whether all records go to [`preview`](Self::preview) first. It is asked after the last block.
+    fn wants_preview(&self) -> bool {
+        false
+    }
+
+    /// A record that [`record`](Self::record) gets later.
+    ///
+    /// # Errors
+    /// As for a block.
+    fn preview(&mut self, _body: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Whether the checkpoint alone is a consistent state. This matters if a power loss has cut the log short before the
     /// checkpoint's position.
     fn is_whole_without_log(&self) -> bool {
@@ -29,6 +42,19 @@ pub trait Replay {
     /// The reason why the store belongs to another kind of server.
     fn begin(&mut self, _store: [u8; 16], _bytes: u64) -> Result<(), String> {
         Ok(())
+    }
+}
+
+/// Passes records to [`Replay::preview`].
+pub(crate) struct Preview<'a>(pub(crate) &'a mut dyn Replay);
+
+impl Replay for Preview<'_> {
+    fn block(&mut self, _body: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn record(&mut self, _sequence: u64, body: &[u8]) -> Result<(), String> {
+        self.0.preview(body)
     }
 }
 

@@ -10,6 +10,7 @@ use crate::format::{
 };
 use crate::last_segment::LastSegment;
 use crate::replay::RecoveryReport;
+use crate::segment_reader::PIECE_BYTES;
 use crate::write_buffer::WriteBuffer;
 use std::collections::VecDeque;
 use std::io;
@@ -521,7 +522,7 @@ impl<F: File> Segment<F> {
     /// Continues in a recovered segment, which ends with its last record. It accepts `room_bytes` more bytes, if the disk has
     /// them.
     fn resume(old: LastSegment<F>, room_bytes: u64) -> Self {
-        let end = old.end();
+        let end = old.end;
         Self {
             file: Arc::new(old.file),
             name: old.name,
@@ -551,9 +552,12 @@ impl<F: File> Segment<F> {
     /// Syncs while another sync is running. If that other sync fails, the system drops the unwritten data and reports the
     /// error only once. The data is therefore written again first.
     fn sync_again(&self) -> io::Result<()> {
-        let mut unsynced = vec![0; (self.end - self.synced) as usize];
-        self.file.read_at(&mut unsynced, self.synced)?;
-        self.file.write_at(&unsynced, self.synced)?;
+        let mut piece = Vec::new();
+        for offset in (self.synced..self.end).step_by(PIECE_BYTES) {
+            piece.resize(PIECE_BYTES.min((self.end - offset) as usize), 0);
+            self.file.read_at(&mut piece, offset)?;
+            self.file.write_at(&piece, offset)?;
+        }
         self.file.sync()
     }
 }

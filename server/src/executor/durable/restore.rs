@@ -1,14 +1,22 @@
 //! Restores the store's content from the checkpoint and the log at a start.
+//!
+//! A checkpoint has records that were written during its copy. The log brings back those that were deleted to make room for them.
+//! Where both might not fit, a preview first removes every key that the log writes. During the replay the store then has only
+//! records that it also had at that point of the log.
 
 use std::sync::Arc;
 
 use batchkv_journal::{IN_FILES, LastVersion, Progress, Replay};
 use batchkv_protocol::record::{Effect, Meta, Record};
-use batchkv_protocol::{AnswerBuffer, Counters, PartitionMap};
+use batchkv_protocol::{AnswerBuffer, Counters, Operation, PartitionMap};
 use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
 
 use super::assignment::StoreOwner;
 use super::log_record;
+use crate::config::Config;
+
+/// No record takes more memory than this many times its bytes in a file.
+const MEMORY_PER_FILE_BYTE: u64 = 8;
 
 /// Executes the rows of a checkpoint or log on an engine.
 pub(super) struct LogReplay<'a, E> {
@@ -17,6 +25,9 @@ pub(super) struct LogReplay<'a, E> {
     /// The server whose records are expected.
     server: StoreOwner,
     progress: Progress,
+    max_memory_bytes: Option<u64>,
+    /// The length of the checkpoint and the log.
+    file_bytes: u64,
     /// The highest version so far.
     pub(super) last_version: u64,
 }
@@ -24,13 +35,15 @@ pub(super) struct LogReplay<'a, E> {
 impl<'a, E: Exportable> LogReplay<'a, E> {
     pub(super) fn new(
         engine: &'a E,
-        map: &'a PartitionMap,
+        config: &'a Config,
         server: StoreOwner,
         notice: Arc<dyn Fn(String) + Send + Sync>,
     ) -> Self {
         Self {
             engine,
-            map,
+            map: &config.map,
+            max_memory_bytes: config.max_memory_bytes,
+            file_bytes: 0,
             server,
             progress: Progress::new(notice),
             last_version: 0,
@@ -127,6 +140,7 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
 impl<E: Exportable> Replay for LogReplay<'_, E> {
     fn begin(&mut self, store: [u8; 16], bytes: u64) -> Result<(), String> {
         self.progress.begin(bytes);
+        self.file_bytes = bytes;
         self.server.check(store)
     }
 
@@ -147,6 +161,27 @@ impl<E: Exportable> Replay for LogReplay<'_, E> {
 
     fn record(&mut self, _sequence: u64, body: &[u8]) -> Result<(), String> {
         self.rows(body)
+    }
+
+    fn wants_preview(&self) -> bool {
+        let may_exceed = |max_bytes| MEMORY_PER_FILE_BYTE * self.file_bytes > max_bytes;
+        let has_records = self.engine.on_disk().is_none() && self.engine.usage().records > 0;
+        has_records && self.max_memory_bytes.is_some_and(may_exceed)
+    }
+
+    fn preview(&mut self, body: &[u8]) -> Result<(), String> {
+        let mut window = Vec::with_capacity(WINDOW_OPERATIONS);
+        // A row that has only a version names a key that nobody has, so its record stays.
+        for key in log_record::keys(body) {
+            let partition = self.map.partition_of(key);
+            let delete = Operation::Delete { key: key.into() };
+            window.push(WindowOperation::ungrouped(window.len(), partition, delete));
+            if window.len() == WINDOW_OPERATIONS {
+                self.execute(&window)?;
+                window.clear();
+            }
+        }
+        self.execute(&window)
     }
 
     fn progress(&mut self, bytes: u64) {

@@ -245,7 +245,7 @@ pub(super) fn restore<E: Exportable, D: Directory>(
         zeros_bytes: durability.sync.zeros_bytes(),
     };
     let began = Instant::now();
-    let mut replay = LogReplay::new(&engine, &config.map, server, Arc::clone(notice));
+    let mut replay = LogReplay::new(&engine, config, server, Arc::clone(notice));
     let opened = open(disk, options, &mut replay);
     let (journal, recovered) = opened.map_err(|cause| DurableError::Open {
         directory: directory.clone(),
