@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from logged_servers import LONE_MEMBER, Server, Servers, wait_until
 
@@ -44,6 +46,24 @@ def test_scripts_on_two_keys_are_admitted_one_by_one(servers: Servers) -> None:
     script = SETTING_SCRIPT.replace("ARGV[1]", "('v'):rep(3000)")
     replies = nearly_full_member(servers).pipeline(f"{script} {key}" for key in "ab")
     assert replies[0] == OK and replies[1].startswith(b"-OOM")
+
+
+@pytest.mark.parametrize(
+    ("flags", "percent"),
+    [((), 88), ((), 95), (("--engine=dashmap",), 88), (("--sync=none", "--data-dir"), 95), (LONE_MEMBER, 85)],
+)
+def test_a_store_of_permanent_records_keeps_its_locks_while_puts_fit(servers: Servers, tmp_path: Path, flags: tuple, percent: int) -> None:
+    directory = [tmp_path / "data"] if "--data-dir" in flags else []
+    server = servers.start("--max-memory=8MiB", "--when-full=evict-expiring", *flags, *directory)
+    locks = [f"SET lock-{number} x NX EX 3600" for number in range(20)]
+    assert set(server.pipeline(locks)) == {OK}
+    keys = 0
+    while used_bytes(server) < (8 << 20) * percent / 100:
+        assert server.ask("SET", keys, "v" * 30_000) == OK
+        keys += 1
+    assert set(server.pipeline(locks)) == {b"$-1\r\n"}
+    # The rest of the memory still works as a cache.
+    assert {server.ask("SET", f"cached-{number}", "v" * 5000, "EX", 3600) for number in range(400)} == {OK}
 
 
 @pytest.mark.parametrize(

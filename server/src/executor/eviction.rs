@@ -40,10 +40,7 @@ impl Eviction {
         };
         evictor.count_uses(window);
         let put_bytes = memory_limit::put_bytes(window.iter().map(|placed| placed.operation));
-        let Some(wanted) = evictor.wanted_room(put_bytes) else {
-            return;
-        };
-        let lacks_room = || !memory_limit::has_room(engine, evictor.max_bytes(), wanted);
+        let lacks_room = || evictor.lacks_room(engine, put_bytes);
         while put_bytes > 0 && lacks_room() {
             let sampled = if self.is_exhausted.load(Relaxed) {
                 None

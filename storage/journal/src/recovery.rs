@@ -163,7 +163,9 @@ impl JournalFiles {
         }
         let mut previewed = 0;
         if replay.wants_preview() {
-            previewed = self.read_log(directory, store, recovered, &mut Preview(replay))?.last;
+            previewed = self
+                .read_log(directory, store, recovered, &mut Preview(replay))?
+                .last;
         }
         let mut found = self.read_log(directory, store, recovered, replay)?;
         if found.last < previewed {
@@ -279,4 +281,3 @@ fn bytes<D: Directory>(
     };
     names.into_iter().map(bytes).sum()
 }
-

@@ -41,8 +41,17 @@ impl<'a, F: File> SegmentReplay<'a, F> {
         let system = |cause| OpenError::system(name, cause);
         let mut reader = SegmentReader::new(file).map_err(system)?;
         let head = reader.bytes(0, HEADER_BYTES).map_err(system)?;
-        check_header(name, Header::decode(FileKind::Segment, head), (store, first))?;
-        Ok(Self { name, reader, first, next })
+        check_header(
+            name,
+            Header::decode(FileKind::Segment, head),
+            (store, first),
+        )?;
+        Ok(Self {
+            name,
+            reader,
+            first,
+            next,
+        })
     }
 
     /// Passes the complete records after `checkpoint` to `replay`. It stops at the first record of the next segment: during the
@@ -70,7 +79,8 @@ impl<'a, F: File> SegmentReplay<'a, F> {
             }
             end.offset += record.bytes() as u64;
             end.last = sequence;
-            while let Some(&(_, offset)) = unproven.front().filter(|(number, _)| *number <= durable) {
+            while let Some(&(_, offset)) = unproven.front().filter(|(number, _)| *number <= durable)
+            {
                 end.synced = offset;
                 unproven.pop_front();
             }
@@ -78,7 +88,10 @@ impl<'a, F: File> SegmentReplay<'a, F> {
                 continue;
             }
             let stretch = end.offset / PROOF_BYTES;
-            if unproven.back().is_some_and(|(_, offset)| offset / PROOF_BYTES == stretch) {
+            if unproven
+                .back()
+                .is_some_and(|(_, offset)| offset / PROOF_BYTES == stretch)
+            {
                 unproven.pop_back();
             }
             unproven.push_back((sequence, end.offset));

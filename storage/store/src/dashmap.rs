@@ -5,7 +5,7 @@ use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
     WindowOperation, answer_delete, answer_put,
 };
-use crate::keyspace::{Keyspace, KeyspaceCounter};
+use crate::keyspace::{CountedRecord, Keyspace, KeyspaceCounter};
 use crate::read_versions::{self, ReadVersionBytes};
 use crate::reserved_keys::ReservedKeys;
 use ::dashmap::DashMap;
@@ -147,7 +147,7 @@ impl Dashmap {
                     .exchange(0, read_version_bytes(record));
                 self.reserved_keys.note(vacant.key());
                 self.keyspace
-                    .change(partition, key, None, Some(record.meta.deadline));
+                    .change(partition, key, None, Some(CountedRecord::of(record)));
                 vacant.insert(OwnedRecord::new(record));
                 Ok(())
             }
@@ -175,8 +175,8 @@ impl Dashmap {
         self.keyspace.change(
             partition,
             key,
-            Some(old.meta.deadline),
-            Some(new.meta.deadline),
+            Some(CountedRecord::of(old)),
+            Some(CountedRecord::of(new)),
         );
         *present = OwnedRecord::new(new);
         Ok(())
@@ -184,8 +184,12 @@ impl Dashmap {
 
     /// Stops counting a removed record, and returns its version and deadline.
     fn release(&self, partition: u32, key: &[u8], removed: &OwnedRecord) -> Meta {
-        self.keyspace
-            .change(partition, key, Some(removed.record().meta.deadline), None);
+        self.keyspace.change(
+            partition,
+            key,
+            Some(CountedRecord::of(removed.record())),
+            None,
+        );
         self.memory_bytes
             .fetch_sub(record_bytes(key, removed.record()), Relaxed);
         self.read_version_bytes

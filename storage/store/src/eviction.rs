@@ -131,6 +131,30 @@ impl Evictor {
         (put_bytes <= self.max_bytes / 2).then_some(put_bytes + reserve)
     }
 
+    /// The most memory that evictions may keep free beside a put's own: half of what the candidates take. A store that is full of
+    /// permanent records could otherwise lose every candidate, and still miss its reserve.
+    #[must_use]
+    pub fn reserve_bytes_max(&self, engine: &dyn Exportable) -> u64 {
+        match (self.policy, engine.keyspace_counter()) {
+            (EvictionPolicy::Expiring, Some(counter)) => counter.expiring_bytes() / 2,
+            _ => u64::MAX,
+        }
+    }
+
+    /// Whether a single server should evict before it takes `put_bytes`.
+    #[must_use]
+    pub fn lacks_room(&self, engine: &dyn Exportable, put_bytes: u64) -> bool {
+        let Some(wanted) = self.wanted_room(put_bytes) else {
+            return false;
+        };
+        if memory_limit::has_room(engine, self.max_bytes, wanted) {
+            return false;
+        }
+        self.policy == EvictionPolicy::Any
+            || memory_limit::free_bytes(engine, self.max_bytes)
+                < put_bytes.saturating_add(self.reserve_bytes_max(engine))
+    }
+
     /// The encoded update that evicts a victim. It spares a record that has lost its deadline meanwhile, if the policy does.
     #[must_use]
     pub fn removal(&self) -> Vec<u8> {

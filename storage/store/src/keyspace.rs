@@ -5,6 +5,7 @@
 use std::ops::AddAssign;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use batchkv_protocol::record::{Meta, Record};
 use thread_local::ThreadLocal;
 
 use crate::reserved_keys::RESERVED_PREFIX;
@@ -106,6 +107,44 @@ fn not_negative(sum: u64) -> u64 {
 pub struct KeyspaceCounter {
     threads: ThreadLocal<Box<[PartitionChanges]>>,
     partitions: u32,
+    expiring_bytes: ThreadLocal<ExpiringBytes>,
+}
+
+/// One thread's changes of [`KeyspaceCounter::expiring_bytes`], modulo 2^64.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct ExpiringBytes(AtomicU64);
+
+/// The facts of a record that are counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CountedRecord {
+    /// 0 without a deadline.
+    deadline: u64,
+    /// Also 0 without a deadline, so that all plain records are equal.
+    value_bytes: usize,
+}
+
+impl CountedRecord {
+    #[inline(always)]
+    pub(crate) fn new(deadline: u64, value_bytes: usize) -> Self {
+        let value_bytes = if deadline == 0 { 0 } else { value_bytes };
+        Self {
+            deadline,
+            value_bytes,
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn of(record: Record<'_>) -> Self {
+        Self::new(record.meta.deadline, record.value.len())
+    }
+
+    fn expiring_bytes(self, key: &[u8]) -> u64 {
+        if self.deadline == 0 {
+            return 0;
+        }
+        (key.len() + self.value_bytes + size_of::<Meta>()) as u64
+    }
 }
 
 /// One thread's changes, modulo 2^64. Only that thread writes them.
@@ -128,6 +167,7 @@ impl KeyspaceCounter {
         Self {
             threads: ThreadLocal::new(),
             partitions,
+            expiring_bytes: ThreadLocal::new(),
         }
     }
 
@@ -140,19 +180,37 @@ impl KeyspaceCounter {
         &self.threads.get_or(new)[partition as usize]
     }
 
-    /// Counts a change of a key. Each side has the record's deadline, which may be 0, or is `None` without a record.
+    /// Counts a change of a key. A side without a record is `None`.
     #[inline(always)]
-    pub(crate) fn change(&self, partition: u32, key: &[u8], old: Option<u64>, new: Option<u64>) {
-        let keeps_deadline = old.unwrap_or(0) == new.unwrap_or(0);
-        if old != new && !(keeps_deadline && database_of(key) == 0) {
+    pub(crate) fn change(
+        &self,
+        partition: u32,
+        key: &[u8],
+        old: Option<CountedRecord>,
+        new: Option<CountedRecord>,
+    ) {
+        let is_plain = |record: Option<CountedRecord>| record.is_none_or(|it| it.deadline == 0);
+        if old != new && !(is_plain(old) && is_plain(new) && database_of(key) == 0) {
             self.count(partition, key, old, new);
         }
     }
 
     #[inline(never)]
-    fn count(&self, partition: u32, key: &[u8], old: Option<u64>, new: Option<u64>) {
-        let old = old.map(DatabaseCounts::of_record).unwrap_or_default();
-        let new = new.map(DatabaseCounts::of_record).unwrap_or_default();
+    fn count(
+        &self,
+        partition: u32,
+        key: &[u8],
+        old: Option<CountedRecord>,
+        new: Option<CountedRecord>,
+    ) {
+        let bytes = |record: Option<CountedRecord>| record.map_or(0, |it| it.expiring_bytes(key));
+        add(
+            &self.expiring_bytes.get_or_default().0,
+            bytes(new).wrapping_sub(bytes(old)),
+        );
+        let counts = |record: CountedRecord| DatabaseCounts::of_record(record.deadline);
+        let old = old.map(counts).unwrap_or_default();
+        let new = new.map(counts).unwrap_or_default();
         let changes = &self.own(partition).databases[database_of(key)];
         add(&changes.records, new.records.wrapping_sub(old.records));
         add(&changes.expiring, new.expiring.wrapping_sub(old.expiring));
@@ -160,6 +218,15 @@ impl KeyspaceCounter {
             &changes.deadline_sum,
             new.deadline_sum.wrapping_sub(old.deadline_sum),
         );
+    }
+
+    /// The bytes of keys, values and metadata of all records with a deadline.
+    pub(crate) fn expiring_bytes(&self) -> u64 {
+        let changes = self
+            .expiring_bytes
+            .iter()
+            .map(|bytes| bytes.0.load(Relaxed));
+        not_negative(changes.fold(0, u64::wrapping_add))
     }
 
     /// The counts of a partition that has `records` in all.

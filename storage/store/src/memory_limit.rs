@@ -52,7 +52,7 @@ pub fn has_room(engine: &(impl Engine + ?Sized), max_bytes: u64, wanted_bytes: u
 
 /// The bytes until `engine` has reached its limit, with the headroom.
 #[must_use]
-pub fn free_bytes(engine: &impl Engine, max_bytes: u64) -> u64 {
+pub fn free_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
     let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
     max_bytes.saturating_sub(engine.memory_bytes())
 }

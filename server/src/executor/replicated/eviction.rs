@@ -66,17 +66,18 @@ impl<E: Exportable> ReplicatedShared<E> {
     }
 
     fn lacks_room(&self, partition: u32, put_bytes: u64) -> bool {
-        let wanted = self
-            .eviction
-            .evictor
-            .get()
-            .and_then(|it| it.wanted_room(put_bytes));
+        let Some(evictor) = self.eviction.evictor.get() else {
+            return false;
+        };
+        let (Some(wanted), Some(room)) = (
+            evictor.wanted_room(put_bytes),
+            self.room.room_bytes(partition),
+        ) else {
+            return false;
+        };
         let reserve = self.engine.live_bytes() / RESERVE_PART;
-        wanted.is_some_and(|wanted| {
-            self.room
-                .room_bytes(partition)
-                .is_some_and(|room| room < wanted + reserve)
-        })
+        room < wanted + reserve
+            && room < put_bytes.saturating_add(evictor.reserve_bytes_max(&*self.engine))
     }
 
     /// Evicts when it is due, as long as the executor lives.

@@ -78,7 +78,7 @@ use crate::engine::{
     Delegate, Engine, ExportCursor, Exportable, KeyPage, MemoryUse, OutOfMemory, PlainOnly, Usage,
     WINDOW_OPERATIONS, WindowOperation,
 };
-use crate::keyspace::{DATABASE_PREFIX, Keyspace, KeyspaceCounter};
+use crate::keyspace::{CountedRecord, DATABASE_PREFIX, Keyspace, KeyspaceCounter};
 use crate::reserved_keys::ReservedKeys;
 use crate::system::TABLES_MIN;
 use batchkv_cpu::with_best_instructions;
@@ -312,8 +312,8 @@ impl Exportable for Partitioned {
                 // Reading a key costs a cache miss, and most records are not counted.
                 if content.1.has_meta() || !self.reserved_keys.rules_out(DATABASE_PREFIX) {
                     let (key, meta) = self.read_key(content, &mut buffer);
-                    self.keyspace
-                        .change(partition, key, Some(meta.deadline), None);
+                    let removed = CountedRecord::new(meta.deadline, content.1.value_bytes());
+                    self.keyspace.change(partition, key, Some(removed), None);
                 }
             });
         }

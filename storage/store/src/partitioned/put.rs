@@ -8,6 +8,7 @@ use super::slab::{Block, Limit};
 use super::table::{Finding, Lookup};
 use super::words::{copy_in, copy_out};
 use crate::engine::OutOfMemory;
+use crate::keyspace::CountedRecord;
 use crate::read_versions;
 use batchkv_protocol::record::{Effect, Meta, Record};
 use std::sync::atomic::Ordering::Relaxed;
@@ -79,7 +80,8 @@ impl Partitioned {
             let version_bytes = slot.locator.read_version_bytes(&self.slab);
             let old_deadline = slot.locator.deadline(&self.slab, key.block_words());
             let old = self.replace(&key, &slot, record, written)?;
-            self.count_change(lookup, Some(old_deadline), Some(record.meta.deadline));
+            let replaced = CountedRecord::new(old_deadline, slot.locator.value_bytes());
+            self.count_change(lookup, Some(replaced), Some(CountedRecord::of(record)));
             self.slab.exchange_read_version_bytes(version_bytes, 0);
             drop(guard);
             if old.is_some() {
@@ -99,7 +101,7 @@ impl Partitioned {
             return Err(error);
         }
         let is_growth_due = table.record_added();
-        self.count_change(lookup, None, Some(record.meta.deadline));
+        self.count_change(lookup, None, Some(CountedRecord::of(record)));
         self.count_read_version(record, content.1);
         drop(guard);
         if is_growth_due {
@@ -161,7 +163,12 @@ impl Partitioned {
 
     /// See [`KeyspaceCounter::change`](crate::KeyspaceCounter).
     #[inline(always)]
-    fn count_change(&self, lookup: &Lookup<'_, '_>, old: Option<u64>, new: Option<u64>) {
+    fn count_change(
+        &self,
+        lookup: &Lookup<'_, '_>,
+        old: Option<CountedRecord>,
+        new: Option<CountedRecord>,
+    ) {
         let partition = (lookup.table.number() >> self.table_bits) as u32;
         self.keyspace.change(partition, lookup.key.bytes, old, new);
     }
@@ -210,7 +217,8 @@ impl Partitioned {
         let version_bytes = slot.locator.read_version_bytes(&self.slab);
         self.slab.exchange_read_version_bytes(version_bytes, 0);
         bucket::remove(&self.slab, lookup.head, &slot);
-        self.count_change(lookup, Some(meta.deadline), None);
+        let removed = CountedRecord::new(meta.deadline, slot.locator.value_bytes());
+        self.count_change(lookup, Some(removed), None);
         drop(guard);
         if lookup.table.record_removed() {
             lookup.table.shrink(&self.slab);
