@@ -107,8 +107,6 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     context: &'a ThreadContext<X>,
     stream: SecureStream<TcpStream>,
     socket_buffer: SocketBuffer,
-    /// The bytes of the last read, until `socket_buffer` has counted them.
-    last_read_bytes: Option<usize>,
     session: P,
     /// `None` for a connection that is refused at once.
     open: Option<OpenConnection>,
@@ -198,7 +196,6 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
                 Arc::clone(&context.budget.socket_buffers),
                 stream.socket(),
             ),
-            last_read_bytes: None,
             stream,
             session: P::new(context),
             open: None,
@@ -420,10 +417,6 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         if self.input.capacity() > KEPT_BYTES {
             self.input.release();
         }
-        if let Some(bytes) = self.last_read_bytes.take() {
-            self.socket_buffer
-                .received(self.stream.socket(), bytes, self.read_at);
-        }
         let mut shutdown = self.context.shutdown.clone();
         let completed = self.session.completed();
         let input_bytes = match P::IS_PIPELINED && self.context.budget.is_plentiful() {
@@ -473,7 +466,6 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.input.release();
         self.set_quiet(true);
-        self.socket_buffer.release(self.stream.socket());
         self.charge
             .set(self.input.capacity() + self.stream.held_bytes());
         if !self.held.is_empty() {
@@ -496,7 +488,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.read_at = Instant::now();
         self.session.read_at(self.read_at);
-        self.last_read_bytes = Some(received);
+        self.socket_buffer.received(self.stream.socket(), received);
         self.set_quiet(false);
         self.input.filled(received);
         self.bytes_received += received as u64;

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
 use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, refuse};
@@ -93,8 +93,7 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
     }
     let share = Box::new(move |bytes| charge.set_within_share(own_bytes + bytes));
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
-    let meter: ReadMeter =
-        Box::new(move |socket, bytes| buffer.received(socket, bytes, Instant::now()));
+    let meter: ReadMeter = Box::new(move |socket, bytes| buffer.received(socket, bytes));
     let gateway = context.gateway.clone();
     gateway
         .serve_metered(protocol, stream, peer, share, meter)

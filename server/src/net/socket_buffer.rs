@@ -2,7 +2,9 @@
 //!
 //! A peer that stops reading leaves that buffer full, so the buffers of all connections share a pool. A buffer begins small, and
 //! doubles while its connection receives in bulk. Apart from the first few, other connections take nothing from the pool.
-//! A busy connection with more than its share shrinks its buffer, so the order in which connections came does not matter.
+//!
+//! A buffer never shrinks. Its peer may send as much as it was once offered, and a dropped segment waits 200 ms for a timer.
+//! The kernel's own tuning would break the bound: it begins with 128 KiB, which a peer fills before it is seen to stall.
 //!
 //! All sizes are those that a program asks for. The kernel uses up to twice as much memory.
 
@@ -10,7 +12,6 @@ use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 use batchkv_protocol::limits::{REQUEST_FRAME_BYTES, SOCKET_RECEIVE_BYTES};
 use nix::sys::socket::{setsockopt, sockopt::SetUsize};
@@ -21,7 +22,7 @@ use socket2::SockRef;
 const BYTES_MIN: usize = REQUEST_FRAME_BYTES;
 const POOL_BYTES: usize = 13 << 20;
 /// A connection takes at most this share of what the others have left. So later ones get gradually less.
-const POOL_SHARE: usize = 16;
+const POOL_SHARE: usize = 48;
 /// While less of the pool is taken, a connection gets the full size at once. That is enough for 16.
 const FULL_AT_ONCE_BYTES_MAX: usize = 16 * (SOCKET_RECEIVE_BYTES - BYTES_MIN);
 /// Where windows cannot grow beyond 64 KiB, so many connections begin with the full size.
@@ -30,8 +31,6 @@ const UNSCALED_FULL_CONNECTIONS_MAX: u64 = 48;
 const BULK_READ_BYTES_MIN: usize = 4 << 10;
 /// A buffer's size is reviewed when it has received this many times its size in bulk.
 const REVIEW_FILLS: usize = 4;
-/// After this time without a bulk read, a connection may have to give its bytes back.
-const UNUSED_TIME: Duration = Duration::from_secs(1);
 
 // No library has these two options. nix's macro calls `setsockopt` in an `unsafe` block.
 // SAFETY: both options take an `int`, which is what `SetUsize` passes.
@@ -58,7 +57,7 @@ setsockopt_impl!(
 /// Makes a listener's sockets begin small. That must precede their handshake: a peer may send as much as it was once offered.
 ///
 /// # Errors
-/// Before Linux 5.14, which needs [`prepare_unscaled_listener`] instead.
+/// Before Linux 5.15, which needs [`prepare_unscaled_listener`] instead.
 pub(crate) fn prepare_listener(listener: &impl AsFd) -> io::Result<()> {
     SockRef::from(listener).set_recv_buffer_size(BYTES_MIN)?;
     // With a small size that is locked, the handshake agrees on no window scaling. No window could then exceed 64 KiB.
@@ -84,17 +83,10 @@ impl SocketBufferPool {
         POOL_BYTES.saturating_sub(self.0.load(Relaxed))
     }
 
-    /// The next size of a busy connection's buffer, which has `bytes`. It grows up to its share, and shrinks only when it is a
-    /// third above that, so that sizes settle.
+    /// The next size of a busy connection's buffer, which has `bytes`.
     fn next_bytes(&self, bytes: usize) -> usize {
         let share = BYTES_MIN + (self.free_bytes() + bytes - BYTES_MIN) / POOL_SHARE;
-        let smaller = bytes - bytes / 4;
-        let next = if share < smaller {
-            smaller
-        } else {
-            share.clamp(bytes, 2 * bytes).min(SOCKET_RECEIVE_BYTES)
-        };
-        next - next % BYTES_MIN
+        share.clamp(bytes, 2 * bytes).min(SOCKET_RECEIVE_BYTES)
     }
 }
 
@@ -105,10 +97,6 @@ pub(crate) struct SocketBuffer {
     bytes: usize,
     /// Received since the size was last reviewed.
     bulk_bytes: usize,
-    /// The size after the next review. The window is already smaller, but the peer may still fill the one before it.
-    shrinking_to: Option<usize>,
-    /// `None` once the connection was found unused.
-    last_bulk_read: Option<Instant>,
 }
 
 impl SocketBuffer {
@@ -118,8 +106,6 @@ impl SocketBuffer {
             pool,
             bytes: BYTES_MIN,
             bulk_bytes: 0,
-            shrinking_to: None,
-            last_bulk_read: None,
         };
         let bytes = if buffer.pool.0.load(Relaxed) < FULL_AT_ONCE_BYTES_MAX {
             SOCKET_RECEIVE_BYTES
@@ -132,58 +118,26 @@ impl SocketBuffer {
         buffer
     }
 
-    /// Counts a read that was made by the time `now`. Call it just before the next read, when a quick peer has filled its window.
-    /// A shrinking buffer may drop a segment that the peer sends into the rest of the window. That segment waits 200 ms for a timer.
+    /// Counts a read of `bytes`.
     #[inline]
-    pub(crate) fn received(&mut self, socket: &impl AsFd, bytes: usize, now: Instant) {
+    pub(crate) fn received(&mut self, socket: &impl AsFd, bytes: usize) {
         if bytes < BULK_READ_BYTES_MIN {
-            if self
-                .last_bulk_read
-                .is_some_and(|last| now > last + UNUSED_TIME)
-            {
-                self.release(socket);
-            }
             return;
         }
-        self.last_bulk_read = Some(now);
         self.bulk_bytes += bytes;
-        if self.bulk_bytes >= REVIEW_FILLS * self.bytes {
-            self.bulk_bytes = 0;
-            self.review(socket);
+        if self.bulk_bytes < REVIEW_FILLS * self.bytes {
+            return;
         }
-    }
-
-    fn review(&mut self, socket: &impl AsFd) {
-        let next = self.pool.next_bytes(self.bytes);
-        if let Some(bytes) = self.shrinking_to {
-            self.resize(socket, bytes);
-        } else if next > self.bytes {
-            self.resize(socket, next);
-        } else if next < self.bytes && holds_segments(socket, next) {
-            match setsockopt(socket, WindowClamp, &next) {
-                Ok(()) => self.shrinking_to = Some(next),
-                Err(error) => tracing::debug!("a socket's window was not lowered: {error}"),
-            }
-        }
-    }
-
-    /// Gives the bytes of an unused buffer back if half of the pool is taken. The peer's next burst may then lose a segment.
-    #[cold]
-    pub(crate) fn release(&mut self, socket: &impl AsFd) {
         self.bulk_bytes = 0;
-        self.last_bulk_read = None;
-        let is_wanted = self.bytes > BYTES_MIN && self.pool.free_bytes() <= POOL_BYTES / 2;
-        if is_wanted && holds_segments(socket, BYTES_MIN) {
-            self.resize(socket, BYTES_MIN);
+        let next = self.pool.next_bytes(self.bytes);
+        if next > self.bytes {
+            self.resize(socket, next);
         }
     }
 
     fn resize(&mut self, socket: &impl AsFd, bytes: usize) {
-        self.pool
-            .0
-            .fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+        self.pool.0.fetch_add(bytes - self.bytes, Relaxed);
         self.bytes = bytes;
-        self.shrinking_to = None;
         let resized = SockRef::from(socket).set_recv_buffer_size(bytes);
         // The kernel derives the largest window from the buffer only during the handshake.
         if let Err(error) =
@@ -192,13 +146,6 @@ impl SocketBuffer {
             tracing::debug!("a socket's receive buffer was not resized: {error}");
         }
     }
-}
-
-/// Whether a buffer of `bytes` holds three segments. On loopback the peer's segments grow with the window. Each that no longer fits
-/// would wait 200 ms for a timer.
-fn holds_segments(socket: &impl AsFd, bytes: usize) -> bool {
-    let segment_bytes = SockRef::from(socket).tcp_mss();
-    segment_bytes.is_ok_and(|segment_bytes| 3 * segment_bytes as usize <= 2 * bytes)
 }
 
 impl Drop for SocketBuffer {
@@ -214,9 +161,8 @@ mod tests {
     use super::*;
 
     /// The server's socket of a connection, and its peer.
-    fn late_socket(segment_bytes: u32) -> (TcpStream, TcpStream) {
+    fn late_socket() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        SockRef::from(&listener).set_tcp_mss(segment_bytes).unwrap();
         let _old_kernel = prepare_listener(&listener);
         let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         (listener.accept().unwrap().0, peer)
@@ -237,19 +183,22 @@ mod tests {
         };
         let mut buffers: Vec<_> = (0..count).map(new).collect();
         for turn in 0..100 * count {
-            buffers[turn % count].received(socket, read_bytes, Instant::now());
+            buffers[turn % count].received(socket, read_bytes);
         }
         buffers
     }
 
     #[test]
     fn connections_that_receive_in_bulk_share_the_pool() {
-        let (socket, _peer) = late_socket(1460);
+        let (socket, _peer) = late_socket();
         let pool = Arc::default();
         let with_short_requests = work(&pool, &socket, 1000, BULK_READ_BYTES_MIN - 1);
-        for (count, kib_min) in [(4, 192), (68, 128), (132, 64), (1000, 16)] {
+        for (count, kib_min) in [(4, 192), (68, 64), (132, 48), (1000, 16)] {
             let buffers = work(&pool, &socket, count, 32 << 10);
-            assert_eq!(buffers.iter().map(|it| it.bytes >> 10).min(), Some(kib_min));
+            assert!(
+                buffers.iter().all(|it| it.bytes >> 10 >= kib_min),
+                "{count}"
+            );
             assert!(buffers.iter().map(|it| it.bytes - BYTES_MIN).sum::<usize>() <= POOL_BYTES);
         }
         drop(with_short_requests);
@@ -257,54 +206,18 @@ mod tests {
     }
 
     #[test]
-    fn busy_connections_that_came_first_make_room_for_later_ones() {
-        let (socket, _peer) = late_socket(1460);
-        for (count, kib_min) in [(68, 128), (132, 64), (260, 32)] {
-            let pool = Arc::default();
-            let mut buffers = Vec::new();
-            for _ in 0..count {
-                buffers.extend(work(&pool, &socket, 1, 32 << 10));
-            }
-            let sizes = |buffers: &[SocketBuffer]| -> Vec<_> {
-                buffers.iter().map(|it| it.bytes >> 10).collect()
-            };
-            let mut take_turns = || {
-                for turn in 0..300 * count {
-                    buffers[turn % count].received(&socket, 32 << 10, Instant::now());
-                }
-                sizes(&buffers)
-            };
-            let settled = take_turns();
-            assert!(settled.iter().all(|kib| *kib >= kib_min), "{settled:?}");
-            assert_eq!(take_turns(), settled);
-        }
-    }
-
-    #[test]
-    fn connections_that_have_stopped_working_leave_room_for_others() {
-        let (socket, _peer) = late_socket(1460);
+    fn connections_that_came_first_leave_room_for_later_ones() {
+        let (socket, _peer) = late_socket();
         let pool = Arc::default();
-        let mut earlier = work(&pool, &socket, 200, 32 << 10);
-        for buffer in &mut earlier {
-            buffer.received(&socket, 1, Instant::now() + 2 * UNUSED_TIME);
-        }
-        assert!(
-            earlier.iter().any(|it| it.bytes > BYTES_MIN),
-            "more than needed were shrunk"
-        );
-        let _later = work(&pool, &socket, 4, 32 << 10);
-        assert_eq!(
-            SockRef::from(&socket).recv_buffer_size().unwrap(),
-            2 * SOCKET_RECEIVE_BYTES
-        );
-    }
-
-    #[test]
-    fn an_idle_buffer_for_long_segments_keeps_its_size() {
-        let (socket, _peer) = late_socket(32_000);
-        for mut buffer in work(&Arc::default(), &socket, 200, 32 << 10) {
-            buffer.release(&socket);
-            assert!(buffer.bytes > BYTES_MIN);
+        let buffers: Vec<_> = (0..150)
+            .flat_map(|_| work(&pool, &socket, 1, 32 << 10))
+            .collect();
+        for (place, kib_min) in [(20, 192), (50, 120), (100, 50), (149, 28)] {
+            assert!(
+                buffers[place].bytes >> 10 >= kib_min,
+                "{:?}",
+                buffers[place]
+            );
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Peers that request much data and stop reading cost the server little memory each. Working peers still get large buffers.
 
+use std::collections::HashMap;
 use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use batchkv_protocol::PartitionMap;
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Type};
 
 use crate::common::{Peer, Server, TIMEOUT};
 
@@ -153,6 +154,37 @@ fn a_thousand_peers_that_stop_reading_cost_little() {
     }
 }
 
+/// A segment that arrives for an offered window is dropped if the buffer has shrunk since.
+#[test]
+#[ignore = "full tier"]
+fn peers_that_send_in_bursts_keep_their_buffers() {
+    let server = Server::start(&[]);
+    let connect = |_| {
+        let socket = socket2::Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.set_tcp_mss(1460).unwrap();
+        socket.connect(&server.address.into()).unwrap();
+        Peer::greeted_on(socket.into())
+    };
+    let mut peers: Vec<Peer> = (0..100).map(connect).collect();
+    let mut sizes = HashMap::new();
+    for _burst in 0..2 {
+        for peer in &mut peers {
+            peer.put(b"key", &vec![7; 1 << 20]);
+        }
+        // The pause is the input: the server frees the memory of connections that are quiet for a second.
+        for pause in [Duration::ZERO, Duration::from_millis(1500)] {
+            std::thread::sleep(pause);
+            for line in describe_sockets(&format!("src {}", server.address)).lines() {
+                let peer = line.split_whitespace().nth(3).unwrap().to_owned();
+                let size = line.split(',').find_map(|field| field.strip_prefix("rb"));
+                let size: usize = size.unwrap().parse().unwrap();
+                assert!(sizes.insert(peer, size) <= Some(size), "{line}");
+            }
+        }
+    }
+    assert_eq!(sizes.len(), peers.len());
+}
+
 /// `connect` comes after 200 idle connections to `address`. Its window is small, and large after `put` has sent some MiB.
 fn check_window_grows(
     address: SocketAddr,
@@ -181,7 +213,7 @@ fn check_window_grows(
     }
     assert!(
         window_max() > 128 << 10,
-        "{}; it needs Linux 5.14",
+        "{}; it needs Linux 5.15",
         window_max()
     );
 }

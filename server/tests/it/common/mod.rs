@@ -193,7 +193,10 @@ pub enum Answered {
 impl Peer {
     /// Connects and sends nothing.
     pub fn silent(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).unwrap();
+        Self::silent_on(TcpStream::connect(address).unwrap())
+    }
+
+    fn silent_on(stream: TcpStream) -> Self {
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_write_timeout(Some(TIMEOUT)).unwrap();
@@ -207,7 +210,11 @@ impl Peer {
 
     /// Connects and sends a hello.
     pub fn greeted(address: SocketAddr) -> Self {
-        let mut peer = Self::silent(address);
+        Self::greeted_on(TcpStream::connect(address).unwrap())
+    }
+
+    pub fn greeted_on(stream: TcpStream) -> Self {
+        let mut peer = Self::silent_on(stream);
         peer.send(&hello(VERSION, VERSION));
         let hello = peer.receive_control();
         assert!(matches!(hello, Control::ServerHello(_)), "{hello:?}");
