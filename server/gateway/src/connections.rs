@@ -243,6 +243,7 @@ impl Connection {
             .half_close(true)
             .timer(TokioTimer::new())
             .header_read_timeout(time_max)
+            .writev(true)
             .serve_connection(TokioIo::new(stream), service);
         finish(Pin::new(&mut served), pending(), &mut stopping).await;
         tokio::select! {

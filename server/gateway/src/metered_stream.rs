@@ -1,6 +1,8 @@
 //! A stream that reports each read, so that the server can size its socket's receive buffer.
+//!
+//! It also keeps hyper's buffers small, which never shrink: it reads in pieces, and takes a long response without a copy.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,6 +13,10 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 const QUIET_TIME: Duration = Duration::from_secs(2);
+/// hyper doubles its buffer whenever a read fills it.
+const READ_BYTES_MAX: usize = (32 << 10) - 1;
+/// Parts of a response are joined up to this length, so that they share a packet.
+const JOINED_BYTES_MAX: usize = 32 << 10;
 
 /// Gets a connection's socket and the bytes of each read, just before the next read. After 2 s without input it gets 0 bytes.
 pub type ReadMeter = Box<dyn FnMut(&TcpStream, usize) + Send>;
@@ -53,10 +59,13 @@ impl AsyncRead for MeteredStream {
         if let Some(bytes) = this.last_read_bytes.take() {
             (this.meter)(this.stream.socket(), bytes);
         }
-        let before = room.filled().len();
-        let read = Pin::new(&mut this.stream).poll_read(context, room);
+        let mut piece =
+            ReadBuf::new(room.initialize_unfilled_to(room.remaining().min(READ_BYTES_MAX)));
+        let read = Pin::new(&mut this.stream).poll_read(context, &mut piece);
+        let bytes = piece.filled().len();
+        room.advance(bytes);
         if read.is_ready() {
-            this.note_read(room.filled().len() - before);
+            this.note_read(bytes);
         } else if let Some(quiet) = &mut this.quiet
             && quiet.as_mut().poll(context).is_ready()
         {
@@ -74,6 +83,23 @@ impl AsyncWrite for MeteredStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        let joined_bytes = bytes.min(JOINED_BYTES_MAX);
+        if let Some(first) = parts.first().filter(|first| first.len() >= joined_bytes) {
+            return self.poll_write(context, first);
+        }
+        let mut joined = Vec::with_capacity(joined_bytes);
+        for part in parts {
+            joined.extend_from_slice(&part[..part.len().min(joined_bytes - joined.len())]);
+        }
+        self.poll_write(context, &joined)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
