@@ -49,6 +49,11 @@ pub const COPY_AGAIN_MAX: Duration = Duration::from_secs(16);
 /// How many times its size limit a log may reach while a member that was sent a snapshot still needs its entries.
 pub const COPIED_LOG_TIMES: usize = 2;
 
+/// How often waiting entries and snapshots look for room.
+pub(crate) const ROOM_PAUSE: Duration = Duration::from_millis(2);
+/// How long a leader's request waits for room before it is refused. The leader must not have given it up by then.
+pub(crate) const ROOM_WAIT_MAX: Duration = Duration::from_millis(300);
+
 const _: () = assert!(ROUND_BYTES <= PROPOSAL_BYTES_MAX);
 // Transfers of two groups may be in progress from one member to another, and both need room.
 const _: () = assert!(2 * CHUNK_BYTES < SMALL_LANE_BYTES_MAX);

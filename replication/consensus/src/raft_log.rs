@@ -14,10 +14,11 @@ use std::rc::Rc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
+use tokio::time::sleep;
 
 use crate::apply_backlog::ApplyBacklog;
-use crate::journal::{GroupJournal, PersistentState, Record};
-use crate::limits::APPEND_BYTES;
+use crate::journal::{EntrySource, GroupJournal, PersistentState, Record};
+use crate::limits::{APPEND_BYTES, ROOM_PAUSE};
 use crate::log_clock::LogClock;
 use crate::memory_log::MemoryLog;
 use crate::monotonic_clock;
@@ -170,6 +171,18 @@ impl SharedLog {
     /// Returns the group's journal, if the node has a disk.
     pub(crate) fn journal(&self) -> Option<&GroupJournal> {
         self.journal.as_ref()
+    }
+
+    /// Whether the log should take more entries.
+    pub(crate) fn has_room(&self, source: EntrySource) -> bool {
+        self.journal()
+            .is_none_or(|journal| !journal.is_behind(source))
+    }
+
+    pub(crate) async fn wait_for_room(&self, source: EntrySource) {
+        while !self.has_room(source) {
+            sleep(ROOM_PAUSE).await;
+        }
     }
 
     /// Returns the vote, the index below which entries are committed, and the entries after `applied`.

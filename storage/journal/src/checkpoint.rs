@@ -17,7 +17,7 @@ const SYNC_AFTER_BYTES: u64 = 8 << 20;
 /// A checkpoint that is being written. It becomes valid once it is [finished](Self::finish).
 #[derive(Debug)]
 pub struct CheckpointWriter<'a, D: Directory> {
-    directory: &'a D,
+    pub(crate) directory: &'a D,
     file: D::File,
     header: Header,
     end: u64,
@@ -84,19 +84,25 @@ impl<'a, D: Directory> CheckpointWriter<'a, D> {
     ///
     /// # Errors
     /// The system's error. The checkpoint may or may not be valid then, and older ones may still exist.
-    pub fn finish(mut self) -> io::Result<u64> {
+    pub fn finish(self) -> io::Result<u64> {
+        let directory = self.directory;
+        let sequence = self.sequence();
+        let bytes = self.make_valid()?;
+        remove_older(directory, sequence)?;
+        Ok(bytes)
+    }
+
+    pub(crate) fn sequence(&self) -> u64 {
+        self.header.sequence
+    }
+
+    pub(crate) fn make_valid(mut self) -> io::Result<u64> {
         let numbers = [self.blocks, self.body_bytes];
         self.write(FramedRecord { numbers, body: &[] })?;
         self.file.sync()?;
         let name = FileKind::Checkpoint.name(self.header.sequence);
         self.directory.rename(UNFINISHED_CHECKPOINT, &name)?;
         self.directory.sync()?;
-        for name in self.directory.list()? {
-            let number = FileKind::Checkpoint.number(&name);
-            if number.is_some_and(|number| number < self.header.sequence) {
-                self.directory.remove(&name)?;
-            }
-        }
         Ok(self.end)
     }
 
@@ -115,6 +121,17 @@ impl<D: Directory> Drop for CheckpointWriter<'_, D> {
         // If this fails, the next checkpoint or the next start removes the file.
         let _removed = remove_unfinished(self.directory);
     }
+}
+
+/// Removes the checkpoints before that of `sequence`.
+pub(crate) fn remove_older(directory: &impl Directory, sequence: u64) -> io::Result<()> {
+    for name in directory.list()? {
+        let number = FileKind::Checkpoint.number(&name);
+        if number.is_some_and(|number| number < sequence) {
+            directory.remove(&name)?;
+        }
+    }
+    Ok(())
 }
 
 /// Removes the file of an unfinished checkpoint.

@@ -31,6 +31,7 @@ pub struct CommitSchedule {
     /// The states of the log that were reported last.
     is_full: bool,
     has_failed: bool,
+    is_exhausted: bool,
 }
 
 impl CommitSchedule {
@@ -43,7 +44,13 @@ impl CommitSchedule {
             room_due: None,
             is_full: false,
             has_failed: false,
+            is_exhausted: false,
         }
+    }
+
+    /// An [exhausted budget](crate::DiskBudget::is_exhausted) is reported and watched like a full disk.
+    pub fn set_exhausted(&mut self, is_exhausted: bool) {
+        self.is_exhausted = is_exhausted;
     }
 
     /// Returns when there will be work without a signal.
@@ -95,7 +102,7 @@ impl CommitSchedule {
             return;
         }
         let prepared = log.prepare(directory, has_room);
-        let is_full = log.is_full() && log.fault().is_none();
+        let is_full = (log.is_full() || self.is_exhausted) && log.fault().is_none();
         self.room_due = (is_full || prepared.is_err()).then(|| now + ROOM_PAUSE);
         if let Err(error) = prepared {
             notice!(ERROR, self.notice, "the next segment is not ready: {error}");
@@ -110,7 +117,7 @@ impl CommitSchedule {
     }
 }
 
-/// Decides when a log has grown enough for another checkpoint.
+/// Decides when a log has grown enough for another checkpoint. [`DiskBudget`](crate::DiskBudget) also bounds the log.
 #[derive(Debug)]
 pub struct CheckpointTrigger {
     after_bytes: u64,

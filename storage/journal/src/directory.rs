@@ -43,6 +43,11 @@ pub trait Directory {
     /// # Errors
     /// The system's error. It is then unknown which of them are durable.
     fn sync(&self) -> io::Result<()>;
+
+    /// Returns the room for more files, in bytes; `u64::MAX` if it is unknown.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
 }
 
 /// Lets the log and the writer of a checkpoint share a directory.
@@ -71,6 +76,10 @@ impl<D: Directory> Directory for Arc<D> {
 
     fn sync(&self) -> io::Result<()> {
         D::sync(self)
+    }
+
+    fn free_bytes(&self) -> u64 {
+        D::free_bytes(self)
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::directory;
 use nix::fcntl::posix_fallocate;
 use nix::sys::stat::{Mode, umask};
+use nix::sys::statvfs::statvfs;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -194,6 +195,20 @@ impl directory::Directory for Disk {
 
     fn sync(&self) -> io::Result<()> {
         File::open(&self.path)?.sync_all()
+    }
+
+    fn free_bytes(&self) -> u64 {
+        match statvfs(&self.path) {
+            // Some file systems have no size, and report no blocks.
+            Ok(disk) if disk.blocks() > 0 => {
+                disk.blocks_available().saturating_mul(disk.fragment_size())
+            }
+            Ok(_) => u64::MAX,
+            Err(error) => {
+                tracing::debug!("the room on the disk is unknown: {error}");
+                u64::MAX
+            }
+        }
     }
 }
 

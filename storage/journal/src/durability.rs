@@ -9,6 +9,13 @@ pub const SEGMENT_BYTES: u64 = 128 << 20;
 /// Default minimum of log bytes between two checkpoints. It keeps the share of data that is written twice small.
 pub const CHECKPOINT_AFTER_BYTES: u64 = 64 << 20;
 
+/// The length of a new segment on a disk with `free_bytes`. Short segments leave a small disk's room to checkpoints.
+pub(crate) fn next_segment_bytes(segment_bytes: u64, free_bytes: u64) -> u64 {
+    const FREE_PART: u64 = 8;
+    const BYTES_MIN: u64 = 8 << 20;
+    (free_bytes / FREE_PART).max(BYTES_MIN).min(segment_bytes)
+}
+
 /// The file in which a server outside a cluster keeps its assignment of partitions, beside the journal's files.
 pub const ASSIGNMENT_FILE: &str = "assignment";
 
@@ -48,9 +55,9 @@ pub struct Durability {
     pub directory: PathBuf,
     /// When a write is acknowledged.
     pub sync: SyncPolicy,
-    /// Length of a segment of the log, in bytes.
+    /// Length of a segment of the log, in bytes. Segments are shorter on a disk with little room.
     pub segment_bytes: u64,
-    /// Minimum of log bytes between two checkpoints of the store; never less than the size of the last checkpoint.
+    /// Minimum of log bytes between two checkpoints of the store, unless the disk has little room.
     pub checkpoint_after_bytes: u64,
     /// Called with messages for the operator of the server.
     pub notice: Arc<dyn Fn(String) + Send + Sync>,

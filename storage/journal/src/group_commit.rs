@@ -14,6 +14,7 @@
 use crate::directory::Directory;
 use crate::durability::SyncPolicy;
 use crate::error::{JournalFault, is_no_room};
+use crate::format::FileKind;
 use crate::write_buffer::WriteBuffer;
 use crate::writer::{Journal, PendingSync, Spare};
 use std::io;
@@ -267,6 +268,19 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
         }
     }
 
+    /// Removes the segments whose records are all at most `through`. No lock is held meanwhile, because each takes up to 0.1 s.
+    pub(crate) fn remove_segments(&self, directory: &D, through: u64) -> io::Result<()> {
+        loop {
+            let Some(first) = self.files().journal.replaced_segment(through) else {
+                return directory.sync();
+            };
+            match directory.remove(&FileKind::Segment.name(first)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => self.files().journal.forget_segment(first),
+            }
+        }
+    }
+
     /// Makes the committer end once all appended records are durable. Nothing may be appended afterwards.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
@@ -344,6 +358,18 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
             Some(syncing) => self.end_sync(&syncing, syncing.run()),
             None => Ok(()),
         }
+    }
+
+    /// Makes the written records durable, and writes no others.
+    ///
+    /// # Errors
+    /// The log's permanent fault.
+    pub fn sync_written(&self) -> Result<(), JournalFault> {
+        let mut files = self.files();
+        files.unsynced_bytes = 0;
+        let syncing = files.journal.begin_sync()?;
+        drop(files);
+        syncing.map_or(Ok(()), |syncing| self.end_sync(&syncing, syncing.run()))
     }
 
     /// Writes the appended records, and returns the sync that makes them durable; `None` if they are. Only the committer

@@ -4,6 +4,7 @@
 //! ```text
 //!  append -> WriteBuffer -> write -> segment file -> sync      [write_buffer, writer]
 //!  many threads do so at once                                  [group_commit, commit_schedule]
+//!  checkpoints keep pace, and always have room                 [disk_plan, disk_budget]
 //!
 //!  open: newest checkpoint, then the records after it          [recovery, checkpoint]
 //!  open_for_backup: the same files, for a copy                 [backup]
@@ -26,6 +27,8 @@ mod checkpoint;
 mod commit_schedule;
 mod directory;
 mod disk;
+mod disk_budget;
+mod disk_plan;
 mod durability;
 mod error;
 pub mod format;
@@ -49,6 +52,7 @@ pub use self::directory::{Directory, File};
 pub use self::disk::{
     CLUSTER_BACKUP_LIST, Disk, is_cluster_backup, make_directory, make_new_files_private,
 };
+pub use self::disk_budget::DiskBudget;
 pub use self::durability::{
     ASSIGNMENT_FILE, CHECKPOINT_AFTER_BYTES, Durability, IN_FILES, MEMBER, SEGMENT_BYTES,
     SyncPolicy,

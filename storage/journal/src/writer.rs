@@ -4,6 +4,7 @@
 //! Each record has a checksum and the log's synced position. So recovery can distinguish damage from a torn last write.
 
 use crate::directory::{Directory, File};
+use crate::durability::next_segment_bytes;
 use crate::error::{JournalFault, OpenError, is_no_room};
 use crate::format::{
     FRAMING_BYTES, FileKind, FramedRecord, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_SEGMENT,
@@ -27,7 +28,7 @@ const FULL_BYTES: u64 = 64 << 10;
 pub struct Options {
     /// The id of the store, in the header of every file. It is set when the store is created.
     pub store: [u8; 16],
-    /// Length of a segment. A segment is longer if a single write needs more.
+    /// Length of a segment. A segment is longer if a single write needs more, and shorter on a disk with little room.
     pub segment_bytes: u64,
     /// How many bytes of a segment are filled with zeros at once before records are written there; 0 turns this off. The
     /// system allocates pages faster this way than one by one. This pays off with many short writes between two syncs.
@@ -164,7 +165,7 @@ impl<D: Directory> Journal<D> {
             sequence: last + 1,
         };
         let system = |cause| OpenError::system(&FileKind::Segment.name(last + 1), cause);
-        let bytes = options.segment_bytes;
+        let bytes = next_segment_bytes(options.segment_bytes, directory.free_bytes());
         let file = directory.create(UNFINISHED_SEGMENT, bytes);
         let begin = |file| Segment::begin(&directory, (file, UNFINISHED_SEGMENT), header, bytes);
         let active = match (file.and_then(begin), old) {
@@ -304,8 +305,17 @@ impl<D: Directory> Journal<D> {
     /// Returns the length of the spare segment that should be [made](Spare::make) now, if one is needed.
     #[must_use]
     pub fn spare_bytes_wanted(&self) -> Option<u64> {
-        let is_time = self.spare.is_none() && self.room_bytes() < self.options.segment_bytes / 2;
-        is_time.then_some(self.options.segment_bytes)
+        let longest = self.options.segment_bytes;
+        let active_bytes = self
+            .active
+            .bytes
+            .clamp(next_segment_bytes(longest, 0), longest);
+        let is_time = self.spare.is_none() && self.room_bytes() < active_bytes / 2;
+        is_time.then(|| self.next_segment_bytes())
+    }
+
+    fn next_segment_bytes(&self) -> u64 {
+        next_segment_bytes(self.options.segment_bytes, self.directory.free_bytes())
     }
 
     /// Accepts a spare for the next segment.
@@ -373,11 +383,7 @@ impl<D: Directory> Journal<D> {
     /// The system's error. A segment that could not be removed is tried again at the next call.
     pub fn purge(&mut self, through: u64) -> io::Result<()> {
         let mut removed = false;
-        while let Some(&first) = self.closed.front() {
-            let next = self.closed.get(1).copied().unwrap_or(self.active.first);
-            if next > through + 1 {
-                break;
-            }
+        while let Some(first) = self.replaced_segment(through) {
             self.directory.remove(&FileKind::Segment.name(first))?;
             self.closed.pop_front();
             removed = true;
@@ -386,6 +392,17 @@ impl<D: Directory> Journal<D> {
             self.directory.sync()?;
         }
         Ok(())
+    }
+
+    /// Returns the first record of the oldest segment, if all its records are at most `through`.
+    pub(crate) fn replaced_segment(&self, through: u64) -> Option<u64> {
+        let next = self.closed.get(1).copied().unwrap_or(self.active.first);
+        self.closed.front().copied().filter(|_| next <= through + 1)
+    }
+
+    /// Records that the segment which begins with `first` was removed.
+    pub(crate) fn forget_segment(&mut self, first: u64) {
+        self.closed.retain(|closed| *closed != first);
     }
 
     /// Returns the store's id.
@@ -446,8 +463,7 @@ impl<D: Directory> Journal<D> {
             sequence: self.written + 1,
         };
         let needed = HEADER_BYTES as u64 + bytes + MARKS_BYTES;
-        let bytes = self.options.segment_bytes.max(needed);
-        let next = self.unused(bytes).and_then(|(file, name, bytes)| {
+        let next = self.unused(needed).and_then(|(file, name, bytes)| {
             Segment::begin(&self.directory, (file, name), header, bytes)
         });
         if next.as_ref().is_err_and(is_no_room) {
@@ -471,6 +487,7 @@ impl<D: Directory> Journal<D> {
                 if too_short.is_some() {
                     self.directory.remove(SPARE_SEGMENT)?;
                 }
+                let bytes = bytes.max(self.next_segment_bytes());
                 let file = self.directory.create(UNFINISHED_SEGMENT, bytes)?;
                 Ok((file, UNFINISHED_SEGMENT, bytes))
             }

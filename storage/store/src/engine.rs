@@ -452,6 +452,11 @@ pub trait DiskEngine: Send + Sync {
     /// Whether so much data waits for a flush or for compaction that the caller should pause its writes.
     fn is_behind(&self) -> bool;
 
+    /// The room on the disk that the next flush and compaction may need before they free any.
+    fn scratch_bytes(&self) -> u64 {
+        0
+    }
+
     /// The longest key that the files can hold, in bytes. The engine refuses puts of longer keys.
     fn key_bytes_max(&self) -> usize;
 

@@ -32,7 +32,9 @@ pub(super) async fn copy(
     for tries in 1..=COPY_TRIES_MAX {
         let (checkpoint, mut snapshot) = begin(&raft, &log, &journal).await?;
         let pause = (tries < COPY_TRIES_MAX).then_some(CHUNK_PAUSE);
-        if !copy_state(journal.group, &mut *snapshot, &blocks, pause).await? {
+        let window = journal.copy_window.open();
+        let may_pause = |bytes| window.copied(bytes) && journal.writer.may_pause();
+        if !copy_state(journal.group, &mut *snapshot, &blocks, pause, may_pause).await? {
             continue;
         }
         for record in checkpoint.records() {
@@ -54,6 +56,7 @@ async fn begin(
     journal: &GroupJournal,
 ) -> Result<(GroupCheckpoint, Box<dyn DynSnapshot>), String> {
     loop {
+        let writer = &journal.writer;
         let (log, journal) = (log.clone(), journal.clone());
         let begun = raft.with_state_machine(move |adapter| {
             let is_idle = !journal.has_arriving();
@@ -67,8 +70,9 @@ async fn begin(
         });
         match begun.await.map_err(|error| error.to_string())? {
             Some(begun) => return Ok(begun),
-            None => sleep(ARRIVAL_PAUSE).await,
+            None => writer.excuse_checkpoint(),
         }
+        sleep(ARRIVAL_PAUSE).await;
     }
 }
 
@@ -111,24 +115,28 @@ impl GroupCheckpoint {
 /// Copies the chunks of a state. Returns `false` if the copy was aborted because the state changed too fast.
 ///
 /// The chunks also carry the writes that arrive during the copy. With a pause after each of them, the copy of a busy group would
-/// grow for as long as the load lasts. A sync also stops the copy, so syncs happen only in the pauses.
+/// grow for as long as the load lasts. A sync also stops the copy, so a copy that falls behind is not synced.
 async fn copy_state(
     group: u32,
     snapshot: &mut dyn DynSnapshot,
     blocks: &CheckpointBlocks,
     pause: Option<Duration>,
+    may_pause_after: impl Fn(usize) -> bool,
 ) -> Result<bool, String> {
     blocks.write(group, &Record::Begin).await?;
     while let Some(chunk) = snapshot.next().await {
         if chunk.is_empty() {
             return Ok(false);
         }
+        let may_pause = may_pause_after(chunk.len());
         blocks.write(group, &Record::Chunk(chunk)).await?;
         if let Some(pause) = pause
             && !snapshot.is_falling_behind()
         {
             blocks.sync_if_due().await?;
-            sleep(pause).await;
+            if may_pause {
+                sleep(pause).await;
+            }
         }
     }
     Ok(true)
@@ -194,7 +202,10 @@ mod tests {
             syncs
         });
         let began = Instant::now();
-        assert_eq!(copy_state(1, &mut chunks, &blocks, pause).await, Ok(true));
+        assert_eq!(
+            copy_state(1, &mut chunks, &blocks, pause, |_| true).await,
+            Ok(true)
+        );
         drop(blocks);
         (began.elapsed(), syncs.await.unwrap())
     }

@@ -13,6 +13,8 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ProposeError;
+use crate::journal::EntrySource;
+use crate::limits::ROOM_PAUSE;
 use crate::monotonic_clock;
 use crate::proposal_batcher::{BatchDecision, ProposalBatcher};
 use crate::raft_log::SharedLog;
@@ -47,7 +49,15 @@ impl Proposer {
         let mut under_way = FuturesUnordered::new();
         let mut ticket = 0;
         loop {
-            let wake = match rounds.next(monotonic_clock::now()) {
+            let now = monotonic_clock::now();
+            // A former leader appends nothing, and sends its callers away at once.
+            let must_wait = !this.log.has_room(EntrySource::Proposer) && this.is_leader();
+            let decision = if must_wait {
+                BatchDecision::WaitUntil(now + ROOM_PAUSE)
+            } else {
+                rounds.next(now)
+            };
+            let wake = match decision {
                 BatchDecision::Propose(begun, round) => {
                     ticket += 1;
                     let answered = this.propose(ticket, round);
@@ -153,13 +163,15 @@ impl Proposer {
     /// Whether the refusal came from this member as a leader that is not ready yet, and names no other leader.
     fn leads(&self, refused: &ForwardToLeader<Types>) -> bool {
         let elsewhere = refused.leader_id.is_some_and(|leader| leader != self.node);
-        !elsewhere
-            && self
-                .raft
-                .server_metrics()
-                .borrow_watched()
-                .state
-                .is_leader()
+        !elsewhere && self.is_leader()
+    }
+
+    fn is_leader(&self) -> bool {
+        self.raft
+            .server_metrics()
+            .borrow_watched()
+            .state
+            .is_leader()
     }
 }
 

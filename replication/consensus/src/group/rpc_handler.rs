@@ -14,9 +14,11 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::Snapshot;
 use openraft_rt_tokio::TokioInstant;
+use tokio::time::timeout;
 
 use super::last_contact::LastContact;
-use crate::journal::SnapshotReceiver;
+use crate::journal::{EntrySource, SnapshotReceiver};
+use crate::limits::ROOM_WAIT_MAX;
 use crate::monotonic_clock;
 use crate::poll::report::Report;
 use crate::raft_log::SharedLog;
@@ -77,6 +79,10 @@ impl GroupRpcHandler {
         match request {
             Request::Append(append, shared) => {
                 let last_contact = monotonic_clock::now();
+                if !append.entries.is_empty() {
+                    let room = timeout(ROOM_WAIT_MAX, self.log.wait_for_room(EntrySource::Leader));
+                    room.await.map_err(|_elapsed| RefusedRequest::Failed)?;
+                }
                 let appended = self.append(append).await?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     self.last_contact.note(last_contact);

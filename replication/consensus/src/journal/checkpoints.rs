@@ -1,8 +1,9 @@
 //! Writes checkpoints of all groups of a node while the groups run. The journal's older records are then removed.
 //!
-//! A checkpoint has a snapshot of each group, with the writes made during its copy. The copy pauses only while it keeps up with them.
-//! It is synced in its pauses, once 8 MiB are unsynced, because one long fsync would delay the log's.
-//! A copy without pauses is synced only at its end: a slow disk would otherwise keep it from catching up.
+//! A checkpoint has a snapshot of each group, with the writes made during its copy. The copy pauses only while it keeps up with them,
+//! and with the [budget](DiskBudget) of the log.
+//! It is synced once 8 MiB are unsynced, because one long fsync would delay the log's.
+//! A copy that falls behind its group is not synced: a slow disk would otherwise keep it from catching up.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,15 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_journal::notice;
-use batchkv_journal::{CheckpointTrigger, CheckpointWriter, Durability};
+use batchkv_journal::{CheckpointWriter, DiskBudget, Durability};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::disk::Disk;
-use super::log_writer::LogWriter;
+use super::log_writer::{Log, LogWriter};
 use super::records::Record;
+use crate::monotonic_clock;
 use crate::thread::Thread;
 use crate::types::FormerState;
 
@@ -52,8 +54,6 @@ pub(super) struct Checkpoints {
     pub(super) disk: Arc<Disk>,
     pub(super) store: [u8; 16],
     pub(super) durability: Durability,
-    /// The length of the checkpoint found at the start.
-    pub(super) found_bytes: u64,
 }
 
 /// Passes the blocks of a checkpoint to the thread that writes them.
@@ -95,45 +95,56 @@ impl CheckpointBlocks {
 impl Checkpoints {
     /// Writes a checkpoint whenever the journal has grown enough, until the node ends.
     pub(super) async fn run(self, source: Weak<impl CheckpointSource>) {
-        let after_bytes = self.durability.checkpoint_after_bytes;
-        let mut trigger = CheckpointTrigger::new(after_bytes, self.found_bytes);
-        loop {
-            let is_due = || trigger.is_due(self.writer.written_bytes());
-            if self.writer.wait_until(is_due).await.is_err() {
-                return;
-            }
-            let written_bytes = self.writer.written_bytes();
+        let mut was_saved = true;
+        while self
+            .writer
+            .wait_until(|| self.writer.budget.is_due())
+            .await
+            .is_ok()
+        {
             let Some(source) = source.upgrade() else {
                 return;
             };
             while source.is_starting() {
+                self.writer.excuse_checkpoint();
                 sleep(CHUNK_PAUSE).await;
             }
-            match self.save(&*source).await {
-                Ok(bytes) => trigger.saved(written_bytes, bytes),
-                Err(reason) => {
+            let began = monotonic_clock::now();
+            let saved = self.save(&*source).await;
+            drop(source);
+            self.writer.end_checkpoint(saved.is_ok());
+            if let Err(reason) = &saved {
+                // Reported once, because the attempt may be repeated every second.
+                if was_saved {
                     notice!(
                         ERROR,
                         self.durability.notice,
                         "{}",
-                        CheckpointTrigger::failure_notice(&reason)
+                        DiskBudget::failure_notice(reason)
                     );
-                    drop(source);
-                    sleep(CheckpointTrigger::RETRY_PAUSE).await;
                 }
+                sleep(DiskBudget::retry_pause(monotonic_clock::now() - began)).await;
             }
+            was_saved = saved.is_ok();
         }
     }
 
-    /// Writes a checkpoint, and returns its length in bytes.
-    async fn save(&self, source: &impl CheckpointSource) -> Result<u64, String> {
+    /// Writes a checkpoint, and removes older files.
+    async fn save(&self, source: &impl CheckpointSource) -> Result<(), String> {
+        self.writer.budget.begin(self.writer.written_bytes());
         let sequence = self.writer.last();
         let (blocks, queue) = CheckpointBlocks::channel();
         let (done, written) = oneshot::channel();
         let (disk, store) = (Arc::clone(&self.disk), self.store);
+        let log = Arc::clone(&self.writer.log);
+        let budget = Arc::clone(&self.writer.budget);
         let write = move || {
             Ok(async move {
-                let _given_up = done.send(write(&disk, store, sequence, queue).await);
+                let written = match CheckpointWriter::begin(&disk, store, sequence) {
+                    Ok(checkpoint) => write(checkpoint, queue, &log, &budget).await,
+                    Err(error) => Err(error),
+                };
+                let _given_up = done.send(written);
             })
         };
         let thread = Thread::start("image".to_owned(), 0, write);
@@ -143,11 +154,8 @@ impl Checkpoints {
         let written = written.await;
         let written = written.map_err(|_| "its thread ended in a panic".to_owned())?;
         // An error of the disk also fails the copy, which does not know the cause.
-        let bytes = written.map_err(|error| error.to_string())?;
-        copied?;
-        let bytes = bytes.ok_or("the checkpoint was aborted")?;
-        self.writer.purge_through(sequence);
-        Ok(bytes)
+        written.map_err(|error| error.to_string())?;
+        copied
     }
 
     /// Copies the node's metadata and all its groups.
@@ -171,6 +179,7 @@ impl Checkpoints {
                 return Err(format!("group {group}: {reason}"));
             }
         }
+        self.writer.budget.finishing();
         // A checkpoint must not be newer than the log. This record is synced whatever the policy, and so are all before it.
         let last = self.writer.append(0, &Record::Metadata(source.metadata()));
         let durable = self.writer.wait_durable(last).await;
@@ -188,22 +197,24 @@ impl Drop for CheckpointThread {
     }
 }
 
-/// Returns the length of the checkpoint in bytes; `None` if the steps ended early.
+/// Executes the steps. The checkpoint is dropped if they end early.
 async fn write(
-    disk: &Disk,
-    store: [u8; 16],
-    sequence: u64,
+    mut checkpoint: CheckpointWriter<'_, Arc<Disk>>,
     mut steps: mpsc::Receiver<CheckpointStep>,
-) -> io::Result<Option<u64>> {
-    let mut checkpoint = CheckpointWriter::begin(disk, store, sequence)?;
+    log: &Log,
+    budget: &DiskBudget,
+) -> io::Result<()> {
     while let Some(step) = steps.recv().await {
         match step {
-            CheckpointStep::Block(block) => checkpoint.block(&block)?,
+            CheckpointStep::Block(block) => {
+                checkpoint.block(&block)?;
+                budget.copied(block.len());
+            }
             CheckpointStep::SyncIfDue => checkpoint.sync_if_due()?,
-            CheckpointStep::Finish => return checkpoint.finish().map(Some),
+            CheckpointStep::Finish => return budget.finish(checkpoint, log),
         }
     }
-    Ok(None)
+    Ok(())
 }
 
 // The simulation has no threads to wait for.

@@ -84,7 +84,6 @@ fn checkpoints(directory: &Path) -> Checkpoints {
         disk,
         store: options.store,
         durability,
-        found_bytes: 0,
     }
 }
 

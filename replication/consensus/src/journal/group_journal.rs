@@ -7,16 +7,18 @@ use std::rc::Rc;
 use batchkv_journal::LogMark;
 use bytes::Bytes;
 
-use super::log_writer::LogWriter;
+use super::copy_window::CopyWindow;
+use super::log_writer::{EntrySource, LogWriter};
 use super::records::{self, Boot, Record, SnapshotPosition};
 use crate::dyn_state_machine::{DynSnapshot, DynSnapshotImport};
-use crate::types::Entry;
+use crate::types::{Entry, entry_bytes};
 
 /// Appends the records of one group.
 #[derive(Clone)]
 pub(crate) struct GroupJournal {
     pub(crate) writer: Rc<LogWriter>,
     pub(crate) group: u32,
+    pub(crate) copy_window: Rc<CopyWindow>,
     /// Number of snapshots that the group is receiving.
     arriving: Rc<Cell<u32>>,
     /// The position of the group's last record.
@@ -40,6 +42,7 @@ impl GroupJournal {
             intact: Rc::new(Cell::new(intact)),
             writer,
             group,
+            copy_window: Rc::default(),
             arriving: Rc::default(),
             last: Rc::default(),
             is_synced,
@@ -52,6 +55,11 @@ impl GroupJournal {
         self.arriving.get() > 0
     }
 
+    /// See [`LogWriter::is_behind`]. A group whose entries are always synced has few, and never waits.
+    pub(crate) fn is_behind(&self, source: EntrySource) -> bool {
+        !self.is_synced && (self.copy_window.is_full() || self.writer.is_behind(source))
+    }
+
     /// Appends a record. Once the returned mark is durable, all earlier records of the group are, too.
     pub(crate) fn append(&self, record: &Record) -> LogMark {
         self.follow(self.writer.append(self.group, record))
@@ -60,6 +68,8 @@ impl GroupJournal {
     /// Appends entries, of which those below `committed` are committed.
     pub(crate) fn entries(&self, committed: u64, entries: &[Entry]) -> LogMark {
         let is_synced = self.is_synced || entries.iter().any(records::is_synced);
+        self.copy_window
+            .appended(entries.iter().map(entry_bytes).sum());
         let group = (self.group, committed);
         self.follow(self.writer.entries(group, entries, is_synced))
     }
@@ -154,6 +164,8 @@ impl SnapshotReceiver {
         let appended = journal.map(|journal| (journal, journal.append(&record)));
         self.import.take(chunk).await?;
         if let Some((journal, mark)) = appended {
+            // Chunks cannot wait for a checkpoint, which waits for them. So they must not use up the room of entries.
+            journal.writer.excuse_checkpoint();
             let room = journal.writer.wait_for_room(mark).await;
             room.map_err(|error| error.to_string())?;
         }

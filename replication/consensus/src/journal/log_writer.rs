@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use batchkv_journal::{
-    CommitRules, CommitSchedule, CommitSignals, DiskNotices, Durability, GroupCommit, Journal,
-    JournalFault, LogMark, ReleaseDecision, SyncPolicy,
+    CommitRules, CommitSchedule, CommitSignals, DiskBudget, DiskNotices, Durability, GroupCommit,
+    Journal, JournalFault, LogMark, ReleaseDecision, SyncPolicy,
 };
 use openraft::storage::IOFlushed;
 use tokio::sync::{Notify, watch};
@@ -26,16 +26,18 @@ use super::records::{Record, write_entries};
 use crate::types::{Entry, Types};
 
 /// How many records the chunks of an incoming snapshot may be ahead of the durable ones.
-const CHUNKS_AHEAD: u64 = 64;
+const CHUNKS_AHEAD: u64 = 16;
+/// Proposals wait while one part in this many of a segment is unwritten: 4 MiB by default.
+const WAITING_PART: u64 = 32;
 
 const NOTICES: DiskNotices = DiskNotices {
     full: "there is no room on the disk for another segment of the log",
     failed: "this server no longer votes and acknowledges no writes",
 };
 
-type Log = GroupCommit<Arc<Disk>, Signals>;
+pub(super) type Log = GroupCommit<Arc<Disk>, Signals>;
 
-struct Signals {
+pub(super) struct Signals {
     work: Notify,
     /// The committer has the sender, so its end ends all waits.
     progress: Weak<watch::Sender<()>>,
@@ -53,9 +55,19 @@ impl CommitSignals for Signals {
     }
 }
 
+/// The origin of entries that a member is about to append.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum EntrySource {
+    Proposer,
+    Leader,
+}
+
 /// The consensus thread's end of the journal. Closing it makes the other thread write the remaining records and end.
 pub(crate) struct LogWriter {
-    log: Arc<Log>,
+    pub(super) log: Arc<Log>,
+    pub(super) budget: Arc<DiskBudget>,
+    /// The bytes that may wait to be written before proposals wait, too.
+    waiting_bytes_max: u64,
     progress: watch::Receiver<()>,
     /// Openraft's callbacks, in the order of their records.
     waiting: RefCell<VecDeque<(LogMark, IOFlushed<Types>)>>,
@@ -80,14 +92,18 @@ impl LogWriter {
             work: Notify::new(),
             progress: Arc::downgrade(&sender),
         };
+        let budget = Arc::new(DiskBudget::new(durability, journal.found()));
         let log = Arc::new(GroupCommit::new(journal, rules, signals));
         let writer = Self {
             log: Arc::clone(&log),
+            budget: Arc::clone(&budget),
+            waiting_bytes_max: durability.segment_bytes / WAITING_PART,
             progress,
             waiting: RefCell::default(),
         };
         let committer = LogCommitter {
             log,
+            budget,
             disk,
             schedule: CommitSchedule::new(NOTICES, Arc::clone(&durability.notice)),
             is_full,
@@ -204,9 +220,34 @@ impl LogWriter {
         }
     }
 
-    /// Records that a checkpoint includes all records up to `sequence`.
-    pub(super) fn purge_through(&self, sequence: u64) {
-        self.log.purge_through(sequence);
+    /// Whether more entries must wait for the disk or for a checkpoint. Those of other leaders get more room than a member's own
+    /// proposals: a follower that falls behind would need a snapshot.
+    pub(crate) fn is_behind(&self, source: EntrySource) -> bool {
+        let grace_bytes = match source {
+            EntrySource::Proposer => 0,
+            EntrySource::Leader => 2 * self.waiting_bytes_max,
+        };
+        let waiting_bytes = self.log.waiting_bytes() as u64;
+        let log_bytes = self.written_bytes() + waiting_bytes;
+        let is_writing = !self.log.is_full() && self.log.fault().is_none();
+        is_writing
+            && (waiting_bytes > self.waiting_bytes_max + grace_bytes
+                || self.budget.must_wait(log_bytes.saturating_sub(grace_bytes)))
+    }
+
+    /// Whether a checkpoint is so far ahead of the log that it may pause.
+    pub(crate) fn may_pause(&self) -> bool {
+        self.budget.may_pause(self.written_bytes())
+    }
+
+    /// See [`DiskBudget::excuse`].
+    pub(crate) fn excuse_checkpoint(&self) {
+        self.budget.excuse(self.written_bytes());
+    }
+
+    pub(super) fn end_checkpoint(&self, is_saved: bool) {
+        self.budget.end(is_saved);
+        self.log.signals.work();
     }
 
     pub(super) fn close(&self) {
@@ -217,6 +258,7 @@ impl LogWriter {
 /// The writing thread's end of the journal.
 pub(super) struct LogCommitter {
     log: Arc<Log>,
+    budget: Arc<DiskBudget>,
     disk: Arc<Disk>,
     schedule: CommitSchedule,
     /// Tells other threads whether there is no room for another segment.
@@ -236,8 +278,7 @@ impl LogCommitter {
                 // The log's state reports a fault.
                 let _fault = self.sync(!is_always).await;
             }
-            self.schedule.maintain(&log, &self.disk, true, now);
-            self.is_full.store(log.is_full(), Ordering::Relaxed);
+            self.maintain(now);
             if is_closed || log.fault().is_some() {
                 return;
             }
@@ -247,6 +288,20 @@ impl LogCommitter {
                 None => work.await,
             }
         }
+    }
+
+    /// Measures the disk, prepares the next segment, and publishes the state.
+    fn maintain(&mut self, now: std::time::Instant) {
+        self.budget
+            .measure(&self.disk, self.log.written_bytes(), None);
+        if self.budget.is_due() {
+            self.log.signals.progress();
+        }
+        let is_exhausted = self.budget.is_exhausted();
+        self.schedule.set_exhausted(is_exhausted);
+        self.schedule.maintain(&self.log, &self.disk, true, now);
+        self.is_full
+            .store(self.log.is_full() || is_exhausted, Ordering::Relaxed);
     }
 
     /// Writes the appended records and syncs them. With `is_beside` later records are written meanwhile.

@@ -25,6 +25,7 @@
 //! Entries stay in memory, as they do without a disk ([`crate::raft_log`]). The journal is only read at the start.
 
 mod checkpoints;
+mod copy_window;
 #[cfg_attr(feature = "simulation", path = "disk_simulation.rs")]
 mod disk;
 mod group_journal;
@@ -53,6 +54,7 @@ pub use restore::{RecoveredJournal, Restore, restore};
 pub(crate) use checkpoints::CheckpointStep;
 pub(crate) use checkpoints::{CHUNK_PAUSE, CheckpointBlocks, CheckpointSource, GroupCopy};
 pub(crate) use group_journal::{GroupJournal, SnapshotReceiver};
+pub(crate) use log_writer::EntrySource;
 pub(crate) use records::{Boot, Record, SnapshotPosition};
 pub(crate) use restore::PersistentState;
 
@@ -81,7 +83,7 @@ impl NodeJournal {
         recovered: RecoveredJournal,
         source: &Rc<impl CheckpointSource>,
     ) -> Result<Self, StartError> {
-        let (store, found) = (recovered.journal.store(), recovered.journal.found());
+        let store = recovered.journal.store();
         let (writer, committer) = LogWriter::new(
             recovered.journal,
             std::sync::Arc::clone(&recovered.disk),
@@ -102,7 +104,6 @@ impl NodeJournal {
             disk: recovered.disk,
             store,
             durability: recovered.durability,
-            found_bytes: found.checkpoint_bytes,
         };
         for group in recovered.ended {
             writer.append(group, &Record::Forget);

@@ -4,21 +4,21 @@
 //! concurrent writes. If the engine has files of its own, the checkpoint only states that the records are in those
 //! files.
 //!
-//! The copy takes a twentieth of a thread's time.
+//! The copy takes a twentieth of a thread's time, and more if it must keep pace with the log.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread::{Builder, JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
 use batchkv_journal::notice;
 use batchkv_journal::{
-    CheckpointTrigger, CheckpointWriter, CommitSignals as _, Disk, IN_FILES, LastVersion, LogMark,
+    CheckpointWriter, CommitSignals as _, Disk, DiskBudget, IN_FILES, LastVersion, LogMark,
     ReleaseDecision,
 };
-use batchkv_store::{ExportCursor, Exportable};
+use batchkv_store::{DiskEngine, ExportCursor, Exportable};
 
 use super::DurableShared;
 use super::log_record;
@@ -28,9 +28,7 @@ const BLOCK_BYTES: usize = 256 << 10;
 /// After each block the thread pauses for this many times the block's duration, at most [`PAUSE_MAX`]. A checkpoint
 /// thus uses little of a core and of the disk.
 const PAUSE_FACTOR: u32 = 19;
-const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Time until the next attempt after an engine with files could not flush. Meanwhile further writes must fit into memory.
-const FLUSH_PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Time between two looks whether the log is synced.
 const SYNC_PAUSE: Duration = Duration::from_millis(5);
 /// How long a checkpoint waits for a log that has no room. The checkpoint itself takes room.
@@ -39,7 +37,6 @@ const FULL_TIME_MAX: Duration = Duration::from_secs(3);
 /// Writes checkpoints of one store, one after the other.
 pub(super) struct Checkpointer<E: Exportable> {
     store: Arc<DurableStore<E>>,
-    trigger: CheckpointTrigger,
     notice: Arc<dyn Fn(String) + Send + Sync>,
     /// The checkpoint that is being written.
     saving: Option<Saving>,
@@ -64,23 +61,17 @@ pub(super) struct DurableStore<E: Exportable> {
 
 /// A checkpoint that is being written.
 struct Saving {
-    /// The last log record before it.
-    sequence: u64,
-    /// The length of the log when it began.
-    written_bytes: u64,
-    /// Its length in the end.
-    saved: Receiver<io::Result<u64>>,
+    began: Instant,
+    saved: Receiver<io::Result<()>>,
 }
 
 impl<E: Exportable> Checkpointer<E> {
     pub(super) fn new(
         store: Arc<DurableStore<E>>,
-        trigger: CheckpointTrigger,
         notice: Arc<dyn Fn(String) + Send + Sync>,
     ) -> Self {
         Self {
             store,
-            trigger,
             notice,
             saving: None,
             from: Instant::now(),
@@ -94,38 +85,45 @@ impl<E: Exportable> Checkpointer<E> {
         self.is_saved
     }
 
-    /// Takes the result of a checkpoint that has ended, and begins the next one if it is time.
+    /// Takes the result of a checkpoint that has ended, measures the disk, and begins the next checkpoint if it is time.
     pub(super) fn advance(&mut self) {
-        let store = Arc::clone(&self.store);
-        let log = &store.shared.log;
-        if let Some(saving) = self.saving.take() {
-            match saving.saved.try_recv() {
-                Ok(Ok(bytes)) => {
-                    self.is_saved = true;
-                    self.trigger.saved(saving.written_bytes, bytes);
-                    log.purge_through(saving.sequence);
-                }
-                Ok(Err(error)) => self.not_saved(&error),
-                Err(_) => {
-                    self.saving = Some(saving);
-                    return;
-                }
-            }
-        }
-        let is_due = match store.shared.engine.on_disk() {
-            Some(files) => files.is_due(),
-            None => self.trigger.is_due(log.written_bytes()),
-        };
-        if is_due && Instant::now() >= self.from && log.fault().is_none() {
+        self.take_result();
+        let DurableShared { log, engine, .. } = &*self.store.shared;
+        let files = engine.on_disk();
+        let needed_bytes = files.map_or_else(|| engine.live_bytes(), DiskEngine::scratch_bytes);
+        log.budget
+            .measure(&self.store.disk, log.written_bytes(), Some(needed_bytes));
+        let is_due = log.budget.is_due() || files.is_some_and(DiskEngine::is_due);
+        let may_begin = self.saving.is_none() && log.fault().is_none() && !log.is_closed();
+        if is_due && may_begin && Instant::now() >= self.from {
             self.begin();
         }
+    }
+
+    fn take_result(&mut self) {
+        let Some(saving) = &self.saving else {
+            return;
+        };
+        let saved = match saving.saved.try_recv() {
+            Ok(saved) => saved,
+            Err(TryRecvError::Empty) => return,
+            Err(TryRecvError::Disconnected) => Err(io::Error::other("its thread ended in a panic")),
+        };
+        let duration = saving.began.elapsed();
+        self.saving = None;
+        if let Err(error) = saved {
+            return self.not_saved(&error, duration);
+        }
+        self.is_saved = true;
+        self.store.shared.log.budget.end(true);
     }
 
     /// Starts a thread that writes a checkpoint. A restart reads the checkpoint and then the records after those that
     /// are executed now.
     fn begin(&mut self) {
         let shared = &self.store.shared;
-        let (sequence, written_bytes) = (shared.log.last(), shared.log.written_bytes());
+        shared.log.budget.begin(shared.log.written_bytes());
+        let sequence = shared.log.last();
         shared.key_locks.pass_all();
         let (sender, saved) = channel();
         let store = Arc::clone(&self.store);
@@ -138,32 +136,21 @@ impl<E: Exportable> Checkpointer<E> {
             Ok(thread) => {
                 self.thread = Some(thread);
                 self.saving = Some(Saving {
-                    sequence,
-                    written_bytes,
+                    began: Instant::now(),
                     saved,
                 });
             }
-            Err(error) => self.not_saved(&error),
+            Err(error) => self.not_saved(&error, Duration::ZERO),
         }
     }
 
-    fn not_saved(&mut self, reason: &io::Error) {
+    fn not_saved(&mut self, reason: &io::Error, duration: Duration) {
+        self.store.shared.log.budget.end(false);
         // Reported once, because the attempt may be repeated every second.
         if std::mem::replace(&mut self.is_saved, false) {
-            notice!(
-                ERROR,
-                self.notice,
-                "{}",
-                CheckpointTrigger::failure_notice(reason)
-            );
+            notice!(ERROR, self.notice, "{}", DiskBudget::failure_notice(reason));
         }
-        let has_files = self.store.shared.engine.on_disk().is_some();
-        let pause = if has_files {
-            FLUSH_PAUSE
-        } else {
-            CheckpointTrigger::RETRY_PAUSE
-        };
-        self.from = Instant::now() + pause;
+        self.from = Instant::now() + DiskBudget::retry_pause(duration);
     }
 }
 
@@ -178,8 +165,8 @@ impl<E: Exportable> Drop for Checkpointer<E> {
 }
 
 impl<E: Exportable> DurableStore<E> {
-    /// Writes a checkpoint, and returns its length. An engine with files flushes all writes up to `sequence` to them.
-    fn save(&self, sequence: u64) -> io::Result<u64> {
+    /// Writes a checkpoint, and removes older files. An engine with files flushes all writes up to `sequence` to them.
+    fn save(&self, sequence: u64) -> io::Result<()> {
         let mut checkpoint = CheckpointWriter::begin(&self.disk, self.id, sequence)?;
         checkpoint.block(&LastVersion(self.shared.versions.last()).encode())?;
         match self.shared.engine.on_disk() {
@@ -189,12 +176,15 @@ impl<E: Exportable> DurableStore<E> {
             }
             None => self.copy(&mut checkpoint)?,
         }
+        let log = &self.shared.log;
+        log.budget.finishing();
         self.sync_log()?;
-        checkpoint.finish()
+        log.budget.finish(checkpoint, log)
     }
 
     /// Copies all records.
     fn copy(&self, checkpoint: &mut CheckpointWriter<'_, Arc<Disk>>) -> io::Result<()> {
+        let log = &self.shared.log;
         let mut block = Vec::with_capacity(BLOCK_BYTES);
         let mut began = Instant::now();
         for partition in 0..self.partitions {
@@ -209,8 +199,12 @@ impl<E: Exportable> DurableStore<E> {
                 }
                 if block.len() >= BLOCK_BYTES {
                     checkpoint.block(&block)?;
+                    log.budget.copied(block.len());
                     block.clear();
-                    sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
+                    if log.budget.may_pause(log.written_bytes()) {
+                        sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
+                    }
+                    checkpoint.sync_if_due()?;
                     began = Instant::now();
                 }
             }

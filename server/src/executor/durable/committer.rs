@@ -9,8 +9,8 @@ use batchkv_store::{DiskEngine, Exportable};
 
 use super::checkpoint::{Checkpointer, DurableStore};
 
-/// Time until the next check of an engine that has fallen behind.
-const BEHIND_PAUSE: Duration = Duration::from_millis(5);
+/// Time until the next check of an engine or a checkpoint that has fallen behind.
+const HELD_PAUSE: Duration = Duration::from_millis(5);
 
 /// The thread's state.
 pub(super) struct Committer<E: Exportable> {
@@ -27,12 +27,10 @@ impl<E: Exportable> Committer<E> {
         let _first = log.signals.committer.set(thread::current());
         loop {
             let is_closed = log.is_closed();
-            let is_behind = self.is_behind();
-            log.hold(is_behind);
-            if is_closed || self.is_sync_due(is_behind) {
-                // The log's state reports a fault.
-                let _fault = log.make_durable();
-            }
+            let is_held = self.is_behind() || log.waits_for_checkpoint();
+            log.hold(is_held);
+            // The log's state reports a fault.
+            let _fault = self.sync(is_held, is_closed);
             self.prepare();
             if log.policy() != SyncPolicy::Always {
                 // Connections write the log themselves. None of them then syncs or waits for a sync.
@@ -41,10 +39,9 @@ impl<E: Exportable> Committer<E> {
             if is_closed {
                 return log.fault().cloned().map_or(Ok(()), Err);
             }
-            self.checkpointer.advance();
             let now = Instant::now();
             match self.schedule.due() {
-                _ if is_behind => thread::park_timeout(BEHIND_PAUSE),
+                _ if is_held => thread::park_timeout(HELD_PAUSE),
                 Some(due) => thread::park_timeout(due.saturating_duration_since(now)),
                 None => thread::park(),
             }
@@ -57,20 +54,25 @@ impl<E: Exportable> Committer<E> {
         files.is_some_and(DiskEngine::is_behind)
     }
 
-    fn is_sync_due(&mut self, is_behind: bool) -> bool {
+    /// Writes and syncs the records that are due.
+    fn sync(&mut self, is_held: bool, is_closed: bool) -> Result<(), JournalFault> {
         let log = &self.store.shared.log;
-        match is_behind {
-            // A checkpoint that waits for a sync frees memory.
-            true => log.is_sync_wanted(),
-            false => log.needs_segment() || self.schedule.is_sync_due(log, Instant::now()),
+        let is_due = self.schedule.is_sync_due(log, Instant::now());
+        // A checkpoint that waits for a sync ends the hold.
+        let is_urgent = is_closed || log.is_sync_wanted();
+        if is_urgent || !is_held && (log.needs_segment() || is_due) {
+            return log.make_durable();
         }
+        if is_due { log.sync_written() } else { Ok(()) }
     }
 
-    /// Reserves room for the next segment before the current one is full.
+    /// Advances the checkpoints, and reserves room for the next segment before the current one is full.
     pub(super) fn prepare(&mut self) {
+        self.checkpointer.advance();
         // Until the engine can flush, further writes must fit into memory.
         let has_room = self.checkpointer.is_saved() || !self.is_behind();
         let (log, now) = (&self.store.shared.log, Instant::now());
+        self.schedule.set_exhausted(log.budget.is_exhausted());
         self.schedule.maintain(log, &self.store.disk, has_room, now);
     }
 }

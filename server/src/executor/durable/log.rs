@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Thread;
 
 use batchkv_journal::{
-    CommitRules, CommitSignals, Directory, GroupCommit, Journal, LogMark, LogRow, SyncPolicy,
+    CommitRules, CommitSignals, Directory, DiskBudget, Durability, GroupCommit, Journal, LogMark,
+    LogRow, SyncPolicy,
 };
 use batchkv_protocol::Refusal;
 use tokio::sync::Notify;
@@ -16,7 +17,9 @@ use super::log_record;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 
 /// Upper bound on the bytes of unwritten records while sessions execute more.
-const WAITING_BYTES_MAX: usize = 16 << 20;
+const WAITING_BYTES_MAX: usize = 8 << 20;
+/// The same while answers are held back. Those records are then written at once, and the next hold lasts accordingly.
+const HELD_BYTES_MAX: usize = 1 << 20;
 /// The committer syncs after this many written bytes even if no answer waits for it.
 const UNSYNCED_BYTES: u64 = 16 << 20;
 
@@ -26,6 +29,7 @@ const ENTERED_FAILED: LogPosition = LogPosition(1);
 /// A log, and what only sessions need of it.
 pub(super) struct Log<D: Directory> {
     commits: GroupCommit<D, Signals>,
+    pub(super) budget: DiskBudget,
     /// Whether records wait for another segment. The committer begins it.
     waits_for_segment: AtomicBool,
     /// Whether the log holds back answers for a while, so that writers wait.
@@ -61,13 +65,15 @@ impl<D: Directory> Deref for Log<D> {
 }
 
 impl<D: Directory> Log<D> {
-    pub(super) fn new(journal: Journal<D>, policy: SyncPolicy, segment_bytes: u64) -> Self {
+    pub(super) fn new(journal: Journal<D>, durability: &Durability) -> Self {
+        let policy = durability.sync;
         let rules = CommitRules {
             policy,
             is_written_by_committer: policy == SyncPolicy::Always,
-            sync_after_bytes: UNSYNCED_BYTES.min(segment_bytes / 4),
+            sync_after_bytes: UNSYNCED_BYTES.min(durability.segment_bytes / 4),
         };
         Self {
+            budget: DiskBudget::new(durability, journal.found()),
             commits: GroupCommit::new(journal, rules, Signals::default()),
             waits_for_segment: AtomicBool::new(false),
             held: AtomicBool::new(false),
@@ -100,6 +106,11 @@ impl<D: Directory> Log<D> {
         let write = |body: &mut Vec<u8>| rows.for_each(|row| row.write(body));
         let appended = self.commits.append(write);
         appended.map(|_| ()).ok_or(Refusal::DiskFailed)
+    }
+
+    /// Whether the log may not grow before the checkpoint has advanced.
+    pub(super) fn waits_for_checkpoint(&self) -> bool {
+        self.budget.must_wait(self.written_bytes())
     }
 
     /// Starts or ends the delay of answers to writes.
@@ -142,7 +153,10 @@ where
         if decision != ReleaseDecision::Later || !is_written_here {
             return decision;
         }
-        if !self.write_if_fits(written) {
+        if self.waits_for_checkpoint() {
+            self.hold(true);
+            self.signals.work();
+        } else if !self.write_if_fits(written) {
             self.waits_for_segment.store(true, Ordering::Release);
             self.signals.work();
         }
@@ -154,6 +168,12 @@ where
     }
 
     fn has_room(&self) -> bool {
-        self.waiting_bytes() < WAITING_BYTES_MAX
+        let is_held = self.held.load(Ordering::Relaxed);
+        self.waiting_bytes()
+            < if is_held {
+                HELD_BYTES_MAX
+            } else {
+                WAITING_BYTES_MAX
+            }
     }
 }

@@ -168,7 +168,9 @@ where
     }
 
     fn disk_refusal(&self) -> Option<Refusal> {
-        self.shared.log.refusal()
+        let log = &self.shared.log;
+        log.refusal()
+            .or(log.budget.is_exhausted().then_some(Refusal::DiskFull))
     }
 
     fn evictor(&self) -> Option<&EvictorSlot> {
@@ -367,12 +369,16 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         window.iter().take_while(|one| one_by_one(one)).count()
     }
 
-    /// Reserves the memory of the puts among `writes`, if it is limited.
+    /// Admits the puts among `writes`, and reserves their memory if it is limited.
     fn reserve(&self, writes: WindowSubset<'_>) -> Result<Option<Reservation>, Refusal> {
+        let put_bytes = || memory_limit::put_bytes(writes.map(|placed| placed.operation));
+        if self.log.budget.is_exhausted() && put_bytes() > 0 {
+            return Err(Refusal::DiskFull);
+        }
         let Some(max_bytes) = self.max_memory_bytes else {
             return Ok(None);
         };
-        let bytes = memory_limit::put_bytes(writes.map(|placed| placed.operation));
+        let bytes = put_bytes();
         let room_bytes = || match self.eviction.evictor.get() {
             // Other threads may take the room that this one has made, so a cache may use the headroom.
             Some(_) => memory_limit::free_bytes(&*self.engine, max_bytes),

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use batchkv_journal::notice;
 use batchkv_journal::{
-    CheckpointTrigger, CommitSchedule, Directory, Disk, DiskNotices, Durability, JournalFault,
-    OpenError, Options, RecoveryReport, open,
+    CommitSchedule, Directory, Disk, DiskNotices, Durability, JournalFault, OpenError, Options,
+    RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_store::memory_limit::Reservations;
@@ -37,7 +37,8 @@ use crate::stats::Snapshot;
 const ENGINE_FILES: &str = "lsm";
 
 const NOTICES: DiskNotices = DiskNotices {
-    full: "the disk has no room for further writes; the server refuses them until there is room, and serves reads",
+    full: "the disk has no room for further writes beside a checkpoint; the server refuses them until there is room, and serves \
+           reads: enlarge the disk, or delete records",
     failed: "reads continue, writes are refused",
 };
 
@@ -200,11 +201,7 @@ fn start<E: Exportable>(
     } = restore(config, &durability, Arc::clone(&disk), engine)?;
     check_files(&*shared.engine, recovered.checkpoint).map_err(refused)?;
     assignment::keep(&disk, id, &config.map).map_err(refused)?;
-    let Durability {
-        checkpoint_after_bytes,
-        notice,
-        ..
-    } = durability;
+    let notice = durability.notice;
     let store = Arc::new(DurableStore {
         shared: Arc::clone(&shared),
         partitions,
@@ -212,11 +209,10 @@ fn start<E: Exportable>(
         id,
         stop: AtomicBool::new(false),
     });
-    let trigger = CheckpointTrigger::new(checkpoint_after_bytes, recovered.checkpoint_bytes);
     let mut committer = Committer {
         store: Arc::clone(&store),
         schedule: CommitSchedule::new(NOTICES, Arc::clone(&notice)),
-        checkpointer: Checkpointer::new(store, trigger, notice),
+        checkpointer: Checkpointer::new(store, notice),
     };
     // If the disk is already full, even the first write is refused.
     committer.prepare();
@@ -277,7 +273,7 @@ pub(super) fn restore<E: Exportable, D: Directory>(
         key_locks: KeyLocks::new(),
         eviction: Default::default(),
         lister: KeyLister::new(Some(u128::from_le_bytes(id))),
-        log: Log::new(journal, durability.sync, durability.segment_bytes),
+        log: Log::new(journal, durability),
     });
     Ok(RestoredStore {
         shared,

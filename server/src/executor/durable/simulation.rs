@@ -22,6 +22,10 @@ impl<E: Exportable> DurableExecutor<E, Arc<Faulty>> {
         engine: E,
     ) -> Result<Self, DurableError> {
         let disk = Arc::new(Faulty::take(&durability.directory)?);
+        let durability = &Durability {
+            checkpoint_after_bytes: u64::MAX,
+            ..durability.clone()
+        };
         Ok(Self {
             shared: restore(config, durability, disk, engine)?.shared,
             map: Arc::new(SharedMap::new(&config.map, Vec::new())),

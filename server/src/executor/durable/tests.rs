@@ -11,7 +11,7 @@ use batchkv_store::{Dashmap, WindowOperation};
 use super::key_locks::KeyLocks;
 use super::log::Log;
 use super::log_record::row_of;
-use super::{DurableShared, SyncPolicy};
+use super::{Durability, DurableShared, SyncPolicy};
 use crate::executor::commit_wait::{CommitWait as _, ReleaseDecision};
 
 pub(super) const OPTIONS: Options = Options {
@@ -125,6 +125,13 @@ pub(super) fn start_on<D: Directory>(
     engine: Dashmap,
 ) -> DurableShared<Dashmap, D> {
     let (journal, _) = open(directory, OPTIONS, &mut Nothing).unwrap();
+    let durability = Durability {
+        directory: "unused".into(),
+        sync: policy,
+        segment_bytes: OPTIONS.segment_bytes,
+        checkpoint_after_bytes: u64::MAX,
+        notice: Arc::new(drop),
+    };
     DurableShared {
         engine: Arc::new(engine),
         key_bytes_max: 100,
@@ -134,7 +141,7 @@ pub(super) fn start_on<D: Directory>(
         eviction: Default::default(),
         versions: super::Versions::after(0),
         lister: batchkv_store::KeyLister::new(None),
-        log: Log::new(journal, policy, OPTIONS.segment_bytes),
+        log: Log::new(journal, &durability),
     }
 }
 

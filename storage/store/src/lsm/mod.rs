@@ -62,6 +62,8 @@ const TABLES: u64 = 4;
 const KEYS_SEARCHED: u8 = 4;
 /// The most files that may overlap: each get looks at all of them.
 const OVERLAPPING_FILES_MAX: usize = 20;
+/// The room that is kept for the output of one compaction.
+const COMPACTION_BYTES: u64 = 512 << 20;
 
 const _: () = assert!(PARTITIONS_MAX < u16::MAX as u32);
 
@@ -587,6 +589,10 @@ impl DiskEngine for Lsm {
     fn is_behind(&self) -> bool {
         self.unflushed_bytes.load(Relaxed) > self.unflushed_bytes_max
             || self.tree.l0_run_count() > OVERLAPPING_FILES_MAX
+    }
+
+    fn scratch_bytes(&self) -> u64 {
+        self.unflushed_bytes.load(Relaxed) + self.tree.disk_space().min(COMPACTION_BYTES)
     }
 
     fn key_bytes_max(&self) -> usize {

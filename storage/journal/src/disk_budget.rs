@@ -1,0 +1,141 @@
+//! The [plan](crate::disk_plan) of a directory, shared by its writers, its committer and its checkpoints.
+
+use crate::checkpoint::{CheckpointWriter, remove_older};
+use crate::directory::Directory;
+use crate::disk_plan::DiskPlan;
+use crate::durability::Durability;
+use crate::group_commit::{CommitSignals, GroupCommit};
+use crate::replay::RecoveryReport;
+use std::fmt::Display;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+/// Bounds a log by the progress of its checkpoints, and by the room on its disk. Lengths of the log are
+/// [written bytes](GroupCommit::written_bytes).
+#[derive(Debug)]
+pub struct DiskBudget {
+    plan: Mutex<DiskPlan>,
+    step_bytes: u64,
+    /// Copies from the plan, so that writers take no lock.
+    log_end: AtomicU64,
+    is_exhausted: AtomicBool,
+    is_due: AtomicBool,
+}
+
+impl DiskBudget {
+    /// The budget of a journal that a start has `found`.
+    #[must_use]
+    pub fn new(durability: &Durability, found: RecoveryReport) -> Self {
+        let plan = DiskPlan::new(durability, found);
+        Self {
+            step_bytes: plan.step_bytes(),
+            log_end: plan.log_end().into(),
+            is_exhausted: false.into(),
+            is_due: plan.is_due().into(),
+            plan: Mutex::new(plan),
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut DiskPlan)) {
+        let mut plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut plan);
+        self.log_end.store(plan.log_end(), Relaxed);
+    }
+
+    /// Reads the room on the disk, and decides anew. `needed_bytes` bounds the next checkpoint, if the caller knows a bound.
+    pub fn measure(
+        &self,
+        directory: &impl Directory,
+        written_bytes: u64,
+        needed_bytes: Option<u64>,
+    ) {
+        self.change(|plan| {
+            plan.measure(written_bytes, directory.free_bytes(), needed_bytes);
+            self.is_exhausted.store(plan.is_exhausted(), Relaxed);
+            self.is_due.store(plan.is_due(), Relaxed);
+        });
+    }
+
+    /// Whether a checkpoint was due at the last measurement, and none has ended since.
+    pub fn is_due(&self) -> bool {
+        self.is_due.load(Relaxed)
+    }
+
+    /// Whether puts must be refused, because no checkpoint can make room for them.
+    #[inline]
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted.load(Relaxed)
+    }
+
+    /// Whether writers must wait for a checkpoint's progress, or for the next measurement.
+    #[inline]
+    pub fn must_wait(&self, written_bytes: u64) -> bool {
+        written_bytes >= self.log_end.load(Relaxed) && !self.is_exhausted()
+    }
+
+    /// Whether a checkpoint is so far ahead of the writers that it may pause.
+    pub fn may_pause(&self, written_bytes: u64) -> bool {
+        written_bytes + self.step_bytes / 4 * 3 < self.log_end.load(Relaxed)
+    }
+
+    /// A checkpoint begins.
+    pub fn begin(&self, written_bytes: u64) {
+        self.change(|plan| plan.begin(written_bytes));
+    }
+
+    /// The checkpoint has written `bytes` more.
+    pub fn copied(&self, bytes: usize) {
+        self.change(|plan| plan.copied(bytes as u64));
+    }
+
+    /// The checkpoint waits for something else, so only the room on the disk may stop writers.
+    pub fn excuse(&self, written_bytes: u64) {
+        self.change(|plan| plan.excuse(written_bytes));
+    }
+
+    /// The checkpoint has all records, and only its syncs remain.
+    pub fn finishing(&self) {
+        self.change(DiskPlan::finishing);
+    }
+
+    /// Makes the checkpoint valid, and removes the files that it replaces. Writers do not wait for the removal.
+    ///
+    /// # Errors
+    /// As [`CheckpointWriter::finish`].
+    pub fn finish<D: Directory>(
+        &self,
+        checkpoint: CheckpointWriter<'_, D>,
+        log: &GroupCommit<D, impl CommitSignals>,
+    ) -> io::Result<()> {
+        let directory = checkpoint.directory;
+        let sequence = checkpoint.sequence();
+        let bytes = checkpoint.make_valid()?;
+        self.change(|plan| plan.saved(bytes));
+        remove_older(directory, sequence)?;
+        log.remove_segments(directory, sequence)
+    }
+
+    /// The checkpoint has ended. A measurement must follow.
+    pub fn end(&self, is_saved: bool) {
+        self.change(|plan| {
+            plan.end(is_saved);
+            self.is_due.store(false, Relaxed);
+        });
+    }
+
+    /// The pause after a checkpoint that has failed after `duration`. Attempts thus take a small part of the disk's time.
+    #[must_use]
+    pub fn retry_pause(duration: Duration) -> Duration {
+        (10 * duration).clamp(Duration::from_secs(1), Duration::from_secs(60))
+    }
+
+    /// The message for the operator about a checkpoint that has failed.
+    #[must_use]
+    pub fn failure_notice(reason: &impl Display) -> String {
+        format!(
+            "no checkpoint was written: {reason}; the server will retry, and its disk counts as full once the log is at its limit"
+        )
+    }
+}

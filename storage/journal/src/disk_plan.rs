@@ -1,0 +1,306 @@
+//! How long a log may grow, and when a checkpoint is due. All lengths of the log are [written bytes](crate::GroupCommit::written_bytes).
+//!
+//! A *step* is half a segment, 64 MiB by default. So is the least log between two checkpoints.
+//!
+//! 1. A checkpoint is due when the log since the last one has a step and 1.5 times that one's length.
+//! 2. While it is written, the log may grow by a step and by half of what the checkpoint has written. Beyond that, writers wait.
+//!    Two checkpoints and the log thus take at most four times the records, 2.5 steps and 2.5 segments.
+//! 3. The log leaves room on the disk for the next checkpoint. That one is due early when the log has taken half of the rest.
+//! 4. If the log may not grow and no checkpoint can help, the plan is *exhausted*: puts are refused, and deletes go on.
+
+use crate::durability::{Durability, next_segment_bytes};
+use crate::replay::RecoveryReport;
+
+/// An early checkpoint must free one part in this many of a step, and of its own length.
+const WORTHWHILE_PART: u64 = 16;
+
+#[derive(Debug)]
+pub(crate) struct DiskPlan {
+    after_bytes: u64,
+    segment_bytes: u64,
+    /// The length of the newest checkpoint, and that of the log when it began.
+    checkpoint_bytes: u64,
+    checkpoint_began_at: u64,
+    due_at: u64,
+    /// The log's bound by rule 2.
+    pace_end: u64,
+    running: Option<RunningCheckpoint>,
+    has_failed: bool,
+    /// The log's length at the last measurement.
+    measured_at: u64,
+    /// The room that the next checkpoint needs, and the free bytes beyond it.
+    needed_bytes: u64,
+    spare_bytes: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct RunningCheckpoint {
+    began_at: u64,
+    bytes: u64,
+}
+
+impl DiskPlan {
+    pub(crate) fn new(durability: &Durability, found: RecoveryReport) -> Self {
+        let mut plan = Self {
+            after_bytes: durability.checkpoint_after_bytes,
+            segment_bytes: durability.segment_bytes,
+            checkpoint_bytes: found.checkpoint_bytes,
+            checkpoint_began_at: 0,
+            due_at: 0,
+            pace_end: 0,
+            running: None,
+            has_failed: false,
+            measured_at: found.record_bytes,
+            needed_bytes: 0,
+            spare_bytes: u64::MAX,
+        };
+        plan.schedule();
+        // A log that is found too long must not stop all writers for a whole checkpoint.
+        plan.excuse(found.record_bytes);
+        plan
+    }
+
+    pub(crate) fn step_bytes(&self) -> u64 {
+        self.segment_bytes / 2
+    }
+
+    fn schedule(&mut self) {
+        let covered_until = self.checkpoint_began_at + self.checkpoint_bytes / 2 * 3;
+        self.due_at = covered_until.saturating_add(self.after_bytes);
+        self.pace_end = self.due_at.saturating_add(self.step_bytes());
+    }
+
+    /// Without `needed_bytes`, each byte of the log counts as a new record.
+    pub(crate) fn measure(
+        &mut self,
+        written_bytes: u64,
+        free_bytes: u64,
+        needed_bytes: Option<u64>,
+    ) {
+        self.measured_at = written_bytes;
+        self.needed_bytes = needed_bytes.unwrap_or(self.checkpoint_bytes + self.log_bytes());
+        let copied_bytes = self.running.map_or(0, |running| running.bytes);
+        // The log takes its room a segment at a time, and admitted writes still reach it.
+        let margin = next_segment_bytes(self.segment_bytes, free_bytes) + self.step_bytes() / 2;
+        self.spare_bytes =
+            free_bytes.saturating_sub(self.needed_bytes.saturating_sub(copied_bytes) + margin);
+    }
+
+    /// The log since the newest checkpoint began.
+    fn log_bytes(&self) -> u64 {
+        self.measured_at.saturating_sub(self.checkpoint_began_at)
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        let freed_bytes =
+            self.log_bytes() + self.checkpoint_bytes.saturating_sub(self.needed_bytes);
+        let worthwhile_bytes = self.step_bytes().max(self.needed_bytes) / WORTHWHILE_PART;
+        let is_early =
+            self.log_bytes() > 0 && freed_bytes >= self.spare_bytes.max(worthwhile_bytes);
+        self.measured_at >= self.due_at || is_early
+    }
+
+    /// The length from which on writers wait. A new record needs room twice: in the log and in the checkpoint.
+    pub(crate) fn log_end(&self) -> u64 {
+        self.pace_end.min(self.measured_at + self.spare_bytes / 2)
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        let gets_room = !self.has_failed && (self.running.is_some() || self.is_due());
+        self.measured_at >= self.log_end() && !gets_room
+    }
+
+    pub(crate) fn begin(&mut self, written_bytes: u64) {
+        self.running = Some(RunningCheckpoint {
+            began_at: written_bytes,
+            bytes: 0,
+        });
+    }
+
+    pub(crate) fn copied(&mut self, bytes: u64) {
+        if let Some(running) = &mut self.running {
+            running.bytes += bytes;
+        }
+        self.extend(bytes / 2);
+    }
+
+    /// Gives writers half a step for the time of the checkpoint's last syncs.
+    pub(crate) fn finishing(&mut self) {
+        self.extend(self.step_bytes() / 2);
+    }
+
+    /// A series of failing checkpoints earns the log nothing.
+    fn extend(&mut self, bytes: u64) {
+        if !self.has_failed {
+            self.pace_end = self.pace_end.saturating_add(bytes);
+        }
+    }
+
+    pub(crate) fn excuse(&mut self, written_bytes: u64) {
+        self.pace_end = self.pace_end.max(written_bytes + self.step_bytes());
+    }
+
+    pub(crate) fn saved(&mut self, bytes: u64) {
+        if let Some(running) = &mut self.running {
+            self.checkpoint_began_at = running.began_at;
+            running.bytes = 0;
+        }
+        self.checkpoint_bytes = bytes;
+        self.has_failed = false;
+        self.schedule();
+        self.pace_end = self.pace_end.max(self.measured_at + self.step_bytes() / 2);
+    }
+
+    pub(crate) fn end(&mut self, is_saved: bool) {
+        self.running = None;
+        self.has_failed = !is_saved;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::durability::{CHECKPOINT_AFTER_BYTES, SEGMENT_BYTES, SyncPolicy};
+
+    const MIB: u64 = 1 << 20;
+
+    /// A server whose writes and checkpoints advance a MiB at a time.
+    struct Model {
+        plan: DiskPlan,
+        disk_bytes: u64,
+        record_bytes: u64,
+        written_bytes: u64,
+        /// The log's length at the borders of its segments.
+        borders: Vec<u64>,
+        refusals: u64,
+    }
+
+    impl Model {
+        fn new(disk_bytes: u64) -> Self {
+            let durability = Durability {
+                directory: "unused".into(),
+                sync: SyncPolicy::Always,
+                segment_bytes: SEGMENT_BYTES,
+                checkpoint_after_bytes: CHECKPOINT_AFTER_BYTES,
+                notice: Arc::new(drop),
+            };
+            Self {
+                plan: DiskPlan::new(&durability, RecoveryReport::default()),
+                disk_bytes,
+                record_bytes: 0,
+                written_bytes: 0,
+                borders: vec![0, next_segment_bytes(SEGMENT_BYTES, disk_bytes)],
+                refusals: 0,
+            }
+        }
+
+        fn used_bytes(&self) -> u64 {
+            let copied_bytes = self.plan.running.map_or(0, |running| running.bytes);
+            self.plan.checkpoint_bytes + copied_bytes + self.borders.last().unwrap()
+                - self.borders[0]
+        }
+
+        fn free_bytes(&self) -> u64 {
+            self.disk_bytes
+                .checked_sub(self.used_bytes())
+                .expect("the disk has room")
+        }
+
+        fn measure(&mut self) {
+            self.plan.measure(
+                self.written_bytes,
+                self.free_bytes(),
+                Some(self.record_bytes),
+            );
+        }
+
+        /// Adds a record, or overwrites one if there are `record_bytes_max`.
+        fn put(&mut self, record_bytes_max: u64) {
+            self.measure();
+            self.refusals += u64::from(self.plan.is_exhausted());
+            if self.written_bytes >= self.plan.log_end() {
+                return;
+            }
+            self.written_bytes += MIB;
+            self.record_bytes = record_bytes_max.min(self.record_bytes + MIB);
+            let [start, end] = *self.borders.last_chunk().unwrap();
+            if self.written_bytes > start.midpoint(end) {
+                self.borders
+                    .push(end + next_segment_bytes(SEGMENT_BYTES, self.free_bytes()));
+            }
+        }
+
+        fn copy(&mut self) {
+            self.measure();
+            match self.plan.running {
+                None if self.plan.is_due() => self.plan.begin(self.written_bytes),
+                None => {}
+                Some(running) if running.bytes < self.record_bytes => self.plan.copied(MIB),
+                Some(running) => {
+                    self.plan.saved(running.bytes);
+                    while self.borders[1] <= running.began_at {
+                        self.borders.remove(0);
+                    }
+                    self.plan.end(true);
+                }
+            }
+        }
+
+        /// Returns the most that the files have taken.
+        fn run(&mut self, record_bytes: u64, puts_per_copy: u64) -> u64 {
+            let mut peak_bytes = 0;
+            for _ in 0..10_000 {
+                (0..puts_per_copy).for_each(|_| self.put(record_bytes));
+                peak_bytes = peak_bytes.max(self.used_bytes());
+                self.copy();
+            }
+            peak_bytes
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn the_formula_holds_at_any_rate(record_mib in 0..1500_u64, puts_per_copy in 1..20_u64) {
+            let formula = (4 * record_mib + 512) * MIB;
+            for disk_bytes in [formula, 100 * formula] {
+                let mut model = Model::new(disk_bytes);
+                prop_assert!(model.run(record_mib * MIB, puts_per_copy) <= formula);
+                prop_assert_eq!(model.refusals, 0);
+                prop_assert!(model.written_bytes > 4000 * MIB);
+            }
+        }
+
+        #[test]
+        fn a_disk_that_is_full_of_records_has_room_for_their_checkpoint(disk_mib in 100..2000_u64, puts_per_copy in 1..20_u64) {
+            let mut model = Model::new(disk_mib * MIB);
+            model.run(u64::MAX, puts_per_copy);
+            prop_assert!(model.plan.is_exhausted());
+            prop_assert!((model.disk_bytes / 6..model.free_bytes()).contains(&model.record_bytes));
+            model.record_bytes /= 2;
+            model.refusals = 0;
+            model.run(model.record_bytes, puts_per_copy);
+            prop_assert_eq!(model.refusals, 0);
+        }
+    }
+
+    #[test]
+    fn failing_checkpoints_end_the_growth_of_the_log_until_one_is_saved() {
+        let mut model = Model::new(1 << 40);
+        for _ in 0..1000 {
+            model.put(MIB);
+            model.plan.begin(model.written_bytes);
+            model.plan.copied(2 * MIB);
+            model.plan.end(false);
+        }
+        assert!(model.plan.is_exhausted());
+        assert_eq!(model.written_bytes, 129 * MIB);
+        model.run(MIB, 1);
+        assert!(!model.plan.is_exhausted());
+    }
+}
