@@ -36,6 +36,20 @@ pub const SNAPSHOT_BYTES_MAX: usize = 64 << 20;
 /// last accepted group may exceed.
 pub const STORED_SESSIONS_BYTES_MAX: usize = batchkv_protocol::snapshot::TABLE_BYTES_MAX;
 
+/// The memory that the logs of a member share, beside `max_bytes` for records.
+pub(crate) fn log_pool_bytes(max_bytes: u64) -> usize {
+    usize::try_from(max_bytes / 3)
+        .unwrap_or(usize::MAX)
+        .max(32 << 20)
+}
+
+/// Takes the place of [`SNAPSHOT_BYTES_MAX`] on a member with `max_bytes` for records.
+pub(crate) fn snapshot_bytes_max(max_bytes: u64) -> usize {
+    usize::try_from(max_bytes / 16)
+        .unwrap_or(usize::MAX)
+        .clamp(12 << 20, SNAPSHOT_BYTES_MAX)
+}
+
 /// Maximum number of partitions that are copied to a server at a time, and from a server at a time.
 pub const COPIES_MAX: usize = 2;
 /// Entries of its leader's log that a member may lack and still become a voter or the leader: those under way.

@@ -51,6 +51,7 @@ mod group;
 mod journal;
 pub mod limits;
 mod log_clock;
+mod log_pool;
 mod memory_log;
 mod monotonic_clock;
 mod node;
@@ -68,6 +69,7 @@ mod sim;
 mod single_voter;
 mod snapshot_throttle;
 mod snapshot_transfer;
+mod snapshot_turns;
 mod state_machine;
 mod state_machine_adapter;
 #[cfg(test)]

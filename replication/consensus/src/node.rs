@@ -167,6 +167,11 @@ impl Node {
         self.submit(move |groups| async move { groups.set_snapshot_rules(rules) }.boxed_local())
     }
 
+    /// Makes the logs of all groups share `bytes` of memory. For a while they may take half as much more.
+    pub fn limit_logs(&self, bytes: usize) -> Result<(), StartError> {
+        self.submit(move |groups| async move { groups.limit_logs(bytes) }.boxed_local())
+    }
+
     /// Sends a node a message that belongs to no group. The message may be lost, and is not answered.
     pub fn send_message(&self, to: u64, message: Bytes) -> Result<(), StartError> {
         self.submit(move |groups| async move { groups.send_message(to, message) }.boxed_local())

@@ -98,6 +98,10 @@ impl NodeGroups {
         self.rpc.copies.set_rules(rules);
     }
 
+    pub(crate) fn limit_logs(&self, bytes: usize) {
+        self.rpc.log_pool.bytes_max.set(Some(bytes));
+    }
+
     pub(crate) fn send_message(&self, to: u64, message: Bytes) {
         self.rpc.send_message(to, message);
     }

@@ -20,6 +20,7 @@ use crate::apply_backlog::ApplyBacklog;
 use crate::journal::{EntrySource, GroupJournal, PersistentState, Record};
 use crate::limits::{APPEND_BYTES, ROOM_PAUSE};
 use crate::log_clock::LogClock;
+use crate::log_pool::{LogPool, PooledLog};
 use crate::memory_log::MemoryLog;
 use crate::monotonic_clock;
 use crate::poll::report::{Report, Reporter};
@@ -30,6 +31,7 @@ use crate::types::{Entry, FormerState, LogId, Membership, Types, Vote};
 #[derive(Clone)]
 pub(crate) struct SharedLog {
     log: Rc<RefCell<MemoryLog>>,
+    pub(crate) pooled: Rc<PooledLog>,
     vote: Rc<Cell<Option<Vote>>>,
     /// The last entry that this member knows to be committed. It is applied, or will be soon.
     committed: Rc<Cell<Option<LogId>>>,
@@ -55,6 +57,7 @@ impl SharedLog {
         (node, single_voter_term): (u64, SingleVoterTerm),
         persistent: PersistentState,
         journal: Option<GroupJournal>,
+        pool: Rc<LogPool>,
         appended: impl Fn(u64) + 'static,
     ) -> Self {
         let single_voter = SingleVoter::new(node, single_voter_term, persistent.log.last());
@@ -68,6 +71,7 @@ impl SharedLog {
         reporter.appends(&persistent.log.read(unapplied, u64::MAX, usize::MAX));
         let log = Self {
             log: Rc::new(RefCell::new(persistent.log)),
+            pooled: Rc::new(PooledLog::new(pool)),
             vote: Rc::new(Cell::new(persistent.vote)),
             committed: Rc::new(Cell::new(persistent.meta.last_log_id)),
             clock: Rc::default(),
@@ -81,6 +85,7 @@ impl SharedLog {
             has_diverged: Rc::default(),
         };
         log.observe(persistent.time_millis);
+        log.pooled.set(log.bytes());
         log
     }
 
@@ -98,6 +103,11 @@ impl SharedLog {
 
     pub(crate) fn bytes(&self) -> usize {
         self.log.borrow().bytes()
+    }
+
+    fn change(&self, change: impl FnOnce(&mut MemoryLog)) {
+        change(&mut self.log.borrow_mut());
+        self.pooled.set(self.bytes());
     }
 
     pub(crate) fn purgeable(&self, keep: usize) -> Option<u64> {
@@ -118,6 +128,11 @@ impl SharedLog {
         self.copied.borrow_mut().insert(member, index);
     }
 
+    /// Returns the entry of the last snapshot that `member` was sent, while entries are kept for it.
+    pub(crate) fn kept_for(&self, member: u64) -> Option<u64> {
+        self.copied.borrow().get(&member).copied()
+    }
+
     /// Returns the last index, at most `last`, up to which the log may be purged. Members that were sent a snapshot must
     /// still find the entries that they need next. `matched` returns the last matching index of a member, or `None` for a
     /// node that is no longer a member.
@@ -133,7 +148,7 @@ impl SharedLog {
             *stands_at = matched.flatten().unwrap_or(0).max(*stands_at);
             // If the log no longer has the entries that a member needs, the member needs another snapshot, and no entries are
             // kept for it.
-            matched.is_some() && *stands_at < last && *stands_at + 1 >= first
+            matched.is_some_and(|matched| matched < Some(last)) && *stands_at + 1 >= first
         });
         let last = copied.values().copied().fold(last, u64::min);
         (last >= first).then_some(last)
@@ -325,7 +340,7 @@ impl RaftLogStorage<Types> for SharedLog {
         let journal = self.journal.as_ref();
         let committed = self.committed_below();
         let mark = journal.map(|journal| journal.entries(committed, &entries));
-        self.log.borrow_mut().append(entries);
+        self.change(|log| log.append(entries));
         match journal.zip(mark) {
             Some((journal, mark)) => journal.writer.when_durable(mark, callback),
             None => callback.io_completed(Ok(())),
@@ -340,13 +355,13 @@ impl RaftLogStorage<Types> for SharedLog {
         if let Some(journal) = &self.journal {
             journal.append(&Record::Truncate { end });
         }
-        self.log.borrow_mut().truncate(end);
+        self.change(|log| log.truncate(end));
         self.reporter.truncates(end);
         Ok(())
     }
 
     async fn purge(&mut self, last: LogId) -> io::Result<()> {
-        self.log.borrow_mut().purge(last);
+        self.change(|log| log.purge(last));
         Ok(())
     }
 }

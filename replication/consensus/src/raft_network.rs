@@ -15,6 +15,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
+use crate::config::Config;
 use crate::raft_log::SharedLog;
 use crate::rpc::{GroupPeer, Rpc};
 use crate::rpc_error::{RpcError, error_of};
@@ -32,8 +33,7 @@ pub(crate) struct PeerFactory {
     /// The timeout after which a message with entries counts as lost.
     pub(crate) time_limit: Duration,
     pub(crate) log: SharedLog,
-    /// The log size in bytes above which snapshot transfers do not pause.
-    pub(crate) log_bytes_max: usize,
+    pub(crate) config: Config,
 }
 
 impl RaftNetworkFactory<Types> for PeerFactory {
@@ -52,7 +52,7 @@ impl RaftNetworkFactory<Types> for PeerFactory {
             node: self.node,
             time_limit: self.time_limit,
             log: self.log.clone(),
-            log_bytes_max: self.log_bytes_max,
+            config: self.config.clone(),
         }
     }
 }
@@ -63,7 +63,7 @@ pub(crate) struct Peer {
     node: u64,
     time_limit: Duration,
     log: SharedLog,
-    log_bytes_max: usize,
+    config: Config,
 }
 
 impl RaftNetworkV2<Types> for Peer {
@@ -125,10 +125,9 @@ impl RaftNetworkV2<Types> for Peer {
             time_millis,
             meta: snapshot.meta,
         };
-        let log = (&self.log, self.log_bytes_max);
         let send = async {
             let sent =
-                snapshot_transfer::send(&self.peer, begin, stream, self.time_limit, log).await;
+                snapshot_transfer::send(&self.peer, begin, stream, &self.log, &self.config).await;
             let GroupPeer { rpc, group, to } = &self.peer;
             rpc.copies.ended(*group, *to, &sent).await;
             sent

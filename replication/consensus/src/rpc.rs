@@ -9,9 +9,11 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::log_pool::LogPool;
 use crate::poll::report::Report;
 use crate::rpc_error::RpcError;
 use crate::snapshot_throttle::SnapshotThrottle;
+use crate::snapshot_turns::SnapshotTurns;
 use crate::task;
 use crate::transport::{Lane, SendError, Transport};
 use crate::wire::{self, Body, Envelope, Malformed, RefusedRequest, Reply, Request};
@@ -38,6 +40,8 @@ pub(crate) struct Rpc {
     handlers: RefCell<HashMap<u32, Rc<dyn RpcHandler>>>,
     messages: RefCell<Option<mpsc::Sender<NodeMessage>>>,
     pub(crate) copies: SnapshotThrottle,
+    pub(crate) snapshot_turns: Rc<SnapshotTurns>,
+    pub(crate) log_pool: Rc<LogPool>,
 }
 
 impl Rpc {
@@ -49,6 +53,8 @@ impl Rpc {
             handlers: RefCell::default(),
             messages: RefCell::default(),
             copies: SnapshotThrottle::default(),
+            snapshot_turns: Rc::default(),
+            log_pool: Rc::default(),
         });
         let weak = Rc::downgrade(&rpc);
         rpc.transport.attach(Rc::new(move |from, message| {

@@ -21,6 +21,7 @@ use std::time::Duration;
 use batchkv_retry::backoff;
 use bytes::Bytes;
 
+use crate::config::Config;
 use crate::dyn_state_machine::DynSnapshot;
 use crate::journal::SnapshotReceiver;
 use crate::limits::{CHUNK_BYTES, CHUNK_LOST_MAX, CHUNK_TRIES_MAX, IMPORT_IDLE_MAX};
@@ -32,24 +33,25 @@ use crate::transport::Lane;
 use crate::types::Vote;
 use crate::wire::{Begin, RefusedRequest, Reply, Request};
 
-/// Sends a snapshot, and returns the member's vote once the member has installed it. `log` is the group's log, with the size
-/// in bytes above which the transfer does not pause.
+/// Sends a snapshot, and returns the member's vote once the member has installed it.
 pub(crate) async fn send(
     peer: &GroupPeer,
     begin: Begin,
     mut snapshot: Box<dyn DynSnapshot>,
-    time_limit: Duration,
-    (log, log_bytes_max): (&SharedLog, usize),
+    log: &SharedLog,
+    config: &Config,
 ) -> Result<Vote, RpcError> {
+    let time_limit = config.election_max;
     let (vote, transfer) = (begin.vote, begin.transfer);
     let stands_at = begin.meta.last_log_id.map_or(0, |id| id.index);
+    // The member may first have to wait for its turn.
+    log.keep_for(peer.to, stands_at);
     let first = Request::Begin(Box::new(begin));
     match call(peer, first, time_limit).await? {
         Reply::Next { number: 0 } => {}
         Reply::Ended { vote } => return Ok(vote),
         _ => return Err(RpcError::UnexpectedReply),
     }
-    log.keep_for(peer.to, stands_at);
     let mut copy = peer.rpc.copies.begin();
     let mut number = 0;
     let mut began = monotonic_clock::now();
@@ -58,7 +60,8 @@ pub(crate) async fn send(
         debug_assert!(bytes <= CHUNK_BYTES, "a chunk of {bytes}");
         send_chunk(peer, transfer, number, chunk, time_limit).await?;
         number += 1;
-        let is_falling_behind = snapshot.is_falling_behind() || log.bytes() > log_bytes_max;
+        let is_falling_behind =
+            snapshot.is_falling_behind() || log.bytes() > log.pooled.limits(config).max;
         copy.rest(began, bytes, is_falling_behind).await;
         began = monotonic_clock::now();
     }

@@ -103,7 +103,13 @@ impl Member {
         let entries: Vec<Entry> = (0..).zip(tickets).map(entry).collect();
         let mut persistent = PersistentState::default();
         persistent.log.append(entries.clone());
-        let log = SharedLog::new((1, SingleVoterTerm::default()), persistent, None, drop);
+        let log = SharedLog::new(
+            (1, SingleVoterTerm::default()),
+            persistent,
+            None,
+            Default::default(),
+            drop,
+        );
         let (tickets, reserved) = (WaitingRounds::default(), Rc::default());
         let machine = Box::new(InstantMachine(Rc::clone(&reserved)));
         let adapter = StateMachineAdapter::new(

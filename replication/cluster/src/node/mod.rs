@@ -184,6 +184,16 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         &self.shared.clock
     }
 
+    /// Sets the limit for records, and the limits for logs and snapshots that follow from it. Call it once.
+    pub fn limit_memory(&self, max_bytes: u64) {
+        self.shared.room.limit(max_bytes);
+        // If consensus has ended, the server ends too.
+        let _ended = self
+            .shared
+            .consensus
+            .limit_logs(crate::limits::log_pool_bytes(max_bytes));
+    }
+
     /// The memory that puts may still take.
     #[must_use]
     pub fn room(&self) -> &Arc<Room<E>> {

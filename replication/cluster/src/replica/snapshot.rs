@@ -35,7 +35,7 @@ pub struct SnapshotId(u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The receiver fetched too slowly: the writes that wait for it exceed the limit.
-    #[error("more than {SNAPSHOT_BYTES_MAX} bytes were written faster than they were fetched")]
+    #[error("records were written faster than they were fetched")]
     TooSlow,
     /// The replica has stopped, so it cannot be copied.
     #[error("the replica has stopped")]
@@ -59,6 +59,9 @@ struct SnapshotCursor {
     /// Whether the snapshot has the partition's time.
     has_time: bool,
     is_too_slow: bool,
+    /// Whether a chunk was fetched. Earlier writes are copied with the records.
+    has_begun: bool,
+    waiting_bytes_max: usize,
     /// Bytes of writes that were not fetched yet, as if each chunk took the writes first.
     written_bytes: usize,
     /// Whether writes filled more than half of the last chunk.
@@ -89,7 +92,7 @@ impl SnapshotCursors {
     #[inline]
     fn add(&mut self, write: impl Fn(&mut Vec<u8>)) {
         for snapshot in self.snapshots.values_mut() {
-            if snapshot.cursor.is_some() {
+            if snapshot.has_begun && snapshot.cursor.is_some() {
                 let before = snapshot.waiting.len();
                 write(&mut snapshot.waiting);
                 snapshot.written_bytes += snapshot.waiting.len() - before;
@@ -107,6 +110,8 @@ impl SnapshotCursor {
             cursor: Some(ExportCursor::default()),
             has_time,
             is_too_slow: false,
+            has_begun: false,
+            waiting_bytes_max: SNAPSHOT_BYTES_MAX,
             written_bytes: 0,
             is_falling_behind: false,
             waiting,
@@ -140,7 +145,7 @@ impl SnapshotCursor {
     }
 
     fn give_up_if_too_slow(&mut self) {
-        if self.waiting.len() - self.fetched > SNAPSHOT_BYTES_MAX {
+        if self.waiting.len() - self.fetched > self.waiting_bytes_max {
             self.is_too_slow = true;
             self.cursor = None;
             self.waiting = Vec::new();
@@ -164,7 +169,7 @@ impl SnapshotCursor {
 }
 
 impl<E: Exportable> Replica<E> {
-    /// Begins a snapshot. From now on, writes are recorded for it until it ends.
+    /// Begins a snapshot. From its first chunk on, writes are recorded for it until it ends.
     pub fn begin_snapshot(&mut self) -> SnapshotId {
         self.snapshots.insert(SnapshotCursor::begin(true))
     }
@@ -172,6 +177,13 @@ impl<E: Exportable> Replica<E> {
     /// Begins a snapshot without the partition's time. No restore uses that, and a tool without deadlines could not read it.
     pub(crate) fn begin_backup(&mut self) -> SnapshotId {
         self.snapshots.insert(SnapshotCursor::begin(false))
+    }
+
+    /// Aborts the snapshot once more than `bytes` wait to be fetched.
+    pub(crate) fn limit_snapshot(&mut self, id: SnapshotId, bytes: usize) {
+        if let Some(snapshot) = self.snapshots.snapshots.get_mut(&id) {
+            snapshot.waiting_bytes_max = bytes;
+        }
     }
 
     /// Returns the snapshot's next chunk, of at most [`CHUNK_BYTES`]; `None` after the last one, which ends the
@@ -190,6 +202,7 @@ impl<E: Exportable> Replica<E> {
             self.end_snapshot(id);
             return Err(SnapshotError::TooSlow);
         }
+        snapshot.has_begun = true;
         snapshot.fill(&*self.engine, self.partition, &self.state);
         let chunk = snapshot.fetch();
         if chunk.is_none() {

@@ -4,6 +4,7 @@ use super::import_memory::{ImportMemory, RunningImport};
 use super::inline_apply::are_quick;
 use super::partition_slots::PartitionSlots;
 use super::workers::Workers;
+use crate::limits::snapshot_bytes_max;
 use crate::mutex::Mutex;
 use crate::replica::{self, ProposalAnswer, Replica, ReplicaFault, SnapshotId};
 use batchkv_consensus::{
@@ -442,8 +443,17 @@ impl<E: Exportable> SnapshotStream for PartitionSnapshot<E> {
             return None;
         }
         let id = self.id;
-        let next =
-            move |replica: &mut Replica<E>| (replica.next_chunk(id), replica.is_falling_behind(id));
+        let max_bytes = self
+            .member
+            .memory
+            .get()
+            .and_then(|memory| memory.max_bytes.get().copied());
+        let next = move |replica: &mut Replica<E>| {
+            if let Some(max_bytes) = max_bytes {
+                replica.limit_snapshot(id, snapshot_bytes_max(max_bytes));
+            }
+            (replica.next_chunk(id), replica.is_falling_behind(id))
+        };
         match self.member.work(next).await {
             Some((Ok(Some(chunk)), is_falling_behind)) => {
                 self.is_falling_behind = is_falling_behind;

@@ -250,10 +250,17 @@ fn an_aborted_snapshot_ends_the_transfer_and_keeps_the_old_state() {
     apply(&mut two, 1, put(b"k", b"mine"));
     let value = vec![1; 1_000_000];
     let mut snapshot = one.machine.snapshot();
-    for index in 1..=SNAPSHOT_BYTES_MAX as u64 / 1_000_000 + 2 {
-        apply(&mut one, index, put(b"k", &value));
-    }
+    let mut indexes = 1..;
+    let mut write_too_much = || {
+        for index in indexes.by_ref().take(SNAPSHOT_BYTES_MAX / 1_000_000 + 2) {
+            apply(&mut one, index, put(&[index as u8 % 4], &value));
+        }
+    };
+    // Writes before the first chunk take no memory.
+    write_too_much();
     let mut import = two.machine.import();
+    wait(import.take(wait(snapshot.next()).unwrap())).unwrap();
+    write_too_much();
     let chunk = wait(snapshot.next()).unwrap();
     assert!(wait(import.take(chunk)).is_err());
     assert_eq!(wait(snapshot.next()), None);

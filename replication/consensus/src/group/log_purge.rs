@@ -7,7 +7,8 @@
 //!    leader tells its followers which entries these are.
 //! 2. While a member lags, the log grows to `log_bytes_max`. Then applied entries that exceed `log_bytes_keep` are dropped.
 //! 3. A follower that needs dropped entries gets a snapshot. Entries written during that transfer are kept, up to
-//!    [`COPIED_LOG_TIMES`] times the limit. Otherwise the follower would need another snapshot.
+//!    twice the limit. Otherwise the follower would need another snapshot.
+//! 4. The node's [pool](crate::log_pool) lowers these limits.
 
 use std::time::Duration;
 
@@ -15,16 +16,13 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::limits::COPIED_LOG_TIMES;
+use crate::log_pool::LogLimits;
 use crate::raft_log::SharedLog;
 use crate::state_machine_adapter::Raft;
-use crate::types::Types;
+use crate::types::{LogId, Types};
 
 /// How long openraft has for a marker or a purge before it is asked again.
 const PURGE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Entries that all members have are dropped whenever the log has grown by one part in this many of its limit.
-const SHARED_PART: usize = 64;
 
 /// Purges the log of one group until it stops.
 pub(crate) async fn keep_bounded(
@@ -36,13 +34,14 @@ pub(crate) async fn keep_bounded(
     // The least size of the log since the last purge.
     let mut least_bytes = 0;
     while applied.changed().await.is_ok() {
-        if let Some(index) = shared(&raft) {
+        if let Some(index) = shared(&raft, |member| log.kept_for(member)) {
             log.set_shared(index);
         }
         least_bytes = least_bytes.min(log.bytes());
-        let last = if log.bytes() > config.log_bytes_max {
-            beyond_limit(&raft, &log, &config)
-        } else if log.bytes() - least_bytes > config.log_bytes_max / SHARED_PART {
+        let limits = log.pooled.limits(&config);
+        let last = if log.bytes() > limits.max {
+            beyond_limit(&raft, &log, limits)
+        } else if log.bytes() - least_bytes > limits.step {
             Some(log.shared())
         } else {
             continue;
@@ -58,9 +57,9 @@ pub(crate) async fn keep_bounded(
 }
 
 /// Returns the last entry to drop from a log that exceeds its limit.
-fn beyond_limit(raft: &Raft, log: &SharedLog, config: &Config) -> Option<u64> {
-    let last = log.purgeable(config.log_bytes_keep)?;
-    if log.bytes() > COPIED_LOG_TIMES * config.log_bytes_max {
+fn beyond_limit(raft: &Raft, log: &SharedLog, limits: LogLimits) -> Option<u64> {
+    let last = log.purgeable(limits.keep)?;
+    if log.bytes() > limits.copied_max {
         return Some(last);
     }
     let metrics = raft.metrics();
@@ -71,13 +70,18 @@ fn beyond_limit(raft: &Raft, log: &SharedLog, config: &Config) -> Option<u64> {
     })
 }
 
-/// Returns the last applied entry that all members have. Only a leader knows it.
-fn shared(raft: &Raft) -> Option<u64> {
+/// Returns the last applied entry that all members have, or get with a snapshot. Only a leader knows it.
+fn shared(raft: &Raft, snapshot_of: impl Fn(u64) -> Option<u64>) -> Option<u64> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    let matched = metrics.replication.as_ref()?.values().min()?;
-    // A member without a known position has no entries, or finds its position after the first entry.
-    let matched = matched.map_or(0, |id| id.index);
+    let position = |(member, matched): (&u64, &Option<LogId>)| {
+        // A member without a known position has no entries, or finds its position after the first entry.
+        matched
+            .map(|id| id.index)
+            .max(snapshot_of(*member))
+            .unwrap_or(0)
+    };
+    let matched = metrics.replication.as_ref()?.iter().map(position).min()?;
     Some(matched.min(metrics.last_applied?.index))
 }
 
@@ -94,7 +98,7 @@ pub(crate) async fn drop_shared(raft: &Raft) {
     if KEEPS_ALL.get() {
         return;
     }
-    if let Some(last) = shared(raft) {
+    if let Some(last) = shared(raft, |_| None) {
         let _stopped = purge(raft, last).await;
     }
 }

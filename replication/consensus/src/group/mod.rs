@@ -16,6 +16,7 @@
 //! - A proposal is bound to the term in which its caller accepted it. So a deposed leader appends nothing out of order.
 //! - Members drop the entries that all of them have. The log in memory has about 512 KiB, and up to 32 MiB while a member lags.
 //! - A new replica gets a snapshot, because the whole log is longer. Writes during the copy stay in the log, up to 64 MiB.
+//! - Both limits are lower once the node's logs have used up their [pool](crate::log_pool).
 //! - If a leader dies during a change of voters, the next leader finishes it.
 //! - A member that restarts from its disk does not vote until every lease that it granted has expired.
 
@@ -141,6 +142,7 @@ async fn begin(
         (node, ends.single_voter.clone()),
         persistent,
         journal,
+        Rc::clone(&rpc.log_pool),
         appended,
     );
     let peers = PeerFactory {
@@ -149,7 +151,7 @@ async fn begin(
         node,
         time_limit,
         log: log.clone(),
-        log_bytes_max: config.log_bytes_max,
+        config: config.clone(),
     };
     let adapter = StateMachineAdapter::new(
         (machine, position),
@@ -161,7 +163,14 @@ async fn begin(
     let raft = Raft::new(node, openraft, peers, log.clone(), adapter).await;
     let raft = raft.map_err(|error| StartError::Config(error.to_string()))?;
     let last_contact = &ends.last_contact;
-    let member = GroupRpcHandler::new((&raft, &log), last_contact, votes, (had, recovers));
+    let member = GroupRpcHandler::new(
+        (&raft, &log),
+        rpc,
+        group,
+        last_contact,
+        votes,
+        (had, recovers),
+    );
     rpc.open(group, Rc::clone(&member) as Rc<dyn crate::rpc::RpcHandler>);
     let proposer = Proposer {
         node,

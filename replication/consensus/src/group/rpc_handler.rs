@@ -14,16 +14,18 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::Snapshot;
 use openraft_rt_tokio::TokioInstant;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::last_contact::LastContact;
 use crate::journal::{EntrySource, SnapshotReceiver};
-use crate::limits::ROOM_WAIT_MAX;
+use crate::limits::{ROOM_PAUSE, ROOM_WAIT_MAX};
+use crate::log_pool::LogPool;
 use crate::monotonic_clock;
 use crate::poll::report::Report;
 use crate::raft_log::SharedLog;
-use crate::rpc::RpcHandler;
+use crate::rpc::{Rpc, RpcHandler};
 use crate::snapshot_transfer::{TransferEnd, TransferReceiver};
+use crate::snapshot_turns::SnapshotTurns;
 use crate::state_machine_adapter::{Raft, SnapshotContent};
 use crate::types::{LogId, Types, Vote};
 use crate::wire::{Begin, RefusedRequest, Reply, Request, VoterState};
@@ -33,6 +35,9 @@ pub(crate) struct GroupRpcHandler {
     pub(crate) raft: Raft,
     pub(crate) log: SharedLog,
     pub(crate) receiver: TransferReceiver,
+    group: u32,
+    turns: Rc<SnapshotTurns>,
+    log_pool: Rc<LogPool>,
     pub(super) last_contact: LastContact,
     /// The least last entry that a candidate must have to get this member's vote; `None` while the member does not vote: see
     /// [`eligibility`](super::eligibility).
@@ -59,6 +64,8 @@ impl GroupRpcHandler {
     /// `votes`: whether the member votes from the start. `had` and `recovers` are as in the fields.
     pub(super) fn new(
         (raft, log): (&Raft, &SharedLog),
+        rpc: &Rpc,
+        group: u32,
         last_contact: &LastContact,
         votes: bool,
         (had, recovers): (Option<LogId>, bool),
@@ -67,6 +74,9 @@ impl GroupRpcHandler {
             raft: raft.clone(),
             log: log.clone(),
             receiver: TransferReceiver::default(),
+            group,
+            turns: Rc::clone(&rpc.snapshot_turns),
+            log_pool: Rc::clone(&rpc.log_pool),
             last_contact: last_contact.clone(),
             votes_from: Cell::new(votes.then_some(had)),
             had,
@@ -125,6 +135,7 @@ impl GroupRpcHandler {
                 crc,
                 bytes,
             } => {
+                self.turns.renew(self.group, monotonic_clock::now());
                 let taken = self.receiver.chunk(from, transfer, number, crc, bytes);
                 Ok(taken.await)
             }
@@ -211,6 +222,9 @@ impl GroupRpcHandler {
         if let Some(reply) = self.receiver.resumed(from, &begin) {
             return Ok(reply);
         }
+        // The leader repeats a transfer soon after this refusal, and reports no failure.
+        let turn = timeout(ROOM_WAIT_MAX, self.wait_for_turn()).await;
+        turn.map_err(|_elapsed| RefusedRequest::NoTransfer)?;
         let import = self
             .raft
             .with_state_machine(|adapter| Box::pin(ready(adapter.import())))
@@ -218,6 +232,17 @@ impl GroupRpcHandler {
             .map_err(|_| RefusedRequest::Failed)?;
         let import = SnapshotReceiver::begin(import, self.log.journal());
         Ok(self.receiver.begin(from, begin, import))
+    }
+
+    /// A member without entries has no state that it would hold twice.
+    async fn wait_for_turn(&self) {
+        let take = || {
+            self.turns
+                .take(self.group, self.log_pool.logs(), monotonic_clock::now())
+        };
+        while self.log.last().is_some() && !take() {
+            sleep(ROOM_PAUSE).await;
+        }
     }
 
     async fn end(
@@ -242,6 +267,7 @@ impl GroupRpcHandler {
             },
         };
         let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+        self.turns.end(self.group);
         self.receiver.installed(installed.is_ok());
         match installed {
             Ok(response) => Ok(Reply::Ended {

@@ -311,6 +311,25 @@ fn a_lagging_member_gets_a_snapshot_over_a_bad_network() {
 }
 
 #[test]
+#[ignore = "full tier"]
+fn an_absent_member_costs_the_others_no_more_than_their_pool() {
+    const POOL_BYTES: usize = 16 << 10;
+    with_three(Config::default(), async |cluster| {
+        for member in cluster.all() {
+            member.groups.limit_logs(POOL_BYTES);
+        }
+        leave_behind(cluster).await?;
+        for member in cluster.all() {
+            let bytes = member.handle.status().log_bytes;
+            assert!(bytes <= POOL_BYTES / 2 * 3, "{}: {bytes}", member.id);
+        }
+        cluster.settle().await?;
+        assert!(cluster.referee.borrow().installs > 0, "it came by entries");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_new_member_gets_a_snapshot_and_not_the_old_log() {
     with_three(Config::default(), async |cluster| {
         for _ in 0..50 {

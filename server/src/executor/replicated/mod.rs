@@ -139,7 +139,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
     ) -> Self {
         let partitions = map.live().partitioning().partitions();
         if let Some(max_bytes) = max_memory_bytes {
-            member.room().limit(max_bytes);
+            member.limit_memory(max_bytes);
         }
         let shared = Arc::new(ReplicatedShared {
             engine: Arc::clone(member.engine()),
