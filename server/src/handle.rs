@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{ClusterStatus, DetailedStatus, Refusal};
 use batchkv_store::{Evictor, Usage};
 
@@ -42,7 +43,7 @@ impl Handle {
         let observer = self.observer.clone();
         let details = move || DetailedStatus {
             counters: observer.stats.snapshot().counters,
-            settings: settings.clone(),
+            settings: [&settings[..], &[observer.store_state().to_setting()]].concat(),
             cluster: observer.cluster(),
             ..DetailedStatus::default()
         };
@@ -72,6 +73,7 @@ pub struct Observer {
     pub(crate) disk_refusal: Arc<dyn Fn() -> Option<Refusal> + Send + Sync>,
     /// The full servers of the server's cluster, if it is in one.
     pub(crate) full_servers: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
+    pub(crate) full_disks: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
     /// The status of the server's cluster, if it is in one.
     pub(crate) cluster: Option<ClusterStatusFn>,
     /// Whether the server has all the data that it is to hold. `None`: as soon as it serves. Empty while a member joins.
@@ -106,6 +108,22 @@ impl Observer {
     #[must_use]
     pub fn full_servers(&self) -> Option<Vec<u64>> {
         self.full_servers.as_ref().map(|look| look())
+    }
+
+    /// The same for full disks.
+    #[must_use]
+    pub fn full_disks(&self) -> Option<Vec<u64>> {
+        self.full_disks.as_ref().map(|look| look())
+    }
+
+    fn store_state(&self) -> StoreState {
+        let usage = self.snapshot().usage;
+        let mut state = StoreState::default();
+        state.records = usage.records;
+        state.memory_bytes = usage.memory_bytes;
+        state.is_disk_full = self.disk_refusal() == Some(Refusal::DiskFull);
+        state.full_disks = self.full_disks().unwrap_or_default();
+        state
     }
 
     /// Whether the server has caught up since its start with all the data that it holds. Another server may be stopped

@@ -198,6 +198,7 @@ fn observer<X: Executor + ?Sized>(
             Arc::new(move || executor.disk_refusal())
         },
         full_servers: None,
+        full_disks: None,
         cluster: None,
         is_ready: executor.is_member().then(Arc::default),
     }

@@ -61,6 +61,9 @@ pub const FEATURE_THREAD_TIMES: u64 = 1024;
 /// One line for each thread of the server's process: its id, its CPU seconds so far and its name, with spaces between them.
 pub const THREAD_TIMES_SETTING: &str = "thread_times";
 
+/// A [`DetailedStatus`] also has a [`StoreState`](crate::store_state::StoreState).
+pub const FEATURE_STORE_STATE: u64 = 2048;
+
 /// The server accepts groups that [scan](crate::group_options), and a scan covers all its records.
 pub const FEATURE_SCANS: u64 = 64;
 

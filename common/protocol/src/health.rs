@@ -64,7 +64,7 @@ impl ClusterStatus {
     }
 
     /// The reason why no server may be stopped yet, as text. `None` if these conditions hold:
-    /// 1. No server is silent or joining.
+    /// 1. No server is silent, joining, or catching up by snapshots.
     /// 2. The directory has a leader and its wanted voters.
     /// 3. Each partition has a leader and its wanted voters, as far as there are enough servers. All voters are up to date.
     #[must_use]
@@ -87,9 +87,23 @@ impl ClusterStatus {
                 ServerState::Gone => None,
                 _ if !server.is_heard() => Some(format!("server {id} at {address} is silent")),
                 ServerState::Joining => Some(format!("server {id} at {address} is joining")),
+                _ if self.is_catching_up(server) => Some(format!(
+                    "server {id} at {address} is catching up by snapshots"
+                )),
                 ServerState::Up | ServerState::Draining => None,
             }
         })
+    }
+
+    /// Whether a voter on the server receives a snapshot. It may lack only a few entries, if those are long.
+    fn is_catching_up(&self, server: &ServerStatus) -> bool {
+        let members = self
+            .partitions
+            .iter()
+            .flat_map(|partition| &partition.group.members);
+        let learners =
+            members.filter(|member| member.id == server.id && member.role == MemberRole::Learner);
+        server.copies as usize > learners.count()
     }
 
     fn unrest_of_directory(&self) -> Option<String> {

@@ -48,6 +48,7 @@ pub mod partition_map;
 pub mod record;
 pub mod request;
 pub mod snapshot;
+pub mod store_state;
 mod update_bytes;
 mod value_dedup;
 mod wire;

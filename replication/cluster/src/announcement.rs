@@ -20,7 +20,11 @@ pub const FEATURE_UPDATES: u64 = 2;
 /// No program without updates can return under the sender's id, or join through the sender.
 pub const FEATURE_NO_ROLLBACK: u64 = 4;
 /// No feature, but a state: the sender holds a partition twice while a snapshot replaces it, so its room is too low for the moment.
+/// A sender with a full disk sets it too, because its room does not follow the others' writes.
 pub(crate) const HAS_DUPLICATES: u64 = 8;
+/// Also states: its disk has no room for more records; and none for deletes either.
+pub(crate) const DISK_IS_FULL: u64 = 16;
+pub(crate) const LOG_IS_FULL: u64 = 32;
 
 /// One server's announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

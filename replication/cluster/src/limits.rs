@@ -40,7 +40,7 @@ pub const STORED_SESSIONS_BYTES_MAX: usize = batchkv_protocol::snapshot::TABLE_B
 pub(crate) fn log_pool_bytes(max_bytes: u64) -> usize {
     usize::try_from(max_bytes / 3)
         .unwrap_or(usize::MAX)
-        .max(32 << 20)
+        .clamp(32 << 20, 512 << 20)
 }
 
 /// Takes the place of [`SNAPSHOT_BYTES_MAX`] on a member with `max_bytes` for records.

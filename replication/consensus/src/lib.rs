@@ -85,7 +85,7 @@ pub use apply_backlog::BacklogReserver;
 pub use config::Config;
 pub use error::{ChangeError, ProposeError, ReadError, StartError};
 pub use group::{GroupHandle, LeaderCheck, MemberStatus, Role, Status};
-pub use journal::{RecoveredJournal, Restore, restore};
+pub use journal::{DiskState, RecoveredJournal, Restore, restore};
 pub use node::Node;
 pub use node_groups::ForcedGroup;
 pub use poll::{ReadPoint, ReadPoller};

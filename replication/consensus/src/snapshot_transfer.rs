@@ -268,6 +268,11 @@ impl TransferReceiver {
             .set(ended.map(|(from, transfer, _)| (from, transfer, true)));
     }
 
+    /// Drops an incomplete transfer.
+    pub(crate) fn abort(&self) {
+        self.arriving.take();
+    }
+
     /// Drops a transfer whose sender is silent.
     pub(crate) fn expire_idle(&self) {
         let mut slot = self.arriving.borrow_mut();

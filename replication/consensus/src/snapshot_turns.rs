@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// One group in this many may receive a snapshot, and at least one.
-const GROUPS_PART: usize = 8;
+const GROUPS_PART: usize = 16;
 /// A transfer loses its turn when its sender is silent for this long, so that a dead leader delays no other group for long.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn a_turn_lasts_until_its_transfer_ends_or_falls_silent() {
         let turns = SnapshotTurns::default();
-        let take_at = |groups: [u32; 3], now| groups.map(|group| turns.take(group, 17, now));
+        let take_at = |groups: [u32; 3], now| groups.map(|group| turns.take(group, 33, now));
         assert_eq!(take_at([1, 2, 3], Duration::ZERO), [true, true, false]);
         turns.end(1);
         assert_eq!(take_at([3, 4, 2], Duration::ZERO), [true, false, true]);

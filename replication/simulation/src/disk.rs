@@ -59,6 +59,10 @@ struct State {
     trouble: Option<(u64, Trouble)>,
     /// Whether no file can grow.
     is_full: bool,
+    /// The room for all files, the most that they have taken, and the number of calls that wanted more.
+    capacity_bytes: Option<u64>,
+    peak_bytes: u64,
+    overflows: u64,
     is_down: bool,
     /// Number of power losses of the machine.
     outages: u64,
@@ -96,6 +100,9 @@ impl Faulty {
             calls: 0,
             trouble: None,
             is_full: false,
+            capacity_bytes: None,
+            peak_bytes: 0,
+            overflows: 0,
             is_down: false,
             outages: 0,
         })
@@ -144,6 +151,21 @@ impl Faulty {
     /// Sets whether the disk is full from now on.
     pub fn set_full(&self, is_full: bool) {
         self.state().is_full = is_full;
+    }
+
+    /// Sets the room for all files from now on; `None` is unlimited.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.state().capacity_bytes = bytes;
+    }
+
+    /// Returns the most that the files have taken.
+    pub fn peak_bytes(&self) -> u64 {
+        self.state().peak_bytes
+    }
+
+    /// Returns the number of calls that the capacity has failed.
+    pub fn overflows(&self) -> u64 {
+        self.state().overflows
     }
 
     /// Returns the number of calls so far that change something.
@@ -261,10 +283,27 @@ impl State {
         met
     }
 
-    /// Like `call`, for a call that needs room if it `grows` a file.
-    fn call_for_room(&mut self, grows: bool) -> Option<Trouble> {
+    /// Like `call`, for a call that makes a file `growth` bytes longer.
+    fn call_for_room(&mut self, growth: u64) -> Option<Trouble> {
         let met = self.call();
-        met.or_else(|| (self.is_full && grows).then_some(Trouble::Full))
+        if met.is_some() || growth == 0 {
+            return met;
+        }
+        let bytes = self.used_bytes() + growth;
+        let overflows = self.capacity_bytes.is_some_and(|capacity| bytes > capacity);
+        self.overflows += u64::from(overflows);
+        if self.is_full || overflows {
+            return Some(Trouble::Full);
+        }
+        self.peak_bytes = self.peak_bytes.max(bytes);
+        None
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.names
+            .values()
+            .map(|file| self.files[*file].now.len() as u64)
+            .sum()
     }
 
     fn error(&self, trouble: Trouble) -> io::Error {
@@ -349,13 +388,20 @@ fn below(random: &mut Xoshiro256PlusPlus, bound: u64) -> u64 {
 impl Directory for Faulty {
     type File = Open;
 
+    fn free_bytes(&self) -> u64 {
+        let state = self.state();
+        state
+            .capacity_bytes
+            .map_or(u64::MAX, |bytes| bytes.saturating_sub(state.used_bytes()))
+    }
+
     fn list(&self) -> io::Result<Vec<String>> {
         Ok(self.state().names.keys().cloned().collect())
     }
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Open> {
         let mut state = self.state();
-        if let Some(trouble) = state.call_for_room(bytes > 0) {
+        if let Some(trouble) = state.call_for_room(bytes) {
             return Err(state.error(trouble));
         }
         if state.names.contains_key(name) {
@@ -426,8 +472,8 @@ impl File for Open {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.0.state();
-        let grows = offset as usize + bytes.len() > state.files[self.1].now.len();
-        let trouble = state.call_for_room(grows);
+        let growth = (offset as usize + bytes.len()).saturating_sub(state.files[self.1].now.len());
+        let trouble = state.call_for_room(growth as u64);
         // A write that fails, or during which the machine stops, is carried out up to some byte.
         let carried_out = match trouble {
             None => bytes.len(),

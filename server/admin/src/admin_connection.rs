@@ -7,10 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use batchkv_cli::credentials::credentials;
 use batchkv_protocol::control::{
-    FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_STATUS, FEATURE_UPDATES,
+    FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_STATUS,
+    FEATURE_STORE_STATE, FEATURE_UPDATES,
 };
+use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{
-    Control, Hello, Login, OperatorAnswer, OperatorRequest, ReceiveBuffer, Role, SendBuffer,
+    Control, DetailedStatus, Hello, Login, OperatorAnswer, OperatorRequest, ReceiveBuffer, Role,
+    SendBuffer,
 };
 use batchkv_security::BlockingStream;
 
@@ -22,6 +25,7 @@ const FEATURES: u64 = FEATURE_CLUSTER
     | FEATURE_UPDATES
     | FEATURE_STATUS
     | FEATURE_FULL_STATUS
+    | FEATURE_STORE_STATE
     | FEATURE_DETAILED_STATUS;
 
 /// An open connection after its handshake.
@@ -123,15 +127,25 @@ impl AdminConnection {
         }
     }
 
-    /// The server's settings, each with its name. The oldest servers tell none.
+    /// The server's settings and state. The oldest servers tell none.
     ///
     /// # Errors
     /// When no answer comes.
-    pub(crate) fn settings(&mut self) -> anyhow::Result<Vec<(String, String)>> {
+    pub(crate) fn details(&mut self) -> anyhow::Result<DetailedStatus> {
         match self.exchange(&Control::StatusRequest)? {
-            Control::DetailedStatus(status) => Ok(status.settings),
-            _ => Ok(Vec::new()),
+            Control::DetailedStatus(status) => Ok(status),
+            _ => Ok(DetailedStatus::default()),
         }
+    }
+
+    /// The ids of the members whose disks are full. An older server knows of none.
+    ///
+    /// # Errors
+    /// When no answer comes.
+    pub(crate) fn full_disks(&mut self) -> anyhow::Result<Vec<u64>> {
+        Ok(StoreState::of(&self.details()?)
+            .unwrap_or_default()
+            .full_disks)
     }
 
     fn send(&mut self, control: &Control) -> anyhow::Result<()> {

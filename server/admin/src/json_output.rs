@@ -15,6 +15,7 @@ pub(crate) fn status(
     status: &ClusterStatus,
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
+    full_disks: &[u64],
     versions: &ServerVersions,
 ) -> String {
     let others = other_clusters.iter();
@@ -37,6 +38,7 @@ pub(crate) fn status(
         "servers": servers,
         "partitions": partitions,
         "full_servers": full_servers,
+        "full_disks": full_disks,
         "other_clusters": others.map(other).collect::<Vec<_>>(),
     });
     format!("{whole:#}")

@@ -167,24 +167,25 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
                 .find_map(|host| admin_connection::to_single_server(host));
             let mut link = single.ok_or(error)?;
             let version = server_versions::of_server(&mut link)?;
+            let store = text_output::single_store(&link.details()?);
             let host = link.address();
             return Ok(format!(
-                "the server at {host} serves clients; it is in no cluster\nversion: {version}"
+                "the server at {host} serves clients; it is in no cluster\nversion: {version}{store}"
             ));
         }
     };
     let others = other_clusters(&status);
+    let mut link = admin_connection::to_any(hosts)?;
+    let full_disks = link.full_disks()?;
     // A server that is older than the question knows of none.
-    let full = match admin_connection::to_any(hosts)
-        .and_then(|mut link| link.ask(OperatorRequest::FullServers))
-    {
+    let full = match link.ask(OperatorRequest::FullServers) {
         Ok(OperatorAnswer::FullServers(full)) => full,
         _ => Vec::new(),
     };
     let versions = server_versions::of_members(&status);
     Ok(match json {
-        true => json_output::status(&status, &others, &full, &versions),
-        false => text_output::status(&status, &others, &full, &versions),
+        true => json_output::status(&status, &others, &full, &full_disks, &versions),
+        false => text_output::status(&status, &others, &full, &full_disks, &versions),
     })
 }
 

@@ -39,7 +39,7 @@ impl fmt::Display for ServerVersion {
 /// # Errors
 /// When no answer comes.
 pub(crate) fn of_server(link: &mut AdminConnection) -> anyhow::Result<ServerVersion> {
-    let mut settings: BTreeMap<_, _> = link.settings()?.into_iter().collect();
+    let mut settings: BTreeMap<_, _> = link.details()?.settings.into_iter().collect();
     let unnamed = if settings.contains_key("commit") {
         FIRST_VERSION
     } else {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::health::{Health, SILENT_MILLIS};
 use batchkv_protocol::operator::{
     GroupStatus, MemberRole, MemberStatus, OtherCluster, PartitionStatus, ServerState, ServerStatus,
 };
+use batchkv_protocol::store_state::StoreState;
+use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
 use crate::server_versions::ServerVersions;
 
@@ -15,6 +16,7 @@ pub(crate) fn status(
     status: &ClusterStatus,
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
+    full_disks: &[u64],
     versions: &ServerVersions,
 ) -> String {
     let other = |it: &OtherCluster| {
@@ -36,10 +38,15 @@ pub(crate) fn status(
             cluster_id(status.cluster),
             counted(status.replicas.into(), "replica"),
             counted(status.partitions.len() as u64, "partition"),
-            missing(&health, full_servers.len(), status.moves_paused),
+            missing(
+                &health,
+                full_servers.len(),
+                full_disks.len(),
+                status.moves_paused
+            ),
             under_way(&health),
             lost(status),
-            full(full_servers),
+            full(full_servers) + &without_room(full_disks),
             other_clusters.iter().map(other).collect::<String>(),
         ),
         format!(
@@ -80,13 +87,14 @@ pub(crate) fn state(state: ServerState) -> &'static str {
 }
 
 /// Describes the faults that will not end by themselves soon.
-fn missing(health: &Health, full_servers: usize, moves_paused: bool) -> String {
+fn missing(health: &Health, full_servers: usize, full_disks: usize, moves_paused: bool) -> String {
     let faults = [
         (health.leaderless, "partition", "without a leader"),
         (health.missing, "replica", "missing"),
         (health.stopped, "replica", "stopped by a fault"),
         (health.silent, "server", "silent"),
         (full_servers as u64, "server", "full"),
+        (full_disks as u64, "disk", "full"),
     ];
     let paused = moves_paused.then(|| "moves are paused".to_owned());
     let faults: Vec<_> = listed(faults).into_iter().chain(paused).collect();
@@ -126,6 +134,35 @@ fn full(servers: &[u64]) -> String {
             ids.join(", ")
         ),
     }
+}
+
+/// The same for full disks.
+fn without_room(servers: &[u64]) -> String {
+    if servers.is_empty() {
+        return String::new();
+    }
+    let ids: Vec<_> = servers.iter().map(u64::to_string).collect();
+    format!(
+        "\ndisk full: server {}. Partitions that need them for a majority refuse puts; make room on these disks, and stop no \
+         other server",
+        ids.join(", ")
+    )
+}
+
+/// The lines about the store of a server outside a cluster. An older server tells none.
+pub(crate) fn single_store(details: &DetailedStatus) -> String {
+    let Some(store) = StoreState::of(details) else {
+        return String::new();
+    };
+    let mut lines = format!(
+        "\nrecords: {}, in {} MiB of memory",
+        store.records,
+        mebibytes(store.memory_bytes)
+    );
+    if store.is_disk_full {
+        lines += "\ndisk full: the server refuses puts; enlarge the disk, or delete records";
+    }
+    lines
 }
 
 /// Names each version once, with its servers.
@@ -178,10 +215,16 @@ fn server(server: &ServerStatus) -> [String; 9] {
         Some(millis) if millis < SILENT_MILLIS => "now".into(),
         Some(millis) => format!("{:.1} s ago", millis as f64 / 1000.0),
     };
+    let is_silent = server.state == ServerState::Up && !server.is_heard();
+    let state = if is_silent {
+        "silent"
+    } else {
+        state(server.state)
+    };
     [
         server.id.to_string(),
         server.address.clone(),
-        state(server.state).into(),
+        state.into(),
         heard,
         server.ops_per_sec.to_string(),
         server.records.to_string(),

@@ -24,8 +24,7 @@ pub(crate) fn wait(hosts: &[String], time_limit: Duration) -> anyhow::Result<Clu
     let (began, mut calm_since) = (Instant::now(), None);
     loop {
         let looked_at = Instant::now();
-        let status = admin_connection::to_any(&hosts).and_then(|mut link| crate::status(&mut link));
-        let unrest = match status {
+        let unrest = match status_with_room(&hosts) {
             Ok(status) => match status.unrest() {
                 None if looked_at - *calm_since.get_or_insert(looked_at) >= CALM_TIME => {
                     return Ok(status);
@@ -46,4 +45,14 @@ pub(crate) fn wait(hosts: &[String], time_limit: Duration) -> anyhow::Result<Clu
         hosts.rotate_left(1);
         sleep(LOOK_TIME);
     }
+}
+
+/// Fails while a member's disk is full: its vote is worthless, even if it lacks no entry yet.
+fn status_with_room(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
+    let mut link = admin_connection::to_any(hosts)?;
+    let status = crate::status(&mut link)?;
+    if let Some(id) = link.full_disks()?.first() {
+        bail!("the disk of server {id} is full");
+    }
+    Ok(status)
 }

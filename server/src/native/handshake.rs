@@ -6,10 +6,11 @@ use std::time::Instant;
 
 use batchkv_protocol::control::{
     FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
-    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
-    MAGIC, THREAD_TIMES_SETTING, VERSION,
+    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES,
+    FEATURE_UPDATES, MAGIC, THREAD_TIMES_SETTING, VERSION,
 };
 use batchkv_protocol::join::NEWCOMER;
+use batchkv_protocol::store_state::STORE_STATE_SETTING;
 use batchkv_protocol::{
     Control, DetailedStatus, FullStatus, Hello, Role, SendBuffer, ServerHello, ServerLimits, Status,
 };
@@ -23,6 +24,7 @@ const FEATURES: u64 = FEATURE_STATUS
     | FEATURE_FULL_STATUS
     | FEATURE_DETAILED_STATUS
     | FEATURE_THREAD_TIMES
+    | FEATURE_STORE_STATE
     | FEATURE_REFERENCES
     | FEATURE_SERVER_TIME
     | FEATURE_UPDATES;
@@ -72,6 +74,7 @@ pub(crate) struct HandshakeResult {
     /// Statuses include the details.
     pub(crate) detailed_status: bool,
     thread_times: bool,
+    store_state: bool,
     /// The peer's program has updates.
     pub(crate) updates: bool,
 }
@@ -109,6 +112,7 @@ impl ServerIdentity {
             full_status: features & FEATURE_FULL_STATUS != 0,
             detailed_status: features & FEATURE_DETAILED_STATUS != 0,
             thread_times: features & FEATURE_THREAD_TIMES != 0,
+            store_state: features & FEATURE_STORE_STATE != 0,
             updates: features & FEATURE_UPDATES != 0,
         })
     }
@@ -127,6 +131,11 @@ impl ServerIdentity {
         match self.details.get().filter(|_| greeted.detailed_status) {
             Some(StatusDetails(details)) => {
                 let mut status = DetailedStatus { full, ..details() };
+                if !greeted.store_state {
+                    details
+                        .settings
+                        .retain(|(name, _)| name != STORE_STATE_SETTING);
+                }
                 if greeted.thread_times {
                     status
                         .settings

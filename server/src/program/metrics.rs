@@ -24,6 +24,14 @@ pub(crate) fn metrics(observer: &Observer, access: &AccessControl) -> Vec<Metric
             Value::Gauge(full.len() as u64),
         )
     }));
+    metrics.extend(observer.full_disks().map(|full| {
+        let help = "Servers whose disk is full: partitions that need them refuse puts";
+        metric(
+            "batchkv_cluster_full_disks",
+            help,
+            Value::Gauge(full.len() as u64),
+        )
+    }));
     metrics.extend(of_connections(now));
     metrics.extend(of_the_store(now));
     metrics.push(metric(

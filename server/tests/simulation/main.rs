@@ -22,7 +22,7 @@
 //!
 //! Those of [`member_clients`] read through followers.
 //!
-//! In some seeds servers have memory limits, and a client of [`full_store`] fills them.
+//! In some seeds servers have memory limits, and a client of [`full_store`] fills them. [`full_disks`] does so with disks.
 //!
 //! [`redis`] runs scripts, transactions and locks on members and on single servers, with features in combination.
 //!
@@ -39,6 +39,7 @@ mod expiry;
 mod fault_schedule;
 mod final_state;
 mod founding;
+mod full_disks;
 mod full_store;
 mod large_values;
 mod member_clients;

@@ -321,6 +321,7 @@ impl SimCluster {
             for machine in 0..self.machines.len() {
                 if let Ok(disk) = Faulty::take(&disk(machine)) {
                     disk.mend();
+                    disk.set_capacity(None);
                 }
             }
         }

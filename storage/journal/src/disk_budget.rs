@@ -9,7 +9,7 @@ use crate::replay::RecoveryReport;
 use std::fmt::Display;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Bounds a log by the progress of its checkpoints, and by the room on its disk. Lengths of the log are
@@ -38,19 +38,18 @@ impl DiskBudget {
         }
     }
 
+    fn plan(&self) -> MutexGuard<'_, DiskPlan> {
+        self.plan.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn change(&self, change: impl FnOnce(&mut DiskPlan)) {
-        let mut plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut plan = self.plan();
         change(&mut plan);
         self.log_end.store(plan.log_end(), Relaxed);
     }
 
-    /// Reads the room on the disk, and decides anew. `needed_bytes` bounds the next checkpoint, if the caller knows a bound.
-    pub fn measure(
-        &self,
-        directory: &impl Directory,
-        written_bytes: u64,
-        needed_bytes: Option<u64>,
-    ) {
+    /// Reads the room on the disk, and decides anew. `needed_bytes` bounds the next checkpoint.
+    pub fn measure(&self, directory: &impl Directory, written_bytes: u64, needed_bytes: u64) {
         self.change(|plan| {
             plan.measure(written_bytes, directory.free_bytes(), needed_bytes);
             self.is_exhausted.store(plan.is_exhausted(), Relaxed);
@@ -67,6 +66,11 @@ impl DiskBudget {
     #[inline]
     pub fn is_exhausted(&self) -> bool {
         self.is_exhausted.load(Relaxed)
+    }
+
+    /// Whether the log has reached the room that the next checkpoint needs.
+    pub fn lacks_room(&self) -> bool {
+        self.plan().lacks_room()
     }
 
     /// Whether writers must wait for a checkpoint's progress, or for the next measurement.

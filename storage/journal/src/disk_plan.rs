@@ -70,20 +70,20 @@ impl DiskPlan {
         self.pace_end = self.due_at.saturating_add(self.step_bytes());
     }
 
-    /// Without `needed_bytes`, each byte of the log counts as a new record.
-    pub(crate) fn measure(
-        &mut self,
-        written_bytes: u64,
-        free_bytes: u64,
-        needed_bytes: Option<u64>,
-    ) {
+    pub(crate) fn measure(&mut self, written_bytes: u64, free_bytes: u64, needed_bytes: u64) {
         self.measured_at = written_bytes;
-        self.needed_bytes = needed_bytes.unwrap_or(self.checkpoint_bytes + self.log_bytes());
+        self.needed_bytes = needed_bytes;
         let copied_bytes = self.running.map_or(0, |running| running.bytes);
+        // New records stay in the part of the log that this checkpoint does not free, and the one after it needs room, too.
+        let log_during_copy = self
+            .running
+            .map_or(0, |running| written_bytes.saturating_sub(running.began_at));
+        let growth_bytes = self.needed_bytes.saturating_sub(self.checkpoint_bytes);
+        let kept_bytes = growth_bytes.min(log_during_copy + self.segment_bytes);
         // The log takes its room a segment at a time, and admitted writes still reach it.
         let margin = next_segment_bytes(self.segment_bytes, free_bytes) + self.step_bytes() / 2;
-        self.spare_bytes =
-            free_bytes.saturating_sub(self.needed_bytes.saturating_sub(copied_bytes) + margin);
+        self.spare_bytes = free_bytes
+            .saturating_sub(self.needed_bytes.saturating_sub(copied_bytes) + kept_bytes + margin);
     }
 
     /// The log since the newest checkpoint began.
@@ -100,9 +100,13 @@ impl DiskPlan {
         self.measured_at >= self.due_at || is_early
     }
 
-    /// The length from which on writers wait. A new record needs room twice: in the log and in the checkpoint.
+    /// The length from which on writers wait. A new record needs room three times: in the log and in two checkpoints.
     pub(crate) fn log_end(&self) -> u64 {
-        self.pace_end.min(self.measured_at + self.spare_bytes / 2)
+        self.pace_end.min(self.measured_at + self.spare_bytes / 3)
+    }
+
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.spare_bytes == 0
     }
 
     pub(crate) fn is_exhausted(&self) -> bool {
@@ -211,11 +215,8 @@ mod tests {
         }
 
         fn measure(&mut self) {
-            self.plan.measure(
-                self.written_bytes,
-                self.free_bytes(),
-                Some(self.record_bytes),
-            );
+            self.plan
+                .measure(self.written_bytes, self.free_bytes(), self.record_bytes);
         }
 
         /// Adds a record, or overwrites one if there are `record_bytes_max`.

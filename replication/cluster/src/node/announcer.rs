@@ -41,9 +41,13 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
     pub(super) fn announcement(&self) -> Announcement {
         // In this order, a copy that has lowered the room is always announced.
         let memory = self.shared.room.own();
-        let has_duplicates = self.shared.room.imports.has_duplicates();
+        // Deletes may not reach a full disk, so caches would evict all records for this server's sake.
+        let is_room_distorted =
+            self.shared.room.imports.has_duplicates() || self.shared.disks.is_full();
         Announcement {
-            features: self.features() | (u64::from(has_duplicates) * HAS_DUPLICATES),
+            features: self.features()
+                | self.shared.disks.features()
+                | (u64::from(is_room_distorted) * HAS_DUPLICATES),
             memory,
             unix_nanos: Some(self.shared.wall_clock.unix_nanos()),
         }
@@ -56,6 +60,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
 
     pub(super) fn receive(&mut self, from: u64, announcement: Announcement) {
         self.shared.room.receive(from, announcement);
+        self.shared.disks.receive(from, announcement.features);
         self.upgrade
             .receive(from, announcement.features, self.shared.started.elapsed());
         if let Some(wall) = announcement.unix_nanos.map(Duration::from_nanos) {

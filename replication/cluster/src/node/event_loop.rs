@@ -6,7 +6,7 @@ use super::events::Events;
 use super::reconcile::{Action, DirectoryChange};
 use super::service_reporter::ServiceReporter;
 use super::shared::{EndReason, NodeShared};
-use super::{directory_recovery, group_start};
+use super::{directory_recovery, group_start, leader_transfer};
 use crate::announcement::Announcement;
 use crate::controller::MembershipStep;
 use crate::directory::{Command, Directory, ServerRecord};
@@ -206,6 +206,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let local = shared.local_replicas();
         shared.room.imports.settle(now);
         shared.room.update(&directory, &local);
+        shared.expect_checkpoint(local.len());
         self.announcer.set_clock(&directory, &local);
         let upgrade = self.announcer.upgrade(&directory);
         let directory_group = shared.directory_group().status();
@@ -243,6 +244,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             shared.is_ready.store(true, Ordering::Relaxed);
         }
         let events = self.events.since_last_look(&cluster_view);
+        let spared = shared.disks.update(&cluster_view);
         self.reporter.update(&cluster_view);
         drop(peers);
         for event in events {
@@ -260,7 +262,10 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             return self.end();
         }
         let upgrade = upgrade.filter(|_| directory_group.role == Role::Leader);
-        for action in upgrade.map(Action::Propose).into_iter().chain(actions) {
+        let handovers = spared
+            .into_iter()
+            .filter_map(|it| leader_transfer::handover(&shared, it));
+        for action in handovers.chain(upgrade.map(Action::Propose)).chain(actions) {
             self.begin(action, &directory, &local);
         }
     }

@@ -1,7 +1,9 @@
-//! Transfers the leaderships of a stopping server.
+//! Transfers the leaderships of a server that stops, or steps aside.
 
 use super::cluster_view::is_caught_up;
+use super::reconcile::Action;
 use super::shared::NodeShared;
+use crate::controller::MembershipStep;
 use crate::placement::ServerState;
 use crate::state_machines::ProposalContext;
 use batchkv_consensus::{GroupHandle, Role, StateMachine, Status};
@@ -38,6 +40,18 @@ pub(super) async fn transfer_leaderships<E: Exportable, P: ProposalContext>(
         ));
     }
     let _late = timeout(time_limit, transferred.join_all()).await;
+}
+
+/// The transfer of a partition, if this server leads it and another one can.
+pub(super) fn handover<E: Exportable, P: ProposalContext>(
+    shared: &NodeShared<E, P>,
+    partition: u32,
+) -> Option<Action> {
+    let to = next_leader(shared, partition)?;
+    Some(Action::ChangeMembers(MembershipStep::Lead {
+        partition,
+        to,
+    }))
 }
 
 /// The next leader of a partition's group. The candidates are chosen in turn, so that no single one gets all

@@ -35,6 +35,7 @@ mod copy_options;
 mod directory_recovery;
 mod directory_voters;
 mod discovery;
+mod disk_room;
 mod drain;
 mod election_rate;
 mod event_loop;
@@ -64,6 +65,7 @@ mod unsafe_recovery;
 mod upgrade;
 
 pub use self::consistency_check::COUNT_ONLY;
+pub use self::disk_room::DiskRoom;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
 pub use self::room::Room;
@@ -169,7 +171,19 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Set while the server's disk is almost full.
     #[must_use]
     pub fn disk_is_full(&self) -> &Arc<AtomicBool> {
-        &self.shared.disk_is_full
+        self.shared.disks.own.is_full()
+    }
+
+    /// The room on the members' disks.
+    #[must_use]
+    pub fn disks(&self) -> &Arc<DiskRoom> {
+        &self.shared.disks
+    }
+
+    /// The ids of the live servers whose disks are full, as far as this server knows.
+    #[must_use]
+    pub fn full_disks(&self) -> Vec<u64> {
+        Vec::from_iter(self.shared.disks.full_servers(self.shared.id))
     }
 
     /// The cluster's id.
@@ -233,10 +247,10 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
 
     /// Whether the server has caught up with all partitions that it holds since its start, or has received their
     /// copies, and its name leads to it. Another server may then be stopped. It stays true, whatever happens to others,
-    /// until this server is asked to end.
+    /// until this server is asked to end, or steps aside with a full disk.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.shared.is_ready.load(Ordering::Relaxed) && !self.shared.declines_leadership()
+        self.shared.is_ready.load(Ordering::Relaxed) && !self.shared.declines_clients()
     }
 
     /// Completes when the server is no longer a member; returns the reason.

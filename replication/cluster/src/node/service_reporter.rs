@@ -124,7 +124,7 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
                 .map(peer)
                 .collect(),
             leaders: leaders.collect(),
-            is_draining: !stays || self.shared.declines_leadership(),
+            is_draining: !stays || self.shared.declines_clients(),
             has_failover_clients: self.own.has_failover_clients,
         };
         self.availability.update(&contacts, view.now);

@@ -2,6 +2,7 @@
 
 use super::backup_snapshots::Snapshots;
 use super::cluster_view::ClusterView;
+use super::disk_room::DiskRoom;
 use super::election_rate::ElectionRate;
 use super::identity::Identity;
 use super::local_groups::LocalGroups;
@@ -90,7 +91,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) is_leaving: AtomicBool,
     /// Clients may not find the server yet, see [`own_name`](super::own_name).
     pub(super) awaits_name: AtomicBool,
-    pub(super) disk_is_full: Arc<AtomicBool>,
+    pub(super) disks: Arc<DiskRoom>,
     /// Snapshots that operators read.
     pub(super) snapshots: Snapshots,
     /// Partitions whose leadership an operator transferred away from this server, with the new leaders.
@@ -113,13 +114,27 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
         self.directory_group.lock().clone()
     }
 
-    /// Whether the server is about to end, or clients may not find it yet.
     pub(super) fn declines_leadership(&self) -> bool {
-        self.is_ending.load(Ordering::Relaxed) || self.awaits_name.load(Ordering::Relaxed)
+        self.declines_clients() || self.disks.is_full()
+    }
+
+    /// Whether the server steps aside, is about to end, or clients may not find it yet.
+    pub(super) fn declines_clients(&self) -> bool {
+        self.disks.steps_aside()
+            || self.is_ending.load(Ordering::Relaxed)
+            || self.awaits_name.load(Ordering::Relaxed)
     }
 
     pub(super) fn directory(&self) -> Arc<Directory> {
         Arc::clone(&self.directory.borrow())
+    }
+
+    /// Tells the journal the room for the next checkpoint of these `partitions`. Writes may double the one that is being copied.
+    pub(super) fn expect_checkpoint(&self, partitions: usize) {
+        let live_bytes = self.engine.live_bytes();
+        self.disks
+            .own
+            .expect_checkpoint(live_bytes + live_bytes / partitions.max(1) as u64);
     }
 
     /// This server's load.

@@ -1,6 +1,7 @@
 //! The start of a member: restores its data, joins the cluster, starts its groups, and spawns its tasks.
 
 use super::backup_snapshots::Snapshots;
+use super::disk_room::DiskRoom;
 use super::event_loop::EventLoop;
 use super::identity::Identity;
 use super::join::driver::Joiner;
@@ -15,7 +16,7 @@ use super::{copy_options, directory_recovery, discovery, group_start, own_name, 
 use crate::cluster_clock::ClusterClock;
 use crate::mutex::Mutex;
 use crate::state_machines::{DirectoryMachine, ProposalContext, Workers};
-use batchkv_consensus::{GroupHandle, Node as Consensus, RecoveredJournal};
+use batchkv_consensus::{DiskState, GroupHandle, Node as Consensus, RecoveredJournal};
 use batchkv_store::Exportable;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -44,7 +45,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         consensus.learn(*server, address)?;
     }
     consensus.set_snapshot_rules(copy_options::rules(settings.move_bytes_per_second, notice))?;
-    let (groups, disk_is_full) = recover(&consensus, restored.journal, &identity).await?;
+    let (groups, disk_state) = recover(&consensus, restored.journal, &identity).await?;
     let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
     consensus.receive_messages(messages_sender)?;
     let (machine, mut directory) = DirectoryMachine::new(restored.directory);
@@ -87,7 +88,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         is_ending: AtomicBool::new(false),
         is_leaving: AtomicBool::new(false),
         awaits_name: AtomicBool::new(false),
-        disk_is_full,
+        disks: Arc::new(DiskRoom::new(disk_state)),
         snapshots: Snapshots::new(settings.move_bytes_per_second),
         transferred: Mutex::default(),
         other_clusters: Mutex::default(),
@@ -127,15 +128,15 @@ async fn restore<E: Exportable, F: EngineFactory<E>>(
 }
 
 /// Continues with the server's journal, if it has one, and saves its identity. Returns its groups, each with whether it was
-/// bootstrapped, and the flag that tells whether the disk is full.
+/// bootstrapped, and the state of the disk.
 async fn recover(
     consensus: &Consensus,
     journal: Option<RecoveredJournal>,
     identity: &Identity,
-) -> Result<(Vec<(u32, bool)>, Arc<AtomicBool>), StartError> {
+) -> Result<(Vec<(u32, bool)>, Arc<DiskState>), StartError> {
     let mut recovered = Default::default();
     if let Some(journal) = journal {
-        recovered = (journal.groups().collect(), journal.is_full());
+        recovered = (journal.groups().collect(), journal.disk_state());
         consensus.recover(journal).await?;
     }
     consensus.save_metadata(identity.encode().into()).await?;

@@ -59,7 +59,7 @@ struct SnapshotCursor {
     /// Whether the snapshot has the partition's time.
     has_time: bool,
     is_too_slow: bool,
-    /// Whether a chunk was fetched. Earlier writes are copied with the records.
+    /// Whether writes are recorded. Those before the first chunk need not be, because they are copied with the records.
     has_begun: bool,
     waiting_bytes_max: usize,
     /// Bytes of writes that were not fetched yet, as if each chunk took the writes first.
@@ -110,7 +110,7 @@ impl SnapshotCursor {
             cursor: Some(ExportCursor::default()),
             has_time,
             is_too_slow: false,
-            has_begun: false,
+            has_begun: true,
             waiting_bytes_max: SNAPSHOT_BYTES_MAX,
             written_bytes: 0,
             is_falling_behind: false,
@@ -169,9 +169,17 @@ impl SnapshotCursor {
 }
 
 impl<E: Exportable> Replica<E> {
-    /// Begins a snapshot. From its first chunk on, writes are recorded for it until it ends.
+    /// Begins a snapshot. From now on, writes are recorded for it until it ends.
     pub fn begin_snapshot(&mut self) -> SnapshotId {
         self.snapshots.insert(SnapshotCursor::begin(true))
+    }
+
+    /// Begins a snapshot that takes no memory until its first chunk is fetched. Its receiver may never answer.
+    pub(crate) fn begin_lazy_snapshot(&mut self) -> SnapshotId {
+        self.snapshots.insert(SnapshotCursor {
+            has_begun: false,
+            ..SnapshotCursor::begin(true)
+        })
     }
 
     /// Begins a snapshot without the partition's time. No restore uses that, and a tool without deadlines could not read it.

@@ -328,7 +328,7 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
     }
 
     fn snapshot(&mut self) -> PartitionSnapshot<E> {
-        let id = self.member.replica.lock().begin_snapshot();
+        let id = self.member.replica.lock().begin_lazy_snapshot();
         PartitionSnapshot::new(&self.member, id)
     }
 

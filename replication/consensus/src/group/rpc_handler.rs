@@ -17,7 +17,7 @@ use openraft_rt_tokio::TokioInstant;
 use tokio::time::{sleep, timeout};
 
 use super::last_contact::LastContact;
-use crate::journal::{EntrySource, SnapshotReceiver};
+use crate::journal::{EntrySource, GroupJournal, SnapshotReceiver};
 use crate::limits::{ROOM_PAUSE, ROOM_WAIT_MAX};
 use crate::log_pool::LogPool;
 use crate::monotonic_clock;
@@ -90,8 +90,7 @@ impl GroupRpcHandler {
             Request::Append(append, shared) => {
                 let last_contact = monotonic_clock::now();
                 if !append.entries.is_empty() {
-                    let room = timeout(ROOM_WAIT_MAX, self.log.wait_for_room(EntrySource::Leader));
-                    room.await.map_err(|_elapsed| RefusedRequest::Failed)?;
+                    self.wait_for_room().await?;
                 }
                 let appended = self.append(append).await?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
@@ -128,6 +127,15 @@ impl GroupRpcHandler {
                     .map(Reply::Transferred)
                     .map_err(|_| RefusedRequest::Failed)
             }
+            Request::Begin(_) | Request::Chunk { .. }
+                if self
+                    .log
+                    .journal()
+                    .is_some_and(GroupJournal::refuses_snapshots) =>
+            {
+                self.receiver.abort();
+                Err(RefusedRequest::NoTransfer)
+            }
             Request::Begin(begin) => self.begin(from, *begin).await,
             Request::Chunk {
                 transfer,
@@ -145,6 +153,20 @@ impl GroupRpcHandler {
                 chunks,
             } => self.end(from, vote, transfer, chunks).await,
         }
+    }
+
+    /// After a refusal the leader sends its entries again.
+    async fn wait_for_room(&self) -> Result<(), RefusedRequest> {
+        let room = timeout(ROOM_WAIT_MAX, self.log.wait_for_room(EntrySource::Leader)).await;
+        if room.is_err()
+            || self
+                .log
+                .journal()
+                .is_some_and(GroupJournal::refuses_entries)
+        {
+            return Err(RefusedRequest::Failed);
+        }
+        Ok(())
     }
 
     /// Appends entries, and answers heartbeats early. Openraft answers a heartbeat only once all earlier entries are on disk.

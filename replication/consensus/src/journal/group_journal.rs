@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use batchkv_journal::LogMark;
 use bytes::Bytes;
@@ -58,6 +59,18 @@ impl GroupJournal {
     /// See [`LogWriter::is_behind`]. A group whose entries are always synced has few, and never waits.
     pub(crate) fn is_behind(&self, source: EntrySource) -> bool {
         !self.is_synced && (self.copy_window.is_full() || self.writer.is_behind(source))
+    }
+
+    /// See [`DiskState`](super::DiskState).
+    pub(crate) fn refuses_entries(&self) -> bool {
+        self.writer.state.refuses_entries(self.group)
+    }
+
+    pub(crate) fn refuses_snapshots(&self) -> bool {
+        // Chunks cannot wait for room: a checkpoint that would make it may be waiting for their end.
+        !self.is_synced
+            && (self.writer.state.is_full.load(Ordering::Relaxed)
+                || self.writer.budget.lacks_room())
     }
 
     /// Appends a record. Once the returned mark is durable, all earlier records of the group are, too.

@@ -10,7 +10,7 @@ use std::future::pending;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use batchkv_journal::{
@@ -22,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::disk::{self, Disk};
+use super::disk_state::DiskState;
 use super::records::{Record, write_entries};
 use crate::types::{Entry, Types};
 
@@ -31,7 +32,7 @@ const CHUNKS_AHEAD: u64 = 16;
 const WAITING_PART: u64 = 32;
 
 const NOTICES: DiskNotices = DiskNotices {
-    full: "there is no room on the disk for another segment of the log",
+    full: "there is no room on the disk for another segment of the log beside a checkpoint: enlarge the disk, or delete records",
     failed: "this server no longer votes and acknowledges no writes",
 };
 
@@ -66,6 +67,7 @@ pub(crate) enum EntrySource {
 pub(crate) struct LogWriter {
     pub(super) log: Arc<Log>,
     pub(super) budget: Arc<DiskBudget>,
+    pub(super) state: Arc<DiskState>,
     /// The bytes that may wait to be written before proposals wait, too.
     waiting_bytes_max: u64,
     progress: watch::Receiver<()>,
@@ -79,7 +81,7 @@ impl LogWriter {
         journal: Journal<Arc<Disk>>,
         disk: Arc<Disk>,
         durability: &Durability,
-        is_full: Arc<AtomicBool>,
+        state: Arc<DiskState>,
     ) -> (Rc<Self>, LogCommitter) {
         let (sender, progress) = watch::channel(());
         let sender = Arc::new(sender);
@@ -97,6 +99,7 @@ impl LogWriter {
         let writer = Self {
             log: Arc::clone(&log),
             budget: Arc::clone(&budget),
+            state: Arc::clone(&state),
             waiting_bytes_max: durability.segment_bytes / WAITING_PART,
             progress,
             waiting: RefCell::default(),
@@ -106,7 +109,7 @@ impl LogWriter {
             budget,
             disk,
             schedule: CommitSchedule::new(NOTICES, Arc::clone(&durability.notice)),
-            is_full,
+            state,
             _progress: sender,
         };
         (Rc::new(writer), committer)
@@ -261,8 +264,7 @@ pub(super) struct LogCommitter {
     budget: Arc<DiskBudget>,
     disk: Arc<Disk>,
     schedule: CommitSchedule,
-    /// Tells other threads whether there is no room for another segment.
-    is_full: Arc<AtomicBool>,
+    state: Arc<DiskState>,
     _progress: Arc<watch::Sender<()>>,
 }
 
@@ -292,15 +294,20 @@ impl LogCommitter {
 
     /// Measures the disk, prepares the next segment, and publishes the state.
     fn maintain(&mut self, now: std::time::Instant) {
+        let checkpoint_bytes = self.state.checkpoint_bytes.load(Ordering::Relaxed);
         self.budget
-            .measure(&self.disk, self.log.written_bytes(), None);
+            .measure(&self.disk, self.log.written_bytes(), checkpoint_bytes);
         if self.budget.is_due() {
             self.log.signals.progress();
         }
         let is_exhausted = self.budget.is_exhausted();
         self.schedule.set_exhausted(is_exhausted);
         self.schedule.maintain(&self.log, &self.disk, true, now);
-        self.is_full
+        self.state
+            .is_log_full
+            .store(self.log.is_full(), Ordering::Relaxed);
+        self.state
+            .is_full
             .store(self.log.is_full() || is_exhausted, Ordering::Relaxed);
     }
 

@@ -28,6 +28,7 @@ mod checkpoints;
 mod copy_window;
 #[cfg_attr(feature = "simulation", path = "disk_simulation.rs")]
 mod disk;
+mod disk_state;
 mod group_journal;
 mod log_writer;
 mod records;
@@ -48,6 +49,7 @@ use crate::task;
 use crate::thread::Thread;
 use crate::types::FormerState;
 
+pub use disk_state::DiskState;
 pub use restore::{RecoveredJournal, Restore, restore};
 
 #[cfg(test)]
@@ -88,7 +90,7 @@ impl NodeJournal {
             recovered.journal,
             std::sync::Arc::clone(&recovered.disk),
             &recovered.durability,
-            recovered.is_full,
+            recovered.disk_state,
         );
         let written = writer.last();
         if recovered

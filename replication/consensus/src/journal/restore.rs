@@ -11,6 +11,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 
 use super::disk::{self, Disk};
+use super::disk_state::DiskState;
 use super::records::{Boot, Record, SnapshotPosition};
 use crate::limits::APPEND_BYTES;
 use crate::memory_log::MemoryLog;
@@ -55,7 +56,7 @@ pub struct RecoveredJournal {
     pub(super) ended: Vec<u32>,
     /// The machine's current boot.
     pub(super) boot: Boot,
-    pub(super) is_full: Arc<AtomicBool>,
+    pub(super) disk_state: Arc<DiskState>,
 }
 
 impl RecoveredJournal {
@@ -69,7 +70,13 @@ impl RecoveredJournal {
     /// Returns a flag that is set while the disk is nearly full.
     #[must_use]
     pub fn is_full(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.is_full)
+        Arc::clone(self.disk_state.is_full())
+    }
+
+    /// Returns the state of the disk, which the running journal keeps current.
+    #[must_use]
+    pub fn disk_state(&self) -> Arc<DiskState> {
+        Arc::clone(&self.disk_state)
     }
 
     /// Drops all groups, so that the node starts like a new one.
@@ -142,9 +149,11 @@ pub fn restore(
             reason: format!("the first record of group {group} is missing"),
         });
     }
+    let disk_state = DiskState::default();
+    disk_state.expect_checkpoint(journal.found().checkpoint_bytes);
     Ok(RecoveredJournal {
         boot: disk::boot(&disk),
-        is_full: Arc::default(),
+        disk_state: Arc::new(disk_state),
         journal,
         disk,
         durability,

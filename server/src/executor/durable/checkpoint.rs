@@ -92,7 +92,7 @@ impl<E: Exportable> Checkpointer<E> {
         let files = engine.on_disk();
         let needed_bytes = files.map_or_else(|| engine.live_bytes(), DiskEngine::scratch_bytes);
         log.budget
-            .measure(&self.store.disk, log.written_bytes(), Some(needed_bytes));
+            .measure(&self.store.disk, log.written_bytes(), needed_bytes);
         let is_due = log.budget.is_due() || files.is_some_and(DiskEngine::is_due);
         let may_begin = self.saving.is_none() && log.fault().is_none() && !log.is_closed();
         if is_due && may_begin && Instant::now() >= self.from {

@@ -27,12 +27,14 @@ mod service;
 mod single_voter_reads;
 mod writes;
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use batchkv_cluster::ReplicaReader;
-use batchkv_cluster::node::{ClusterClock, LocalGroup, LocalGroups, Node, Room, ServiceFacts};
+use batchkv_cluster::node::{
+    ClusterClock, DiskRoom, LocalGroup, LocalGroups, Node, Room, ServiceFacts,
+};
 use batchkv_cluster::state_machines::{PartitionSlots, PartitionView};
 use batchkv_consensus::{LeaderCheck, ReadPoller};
 use batchkv_protocol::group_options;
@@ -93,7 +95,7 @@ struct ReplicatedShared<E: Exportable> {
     lister: KeyLister,
     eviction: LeaderEviction,
     poller: ReadPoller,
-    disk_is_full: Arc<AtomicBool>,
+    disks: Arc<DiskRoom>,
     /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
     runtime: Handle,
 }
@@ -153,7 +155,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             poller: member.poller(),
             eviction: LeaderEviction::default(),
             lister: KeyLister::new(Some(member.cluster())),
-            disk_is_full: Arc::clone(member.disk_is_full()),
+            disks: Arc::clone(member.disks()),
             runtime: Handle::current(),
         });
         tokio::spawn(Arc::clone(&shared).sweep_all(partitions));
@@ -298,8 +300,7 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
 
     /// A member ends when its disk fails.
     fn disk_refusal(&self) -> Option<Refusal> {
-        let is_full = self.shared.disk_is_full.load(Ordering::Relaxed);
-        is_full.then_some(Refusal::DiskFull)
+        self.shared.disks.is_full().then_some(Refusal::DiskFull)
     }
 
     fn evictor(&self) -> Option<&EvictorSlot> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use batchkv_cluster::node::LocalGroup;
 use batchkv_cluster::versioned_values::Unversioned;
+use batchkv_consensus::Role;
 use batchkv_protocol::{AnswerSink, Counters};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
@@ -25,7 +26,9 @@ impl<E: Exportable> ReplicatedShared<E> {
     pub(super) async fn confirm(&self, partitions: Vec<u32>) -> ConfirmedReplicas {
         let generation = self.generation();
         let group = |running: &LocalGroup<_, _>| {
-            (!running.replica.is_importing()).then(|| running.handle.group())
+            // With a full disk, a follower may never reach the read index.
+            let is_stuck = self.disks.is_full() && running.handle.status().role != Role::Leader;
+            (!running.replica.is_importing() && !is_stuck).then(|| running.handle.group())
         };
         let local = partitions
             .into_iter()

@@ -174,6 +174,9 @@ async fn join_and_serve<E: Exportable>(
             let shown = Arc::downgrade(&member);
             let full_servers = move || shown.upgrade().map_or(Vec::new(), |it| it.full_servers());
             handle.observer.full_servers = Some(Arc::new(full_servers));
+            let shown = Arc::downgrade(&member);
+            let full_disks = move || shown.upgrade().map_or(Vec::new(), |it| it.full_disks());
+            handle.observer.full_disks = Some(Arc::new(full_disks));
             let observer = handle.observer().clone();
             started(handle);
             publish_load(&member, &observer).await;

@@ -23,10 +23,6 @@ use tokio::time::{Instant, timeout};
 use super::any_replica_reads::AnyReplica;
 use super::{PendingReplicated, QueueTurn, ReplicatedPartition};
 
-/// Upper bound on the entries of a partition that wait for a majority while this server's disk is full. Further groups
-/// are refused.
-const WAITING_ENTRIES_MAX: u64 = 64;
-
 /// How long a group that all voters must store waits for the last of them: longer than clients wait.
 const HOLDERS_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the server checks meanwhile whether the client still waits.
@@ -85,9 +81,13 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     let options = group.group().options();
     // A session is opened even if the disk is full: it takes little room, and its client learns the state from its
     // first write.
-    let is_full = shared.disk_is_full.load(Ordering::Relaxed) && !options.opens;
-    if is_full && needs_this_disk(&handle) {
-        return group.refuse(Answer::Refused(Refusal::DiskFull));
+    let on_disk = shared
+        .disks
+        .admit(turn.partition.number, group.group().operations());
+    if let Err(reason) = on_disk
+        && !options.opens
+    {
+        return group.refuse(Answer::Refused(reason));
     }
     let time = match shared.clock.now() {
         Ok(now) => Some(now),
@@ -200,16 +200,6 @@ fn make_conditional(write: &mut Write<'_>) -> Option<()> {
         };
     }
     Some(())
-}
-
-/// Whether the partition cannot commit while this server's disk is full. If the other voters have room, they are a
-/// majority and the group can be served.
-fn needs_this_disk<S: StateMachine>(group: &GroupHandle<S>) -> bool {
-    let waiting = || {
-        let status = group.status();
-        status.last.saturating_sub(status.committed)
-    };
-    group.single_voter_term().is_some() || waiting() > WAITING_ENTRIES_MAX
 }
 
 impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {

@@ -212,7 +212,6 @@ fn chunks_are_bounded_and_slow_snapshots_are_aborted() {
 
     // If a snapshot is fetched no faster than the records change, it never ends.
     let pressed = replica.begin_snapshot();
-    replica.next_chunk(pressed).unwrap();
     for (value_bytes, is_falling_behind) in [(0, false), (150_000, true), (100_000, false)] {
         index += 1;
         apply(&mut replica, index, &put(1, value_bytes));

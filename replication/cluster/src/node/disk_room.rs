@@ -1,0 +1,173 @@
+//! The room on the members' disks, and the writes that each partition takes.
+//!
+//! 1. While a majority of a partition's voters lives and has room, a member with a full disk steps aside.
+//!    It hands its leadership over, and takes no entries.
+//! 2. Otherwise the partition needs full members, and refuses puts. It takes deletes while a majority has room for those.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use batchkv_consensus::DiskState;
+use batchkv_protocol::{Operation, Refusal};
+use batchkv_store::memory_limit;
+
+use super::cluster_view::ClusterView;
+use crate::announcement::{DISK_IS_FULL, LOG_IS_FULL};
+use crate::incarnation;
+use crate::mutex::Mutex;
+
+/// The writes for which a disk, or a majority of disks, has room.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Writes {
+    None,
+    Deletes,
+    All,
+}
+
+impl Writes {
+    fn announced(features: u64) -> Self {
+        match (features & DISK_IS_FULL, features & LOG_IS_FULL) {
+            (0, 0) => Self::All,
+            (_, 0) => Self::Deletes,
+            _ => Self::None,
+        }
+    }
+
+    /// Of a partition with `voters`, of which the `live` ones have this room. `None` without a live majority.
+    fn of_majority(mut live: Vec<Self>, voters: usize) -> Option<Self> {
+        live.sort_unstable();
+        live.into_iter().rev().nth(voters / 2)
+    }
+}
+
+/// A member's knowledge of its own disk and of the others'.
+#[derive(Debug, Default)]
+pub struct DiskRoom {
+    pub(super) own: Arc<DiskState>,
+    /// The other servers whose disks are full.
+    others: Mutex<BTreeMap<u64, Writes>>,
+    /// The partitions that run here and have a live majority. Empty while no disk is full.
+    partitions: Mutex<BTreeMap<u32, Writes>>,
+    is_any_full: AtomicBool,
+    steps_aside: AtomicBool,
+}
+
+impl DiskRoom {
+    pub(super) fn new(own: Arc<DiskState>) -> Self {
+        Self {
+            own,
+            ..Self::default()
+        }
+    }
+
+    /// Whether this server's disk has no room for more records.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.own.is_full().load(Relaxed)
+    }
+
+    /// Whether the disk is full, and other servers serve all its partitions better.
+    pub(super) fn steps_aside(&self) -> bool {
+        self.steps_aside.load(Relaxed)
+    }
+
+    /// Admits the `operations` that this server is about to propose.
+    ///
+    /// # Errors
+    /// `DiskFull` if no majority has room for them, and `Busy` until this server has handed the partition over.
+    pub fn admit<'a>(
+        &self,
+        partition: u32,
+        operations: impl Iterator<Item = Operation<'a>>,
+    ) -> Result<(), Refusal> {
+        if !self.is_full() && !self.is_any_full.load(Relaxed) {
+            return Ok(());
+        }
+        match self.partitions.lock().get(&partition) {
+            Some(Writes::All) | None if self.is_full() => Err(Refusal::Busy),
+            Some(Writes::All) | None => Ok(()),
+            Some(Writes::Deletes)
+                if !self.own.is_log_full() && memory_limit::put_bytes(operations) == 0 =>
+            {
+                Ok(())
+            }
+            Some(Writes::Deletes | Writes::None) => Err(Refusal::DiskFull),
+        }
+    }
+
+    /// The bits for this server's announcement.
+    pub(super) fn features(&self) -> u64 {
+        (u64::from(self.is_full()) * DISK_IS_FULL)
+            | (u64::from(self.own.is_log_full()) * LOG_IS_FULL)
+    }
+
+    pub(super) fn receive(&self, from: u64, features: u64) {
+        match Writes::announced(features) {
+            Writes::All => self.others.lock().remove(&from),
+            writes => self.others.lock().insert(from, writes),
+        };
+    }
+
+    /// The live servers whose disks are full. `me` is this server's id.
+    pub(super) fn full_servers(&self, me: u64) -> BTreeSet<u64> {
+        let own = self.is_full().then_some(me);
+        self.others.lock().keys().copied().chain(own).collect()
+    }
+
+    /// Decides anew for each partition that runs here. Returns those from which this server steps aside.
+    pub(super) fn update(&self, view: &ClusterView<'_>) -> Vec<u32> {
+        self.others.lock().retain(|id, _| view.is_alive(*id));
+        let mut servers = self.others.lock().clone();
+        let own = Writes::announced(self.features());
+        let is_full = own != Writes::All;
+        if is_full {
+            servers.insert(view.me, own);
+        }
+        let mut partitions = BTreeMap::new();
+        let mut spared = BTreeMap::new();
+        for (&partition, local) in view.groups.iter().filter(|_| !servers.is_empty()) {
+            let live = local.status.voters().filter(|id| view.is_alive(*id));
+            let live = live.map(|id| servers.get(&id).copied().unwrap_or(Writes::All));
+            let Some(writes) = Writes::of_majority(live.collect(), local.status.voters().count())
+            else {
+                continue;
+            };
+            partitions.insert(partition, writes);
+            if is_full && writes == Writes::All {
+                spared.insert(partition, incarnation::group(partition, local.incarnation));
+            }
+        }
+        self.steps_aside.store(
+            !spared.is_empty() && spared.len() == partitions.len(),
+            Relaxed,
+        );
+        *self.partitions.lock() = partitions;
+        self.is_any_full.store(!servers.is_empty(), Relaxed);
+        self.own.spare(spared.values().copied().collect());
+        spared.into_keys().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Writes::{self, All, Deletes};
+
+    #[test]
+    fn a_partition_takes_the_writes_for_which_a_live_majority_has_room() {
+        for (live, voters, expected) in [
+            (vec![All, Writes::None, All], 3, Some(All)),
+            (vec![All, Writes::None, Deletes], 3, Some(Deletes)),
+            (vec![All, Writes::None], 3, Some(Writes::None)),
+            (vec![All, Deletes], 2, Some(Deletes)),
+            (vec![Deletes], 1, Some(Deletes)),
+            (vec![All], 3, None),
+        ] {
+            assert_eq!(
+                Writes::of_majority(live.clone(), voters),
+                expected,
+                "{live:?}"
+            );
+        }
+    }
+}
