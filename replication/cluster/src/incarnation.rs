@@ -14,8 +14,14 @@ pub const INCARNATIONS_MAX: u64 = 1 << 14;
 
 /// Bits of an epoch that hold the term; the incarnation is in the bits above.
 pub(crate) const TERM_BITS: u32 = 40;
-/// Bits of an entry's index that count the entries of one incarnation: enough for 170 a second for three years.
+/// The indexes of two incarnations begin at least 2 to this power apart.
 const ENTRY_BITS: u32 = 34;
+/// More entries than a partition commits in a second. Indexes must stay below 2^48, which lasts for over a century.
+const ENTRIES_PER_SECOND_MAX: u64 = 1 << 16;
+/// The start of 2026, before the first cluster, in seconds since 1970.
+const FIRST_SECOND: u64 = 1_767_225_600;
+/// No clock raises the indexes beyond this.
+const TIMED_ENTRIES_MAX: u64 = 1 << 47;
 /// Bits of a version that count the writes of one incarnation.
 const VERSION_BITS: u32 = 48;
 /// Bits of a group's number that hold the partition.
@@ -54,10 +60,18 @@ pub fn of_directory(group: u32) -> Option<u64> {
     (incarnation < INCARNATIONS_MAX).then_some(incarnation)
 }
 
-/// The index before the first log entry of an incarnation.
+/// The lowest index before the first log entry of an incarnation.
 #[must_use]
 pub fn before_entries(incarnation: u64) -> u64 {
     incarnation << ENTRY_BITS
+}
+
+/// An index that no earlier incarnation of a partition has reached, however busy it was. The time covers the entries of lost
+/// replicas. `known` is the remaining replica's last entry, which helps if the clock is behind.
+pub(crate) fn unused_entries(incarnation: u64, known: u64, unix_nanos: u64) -> u64 {
+    let seconds = (unix_nanos / 1_000_000_000).saturating_sub(FIRST_SECOND);
+    let timed = (seconds * ENTRIES_PER_SECOND_MAX).min(TIMED_ENTRIES_MAX);
+    (before_entries(incarnation) + timed).max(known + (1 << (ENTRY_BITS - 1)))
 }
 
 /// The version before the first write of an incarnation.

@@ -77,7 +77,7 @@ pub(super) async fn force_new_group<E: Exportable, P: ProposalContext>(
     let forced = ForcedGroup {
         instead_of: old.map(|(_, old)| incarnation::group(partition, old)),
         address: shared.peer_address.clone(),
-        behind: incarnation::before_entries(incarnation),
+        behind: replica.applied(),
     };
     start_with(shared, replica, (partition, incarnation), Some(forced)).await;
 }

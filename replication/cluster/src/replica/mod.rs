@@ -162,12 +162,12 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Returns the first replica of the partition's next `incarnation`, which starts with these records. This replica
-    /// stops. The time decides the [versions](incarnation::unused_versions).
+    /// stops. The time decides the indexes and the [versions](incarnation::unused_versions).
     #[must_use]
     pub fn reincarnate(&mut self, incarnation: u64, unix_nanos: u64) -> Self {
         self.fault = Some(ReplicaFault::Superseded);
         let state = ReplicaState {
-            applied: incarnation::before_entries(incarnation),
+            applied: incarnation::unused_entries(incarnation, self.state.applied, unix_nanos),
             version: incarnation::before_versions(incarnation)
                 .max(incarnation::unused_versions(self.state.version, unix_nanos)),
             sessions: ClientSessions::default(),

@@ -171,6 +171,23 @@ fn restored_records_keep_their_versions_and_none_is_given_twice() {
 }
 
 #[test]
+fn a_recovery_skips_the_indexes_of_a_busy_year() {
+    const BEGAN_NANOS: u64 = 1_800_000_000_000_000_000;
+    const YEAR_SECS: u64 = 365 * 86_400;
+    let year_later = BEGAN_NANOS + YEAR_SECS * 1_000_000_000;
+    let last = replica().reincarnate(1, BEGAN_NANOS).applied() + 50_000 * YEAR_SECS;
+    // No copy is left; or one is, and its clock is wrong.
+    for (known, now) in [(1, year_later), (last - 1000, 0), (last, u64::MAX)] {
+        let mut replica = replica();
+        apply(&mut replica, known, &put(1, 1));
+        assert!(
+            (last..1 << 48).contains(&replica.reincarnate(2, now).applied()),
+            "{known}"
+        );
+    }
+}
+
+#[test]
 fn a_recovery_skips_the_versions_of_lost_replicas_and_of_earlier_recoveries() {
     const RESTORED_AT: u64 = 1_800_000_000_000_000_000;
     const SECOND: u64 = 1_000_000_000;
