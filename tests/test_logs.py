@@ -66,14 +66,15 @@ def test_the_fullest_log_has_no_token_and_no_value(servers: Servers, tmp_path: P
 
 
 @pytest.mark.full
-def test_raft_warns_of_a_dead_member_with_few_lines_and_not_of_joins(servers: Servers) -> None:
+def test_a_dead_member_is_reported_in_our_words(servers: Servers) -> None:
     first, _, dead = servers.three("--log-format=json")
-    assert "does not run there" not in first.log.read_text()
     dead.kill()
-    wait_until("the bound", lambda: any("heartbeat" in it["target"] and "repeats are logged" in it["message"] for it in events(first)))
-    # On a busy machine heartbeats may have reached the bound before the kill.
     silent = f"({dead.host}) does not answer"
     wait_until("the warning", lambda: any(it["level"] == "WARN" and silent in it["message"] for it in events(first)))
+    run("batchkv-admin", "--hosts", first.host, "status", "--wait", 3, code=1)
+    rows = [line.split()[1:3] for line in run("batchkv-admin", "--hosts", first.host, "status").splitlines()]
+    assert [dead.host, "silent"] in rows
+    assert not any(text in first.log.read_text() for text in ("does not run there", "Unreachable"))
 
 
 @pytest.mark.full

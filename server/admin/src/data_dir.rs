@@ -1,17 +1,18 @@
 //! Checks and copies a server's data directory.
 
 use std::path::Path;
-use std::{fs, io};
+use std::{fs, io, iter};
 
 use anyhow::{Context, anyhow, bail};
 use batchkv_journal::{
-    ASSIGNMENT_FILE, Disk, IN_FILES, MEMBER, Replay, is_cluster_backup, open_for_backup,
+    ASSIGNMENT_FILE, Disk, IN_FILES, LogRow, MEMBER, Replay, is_cluster_backup, open_for_backup,
 };
 use batchkv_store::{FilesReport, LsmFiles, check_lsm};
 use tempfile::TempDir;
 
 use crate::backup::Backup;
 use crate::target::TargetDirectory;
+use crate::text_output::{counted, mebibytes};
 
 /// The directory of the engine `lsm`, below a data directory.
 pub(crate) const ENGINE_FILES: &str = "lsm";
@@ -31,18 +32,15 @@ pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
         _ => error.into(),
     });
     let disk = disk.with_context(|| path.display().to_string())?;
-    let mut blocks = Blocks::default();
-    let found = batchkv_journal::check(&disk, &mut blocks);
+    let mut content = JournalContent::default();
+    let found = batchkv_journal::check(&disk, &mut content);
     let found = found.with_context(|| path.display().to_string())?;
     let files = path.join(ENGINE_FILES);
     let engine = check_engine(&files)?;
     let checkpoint = match (found.checkpoint, engine) {
         (None, _) => String::new(),
-        (Some(sequence), _) if !blocks.are_in_files => {
-            format!(
-                "a checkpoint at record {sequence} in {} blocks, ",
-                blocks.count
-            )
+        (Some(_), _) if !content.are_in_files => {
+            format!("{} in a checkpoint, ", counted(content.records, "record"))
         }
         (Some(sequence), Some(engine)) if engine.flushed >= sequence => {
             format!("{} records in the engine's files, ", engine.records)
@@ -55,11 +53,18 @@ pub(crate) fn check(path: &Path) -> anyhow::Result<String> {
             format!("; the next start truncates {bytes} bytes of a write that a crash interrupted")
         }
     };
+    let counts = if content.is_member {
+        "a cluster member's replicas".to_owned()
+    } else {
+        format!(
+            "{checkpoint}{} in the log",
+            counted(content.writes, "write")
+        )
+    };
+    let mebibytes = mebibytes(found.checkpoint_bytes + found.record_bytes);
     Ok(format!(
-        "{}: {checkpoint}{} records of the log, {} bytes: all checksums match{cut}",
-        path.display(),
-        found.records,
-        found.bytes,
+        "{}: {counts}, {mebibytes} MiB of log and checkpoint: all checksums match{cut}",
+        path.display()
     ))
 }
 
@@ -137,22 +142,35 @@ fn copy_assignment(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// The content of a checkpoint.
+/// The content of a journal. The counts mean nothing for a member, whose journal has another format.
 #[derive(Default)]
-struct Blocks {
-    count: u64,
+struct JournalContent {
+    is_member: bool,
+    /// The records of the checkpoint, and the writes after it.
+    records: u64,
+    writes: u64,
     /// Whether the records are in an engine's own files.
     are_in_files: bool,
 }
 
-impl Replay for Blocks {
+impl Replay for JournalContent {
+    fn begin(&mut self, store: [u8; 16], _bytes: u64) -> Result<(), String> {
+        self.is_member = store.ends_with(&MEMBER);
+        Ok(())
+    }
+
     fn block(&mut self, body: &[u8]) -> Result<(), String> {
-        self.count += 1;
+        self.records += count_rows(body);
         self.are_in_files = body == IN_FILES;
         Ok(())
     }
 
-    fn record(&mut self, _sequence: u64, _body: &[u8]) -> Result<(), String> {
+    fn record(&mut self, _sequence: u64, body: &[u8]) -> Result<(), String> {
+        self.writes += count_rows(body);
         Ok(())
     }
+}
+
+fn count_rows(mut body: &[u8]) -> u64 {
+    iter::from_fn(|| LogRow::read(&mut body)).count() as u64
 }

@@ -1,18 +1,22 @@
 //! Shows the progress of a server that is being drained.
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::operator::{GroupStatus, ServerState, ServerStatus};
+use batchkv_protocol::store_state::StoreState;
+use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
-use crate::admin_connection;
 use crate::text_output::{counted, mebibytes};
+use crate::{admin_connection, server_versions};
 
 /// Time between two status requests.
 const LOOK_TIME: Duration = Duration::from_millis(250);
+/// Time between two questions about the members' room.
+const DETAILS_TIME: Duration = Duration::from_secs(3);
 /// How long the answering server may not yet know that the server drains.
 const HEARSAY_TIME: Duration = Duration::from_secs(2);
 /// The interval of progress lines where a line cannot be overwritten.
@@ -97,6 +101,9 @@ struct Drain {
     server: u64,
     began: Instant,
     whole: ServerHoldings,
+    /// The members that have answered, and the time when they were asked.
+    members: BTreeMap<u64, DetailedStatus>,
+    asked: Instant,
 }
 
 impl Drain {
@@ -105,19 +112,23 @@ impl Drain {
             server,
             began: Instant::now(),
             whole: ServerHoldings::by(server, status),
+            members: BTreeMap::new(),
+            asked: Instant::now(),
         }
     }
 
-    fn progress(&self, status: &ClusterStatus) -> String {
+    fn progress(&mut self, status: &ClusterStatus) -> String {
+        if self.asked.elapsed() > DETAILS_TIME {
+            self.members = server_versions::details_of_members(status);
+            self.asked = Instant::now();
+        }
         let (server, left) = (self.server, ServerHoldings::by(self.server, status));
         let moved_bytes = self.whole.bytes.saturating_sub(left.bytes);
         let rate = moved_bytes as f64 / self.began.elapsed().as_secs_f64().max(0.001);
-        let time_left = match (moved_bytes, left.partitions) {
-            (_, 0) => "nothing is left on it".to_owned(),
-            (0, _) => match self.obstacle(status) {
-                Some(obstacle) => obstacle,
-                None => "the drain continues if you interrupt this command".to_owned(),
-            },
+        let time_left = match (moved_bytes, self.obstacle(status)) {
+            _ if left.partitions == 0 => "nothing is left on it".to_owned(),
+            (_, Some(obstacle)) => obstacle,
+            (0, None) => "the drain continues if you interrupt this command".to_owned(),
             _ => format!(
                 "{} MiB/s, {:.0} s left",
                 mebibytes(rate as u64),
@@ -141,8 +152,30 @@ impl Drain {
         let others = status.servers.iter().filter(up).count() as u64;
         let missing = u64::from(status.replicas).saturating_sub(others);
         let servers = counted(missing, "further server");
-        (missing > 0).then(|| format!("it waits for {servers}"))
+        if missing > 0 {
+            return Some(format!("it waits for {servers}"));
+        }
+        let mut targets = status.servers.iter().filter(up);
+        targets.find_map(|target| lack_of_room(status, target.id, self.members.get(&target.id)?))
     }
+}
+
+/// The reason why `server` cannot take the partitions that are being copied to it, if there is one.
+fn lack_of_room(status: &ClusterStatus, server: u64, details: &DetailedStatus) -> Option<String> {
+    if StoreState::of(details).is_some_and(|store| store.is_disk_full) {
+        return Some(format!(
+            "the disk of server {server} is full: make room there"
+        ));
+    }
+    let max_bytes = details.full.max_memory_bytes?;
+    let needed_bytes = ServerHoldings::by(server, status).bytes;
+    (needed_bytes > max_bytes).then(|| {
+        format!(
+            "server {server} needs about {} MiB, and may use {} MiB: raise its --max-memory, add a server, or delete records",
+            mebibytes(needed_bytes),
+            mebibytes(max_bytes)
+        )
+    })
 }
 
 /// A progress line: overwritten on a terminal, printed again at intervals elsewhere.

@@ -166,8 +166,9 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
                 .iter()
                 .find_map(|host| admin_connection::to_single_server(host));
             let mut link = single.ok_or(error)?;
-            let version = server_versions::of_server(&mut link)?;
-            let store = text_output::single_store(&link.details()?);
+            let details = link.details()?;
+            let version = server_versions::of_server(&details);
+            let store = text_output::single_store(&details);
             let host = link.address();
             return Ok(format!(
                 "the server at {host} serves clients; it is in no cluster\nversion: {version}{store}"

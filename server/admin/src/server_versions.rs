@@ -1,15 +1,15 @@
-//! Asks servers for their versions. A cluster's status does not have them, so each member is asked itself.
+//! Asks servers for their versions and other details. A cluster's status does not have them, so each member is asked itself.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
-use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::health::SILENT_MILLIS;
 use batchkv_protocol::operator::ServerState;
+use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
-use crate::admin_connection::{self, AdminConnection};
+use crate::admin_connection;
 
 /// The time limit for all members together. It is short, because the operator's machine may not reach their own addresses.
 const ANSWERS_TIME: Duration = Duration::from_millis(500);
@@ -34,21 +34,18 @@ impl fmt::Display for ServerVersion {
     }
 }
 
-/// The version of the server at the other end.
-///
-/// # Errors
-/// When no answer comes.
-pub(crate) fn of_server(link: &mut AdminConnection) -> anyhow::Result<ServerVersion> {
-    let mut settings: BTreeMap<_, _> = link.details()?.settings.into_iter().collect();
+/// The version of the server that has sent these details.
+pub(crate) fn of_server(details: &DetailedStatus) -> ServerVersion {
+    let mut settings: BTreeMap<_, _> = details.settings.iter().cloned().collect();
     let unnamed = if settings.contains_key("commit") {
         FIRST_VERSION
     } else {
         "unknown"
     };
-    Ok(ServerVersion {
+    ServerVersion {
         version: settings.remove("version").unwrap_or(unnamed.into()),
         commit: settings.remove("commit").unwrap_or("unknown".into()),
-    })
+    }
 }
 
 /// The versions of the members that answer in time.
@@ -56,6 +53,14 @@ pub(crate) fn of_members(status: &ClusterStatus) -> ServerVersions {
     if std::env::var_os(SKIP_VARIABLE).is_some() {
         return ServerVersions::new();
     }
+    let details = details_of_members(status).into_iter();
+    details
+        .map(|(id, details)| (id, of_server(&details)))
+        .collect()
+}
+
+/// The details of the members that answer in time.
+pub(crate) fn details_of_members(status: &ClusterStatus) -> BTreeMap<u64, DetailedStatus> {
     let (sender, answers) = mpsc::channel();
     for server in &status.servers {
         let is_silent = server.heard_millis.is_none_or(|it| it >= SILENT_MILLIS);
@@ -67,18 +72,18 @@ pub(crate) fn of_members(status: &ClusterStatus) -> ServerVersions {
         // A thread that still waits ends with the program.
         thread::spawn(move || {
             let link = admin_connection::to(&server.address);
-            sender.send((server.id, link.and_then(|mut link| of_server(&mut link))))
+            sender.send((server.id, link.and_then(|mut link| link.details())))
         });
     }
     drop(sender);
     let end = Instant::now() + ANSWERS_TIME;
-    let mut versions = ServerVersions::new();
+    let mut members = BTreeMap::new();
     while let Ok((id, answer)) = answers.recv_timeout(end.saturating_duration_since(Instant::now()))
     {
         // The output names each member without an answer.
-        if let Ok(version) = answer {
-            versions.insert(id, version);
+        if let Ok(details) = answer {
+            members.insert(id, details);
         }
     }
-    versions
+    members
 }

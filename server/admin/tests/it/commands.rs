@@ -539,14 +539,18 @@ fn check_data_names_damage_in_a_directory() {
     let (mut journal, _) = open(disk, options, &mut Empty).unwrap();
     let mut tail = journal.tail();
     for number in 0..3_u8 {
-        tail.append(0, |body| body.extend([number; 100]));
+        let value = [number; 42];
+        let row = batchkv_journal::LogRow::plain(b"k", Some(&value));
+        tail.append(0, |body| (0..2).for_each(|_| row.write(body)));
     }
     journal.sync(&tail).unwrap();
     assert!(complaint(&words, 1).contains("a server uses it"));
     drop(journal);
     let said = printed(&words);
     assert!(
-        said.contains(": 3 records of the log, 4096 bytes: all checksums match\n"),
+        said.contains(
+            ": 6 writes in the log, 0.0 MiB of log and checkpoint: all checksums match\n"
+        ),
         "{said}"
     );
     let log = directory.join("journal-00000000000000000001.log");

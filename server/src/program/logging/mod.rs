@@ -23,7 +23,6 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 
 use self::filter::{LogFilter, is_own};
-use self::raft_warnings::RaftWarnings;
 use self::repeats::Repeats;
 
 /// The flags of the log.
@@ -59,7 +58,7 @@ impl LogArgs {
         let names_raft = targets.iter().any(|(target, _)| is_of_raft(target));
         let lines = LogLines {
             format: self.log_format,
-            raft_warnings: (!names_raft).then(Mutex::default),
+            names_raft,
             repeats: Mutex::default(),
         };
         tracing_subscriber::registry()
@@ -120,8 +119,8 @@ impl LogFormat {
 /// Writes the events that have passed the filter.
 struct LogLines {
     format: LogFormat,
-    /// `None` if the operator has asked for openraft's events.
-    raft_warnings: Option<Mutex<RaftWarnings>>,
+    /// Whether the operator has asked for openraft's events.
+    names_raft: bool,
     repeats: Mutex<Repeats>,
 }
 
@@ -137,14 +136,12 @@ impl<S: Subscriber> Layer<S> for LogLines {
         event.record(&mut fields);
         // Texts of peers must not begin a line of their own.
         let mut message = (fields.message + &fields.others).replace(char::is_control, " ");
-        if let Some(warnings) = &self.raft_warnings
+        if !self.names_raft
             && *metadata.level() <= Level::WARN
             && is_of_raft(metadata.target())
+            && !raft_warnings::shows_fault(&message)
         {
-            let mut warnings = warnings.lock().unwrap_or_else(PoisonError::into_inner);
-            if !warnings.shows_fault(&message, Instant::now()) {
-                return;
-            }
+            return;
         }
         if *metadata.level() <= Level::WARN {
             // A library's message often has a counter, so its place in the source identifies it.
