@@ -114,7 +114,8 @@ pub async fn serve_with<X: Executor>(
     let mut stats = Stats::new(config.threads);
     stats.evictor = executor.evictor().cloned().unwrap_or_default();
     let stats = Arc::new(stats);
-    let budget = Arc::new(Budget::new(config.buffer_bytes_max));
+    let budget =
+        Arc::new(Budget::new(config.buffer_bytes_max).beside_records(config.max_memory_bytes));
     let observer = observer(&config, &executor, &stats, &budget);
     let identity = Arc::new(identity(&config, &map));
     let listeners: Listeners = listeners.into();

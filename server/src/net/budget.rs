@@ -45,13 +45,17 @@ pub(crate) const EXHAUSTED: &str =
 
 /// Pending groups may take one part in this many of all bytes.
 const PENDING_SHARE: u64 = 4;
-/// The same for input that is read ahead. Long pipelines thus leave memory for all other connections.
+/// Beside a limit for records they take at most one part in this many of it, or the second number if that is more.
+const RECORDS_SHARE: u64 = 16;
+const PENDING_BYTES_MIN: u64 = 12 << 20;
+/// Input that is read ahead may take one part in this many of all bytes. Long pipelines thus leave memory for all other connections.
 const READ_AHEAD_SHARE: u64 = 2;
 
 /// The bytes that connections occupy, their upper bound, and the number of stalled peers.
 #[derive(Debug)]
 pub struct Budget {
     bytes_max: u64,
+    pending_bytes_max: u64,
     bytes: AtomicU64,
     /// Bytes of pending groups and their answers, which are part of `bytes`.
     pending_bytes: AtomicU64,
@@ -80,6 +84,7 @@ impl Budget {
     pub fn new(bytes_max: u64) -> Self {
         Self {
             bytes_max,
+            pending_bytes_max: bytes_max / PENDING_SHARE,
             bytes: AtomicU64::new(0),
             pending_bytes: AtomicU64::new(0),
             read_ahead_bytes: AtomicU64::new(0),
@@ -87,6 +92,13 @@ impl Budget {
             stalled_peers: AtomicUsize::new(0),
             socket_buffers: Arc::default(),
         }
+    }
+
+    /// Makes connections wait sooner on a server whose records have a limit.
+    pub(crate) fn beside_records(mut self, max_memory_bytes: Option<u64>) -> Self {
+        let share = max_memory_bytes.unwrap_or(u64::MAX) / RECORDS_SHARE;
+        self.pending_bytes_max = self.pending_bytes_max.min(share.max(PENDING_BYTES_MIN));
+        self
     }
 
     /// Bytes of pending groups and of answers to them.
@@ -98,7 +110,7 @@ impl Budget {
     /// Whether this many more bytes may be pending. Always true if none are.
     pub(crate) fn may_add_pending(&self, bytes: u64) -> bool {
         let pending = self.pending_bytes();
-        pending == 0 || pending + bytes <= self.bytes_max / PENDING_SHARE
+        pending == 0 || pending + bytes <= self.pending_bytes_max
     }
 
     pub(crate) fn add_pending(&self, bytes: u64) {
@@ -135,7 +147,7 @@ impl Budget {
 
     /// Whether connections may enlarge their buffers to be faster.
     pub(crate) fn is_plentiful(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) < self.bytes_max / 16
+        self.bytes.load(Ordering::Relaxed) < self.pending_bytes_max.min(self.bytes_max / 16)
     }
 
     /// Counts a peer as stalled.

@@ -249,14 +249,16 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
     let map = partition_map(&args, cluster.is_some())?;
     let partitions = map.partitioning().partitions();
     check_memory(&args, partitions)?;
-    let container = Container::here();
-    let logs = if cluster.is_some() { partitions + 1 } else { 0 };
-    let max_memory_bytes = match engine.is_in_memory() {
-        true => args
-            .max_memory
-            .or_else(|| memory_limit::of_records(&container, logs)),
-        false => None,
-    };
+    let is_member = cluster.is_some();
+    let limit_bytes = Container::here().memory_limit_bytes();
+    let default_bytes = limit_bytes.map(|limit| memory_limit::of_records(limit, is_member));
+    let max_memory_bytes = args
+        .max_memory
+        .or(default_bytes)
+        .filter(|_| engine.is_in_memory());
+    let record_bytes = max_memory_bytes.unwrap_or(u64::MAX);
+    let buffer_bytes_max =
+        limit_bytes.map(|limit| memory_limit::of_connections(limit, is_member, record_bytes));
     let threads = match args.threads {
         Some(threads) => threads,
         None => std::thread::available_parallelism().map_or(1, usize::from),
@@ -283,7 +285,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
             engine,
             threads,
             max_memory_bytes,
-            buffer_bytes_max: BUFFER_BYTES_MAX,
+            buffer_bytes_max: buffer_bytes_max.unwrap_or(BUFFER_BYTES_MAX),
             max_connections: args.max_connections,
             idle_timeout: args.idle_timeout,
         },

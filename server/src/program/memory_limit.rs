@@ -1,7 +1,7 @@
-//! The memory for records in a container with a memory limit. The kernel kills a program that exceeds the limit, so
+//! The memory for records and for connections in a container with a memory limit. The kernel kills a program that exceeds the limit, so
 //! the server refuses writes before that.
 
-use batchkv_telemetry::container::Container;
+use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 
 const MIB: u64 = 1 << 20;
 /// Memory of the program without records: its code, threads, and the buffers of a few connections.
@@ -9,10 +9,12 @@ const PROGRAM_BYTES: u64 = 64 * MIB;
 /// One part in this many is reserved for the buffers of many connections, and for memory that allocators cannot
 /// return.
 const BUFFERS_PART: u64 = 8;
-/// A cluster's member keeps a log of each of its partitions in memory, up to this length.
-const LOG_BYTES_MAX: u64 = 32 * MIB;
-/// One part in this many is the upper bound for all logs together: few writes fill all logs at once.
+/// A member reserves one part in this many for its logs and snapshots, up to the second number. The number of partitions does
+/// not count: only the cluster knows it.
 const LOGS_PART: u64 = 3;
+const LOGS_BYTES_MAX: u64 = 544 * MIB;
+/// Connections get this much more than their part, and never less.
+const BUFFERS_BYTES_MIN: u64 = 16 * MIB;
 /// Records get at least one part in this many.
 const RECORDS_PART: u64 = 4;
 
@@ -32,20 +34,19 @@ pub(crate) fn check_member(limit_bytes: Option<u64>) -> anyhow::Result<()> {
     }
 }
 
-/// Upper bound on the bytes of records in this container, if it has a limit. `logs` partitions also have their logs in
-/// memory.
-pub(crate) fn of_records(container: &Container, logs: u32) -> Option<u64> {
-    container
-        .memory_limit_bytes()
-        .map(|limit_bytes| beside_the_program(limit_bytes, logs))
-}
-
-fn beside_the_program(limit_bytes: u64, logs: u32) -> u64 {
-    let logs_bytes = (u64::from(logs) * LOG_BYTES_MAX).min(limit_bytes / LOGS_PART);
+/// Upper bound on the bytes of records in a container with this limit.
+pub(crate) fn of_records(limit_bytes: u64, is_member: bool) -> u64 {
+    let logs_bytes = u64::from(is_member) * LOGS_BYTES_MAX.min(limit_bytes / LOGS_PART);
     let others_bytes = PROGRAM_BYTES + limit_bytes / BUFFERS_PART + logs_bytes;
     limit_bytes
         .saturating_sub(others_bytes)
         .max(limit_bytes / RECORDS_PART)
+}
+
+/// Upper bound on the buffers of all connections there. They also get the memory that a lower limit for records leaves.
+pub(crate) fn of_connections(limit_bytes: u64, is_member: bool, record_bytes: u64) -> u64 {
+    let unused_bytes = of_records(limit_bytes, is_member).saturating_sub(record_bytes);
+    BUFFER_BYTES_MAX.min(BUFFERS_BYTES_MIN + limit_bytes / BUFFERS_PART + unused_bytes)
 }
 
 #[cfg(test)]
@@ -66,14 +67,27 @@ mod tests {
     }
 
     #[test]
+    fn connections_get_what_the_records_leave() {
+        let mib = |(limit, records)| of_connections(limit * MIB, false, records * MIB) / MIB;
+        let cases = [
+            (256, 160),
+            (256, 100),
+            (256, 999),
+            (1024, 832),
+            (8192, 7104),
+        ];
+        assert_eq!(cases.map(mib), [48, 108, 48, 144, 1024]);
+    }
+
+    #[test]
     fn the_program_has_room_beside_its_records() {
-        let mib = |limit, logs| beside_the_program(limit * MIB, logs) / MIB;
+        let mib = |limit, is_member| of_records(limit * MIB, is_member) / MIB;
         assert_eq!(
-            [64, 256, 1024, 8192].map(|limit| mib(limit, 0)),
+            [64, 256, 1024, 8192].map(|limit| mib(limit, false)),
             [16, 160, 832, 7104]
         );
         assert_eq!(
-            [64, 256, 1024, 8192].map(|limit| mib(limit, 17)),
+            [64, 256, 1024, 8192].map(|limit| mib(limit, true)),
             [16, 74, 490, 6560]
         );
     }
