@@ -62,17 +62,17 @@ class Server(NamedTuple):
 class Servers(ExitStack):
     """Starts servers, and kills them at the end of the block."""
 
-    def __init__(self, directory: Path, program: Path = PROGRAMS / "batchkv-server") -> None:
+    def __init__(self, directory: Path, program: Path = PROGRAMS / "batchkv-server", ports: tuple = ("resp", "http")) -> None:
         super().__init__()
         self._directory = directory
         self._program = program
+        self._ports = [f"--{name}-listen=127.0.0.1:0" for name in ports]
         self._started = 0
 
     def start(self, *flags: object, listen: str = "127.0.0.1:0", **variables: str) -> Server:
         self._started += 1
         log = self._directory / f"server-{self._started}.log"
-        ports = [f"--listen={listen}", "--resp-listen=127.0.0.1:0", "--http-listen=127.0.0.1:0"]
-        command = [self._program, *ports, *map(str, flags)]
+        command = [self._program, f"--listen={listen}", *self._ports, *map(str, flags)]
         environment = os.environ | {"RUST_LOG": ""} | variables
         with log.open("w") as errors:
             process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True, env=environment)

@@ -72,7 +72,7 @@ pub(crate) fn details_of_members(status: &ClusterStatus) -> BTreeMap<u64, Detail
         // A thread that still waits ends with the program.
         thread::spawn(move || {
             let link = admin_connection::to(&server.address);
-            sender.send((server.id, link.and_then(|mut link| link.details())))
+            let _late = sender.send((server.id, link.and_then(|mut link| link.details())));
         });
     }
     drop(sender);

@@ -132,7 +132,7 @@ impl ServerIdentity {
             Some(StatusDetails(details)) => {
                 let mut status = DetailedStatus { full, ..details() };
                 if !greeted.store_state {
-                    details
+                    status
                         .settings
                         .retain(|(name, _)| name != STORE_STATE_SETTING);
                 }

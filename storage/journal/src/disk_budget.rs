@@ -62,6 +62,16 @@ impl DiskBudget {
         self.is_due.load(Relaxed)
     }
 
+    /// Whether a checkpoint is due because the disk has little room.
+    pub fn is_due_early(&self) -> bool {
+        self.plan().is_due_early()
+    }
+
+    /// Sets the room that such a checkpoint would also free in an engine's files.
+    pub fn expect_garbage(&self, bytes: u64) {
+        self.plan().garbage_bytes = bytes;
+    }
+
     /// Whether puts must be refused, because no checkpoint can make room for them.
     #[inline]
     pub fn is_exhausted(&self) -> bool {

@@ -31,6 +31,8 @@ pub(crate) struct DiskPlan {
     /// The room that the next checkpoint needs, and the free bytes beyond it.
     needed_bytes: u64,
     spare_bytes: u64,
+    /// The room that an early checkpoint would also free in an engine's files.
+    pub(crate) garbage_bytes: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +54,7 @@ impl DiskPlan {
             has_failed: false,
             measured_at: found.record_bytes,
             needed_bytes: 0,
+            garbage_bytes: 0,
             spare_bytes: u64::MAX,
         };
         plan.schedule();
@@ -92,12 +95,14 @@ impl DiskPlan {
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        let freed_bytes =
-            self.log_bytes() + self.checkpoint_bytes.saturating_sub(self.needed_bytes);
+        self.measured_at >= self.due_at || self.is_due_early()
+    }
+
+    pub(crate) fn is_due_early(&self) -> bool {
+        let changed_bytes = self.log_bytes() + self.garbage_bytes;
+        let freed_bytes = changed_bytes + self.checkpoint_bytes.saturating_sub(self.needed_bytes);
         let worthwhile_bytes = self.step_bytes().max(self.needed_bytes) / WORTHWHILE_PART;
-        let is_early =
-            self.log_bytes() > 0 && freed_bytes >= self.spare_bytes.max(worthwhile_bytes);
-        self.measured_at >= self.due_at || is_early
+        changed_bytes > 0 && freed_bytes >= self.spare_bytes.max(worthwhile_bytes)
     }
 
     /// The length from which on writers wait. A new record needs room three times: in the log and in two checkpoints.

@@ -457,6 +457,19 @@ pub trait DiskEngine: Send + Sync {
         0
     }
 
+    /// An estimate of the room that [`compact`](Self::compact) would free; 0 if it may need more than `free_bytes`.
+    fn garbage_bytes(&self, _free_bytes: u64) -> u64 {
+        0
+    }
+
+    /// Rewrites all files without their overwritten and deleted records.
+    ///
+    /// # Errors
+    /// Errors of the system. No data is lost.
+    fn compact(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// The longest key that the files can hold, in bytes. The engine refuses puts of longer keys.
     fn key_bytes_max(&self) -> usize;
 

@@ -193,14 +193,26 @@ async fn value(body: &mut RequestBody) -> Result<Bytes, Fault> {
     if body.size_hint().lower() > VALUE_BYTES_MAX as u64 {
         return Err(too_long());
     }
-    match Limited::new(body, VALUE_BYTES_MAX).collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
+    match join_frames(Limited::new(body, VALUE_BYTES_MAX)).await {
+        Ok(value) => Ok(value),
         Err(error) if error.is::<LengthLimitError>() => Err(too_long()),
         Err(error) => Err(match error.downcast::<Fault>() {
             Ok(fault) => *fault,
             Err(error) => Fault::new(FaultKind::Invalid, error.to_string()),
         }),
     }
+}
+
+/// Drops each frame before the next one, so that hyper reads all into the same buffer.
+async fn join_frames<B: hyper::body::Body<Data = Bytes>>(body: B) -> Result<Bytes, B::Error> {
+    let mut body = std::pin::pin!(body);
+    let mut joined = Vec::new();
+    while let Some(frame) = body.frame().await {
+        if let Some(data) = frame?.data_ref() {
+            joined.extend_from_slice(data);
+        }
+    }
+    Ok(joined.into())
 }
 
 #[cfg(test)]

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use batchkv_journal::notice;
 use batchkv_journal::{
-    CheckpointWriter, CommitSignals as _, Disk, DiskBudget, IN_FILES, LastVersion, LogMark,
-    ReleaseDecision,
+    CheckpointWriter, CommitSignals as _, Directory as _, Disk, DiskBudget, IN_FILES, LastVersion,
+    LogMark, ReleaseDecision,
 };
 use batchkv_store::{DiskEngine, ExportCursor, Exportable};
 
@@ -90,13 +90,16 @@ impl<E: Exportable> Checkpointer<E> {
         self.take_result();
         let DurableShared { log, engine, .. } = &*self.store.shared;
         let files = engine.on_disk();
+        let garbage_bytes =
+            files.map_or(0, |files| files.garbage_bytes(self.store.disk.free_bytes()));
+        log.budget.expect_garbage(garbage_bytes);
         let needed_bytes = files.map_or_else(|| engine.live_bytes(), DiskEngine::scratch_bytes);
         log.budget
             .measure(&self.store.disk, log.written_bytes(), needed_bytes);
         let is_due = log.budget.is_due() || files.is_some_and(DiskEngine::is_due);
         let may_begin = self.saving.is_none() && log.fault().is_none() && !log.is_closed();
         if is_due && may_begin && Instant::now() >= self.from {
-            self.begin();
+            self.begin(garbage_bytes > 0 && log.budget.is_due_early());
         }
     }
 
@@ -119,8 +122,8 @@ impl<E: Exportable> Checkpointer<E> {
     }
 
     /// Starts a thread that writes a checkpoint. A restart reads the checkpoint and then the records after those that
-    /// are executed now.
-    fn begin(&mut self) {
+    /// are executed now. `compacts` tells whether an engine also rewrites its files.
+    fn begin(&mut self, compacts: bool) {
         let shared = &self.store.shared;
         shared.log.budget.begin(shared.log.written_bytes());
         let sequence = shared.log.last();
@@ -129,7 +132,7 @@ impl<E: Exportable> Checkpointer<E> {
         let store = Arc::clone(&self.store);
         let save = move || {
             // The receiver is gone if the server has ended.
-            let _gone = sender.send(store.save(sequence));
+            let _gone = sender.send(store.save(sequence, compacts));
             store.shared.log.signals.work();
         };
         match Builder::new().name("image".to_owned()).spawn(save) {
@@ -166,7 +169,7 @@ impl<E: Exportable> Drop for Checkpointer<E> {
 
 impl<E: Exportable> DurableStore<E> {
     /// Writes a checkpoint, and removes older files. An engine with files flushes all writes up to `sequence` to them.
-    fn save(&self, sequence: u64) -> io::Result<()> {
+    fn save(&self, sequence: u64, compacts: bool) -> io::Result<()> {
         let mut checkpoint = CheckpointWriter::begin(&self.disk, self.id, sequence)?;
         checkpoint.block(&LastVersion(self.shared.versions.last()).encode())?;
         match self.shared.engine.on_disk() {
@@ -179,7 +182,9 @@ impl<E: Exportable> DurableStore<E> {
         let log = &self.shared.log;
         log.budget.finishing();
         self.sync_log()?;
-        log.budget.finish(checkpoint, log)
+        log.budget.finish(checkpoint, log)?;
+        let files = self.shared.engine.on_disk().filter(|_| compacts);
+        files.map_or(Ok(()), DiskEngine::compact)
     }
 
     /// Copies all records.

@@ -27,7 +27,7 @@ mod service;
 mod single_voter_reads;
 mod writes;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 

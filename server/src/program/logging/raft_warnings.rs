@@ -13,8 +13,7 @@ const ROUTINE: [&str; 7] = [
     "step error: has to forward request",
 ];
 /// A message to another member has failed. Raft repeats it, and the member reports a silent server in its own words.
-const FAILED_MESSAGE: [&str; 6] = [
-    "while sending snapshot",
+const FAILED_MESSAGE: [&str; 5] = [
     "failed to send a heartbeat",
     "recv RPCError",
     "update progress error",

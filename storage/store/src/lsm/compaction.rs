@@ -11,7 +11,7 @@ use lsm_tree::{AbstractTree, AnyTree};
 use super::{NO_SNAPSHOT, system};
 
 /// The size at which a new file is started: small enough for a compaction step to end soon.
-const FILE_BYTES: u64 = 16 << 20;
+pub(super) const FILE_BYTES: u64 = 16 << 20;
 /// The levels of the tree.
 const LEVELS: usize = 7;
 

@@ -17,6 +17,7 @@
 
 mod compaction;
 mod files;
+mod garbage;
 mod mark;
 mod record_cache;
 mod stored_value;
@@ -36,6 +37,7 @@ use lsm_tree::{AbstractTree, AnyTree, Cache, Config, Guard, SeqNo, SequenceNumbe
 
 use self::compaction::Compactor;
 pub use self::files::{FilesReport, LsmFiles, check};
+use self::garbage::Garbage;
 use self::mark::{MARK_KEY, Mark};
 use self::record_cache::RecordCache;
 use self::stored_value::MetaTag;
@@ -62,8 +64,6 @@ const TABLES: u64 = 4;
 const KEYS_SEARCHED: u8 = 4;
 /// The most files that may overlap: each get looks at all of them.
 const OVERLAPPING_FILES_MAX: usize = 20;
-/// The room that is kept for the output of one compaction.
-const COMPACTION_BYTES: u64 = 512 << 20;
 
 const _: () = assert!(PARTITIONS_MAX < u16::MAX as u32);
 
@@ -91,6 +91,7 @@ pub struct Lsm {
     unflushed_bytes: AtomicU64,
     unflushed_bytes_max: u64,
     compactor: Compactor,
+    garbage: Garbage,
     /// It counts only expiries, because a put does not read the record that it replaces.
     keyspace: KeyspaceCounter,
 }
@@ -146,6 +147,7 @@ impl Lsm {
             is_recounted: AtomicBool::new(false),
             counting: Mutex::default(),
             compactor: Compactor::start(tree.clone())?,
+            garbage: Garbage::of(&tree),
             tree,
             partitions,
             numbers,
@@ -553,6 +555,7 @@ impl DiskEngine for Lsm {
         let flushed = self.tree.flush(&settling, NO_SNAPSHOT).map_err(system)?;
         self.unflushed_bytes
             .fetch_sub(flushed.unwrap_or(0), Relaxed);
+        self.garbage.flushed(flushed.unwrap_or(0));
         self.compactor.wake()
     }
 
@@ -592,7 +595,21 @@ impl DiskEngine for Lsm {
     }
 
     fn scratch_bytes(&self) -> u64 {
-        self.unflushed_bytes.load(Relaxed) + self.tree.disk_space().min(COMPACTION_BYTES)
+        self.unflushed_bytes.load(Relaxed) + garbage::scratch_bytes(&self.tree)
+    }
+
+    fn garbage_bytes(&self, free_bytes: u64) -> u64 {
+        let records = self.records.load(Relaxed).max(0) as u64;
+        self.garbage.estimate(
+            &self.tree,
+            records,
+            self.unflushed_bytes.load(Relaxed),
+            free_bytes,
+        )
+    }
+
+    fn compact(&self) -> io::Result<()> {
+        self.garbage.collect(&self.tree)
     }
 
     fn key_bytes_max(&self) -> usize {

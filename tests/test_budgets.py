@@ -1,0 +1,147 @@
+"""Real servers stay within their memory and their disk, also when something has failed."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing
+from itertools import count
+from pathlib import Path
+
+import pytest
+from logged_servers import Server, Servers, wait_until
+from support import CHECKOUT, NO_TIME_LIMIT, PROGRAMS, run
+from test_full_disk import disk, fill, put
+
+pytestmark = pytest.mark.full
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="a disk of its own needs root")
+
+OK = b"+OK\r\n"
+# Ten of them have about a MiB.
+VALUE = "v" * 100_000
+KINDS = {"single": (), "lsm": ("--engine=lsm",), "member": ("--cluster", "--bootstrap", "--replicas=1")}
+
+
+def mib_of(server: Server, field: str = "VmHWM") -> int:
+    status = Path(f"/proc/{server.process.pid}/status").read_text()
+    return int(re.search(rf"{field}:\s+(\d+)", status)[1]) >> 10
+
+
+def puts(server: Server, keys: Iterable[int]) -> Iterator[bytes]:
+    with closing(server.connect()) as peer:
+        for key in keys:
+            yield peer.ask("SET", key, VALUE)
+
+
+def put_until_full(server: Server, keys: Iterable[int]) -> int:
+    stored, reply = next((number, reply) for number, reply in enumerate(puts(server, keys)) if reply != OK)
+    assert b"disk is full" in reply
+    return stored
+
+
+@needs_root
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_small_disk_takes_any_number_of_overwrites_and_always_deletes(servers: Servers, tmp_path: Path, kind: str) -> None:
+    with disk(tmp_path / "disk", "400m") as (seen, _):
+        server = servers.start("--data-dir", seen / "data", *KINDS[kind])
+        assert set(puts(server, (number % 200 for number in range(5000)))) == {OK}
+        assert put_until_full(server, count()) > 700
+        assert "disk full" in run("batchkv-admin", "--hosts", server.host, "status")
+        assert server.ask("FLUSHALL") == OK
+        wait_until("room", lambda: server.ask("SET", 0, VALUE) == OK)
+        assert "no checkpoint was written" not in server.log.read_text()
+
+
+@needs_root
+def test_a_directory_that_the_last_release_has_wedged_recovers(servers: Servers, tmp_path: Path) -> None:
+    released = subprocess.check_output([CHECKOUT / "tests/released-server.sh", "365a309a"], text=True).strip()
+    step = re.search(r"^    (cp DIR/journal.*)$", (CHECKOUT / "docs/records-on-disk.md").read_text(), re.M)[1]
+    elsewhere = tmp_path / "elsewhere"
+    elsewhere.mkdir()
+    with disk(tmp_path / "disk", "400m") as (seen, _), Servers(elsewhere, Path(released), ports=()) as old_servers:
+        data = seen / "data"
+        old = old_servers.start("--data-dir", data)
+        # No checkpoint can be written under this name, as if each had been too slow.
+        (data / "image.new").mkdir()
+        load = f"--mix=update=1 --records=1000 --value-bytes={len(VALUE)} --in-flight=16 --operations=4000".split()
+        subprocess.run([PROGRAMS / "batchkv-client", "--hosts", old.host, *load, *NO_TIME_LIMIT], capture_output=True, check=False)
+        assert "disk is full" in put(old.host, "refused")
+        old.kill()
+        (data / "image.new").rmdir()
+        subprocess.run(step.replace("/OTHER", str(elsewhere)).replace("DIR", str(data)), shell=True, check=True)
+        server = servers.start("--data-dir", data)
+        wait_until("a checkpoint", lambda: not any(file.is_symlink() for file in data.iterdir()))
+        assert server.ask("SET", "new", VALUE) == OK
+        server.kill()
+        assert servers.start("--data-dir", data).ask("DBSIZE") == b":1001\r\n"
+
+
+def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_path: Path) -> None:
+    flags = ("--data-dir", tmp_path / "data", "--max-memory=32MiB", "--when-full=evict", "--sync=none")
+    server = servers.start(*flags)
+    for reply in puts(server, count()):
+        assert reply == OK
+        if any((tmp_path / "data").glob("image-*")):
+            break
+    keys = sorted(server.ask("KEYS", "*").split())
+    peak_mib = mib_of(server)
+    server.kill()
+    again = servers.start(*flags)
+    assert mib_of(again) <= peak_mib + 3
+    assert sorted(again.ask("KEYS", "*").split()) == keys
+
+
+@pytest.mark.loaded_cluster
+def test_members_stay_within_256_mib_while_one_hangs_and_catches_up(servers: Servers) -> None:
+    first, second, hung = servers.three("--max-memory=74MiB")
+    hung.process.send_signal(signal.SIGSTOP)
+    # Writes may time out until its partitions have other leaders.
+    stored = (reply for reply in puts(first, (number % 500 for number in count())) if reply == OK)
+    for _ in range(3000):
+        next(stored)
+    hung.process.send_signal(signal.SIGCONT)
+    first.wait_for_whole_cluster()
+    assert max(map(mib_of, (first, second, hung))) < 256
+
+
+@needs_root
+@pytest.mark.loaded_cluster
+def test_a_member_with_a_full_disk_says_so_and_steps_aside(servers: Servers, tmp_path: Path) -> None:
+    with disk(tmp_path / "disk", "200m") as (seen, _):
+        first = servers.start("--cluster", "--bootstrap", "--replicas=3")
+        servers.start("--cluster", "--join", first.host)
+        sick = servers.start("--cluster", "--join", first.host, "--data-dir", seen / "data")
+        first.wait_for_whole_cluster()
+        filler = fill(seen)
+        status = ("batchkv-admin", "--hosts", first.host, "status")
+
+        def has_stepped_aside() -> bool:
+            is_served = first.ask("SET", "key", "new") == OK
+            cluster = json.loads(run(*status, "--json"))
+            row = next(server for server in cluster["servers"] if server["address"] == sick.host)
+            return is_served and cluster["full_disks"] == [row["id"]] and row["leads"] == 0
+
+        wait_until("the handover", has_stepped_aside)
+        wait_until("the reason", lambda: "the disk of server 3 is full" in run(*status, "--wait", 1, code=1))
+        wait_until("a read", lambda: sick.ask("GET", "key") == b"$3\r\nnew\r\n")
+        wait_until("the sentinel", lambda: b"slave" in sick.ask("ROLE"))
+        filler.unlink()
+        first.wait_for_whole_cluster()
+        wait_until("the primary", lambda: b"master" in sick.ask("ROLE"))
+
+
+def test_idle_http_connections_keep_no_copy_of_a_long_value(servers: Servers) -> None:
+    server = servers.start("--threads=2", "--idle-timeout=600")
+    before_mib = mib_of(server, "VmRSS")
+    with ExitStack() as connections:
+        for _ in range(100):
+            connection = connections.enter_context(closing(server.http()))
+            connection.request("PUT", "/v1/keys/key", 10 * VALUE)
+            connection.getresponse().read()
+            connection.request("GET", "/v1/keys/key")
+            assert connection.getresponse().read() == 10 * VALUE.encode()
+        assert mib_of(server, "VmRSS") - before_mib < 40
