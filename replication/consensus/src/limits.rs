@@ -50,8 +50,8 @@ pub const COPY_AGAIN_MAX: Duration = Duration::from_secs(16);
 pub const COPIED_LOG_TIMES: usize = 2;
 
 /// How often waiting entries and snapshots look for room.
-pub(crate) const ROOM_PAUSE: Duration = Duration::from_millis(2);
-/// How long a leader's request waits for room before it is refused. The leader must not have given it up by then.
+pub(crate) const ROOM_POLL_TIME: Duration = Duration::from_millis(2);
+/// How long a leader's request waits for room before it is refused. That is less than its default timeout, so few requests wait.
 pub(crate) const ROOM_WAIT_MAX: Duration = Duration::from_millis(300);
 
 const _: () = assert!(ROUND_BYTES <= PROPOSAL_BYTES_MAX);

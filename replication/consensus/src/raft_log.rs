@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::apply_backlog::ApplyBacklog;
 use crate::journal::{EntrySource, GroupJournal, PersistentState, Record};
-use crate::limits::{APPEND_BYTES, ROOM_PAUSE};
+use crate::limits::{APPEND_BYTES, ROOM_POLL_TIME};
 use crate::log_clock::LogClock;
 use crate::log_pool::{LogPool, PooledLog};
 use crate::memory_log::MemoryLog;
@@ -196,7 +196,7 @@ impl SharedLog {
 
     pub(crate) async fn wait_for_room(&self, source: EntrySource) {
         while !self.has_room(source) {
-            sleep(ROOM_PAUSE).await;
+            sleep(ROOM_POLL_TIME).await;
         }
     }
 

@@ -10,7 +10,6 @@ use batchkv_protocol::control::{
     FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_STATUS,
     FEATURE_STORE_STATE, FEATURE_UPDATES,
 };
-use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{
     Control, DetailedStatus, Hello, Login, OperatorAnswer, OperatorRequest, ReceiveBuffer, Role,
     SendBuffer,
@@ -136,16 +135,6 @@ impl AdminConnection {
             Control::DetailedStatus(status) => Ok(status),
             _ => Ok(DetailedStatus::default()),
         }
-    }
-
-    /// The ids of the members whose disks are full. An older server knows of none.
-    ///
-    /// # Errors
-    /// When no answer comes.
-    pub(crate) fn full_disks(&mut self) -> anyhow::Result<Vec<u64>> {
-        Ok(StoreState::of(&self.details()?)
-            .unwrap_or_default()
-            .full_disks)
     }
 
     fn send(&mut self, control: &Control) -> anyhow::Result<()> {

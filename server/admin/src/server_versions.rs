@@ -48,19 +48,18 @@ pub(crate) fn of_server(details: &DetailedStatus) -> ServerVersion {
     }
 }
 
-/// The versions of the members that answer in time.
-pub(crate) fn of_members(status: &ClusterStatus) -> ServerVersions {
-    if std::env::var_os(SKIP_VARIABLE).is_some() {
-        return ServerVersions::new();
-    }
-    let details = details_of_members(status).into_iter();
-    details
-        .map(|(id, details)| (id, of_server(&details)))
+pub(crate) fn of_members(members: &BTreeMap<u64, DetailedStatus>) -> ServerVersions {
+    members
+        .iter()
+        .map(|(id, details)| (*id, of_server(details)))
         .collect()
 }
 
 /// The details of the members that answer in time.
 pub(crate) fn details_of_members(status: &ClusterStatus) -> BTreeMap<u64, DetailedStatus> {
+    if std::env::var_os(SKIP_VARIABLE).is_some() {
+        return BTreeMap::new();
+    }
     let (sender, answers) = mpsc::channel();
     for server in &status.servers {
         let is_silent = server.heard_millis.is_none_or(|it| it >= SILENT_MILLIS);

@@ -1,13 +1,15 @@
 //! Waits until any one server of the cluster may be stopped.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::health::SILENT_MILLIS;
+use batchkv_protocol::store_state::StoreState;
+use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
-use crate::admin_connection;
+use crate::{admin_connection, server_versions};
 
 /// Time between two status requests.
 const LOOK_TIME: Duration = Duration::from_millis(250);
@@ -51,8 +53,20 @@ pub(crate) fn wait(hosts: &[String], time_limit: Duration) -> anyhow::Result<Clu
 fn status_with_room(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
     let mut link = admin_connection::to_any(hosts)?;
     let status = crate::status(&mut link)?;
-    if let Some(id) = link.full_disks()?.first() {
+    let members = server_versions::details_of_members(&status);
+    if let Some(id) = full_disks(hosts, &members).first() {
         bail!("the disk of server {id} is full");
     }
     Ok(status)
+}
+
+/// The servers with full disks that any of these sources knows. An older host knows none, and the members' own addresses may be out
+/// of reach.
+pub(crate) fn full_disks(
+    hosts: &[String],
+    members: &BTreeMap<u64, DetailedStatus>,
+) -> BTreeSet<u64> {
+    let host = admin_connection::to_any(hosts).and_then(|mut link| link.details());
+    let states = members.values().chain(&host).filter_map(StoreState::of);
+    states.flat_map(|state| state.full_disks).collect()
 }

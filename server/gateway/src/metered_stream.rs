@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep, sleep};
 
 const QUIET_TIME: Duration = Duration::from_secs(2);
 /// hyper doubles its buffer whenever a read fills it.
-const READ_BYTES_MAX: usize = (32 << 10) - 1;
+const READ_BYTES_MAX: usize = (16 << 10) - 1;
 /// Parts of a response are joined up to this length, so that they share a packet.
 const JOINED_BYTES_MAX: usize = 32 << 10;
 

@@ -256,7 +256,9 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         .max_memory
         .or(default_bytes)
         .filter(|_| engine.is_in_memory());
-    let record_bytes = max_memory_bytes.unwrap_or(u64::MAX);
+    // With its flushes and compactions, `lsm` may take twice its cache.
+    let cache_bytes = args.cache_bytes.unwrap_or(limit_bytes.unwrap_or(0) / 4);
+    let record_bytes = max_memory_bytes.unwrap_or(cache_bytes.saturating_mul(2));
     let buffer_bytes_max =
         limit_bytes.map(|limit| memory_limit::of_connections(limit, is_member, record_bytes));
     let threads = match args.threads {

@@ -106,8 +106,12 @@ fn a_member_with_a_full_disk_steps_aside_until_it_has_room() {
 #[test]
 fn disks_that_are_full_of_records_take_deletes_and_never_overflow() {
     run(async |world| {
-        for machine in 0..3 {
-            disk_of(machine).set_capacity(Some(400 << 10));
+        // The smallest misses puts, and then deletes.
+        for (machine, kib) in [300 + below(100), 400, 400 + below(100)]
+            .into_iter()
+            .enumerate()
+        {
+            disk_of(machine).set_capacity(Some(kib << 10));
         }
         world.found().await?;
         let client = connect(world).await;

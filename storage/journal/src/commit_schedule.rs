@@ -117,7 +117,8 @@ impl CommitSchedule {
     }
 }
 
-/// Decides when a log has grown enough for another checkpoint. [`DiskBudget`](crate::DiskBudget) also bounds the log.
+/// Decides when a log has grown enough for another checkpoint. [`DiskBudget`](crate::DiskBudget) also bounds the log,
+/// and the servers use that. This type stays for programs that were written against it.
 #[derive(Debug)]
 pub struct CheckpointTrigger {
     after_bytes: u64,

@@ -25,6 +25,9 @@ pub struct DiskBudget {
 }
 
 impl DiskBudget {
+    /// The time between two measurements of an idle log, whose disk others may fill.
+    pub const MEASURE_PAUSE: Duration = Duration::from_secs(1);
+
     /// The budget of a journal that a start has `found`.
     #[must_use]
     pub fn new(durability: &Durability, found: RecoveryReport) -> Self {
@@ -83,6 +86,11 @@ impl DiskBudget {
         self.plan().lacks_room()
     }
 
+    /// Whether the records have since grown so far that more would leave a checkpoint no room.
+    pub fn is_overdrawn(&self) -> bool {
+        self.plan().is_overdrawn()
+    }
+
     /// Whether writers must wait for a checkpoint's progress, or for the next measurement.
     #[inline]
     pub fn must_wait(&self, written_bytes: u64) -> bool {
@@ -102,6 +110,11 @@ impl DiskBudget {
     /// The checkpoint has written `bytes` more.
     pub fn copied(&self, bytes: usize) {
         self.change(|plan| plan.copied(bytes as u64));
+    }
+
+    /// The log has got `bytes` for which no writer should wait.
+    pub fn exempt(&self, bytes: usize) {
+        self.change(|plan| plan.extend(bytes as u64));
     }
 
     /// The checkpoint waits for something else, so only the room on the disk may stop writers.
@@ -127,8 +140,12 @@ impl DiskBudget {
         let sequence = checkpoint.sequence();
         let bytes = checkpoint.make_valid()?;
         self.change(|plan| plan.saved(bytes));
-        remove_older(directory, sequence)?;
-        log.remove_segments(directory, sequence)
+        let removed =
+            remove_older(directory, sequence).and(log.remove_segments(directory, sequence));
+        if let Err(error) = removed {
+            tracing::warn!("an old checkpoint or segment could not be removed: {error}");
+        }
+        Ok(())
     }
 
     /// The checkpoint has ended. A measurement must follow.
@@ -140,8 +157,10 @@ impl DiskBudget {
     }
 
     /// The pause after a checkpoint that has failed after `duration`. Attempts thus take a small part of the disk's time.
-    #[must_use]
-    pub fn retry_pause(duration: Duration) -> Duration {
+    pub fn retry_pause(&self, duration: Duration) -> Duration {
+        if !self.plan().keeps_failing() {
+            return Duration::ZERO;
+        }
         (10 * duration).clamp(Duration::from_secs(1), Duration::from_secs(60))
     }
 

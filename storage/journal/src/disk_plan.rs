@@ -25,12 +25,15 @@ pub(crate) struct DiskPlan {
     /// The log's bound by rule 2.
     pace_end: u64,
     running: Option<RunningCheckpoint>,
-    has_failed: bool,
+    /// The checkpoints that have failed in a row.
+    failures: u32,
     /// The log's length at the last measurement.
     measured_at: u64,
     /// The room that the next checkpoint needs, and the free bytes beyond it.
     needed_bytes: u64,
     spare_bytes: u64,
+    /// `needed_bytes` at the time when the spare bytes ran out.
+    needed_without_room: Option<u64>,
     /// The room that an early checkpoint would also free in an engine's files.
     pub(crate) garbage_bytes: u64,
 }
@@ -51,7 +54,8 @@ impl DiskPlan {
             due_at: 0,
             pace_end: 0,
             running: None,
-            has_failed: false,
+            failures: 0,
+            needed_without_room: None,
             measured_at: found.record_bytes,
             needed_bytes: 0,
             garbage_bytes: 0,
@@ -83,10 +87,15 @@ impl DiskPlan {
             .map_or(0, |running| written_bytes.saturating_sub(running.began_at));
         let growth_bytes = self.needed_bytes.saturating_sub(self.checkpoint_bytes);
         let kept_bytes = growth_bytes.min(log_during_copy + self.segment_bytes);
-        // The log takes its room a segment at a time, and admitted writes still reach it.
-        let margin = next_segment_bytes(self.segment_bytes, free_bytes) + self.step_bytes() / 2;
+        // The log takes its room a segment at a time, admitted writes still reach it, and so do deletes until a checkpoint is due.
+        let margin = next_segment_bytes(self.segment_bytes, free_bytes)
+            + self.step_bytes() / 2
+            + needed_bytes / WORTHWHILE_PART;
         self.spare_bytes = free_bytes
             .saturating_sub(self.needed_bytes.saturating_sub(copied_bytes) + kept_bytes + margin);
+        self.needed_without_room = self
+            .lacks_room()
+            .then(|| self.needed_without_room.unwrap_or(needed_bytes));
     }
 
     /// The log since the newest checkpoint began.
@@ -114,8 +123,18 @@ impl DiskPlan {
         self.spare_bytes == 0
     }
 
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.needed_without_room
+            .is_some_and(|bytes| self.needed_bytes > bytes + self.step_bytes() / 4)
+    }
+
+    /// A single failure on a disk with room only makes writers wait for the next attempt.
+    pub(crate) fn keeps_failing(&self) -> bool {
+        self.failures > u32::from(!self.lacks_room())
+    }
+
     pub(crate) fn is_exhausted(&self) -> bool {
-        let gets_room = !self.has_failed && (self.running.is_some() || self.is_due());
+        let gets_room = !self.keeps_failing() && (self.running.is_some() || self.is_due());
         self.measured_at >= self.log_end() && !gets_room
     }
 
@@ -139,8 +158,8 @@ impl DiskPlan {
     }
 
     /// A series of failing checkpoints earns the log nothing.
-    fn extend(&mut self, bytes: u64) {
-        if !self.has_failed {
+    pub(crate) fn extend(&mut self, bytes: u64) {
+        if !self.keeps_failing() {
             self.pace_end = self.pace_end.saturating_add(bytes);
         }
     }
@@ -155,14 +174,18 @@ impl DiskPlan {
             running.bytes = 0;
         }
         self.checkpoint_bytes = bytes;
-        self.has_failed = false;
+        self.failures = 0;
         self.schedule();
         self.pace_end = self.pace_end.max(self.measured_at + self.step_bytes() / 2);
     }
 
     pub(crate) fn end(&mut self, is_saved: bool) {
         self.running = None;
-        self.has_failed = !is_saved;
+        self.failures = if is_saved {
+            0
+        } else {
+            self.failures.saturating_add(1)
+        };
     }
 }
 
@@ -186,6 +209,7 @@ mod tests {
         /// The log's length at the borders of its segments.
         borders: Vec<u64>,
         refusals: u64,
+        peak_bytes: u64,
     }
 
     impl Model {
@@ -204,6 +228,7 @@ mod tests {
                 written_bytes: 0,
                 borders: vec![0, next_segment_bytes(SEGMENT_BYTES, disk_bytes)],
                 refusals: 0,
+                peak_bytes: 0,
             }
         }
 
@@ -227,6 +252,7 @@ mod tests {
         /// Adds a record, or overwrites one if there are `record_bytes_max`.
         fn put(&mut self, record_bytes_max: u64) {
             self.measure();
+            self.peak_bytes = self.peak_bytes.max(self.used_bytes());
             self.refusals += u64::from(self.plan.is_exhausted());
             if self.written_bytes >= self.plan.log_end() {
                 return;
@@ -247,6 +273,8 @@ mod tests {
                 None => {}
                 Some(running) if running.bytes < self.record_bytes => self.plan.copied(MIB),
                 Some(running) => {
+                    self.plan.finishing();
+                    (0..100).for_each(|_| self.put(self.record_bytes));
                     self.plan.saved(running.bytes);
                     while self.borders[1] <= running.began_at {
                         self.borders.remove(0);
@@ -258,13 +286,11 @@ mod tests {
 
         /// Returns the most that the files have taken.
         fn run(&mut self, record_bytes: u64, puts_per_copy: u64) -> u64 {
-            let mut peak_bytes = 0;
             for _ in 0..10_000 {
                 (0..puts_per_copy).for_each(|_| self.put(record_bytes));
-                peak_bytes = peak_bytes.max(self.used_bytes());
                 self.copy();
             }
-            peak_bytes
+            self.peak_bytes
         }
     }
 
@@ -296,6 +322,20 @@ mod tests {
     }
 
     #[test]
+    fn records_that_grow_without_room_overdraw_the_plan() {
+        let mut plan = Model::new(0).plan;
+        for (free_mib, needed_mib, is_overdrawn) in [
+            (100, 100, false),
+            (100, 110, false),
+            (100, 120, true),
+            (900, 130, false),
+        ] {
+            plan.measure(0, free_mib * MIB, needed_mib * MIB);
+            assert_eq!(plan.is_overdrawn(), is_overdrawn, "{needed_mib}");
+        }
+    }
+
+    #[test]
     fn failing_checkpoints_end_the_growth_of_the_log_until_one_is_saved() {
         let mut model = Model::new(1 << 40);
         for _ in 0..1000 {
@@ -305,7 +345,7 @@ mod tests {
             model.plan.end(false);
         }
         assert!(model.plan.is_exhausted());
-        assert_eq!(model.written_bytes, 129 * MIB);
+        assert_eq!(model.written_bytes, 130 * MIB);
         model.run(MIB, 1);
         assert!(!model.plan.is_exhausted());
     }

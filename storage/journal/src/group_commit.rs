@@ -256,6 +256,7 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
     }
 
     /// Makes the committer remove the segments whose records are all at most `sequence`, because a checkpoint includes them.
+    /// Writers wait meanwhile, so the servers use [`DiskBudget::finish`](crate::DiskBudget::finish) instead.
     pub fn purge_through(&self, sequence: u64) {
         self.superfluous.store(sequence, Ordering::Release);
         self.signals.work();

@@ -3,6 +3,7 @@
 //! 1. While a majority of a partition's voters lives and has room, a member with a full disk steps aside.
 //!    It hands its leadership over, and takes no entries.
 //! 2. Otherwise the partition needs full members, and refuses puts. It takes deletes while a majority has room for those.
+//! 3. A full member catches up with a partition that has shrunk, because that makes room.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -125,7 +126,7 @@ impl DiskRoom {
             servers.insert(view.me, own);
         }
         let mut partitions = BTreeMap::new();
-        let mut spared = BTreeMap::new();
+        let mut dispensable = BTreeMap::new();
         for (&partition, local) in view.groups.iter().filter(|_| !servers.is_empty()) {
             let live = local.status.voters().filter(|id| view.is_alive(*id));
             let live = live.map(|id| servers.get(&id).copied().unwrap_or(Writes::All));
@@ -135,18 +136,36 @@ impl DiskRoom {
             };
             partitions.insert(partition, writes);
             if is_full && writes == Writes::All {
-                spared.insert(partition, incarnation::group(partition, local.incarnation));
+                dispensable.insert(partition, incarnation::group(partition, local.incarnation));
             }
         }
         self.steps_aside.store(
-            !spared.is_empty() && spared.len() == partitions.len(),
+            !dispensable.is_empty() && dispensable.len() == partitions.len(),
             Relaxed,
         );
         *self.partitions.lock() = partitions;
         self.is_any_full.store(!servers.is_empty(), Relaxed);
-        self.own.spare(spared.values().copied().collect());
-        spared.into_keys().collect()
+        let shrunk = if is_full { shrunk_group(view) } else { None };
+        self.own
+            .set_groups(dispensable.values().copied().collect(), shrunk);
+        dispensable.into_keys().collect()
     }
+}
+
+/// A group that lags here, and whose leader has at most three quarters of the records that it has here. Only one such group catches
+/// up at a time, because it takes room before it makes any.
+fn shrunk_group(view: &ClusterView<'_>) -> Option<u32> {
+    let mut reports = view
+        .known_leaders()
+        .into_iter()
+        .flatten()
+        .map(|known| known.led);
+    let shrunk = reports.find(|led| {
+        let local = view.groups.get(&led.partition);
+        local
+            .is_some_and(|local| local.status.applied < led.last && led.bytes < local.bytes / 4 * 3)
+    })?;
+    Some(incarnation::group(shrunk.partition, shrunk.incarnation))
 }
 
 #[cfg(test)]

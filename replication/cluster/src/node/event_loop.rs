@@ -244,7 +244,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             shared.is_ready.store(true, Ordering::Relaxed);
         }
         let events = self.events.since_last_look(&cluster_view);
-        let spared = shared.disks.update(&cluster_view);
+        let dispensable = shared.disks.update(&cluster_view);
         self.reporter.update(&cluster_view);
         drop(peers);
         for event in events {
@@ -262,7 +262,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             return self.end();
         }
         let upgrade = upgrade.filter(|_| directory_group.role == Role::Leader);
-        let handovers = spared
+        let handovers = dispensable
             .into_iter()
             .filter_map(|it| leader_transfer::handover(&shared, it));
         for action in handovers.chain(upgrade.map(Action::Propose)).chain(actions) {

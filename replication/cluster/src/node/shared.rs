@@ -132,6 +132,10 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     /// Tells the journal the room for the next checkpoint of these `partitions`. Writes may double the one that is being copied.
     pub(super) fn expect_checkpoint(&self, partitions: usize) {
         let live_bytes = self.engine.live_bytes();
+        if self.room.imports.has_duplicates() {
+            // One partition already counts twice.
+            return self.disks.own.expect_checkpoint(live_bytes);
+        }
         self.disks
             .own
             .expect_checkpoint(live_bytes + live_bytes / partitions.max(1) as u64);

@@ -17,7 +17,7 @@ use crate::types::{Entry, Vote, entry_bytes};
 
 /// While a group receives a snapshot, its part of a checkpoint waits. It checks again after this time.
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(50);
-/// Most attempts to copy a state that changes faster than it is copied. The last attempt has no pauses.
+/// Most attempts to copy a state that changes faster than it is copied. The last attempt has no pauses, and stops the writes.
 const COPY_TRIES_MAX: u32 = 3;
 
 /// Writes a group's part of a checkpoint.
@@ -33,6 +33,9 @@ pub(super) async fn copy(
         let (checkpoint, mut snapshot) = begin(&raft, &log, &journal).await?;
         let pause = (tries < COPY_TRIES_MAX).then_some(CHUNK_PAUSE);
         let window = journal.copy_window.open();
+        if tries == COPY_TRIES_MAX {
+            window.stop_group();
+        }
         let may_pause = |bytes| window.copied(bytes) && journal.writer.may_pause();
         if !copy_state(journal.group, &mut *snapshot, &blocks, pause, may_pause).await? {
             continue;

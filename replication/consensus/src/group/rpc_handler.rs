@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::last_contact::LastContact;
 use crate::journal::{EntrySource, GroupJournal, SnapshotReceiver};
-use crate::limits::{ROOM_PAUSE, ROOM_WAIT_MAX};
+use crate::limits::{ROOM_POLL_TIME, ROOM_WAIT_MAX};
 use crate::log_pool::LogPool;
 use crate::monotonic_clock;
 use crate::poll::report::Report;
@@ -134,6 +134,7 @@ impl GroupRpcHandler {
                     .is_some_and(GroupJournal::refuses_snapshots) =>
             {
                 self.receiver.abort();
+                self.turns.end(self.group);
                 Err(RefusedRequest::NoTransfer)
             }
             Request::Begin(begin) => self.begin(from, *begin).await,
@@ -263,7 +264,7 @@ impl GroupRpcHandler {
                 .take(self.group, self.log_pool.logs(), monotonic_clock::now())
         };
         while self.log.last().is_some() && !take() {
-            sleep(ROOM_PAUSE).await;
+            sleep(ROOM_POLL_TIME).await;
         }
     }
 

@@ -123,7 +123,12 @@ impl Checkpoints {
                         DiskBudget::failure_notice(reason)
                     );
                 }
-                sleep(DiskBudget::retry_pause(monotonic_clock::now() - began)).await;
+                sleep(
+                    self.writer
+                        .budget
+                        .retry_pause(monotonic_clock::now() - began),
+                )
+                .await;
             }
             was_saved = saved.is_ok();
         }

@@ -28,6 +28,11 @@ impl CopyWindow {
 }
 
 impl OpenWindow<'_> {
+    /// Stops the group until the copy ends. Short entries may rewrite long records, so a window alone guarantees no end.
+    pub(crate) fn stop_group(&self) {
+        self.0.appended(usize::MAX / 2);
+    }
+
     /// Half of each chunk is left to records, so that the copy ends. Returns whether the window is nearly empty.
     pub(crate) fn copied(&self, bytes: usize) -> bool {
         let CopyWindow(ahead) = self.0;

@@ -63,14 +63,20 @@ impl GroupJournal {
 
     /// See [`DiskState`](super::DiskState).
     pub(crate) fn refuses_entries(&self) -> bool {
-        self.writer.state.refuses_entries(self.group)
+        let state = &self.writer.state;
+        if self.is_synced || !state.is_full.load(Ordering::Relaxed) {
+            return false;
+        }
+        // A backlog may have puts that only the others had room for.
+        let is_harmful = state.is_dispensable(self.group) || self.writer.budget.is_overdrawn();
+        is_harmful && !state.gains_room_from(self.group)
     }
 
     pub(crate) fn refuses_snapshots(&self) -> bool {
+        let state = &self.writer.state;
         // Chunks cannot wait for room: a checkpoint that would make it may be waiting for their end.
-        !self.is_synced
-            && (self.writer.state.is_full.load(Ordering::Relaxed)
-                || self.writer.budget.lacks_room())
+        let lacks_room = state.is_full.load(Ordering::Relaxed) || self.writer.budget.lacks_room();
+        lacks_room && !self.is_synced && !state.gains_room_from(self.group)
     }
 
     /// Appends a record. Once the returned mark is durable, all earlier records of the group are, too.
@@ -173,12 +179,13 @@ impl SnapshotReceiver {
     pub(crate) async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
         // The record is appended before the first await, because another snapshot may begin meanwhile.
         let record = Record::Chunk(chunk.clone());
+        let bytes = chunk.len();
         let journal = self.arriving.as_ref().map(|arriving| &arriving.0);
         let appended = journal.map(|journal| (journal, journal.append(&record)));
         self.import.take(chunk).await?;
         if let Some((journal, mark)) = appended {
             // Chunks cannot wait for a checkpoint, which waits for them. So they must not use up the room of entries.
-            journal.writer.excuse_checkpoint();
+            journal.writer.budget.exempt(bytes);
             let room = journal.writer.wait_for_room(mark).await;
             room.map_err(|error| error.to_string())?;
         }

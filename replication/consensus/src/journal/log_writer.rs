@@ -233,9 +233,11 @@ impl LogWriter {
         let waiting_bytes = self.log.waiting_bytes() as u64;
         let log_bytes = self.written_bytes() + waiting_bytes;
         let is_writing = !self.log.is_full() && self.log.fault().is_none();
-        is_writing
-            && (waiting_bytes > self.waiting_bytes_max + grace_bytes
-                || self.budget.must_wait(log_bytes.saturating_sub(grace_bytes)))
+        // There is no grace for the room that the checkpoint needs.
+        let waits_for_checkpoint = self.budget.must_wait(log_bytes)
+            && (self.budget.must_wait(log_bytes.saturating_sub(grace_bytes))
+                || self.budget.lacks_room());
+        is_writing && (waits_for_checkpoint || waiting_bytes > self.waiting_bytes_max + grace_bytes)
     }
 
     /// Whether a checkpoint is so far ahead of the log that it may pause.
@@ -285,10 +287,12 @@ impl LogCommitter {
                 return;
             }
             let work = log.signals.work.notified();
-            match self.schedule.due() {
-                Some(due) => drop(timeout_at(due.into(), work).await),
-                None => work.await,
-            }
+            let latest = Instant::now() + DiskBudget::MEASURE_PAUSE;
+            let due = self
+                .schedule
+                .due()
+                .map_or(latest, |due| latest.min(due.into()));
+            let _elapsed = timeout_at(due, work).await;
         }
     }
 

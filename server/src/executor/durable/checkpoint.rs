@@ -153,7 +153,7 @@ impl<E: Exportable> Checkpointer<E> {
         if std::mem::replace(&mut self.is_saved, false) {
             notice!(ERROR, self.notice, "{}", DiskBudget::failure_notice(reason));
         }
-        self.from = Instant::now() + DiskBudget::retry_pause(duration);
+        self.from = Instant::now() + self.store.shared.log.budget.retry_pause(duration);
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use batchkv_journal::{CommitSchedule, JournalFault, SyncPolicy};
+use batchkv_journal::{CommitSchedule, DiskBudget, JournalFault, SyncPolicy};
 use batchkv_store::{DiskEngine, Exportable};
 
 use super::checkpoint::{Checkpointer, DurableStore};
@@ -40,11 +40,16 @@ impl<E: Exportable> Committer<E> {
                 return log.fault().cloned().map_or(Ok(()), Err);
             }
             let now = Instant::now();
-            match self.schedule.due() {
-                _ if is_held => thread::park_timeout(HELD_PAUSE),
-                Some(due) => thread::park_timeout(due.saturating_duration_since(now)),
-                None => thread::park(),
-            }
+            let pause = if is_held {
+                HELD_PAUSE
+            } else {
+                DiskBudget::MEASURE_PAUSE
+            };
+            let until_due = self
+                .schedule
+                .due()
+                .map(|due| due.saturating_duration_since(now));
+            thread::park_timeout(until_due.map_or(pause, |due| due.min(pause)));
         }
     }
 

@@ -39,6 +39,8 @@ mod logged_writes_tests;
 mod plain_writes;
 mod preview;
 mod restore;
+#[cfg(test)]
+mod restore_tests;
 mod service;
 #[cfg(feature = "simulation")]
 mod simulation;

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use batchkv_journal::{Directory, File, JournalFault, Options, Replay, open};
+use batchkv_journal::{Directory, DiskBudget, File, JournalFault, LogMark, Options, Replay, open};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
 use batchkv_store::{Dashmap, WindowOperation};
 
@@ -101,7 +101,7 @@ impl File for Forgetful {
     }
 }
 
-struct Nothing;
+pub(super) struct Nothing;
 
 impl Replay for Nothing {
     fn block(&mut self, _body: &[u8]) -> Result<(), String> {
@@ -119,19 +119,22 @@ fn start(policy: SyncPolicy) -> (Forgetful, DurableShared<Dashmap, Arc<Forgetful
     (disk, shared)
 }
 
+pub(super) fn durability(sync: SyncPolicy, checkpoint_after_bytes: u64) -> Durability {
+    Durability {
+        directory: "unused".into(),
+        sync,
+        segment_bytes: OPTIONS.segment_bytes,
+        checkpoint_after_bytes,
+        notice: Arc::new(drop),
+    }
+}
+
 pub(super) fn start_on<D: Directory>(
     directory: D,
     policy: SyncPolicy,
     engine: Dashmap,
 ) -> DurableShared<Dashmap, D> {
     let (journal, _) = open(directory, OPTIONS, &mut Nothing).unwrap();
-    let durability = Durability {
-        directory: "unused".into(),
-        sync: policy,
-        segment_bytes: OPTIONS.segment_bytes,
-        checkpoint_after_bytes: u64::MAX,
-        notice: Arc::new(drop),
-    };
     DurableShared {
         engine: Arc::new(engine),
         key_bytes_max: 100,
@@ -141,7 +144,7 @@ pub(super) fn start_on<D: Directory>(
         eviction: Default::default(),
         versions: super::Versions::after(0),
         lister: batchkv_store::KeyLister::new(None),
-        log: Log::new(journal, &durability),
+        log: Log::new(journal, &durability(policy, u64::MAX)),
     }
 }
 
@@ -366,4 +369,24 @@ fn the_next_segment_begins_while_connections_write() {
         shared.log.rotate(&directory).unwrap();
     }
     assert!(!shared.log.needs_segment());
+}
+
+#[test]
+fn answers_wait_while_the_log_is_far_ahead_of_its_checkpoint() {
+    let (_, mut shared) = start(SyncPolicy::None);
+    shared.log.budget = DiskBudget::new(&durability(SyncPolicy::None, 0), Default::default());
+    let long = "x".repeat(500);
+    let mut marks = (0..7).map(|_| shared.converse(put("a", &long)).1);
+    let held = marks
+        .find(|mark| shared.log.pass(*mark) == ReleaseDecision::Later)
+        .unwrap();
+    let log = &shared.log;
+    log.sync_written().unwrap();
+    let is_synced =
+        |synced| log.progress().decide(LogMark { written: 0, synced }) == ReleaseDecision::Now;
+    assert!(is_synced(held - 1) && !is_synced(held));
+    log.budget.begin(log.written_bytes());
+    log.budget.copied(2000);
+    log.hold(log.waits_for_checkpoint());
+    assert_eq!(log.pass(held), ReleaseDecision::Now);
 }
