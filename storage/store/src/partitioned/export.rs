@@ -212,6 +212,11 @@ impl Copies {
     ) -> CopyExtent {
         let reversed =
             |(word, locator): &Content| secrets.hash(*word, locator.form()).reverse_bits();
+        if self.has_values {
+            for (_, locator) in &*contents {
+                slab.prefetch_block(locator.unit(), locator.short_bytes());
+            }
+        }
         contents.retain(|content| reversed(content) >= from);
         contents.sort_unstable_by_key(reversed);
         let mut last = None;
