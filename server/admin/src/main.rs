@@ -171,7 +171,7 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
             let store = text_output::single_store(&details);
             let host = link.address();
             return Ok(format!(
-                "the server at {host} serves clients; it is in no cluster\nversion: {version}{store}"
+                "the server at {host} serves clients; it is in no cluster{store}\nversion: {version}"
             ));
         }
     };
