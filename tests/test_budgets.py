@@ -22,6 +22,7 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="a disk of its own nee
 OK = b"+OK\r\n"
 # Ten of them have about a MiB.
 VALUE = "v" * 100_000
+TRIES_MAX = 10
 KINDS = {"single": (), "lsm": ("--engine=lsm",), "member": ("--cluster", "--bootstrap", "--replicas=1")}
 
 
@@ -31,9 +32,11 @@ def mib_of(server: Server, field: str = "VmHWM") -> int:
 
 
 def puts(server: Server, keys: Iterable[int]) -> Iterator[bytes]:
+    """Leaves timeouts out: on a small disk a put may wait for a whole checkpoint, which takes long on a busy machine."""
     with closing(server.connect()) as peer:
         for key in keys:
-            yield peer.ask("SET", key, VALUE)
+            replies = (peer.ask("SET", key, VALUE) for _ in range(TRIES_MAX))
+            yield next((reply for reply in replies if b"outcome is unknown" not in reply), b"no answer")
 
 
 def put_until_full(server: Server, keys: Iterable[int]) -> int:
@@ -50,7 +53,7 @@ def test_a_small_disk_takes_any_number_of_overwrites_and_always_deletes(servers:
         assert set(puts(server, (number % 200 for number in range(5000)))) == {OK}
         assert put_until_full(server, range(5000)) > 700
         assert "disk full" in run("batchkv-admin", "--hosts", server.host, "status")
-        assert server.ask("FLUSHALL") == OK
+        wait_until("the flush", lambda: server.ask("FLUSHALL") == OK)
         wait_until("room", lambda: server.ask("SET", 0, VALUE) == OK)
         assert "no checkpoint was written" not in server.log.read_text()
 

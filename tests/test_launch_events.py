@@ -90,11 +90,12 @@ def namespaces() -> set[str]:
     reason="namespaces need root and iproute2",
 )
 def test_an_interrupted_run_leaves_no_namespace(fake: Launcher) -> None:
-    before = namespaces()
     cut = ("--event", "0 cut 0|1", "--event", "0 slow 0 1000000", "--client-args", "--hang")
     with fake.running("2", "1", "--isolate", *cut, *LOCAL, until="1 s ") as launcher:
-        made = namespaces() - before
-        assert made
+        # Other tests make namespaces at the same time.
+        names = [subprocess.check_output(["ip", "netns", "identify", str(pid)], text=True) for pid in fake.processes()]
+        made = set("".join(names).split())
+        assert len(made) == 3
         launcher.send_signal(signal.SIGINT)
         assert launcher.wait(timeout=RUN_SECS_MAX) == 130
     assert not made & namespaces() and fake.processes() == []
