@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::chosen;
 use crate::clients::connect;
-use crate::sim_cluster::{REPLICAS, Setup, SimCluster, join_all, run_in};
+use crate::sim_cluster::{PARTITIONS, REPLICAS, Setup, SimCluster, join_all, run_in};
 
 const VALUE: [u8; 2000] = [7; 2000];
 /// Together they put more than the smallest server holds, all at once.
@@ -110,7 +110,16 @@ pub(crate) async fn fill_and_empty(world: Rc<SimCluster>) {
         if let Err(fault) = cycle.await {
             return world.book.borrow_mut().fault(fault);
         }
+        // Learners do not limit puts. A small one rightly refuses the copy of a full store, and its next attempt may be 16 s away.
+        while has_learner(&world) && !world.ended.get() {
+            sleep(SETTLE_TIME).await;
+        }
     }
+}
+
+fn has_learner(world: &SimCluster) -> bool {
+    let mut leaders = (0..PARTITIONS).filter_map(|partition| world.leader(partition));
+    leaders.any(|(_, status)| status.members.iter().any(|member| !member.voter))
 }
 
 async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
