@@ -35,8 +35,8 @@ struct Progress {
 pub(super) struct DuePart {
     execution: Arc<Execution>,
     at: usize,
-    /// The operations that are left, once a server has refused the part's other writes for lack of memory.
-    remainder: Option<Box<PartitionBatch>>,
+    /// The operations that are left, once a server has refused the part's other writes for lack of room, and that refusal.
+    remainder: Option<Box<(PartitionBatch, Refusal)>>,
 }
 
 impl Execution {
@@ -127,15 +127,15 @@ impl DuePart {
     #[inline]
     pub(super) fn part(&self) -> &PartitionBatch {
         let remainder = self.remainder.as_deref();
-        remainder.unwrap_or_else(|| &self.execution.parts[self.at])
+        remainder.map_or_else(|| &self.execution.parts[self.at], |(part, _)| part)
     }
 
     /// Refuses the part's writes that need `refused` or more. Returns whether operations are left to send.
-    pub(super) fn refuse_writes(&mut self, refused: MemoryNeed) -> bool {
+    pub(super) fn refuse_writes(&mut self, refused: MemoryNeed, reason: Refusal) -> bool {
         let remainder = self.part().without(refused);
         let is_left = remainder.operations.count() > 0;
         if is_left {
-            self.remainder = Some(Box::new(remainder));
+            self.remainder = Some(Box::new((remainder, reason)));
         }
         is_left
     }
@@ -150,9 +150,10 @@ impl DuePart {
     /// Ends the part. Returns the next part of its lane, if that must be sent now.
     pub(super) fn end(mut self, mut outcomes: RequestOutcomes) -> Option<Self> {
         if let Some(remainder) = self.remainder.take() {
+            let (remainder, reason) = *remainder;
             let kept = remainder.needs().max();
             let are_refused = self.part().needs().map(|need| Some(need) > kept);
-            outcomes.insert_refused(are_refused, Refusal::OutOfMemory);
+            outcomes.insert_refused(are_refused, reason);
         }
         loop {
             let cause = outcomes.lost().cloned();

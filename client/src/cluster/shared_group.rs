@@ -84,8 +84,9 @@ pub(crate) struct SharedGroup {
     members: Vec<GroupMember>,
     /// The member that was used last.
     current: usize,
-    /// Number of operations that were refused for lack of memory.
-    out_of_memory: usize,
+    /// Number of operations that were refused for lack of memory or of room on disks, and the last such reason.
+    without_room: usize,
+    lack: Refusal,
 }
 
 struct GroupMember {
@@ -104,7 +105,8 @@ impl SharedGroup {
             bytes: 0,
             members: Vec::new(),
             current: 0,
-            out_of_memory: 0,
+            without_room: 0,
+            lack: Refusal::OutOfMemory,
         };
         group.add(first);
         group
@@ -136,7 +138,14 @@ impl SharedGroup {
         (member, index)
     }
 
-    /// Ends a group that was refused for lack of memory: the writes that need the most fail, and the rest is sent again.
+    fn count_refusal(&mut self, refusal: Answer<'_>) {
+        if let Answer::Refused(lack @ (Refusal::OutOfMemory | Refusal::DiskFull)) = refusal {
+            self.without_room += 1;
+            self.lack = lack;
+        }
+    }
+
+    /// Ends a group that was refused for lack of room: the writes that need the most fail, and the rest is sent again.
     #[cold]
     fn resend_remainders(self) {
         let needs = self
@@ -157,7 +166,7 @@ impl SharedGroup {
         let refused = needs.fold(MemoryNeed::Delete, Ord::max);
         let (mut remainders, mut next) = (Vec::new(), Vec::new());
         for mut member in self.members {
-            match member.due.refuse_writes(refused) {
+            match member.due.refuse_writes(refused, self.lack) {
                 true => remainders.push(member.due),
                 false => next.extend(member.due.end(member.outcomes)),
             }
@@ -194,7 +203,7 @@ impl PartitionGroup for SharedGroup {
         for index in first..self.operations() {
             let (member, index) = self.member(index);
             member.outcomes.take(index, refusal);
-            self.out_of_memory += usize::from(refusal == Answer::Refused(Refusal::OutOfMemory));
+            self.count_refusal(refusal);
         }
     }
 
@@ -234,9 +243,9 @@ impl PipelinedRequest for SharedGroup {
                 let (value, version) = stored.split_at(stored.len() - VERSION_BYTES);
                 member.outcomes.take_version(index, value, version);
             }
-            Answer::Refused(Refusal::OutOfMemory) => {
+            Answer::Refused(Refusal::OutOfMemory | Refusal::DiskFull) => {
                 member.outcomes.take(index, answer);
-                self.out_of_memory += 1;
+                self.count_refusal(answer);
             }
             Answer::Refused(Refusal::Forgotten) if kind == OperationKind::Update => {
                 member.outcomes.forget(index)
@@ -268,7 +277,7 @@ impl PipelinedRequest for SharedGroup {
         if outcome.is_ok() && !self.kind.only_reads {
             self.sender.silence.note_answer(self.kind.partition);
         }
-        if self.out_of_memory == self.operations() && !self.kind.only_reads {
+        if self.without_room == self.operations() && !self.kind.only_reads {
             return self.resend_remainders();
         }
         let end = |mut member: GroupMember| {
