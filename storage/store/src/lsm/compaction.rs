@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, Builder, JoinHandle};
+use std::time::Duration;
 
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree};
@@ -14,6 +15,9 @@ use super::{NO_SNAPSHOT, system};
 pub(super) const FILE_BYTES: u64 = 16 << 20;
 /// The levels of the tree.
 const LEVELS: usize = 7;
+/// The most files that may overlap: each get looks at all of them.
+const OVERLAPPING_FILES_MAX: usize = 20;
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The compaction thread. It sleeps until it is woken, and ends when this value is dropped.
 pub(super) struct Compactor {
@@ -75,14 +79,20 @@ impl Shared {
             let merged = tree.compact(strategy.clone(), NO_SNAPSHOT);
             let failed = merged.err().map(system);
             let is_done = failed.is_some() || files_of(tree) == before;
-            if failed.is_some() {
-                *self.failed.lock().unwrap_or_else(PoisonError::into_inner) = failed;
-            }
-            if is_done {
+            // Writers wait for this thread then, so no flush would wake it.
+            let must_retry = failed.is_some() && is_behind(tree);
+            *self.failed.lock().unwrap_or_else(PoisonError::into_inner) = failed;
+            if must_retry {
+                thread::park_timeout(RETRY_PAUSE);
+            } else if is_done {
                 thread::park();
             }
         }
     }
+}
+
+pub(super) fn is_behind(tree: &AnyTree) -> bool {
+    tree.l0_run_count() > OVERLAPPING_FILES_MAX
 }
 
 /// The number of files on each level: a step that merges files changes it.
