@@ -142,6 +142,7 @@ def scale_by_hand(kubernetes: Kubernetes, servers: int) -> None:
     wait(kubernetes)
     for last in reversed(range(3, servers)):
         admin(kubernetes, "drain", f"batchkv-{last}.batchkv-peers.default.svc:8080")
+        until(lambda last=last: "remove its pod" in kubernetes("logs", f"batchkv-{last}"), "the drained server's wait")
         kubernetes("scale", SET, "--replicas", last)
         kubernetes("wait", "--for=delete", f"pod/batchkv-{last}", "--timeout", "300s")
 

@@ -45,6 +45,12 @@ impl ReceiveBuffer {
         &mut self.bytes[self.end..]
     }
 
+    /// The received bytes that are not consumed yet.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.end - self.start
+    }
+
     /// Records that `count` bytes were read into the space from [`spare`](Self::spare).
     pub fn filled(&mut self, count: usize) {
         assert!(

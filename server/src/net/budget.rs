@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::net::socket_buffer::SocketBufferPool;
 
@@ -50,6 +50,10 @@ const RECORDS_SHARE: u64 = 16;
 const PENDING_BYTES_MIN: u64 = 12 << 20;
 /// Input that is read ahead may take one part in this many of all bytes. Long pipelines thus leave memory for all other connections.
 const READ_AHEAD_SHARE: u64 = 2;
+/// The budget has a turn for a long request per this many bytes. A member holds a value several times while it forwards it.
+const TURN_BYTES: u64 = 16 << 20;
+/// Connections that are being closed may exceed the budget by this much, unless they are small.
+const LINGERING_BYTES_MAX: u64 = 4 << 20;
 
 /// The bytes that connections occupy, their upper bound, and the number of stalled peers.
 #[derive(Debug)]
@@ -64,6 +68,7 @@ pub struct Budget {
     /// Wakes connections that wait until pending groups of others are answered.
     finished: Notify,
     stalled_peers: AtomicUsize,
+    pub(crate) long_requests: Semaphore,
     pub(crate) socket_buffers: Arc<SocketBufferPool>,
 }
 
@@ -90,6 +95,7 @@ impl Budget {
             read_ahead_bytes: AtomicU64::new(0),
             finished: Notify::new(),
             stalled_peers: AtomicUsize::new(0),
+            long_requests: Semaphore::new(bytes_max.div_ceil(TURN_BYTES) as usize),
             socket_buffers: Arc::default(),
         }
     }
@@ -188,6 +194,13 @@ impl Charge {
         }
         let more = now - before;
         self.budget.bytes.fetch_add(more, Ordering::Relaxed) + more <= self.budget.bytes_max
+    }
+
+    /// Whether a connection that is closed for the budget may keep its memory until its peer has read the reason.
+    pub(crate) fn may_linger(&self) -> bool {
+        let all = self.budget.bytes.load(Ordering::Relaxed);
+        self.bytes <= FRAME_BYTES as u64
+            || all.saturating_sub(self.budget.bytes_max) <= LINGERING_BYTES_MAX
     }
 
     /// Like [`set`](Self::set), for a connection with many requests at a time. It may take a quarter of the budget. The second half

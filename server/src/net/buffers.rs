@@ -6,6 +6,8 @@ use batchkv_protocol::{ReceiveBuffer, SendBuffer};
 
 /// Received bytes that the protocol has not consumed.
 pub(crate) trait InputBuffer: Default {
+    /// The bytes that are left.
+    fn len(&self) -> usize;
     /// Whether no bytes are left.
     fn is_empty(&self) -> bool;
     /// Bytes of memory held.
@@ -58,6 +60,10 @@ impl<B: Default> Default for OutputBuffers<B> {
 }
 
 impl InputBuffer for ReceiveBuffer {
+    fn len(&self) -> usize {
+        self.len()
+    }
+
     fn is_empty(&self) -> bool {
         self.is_empty()
     }

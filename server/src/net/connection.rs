@@ -14,6 +14,8 @@
 //! peer disconnects, the connection abandons its pending groups. If the server stops, the connection waits for them.
 
 mod delayed_responses;
+mod linger;
+mod long_requests;
 pub(crate) mod protocol;
 mod read_ahead;
 mod response_queue;
@@ -28,9 +30,9 @@ use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
 use batchkv_protocol::{Counters, SendBuffer};
 use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::dyn_executor::DynExecutor;
@@ -41,6 +43,7 @@ use crate::net::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
 use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
+use long_requests::{LONG_REQUEST_BYTES, TURN_TIME_MAX, read_in_turn};
 use protocol::Protocol;
 use read_ahead::ReadAhead;
 use response_queue::DelayedResponses;
@@ -55,9 +58,6 @@ const SHORT_WRITE_BYTES: usize = 4 << 10;
 const KEPT_BYTES: usize = 4 * FRAME_BYTES;
 /// A connection that is quiet for this long frees its buffers.
 const QUIET_TIME: Duration = Duration::from_secs(1);
-/// Time and bytes that a peer gets to read the last answers before the connection closes. Its input is discarded.
-const LINGER_TIME: Duration = Duration::from_secs(2);
-const LINGER_BYTES_MAX: usize = 16 << 20;
 
 /// The state that the connections of one thread share.
 pub(crate) struct ThreadContext<X: ?Sized> {
@@ -122,6 +122,8 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     /// Answers after those of `output` that may not be sent yet.
     held: DelayedResponses<P::Output>,
     charge: Charge,
+    /// Held while a [long request](long_requests) is read and executed.
+    turn: Option<SemaphorePermit<'a>>,
     reported: Counters,
     reported_frames: u64,
     reported_ruled_out: u64,
@@ -169,10 +171,13 @@ pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
         tracing::debug!("a connection is closed: {}", reason.word());
         context.stats.closed(reason);
     }
-    if matches!(
-        end,
-        ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown
-    ) {
+    // Connections that linger keep their buffers, and any number of them may exceed the budget at once.
+    let lingers = match end {
+        ConnectionEnd::ClosedWithReason(CloseReason::Exhausted) => connection.charge.may_linger(),
+        ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown => true,
+        ConnectionEnd::PeerClosed | ConnectionEnd::WriteTimeout => false,
+    };
+    if lingers {
         connection.linger().await;
     }
 }
@@ -206,6 +211,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             output: P::Output::default(),
             held: DelayedResponses::new(context.budget.clone()),
             charge: context.budget.charge(),
+            turn: None,
             reported: Counters::default(),
             reported_frames: 0,
             reported_ruled_out: 0,
@@ -236,14 +242,23 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         is_answered && is_read && self.output.is_empty() && self.held.is_empty()
     }
 
+    /// Returns `false` if the connection has grown beyond the budget.
+    #[inline]
+    fn update_charge(&mut self) -> bool {
+        let buffers = self.input.capacity() + self.output.capacity();
+        let held = self.session.held_bytes() + self.stream.held_bytes();
+        self.charge.set(buffers + held)
+    }
+
     async fn converse(&mut self) -> ConnectionEnd {
         loop {
             let progress = self.answer();
             self.publish_counters();
-            let buffers = self.input.capacity() + self.output.capacity();
-            let held = self.session.held_bytes() + self.stream.held_bytes();
-            if !self.charge.set(buffers + held) {
+            if !self.update_charge() {
+                self.input = P::Input::default();
+                self.turn = None;
                 P::write_error(EXHAUSTED, &mut self.output);
+                self.update_charge();
                 return ConnectionEnd::ClosedWithReason(CloseReason::Exhausted);
             }
             let step = match progress {
@@ -317,6 +332,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
     async fn flush(&mut self) -> Result<(), ConnectionEnd> {
         let is_stalled = !self.output.is_empty() || !self.has_room();
         let stalled = is_stalled.then(|| self.context.budget.stalled());
+        self.turn.take_if(|_| is_stalled);
         match is_stalled {
             false => self.write_rest().await?,
             true if self.session.may_read_ahead() => self.drain_reading_ahead().await?,
@@ -416,12 +432,29 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         };
         if self.input.capacity() > KEPT_BYTES {
             self.input.release();
+            self.update_charge();
         }
         let mut shutdown = self.context.shutdown.clone();
         let completed = self.session.completed();
         let input_bytes = match P::IS_PIPELINED && self.context.budget.is_plentiful() {
             true => PIPELINE_BYTES,
             false => INPUT_BYTES,
+        };
+        // A member forwards requests that already have a turn.
+        let needs_turn =
+            self.input.len() >= LONG_REQUEST_BYTES && !self.session.is_member_or_operator();
+        let long_since = self.frame_since.filter(|_| needs_turn);
+        self.turn.take_if(|_| long_since.is_none());
+        let read = async {
+            let read = self
+                .ahead
+                .read(&mut self.stream, self.input.spare_within(input_bytes));
+            let Some(since) = long_since else {
+                return read.await;
+            };
+            let end = since + TURN_TIME_MAX.min(self.context.time_limit / 4);
+            let turns = &self.context.budget.long_requests;
+            Box::pin(read_in_turn(turns, &mut self.turn, end.into(), read)).await
         };
         let received = tokio::select! {
             // Shutdown comes first: a peer that always sends more must not delay it.
@@ -430,7 +463,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             () = completed => return Ok(()),
             () = notified => return Ok(()),
             () = Self::map_changed(&mut self.maps) => return Ok(()),
-            received = self.ahead.read(&mut self.stream, self.input.spare_within(input_bytes)) => received?,
+            received = read => received?,
             () = sleep_until(deadline.into()) => return self.late().await,
         };
         self.take(received)
@@ -542,29 +575,5 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         if self.maps.is_none() && self.session.is_told_of_maps() {
             self.maps = Some(self.context.map_changes.subscribe());
         }
-    }
-
-    /// Sends the remaining output and half-closes. Then discards input until the peer closes: closing with unread
-    /// input would reset the connection and destroy the last answers.
-    async fn linger(&mut self) {
-        let farewell = async {
-            self.write_rest().await.ok();
-            self.publish_counters();
-            self.stream.shutdown().await?;
-            let mut discarded = 0;
-            while discarded < LINGER_BYTES_MAX {
-                match self
-                    .stream
-                    .read(self.input.spare_within(FRAME_BYTES))
-                    .await?
-                {
-                    0 => break,
-                    received => discarded += received,
-                }
-            }
-            io::Result::Ok(())
-        };
-        // A peer that does not close in time is disconnected.
-        let _ = timeout(LINGER_TIME, farewell).await;
     }
 }

@@ -2,6 +2,8 @@
 //! [`batchkv_server::run`] or its variant for a data directory or a cluster.
 
 mod access_args;
+#[cfg(target_env = "gnu")]
+mod allocator;
 mod args;
 mod assignment;
 mod cluster_args;
@@ -87,9 +89,7 @@ fn start_again() -> io::Error {
 fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     settings.log.install()?;
     features::check_real().map_err(anyhow::Error::msg)?;
-    if settings.cluster.is_some() {
-        memory_limit::check_member(Container::here().memory_limit_bytes())?;
-    }
+    fit_memory(&settings)?;
     let access = access(settings.access.take())?;
     if settings.check {
         return check_paths(&settings);
@@ -136,6 +136,9 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             (Some(membership), _) => {
                 let served = member::run_member(config, membership, listeners, started, stopping);
                 let ended = served.await.map_err(anyhow::Error::from);
+                if ended.is_ok() && !probed.is_stopping.load(Ordering::Relaxed) {
+                    await_removal_of_pod(&mut stop).await;
+                }
                 cancel_rejoin_if_stopped(ended, &probed, &mut stop).await?
             }
             (None, Some(durability)) => {
@@ -148,6 +151,29 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             _ => Ok(()),
         }
     })
+}
+
+fn fit_memory(settings: &ServerSettings) -> anyhow::Result<()> {
+    let limit_bytes = Container::here().memory_limit_bytes();
+    if settings.cluster.is_some() {
+        memory_limit::check_member(limit_bytes)?;
+    }
+    #[cfg(target_env = "gnu")]
+    if let Some(bytes) = settings.config.max_memory_bytes.or(limit_bytes) {
+        allocator::limit_arenas(bytes);
+    }
+    Ok(())
+}
+
+/// Kubernetes restarts a program that ends. A drained server would then join again, and take replicas just before its pod is removed.
+async fn await_removal_of_pod(stop: &mut StopSignals) {
+    const TIME_LIMIT: Duration = Duration::from_secs(60);
+    if std::process::id() == 1 && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+        tracing::info!(
+            "this server is empty: remove its pod within {TIME_LIMIT:?}, or it joins again"
+        );
+        let _elapsed = timeout(TIME_LIMIT, stop.next()).await;
+    }
 }
 
 /// A member that was told to stop must not start itself again.

@@ -16,22 +16,20 @@ pub(crate) fn metrics(observer: &Observer, access: &AccessControl) -> Vec<Metric
     let cluster = observer.cluster().map(|status| status.health());
     let mut metrics = of_operations(now);
     metrics.extend(cluster.iter().flat_map(of_the_cluster));
-    metrics.extend(observer.full_servers().map(|full| {
-        let help = "Servers whose memory is full: their partitions refuse puts";
-        metric(
+    for (name, help, servers) in [
+        (
             "batchkv_cluster_full_servers",
-            help,
-            Value::Gauge(full.len() as u64),
-        )
-    }));
-    metrics.extend(observer.full_disks().map(|full| {
-        let help = "Servers whose disk is full: partitions that need them refuse puts";
-        metric(
+            "Servers whose memory is full: their partitions refuse puts",
+            observer.full_servers(),
+        ),
+        (
             "batchkv_cluster_full_disks",
-            help,
-            Value::Gauge(full.len() as u64),
-        )
-    }));
+            "Servers whose disk is full: partitions that need them refuse puts",
+            observer.full_disks(),
+        ),
+    ] {
+        metrics.extend(servers.map(|full| metric(name, help, Value::Gauge(full.len() as u64))));
+    }
     metrics.extend(of_connections(now));
     metrics.extend(of_the_store(now));
     metrics.push(metric(

@@ -77,6 +77,10 @@ impl Bytes {
 }
 
 impl InputBuffer for Bytes {
+    fn len(&self) -> usize {
+        self.len()
+    }
+
     fn is_empty(&self) -> bool {
         self.start == self.end
     }
