@@ -187,7 +187,7 @@ passes() {
 
 # run_seeds RANGE: for the library's clients and for those of the Redis port.
 run_seeds() {
-    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$1} passes 2 "$records/simulation" seeds_keep_every_promise
+    BATCHKV_SEEDS=${BATCHKV_SEEDS:-$1} passes 3 "$records/simulation" seeds_keep_every_promise
 }
 
 # With the versions of crates that the programs have.

@@ -49,6 +49,8 @@ pub const COPY_AGAIN_MAX: Duration = Duration::from_secs(16);
 /// How many times its size limit a log may reach while a member that was sent a snapshot still needs its entries.
 pub const COPIED_LOG_TIMES: usize = 2;
 
+/// How long entries wait for a purge while the pool of logs is full.
+pub(crate) const PURGE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often waiting entries and snapshots look for room.
 pub(crate) const ROOM_POLL_TIME: Duration = Duration::from_millis(2);
 /// How long a leader's request waits for room before it is refused. That is less than its default timeout, so few requests wait.

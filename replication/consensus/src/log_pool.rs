@@ -11,6 +11,8 @@ use crate::limits::COPIED_LOG_TIMES;
 
 /// Entries that all members have are dropped whenever the log has grown by one part in this many of its own limit.
 const SHARED_PART: usize = 64;
+/// The most committed entries that may wait for one state machine, in bytes.
+const UNAPPLIED_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogPool {
@@ -56,6 +58,20 @@ impl PooledLog {
     pub(crate) fn set(&self, bytes: usize) {
         let others = self.pool.bytes.get() - self.bytes.replace(bytes);
         self.pool.bytes.set(others + bytes);
+    }
+
+    /// Whether the log may grow while it has so many bytes of committed entries that cannot be cut yet.
+    pub(crate) fn has_room_beside(&self, unapplied_bytes: usize) -> bool {
+        let pool_bytes = self.pool.bytes_max.get().unwrap_or(usize::MAX);
+        let is_small = unapplied_bytes <= pool_bytes / self.pool.logs.get() / 4;
+        unapplied_bytes <= UNAPPLIED_BYTES_MAX && (is_small || !self.is_pool_full())
+    }
+
+    pub(crate) fn is_pool_full(&self) -> bool {
+        self.pool
+            .bytes_max
+            .get()
+            .is_some_and(|max| self.pool.bytes.get() > max)
     }
 
     pub(crate) fn limits(&self, config: &Config) -> LogLimits {

@@ -54,6 +54,16 @@ impl<T> ProposalBatcher<T> {
         self.waiting.push((bytes, caller));
     }
 
+    /// Whether no proposal waits for a batch.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Removes the proposals that are in no batch yet, and returns their callers.
+    pub(crate) fn recall(&mut self) -> impl Iterator<Item = T> {
+        self.waiting.drain(..).map(|(_, caller)| caller)
+    }
+
     /// Removes a batch that was answered.
     pub(crate) fn done(&mut self, round: BatchId) {
         if let Some(place) = self.under_way.iter().position(|moment| *moment == round.0) {

@@ -11,6 +11,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::rc::Rc;
+use std::time::Duration;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
@@ -18,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::apply_backlog::ApplyBacklog;
 use crate::journal::{EntrySource, GroupJournal, PersistentState, Record};
-use crate::limits::{APPEND_BYTES, ROOM_POLL_TIME};
+use crate::limits::{APPEND_BYTES, PURGE_WAIT_MAX, ROOM_POLL_TIME};
 use crate::log_clock::LogClock;
 use crate::log_pool::{LogPool, PooledLog};
 use crate::memory_log::MemoryLog;
@@ -44,6 +45,8 @@ pub(crate) struct SharedLog {
     copied: Rc<RefCell<BTreeMap<u64, u64>>>,
     /// The last entry that all members have, as far as the leader knows.
     shared: Rc<Cell<u64>>,
+    /// The last entry of the newest purge, and the time until which new entries may wait for it.
+    purge: Rc<Cell<(u64, Duration)>>,
     single_voter: Rc<SingleVoter>,
     pub(crate) reporter: Rc<Reporter>,
     pub(crate) backlog: Rc<RefCell<ApplyBacklog>>,
@@ -79,6 +82,7 @@ impl SharedLog {
             appended: Rc::new(appended),
             copied: Rc::default(),
             shared: Rc::default(),
+            purge: Rc::default(),
             single_voter: Rc::new(single_voter),
             reporter: Rc::new(reporter),
             backlog: Rc::default(),
@@ -188,10 +192,28 @@ impl SharedLog {
         self.journal.as_ref()
     }
 
+    /// Records that the entries up to `last` are about to be dropped.
+    pub(crate) fn expect_purge(&self, last: u64) {
+        self.purge
+            .set((last, monotonic_clock::now() + PURGE_WAIT_MAX));
+    }
+
+    /// Openraft drops no entry that it is sending, so a member that hangs delays a purge until its request times out.
+    fn waits_for_purge(&self) -> bool {
+        let (last, until) = self.purge.get();
+        self.pooled.is_pool_full()
+            && self.log.borrow().first() <= last
+            && monotonic_clock::now() < until
+    }
+
     /// Whether the log should take more entries.
     pub(crate) fn has_room(&self, source: EntrySource) -> bool {
-        self.journal()
-            .is_none_or(|journal| !journal.is_behind(source))
+        let has_memory =
+            self.pooled.has_room_beside(self.backlog.borrow().bytes()) && !self.waits_for_purge();
+        has_memory
+            && self
+                .journal()
+                .is_none_or(|journal| !journal.is_behind(source))
     }
 
     pub(crate) async fn wait_for_room(&self, source: EntrySource) {

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod answer_mutant;
+pub mod budget_mutant;
 pub mod clock;
 pub mod disk;
 pub mod mutant;
@@ -31,6 +32,7 @@ pub fn begin(seed: u64, mutant: Option<mutant::Mutant>) {
     RANDOM.set(Xoshiro256PlusPlus::seed_from_u64(seed));
     mutant::choose(mutant);
     answer_mutant::choose(None);
+    budget_mutant::choose(None);
     net::begin();
     disk::begin();
     clock::begin();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use batchkv_client::{Batch, Client, Outcome};
 use batchkv_journal::SyncPolicy;
 use batchkv_protocol::Refusal;
+use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use batchkv_simulation::disk::Faulty;
 use batchkv_simulation::{below, up_to};
 use tokio::time::sleep;
@@ -74,66 +75,95 @@ fn overwrites_keep_the_formula_for_the_disk() {
     });
 }
 
+async fn fill_the_disk_of_a_leader(world: &Rc<SimCluster>) -> Result<(), String> {
+    world.found().await?;
+    let client = connect(world).await;
+    let sick = world.leader(0).unwrap().0;
+    let id = sick.member.id();
+    let disk = disk_of(world.server(id).unwrap().0);
+    disk.set_capacity(Some(0));
+    for key in 0..100 {
+        assert!(write(&client, key, Some(&VALUE)).await);
+    }
+    sleep(Duration::from_secs(1)).await;
+    for partition in 0..PARTITIONS {
+        let (leader, status) = world.leader(partition).unwrap();
+        assert_ne!(leader.member.id(), id);
+        assert!(sick.member.groups().of(partition).unwrap().status().last < status.last);
+    }
+    for (_, server) in world.servers() {
+        assert_eq!(server.member.full_disks(), [id]);
+        assert_eq!(server.member.is_ready(), server.member.id() != id);
+    }
+    disk.set_capacity(None);
+    let has_returned = async |world: &SimCluster| sick.member.is_ready() && world.is_whole().await;
+    world.until("a whole cluster", has_returned).await
+}
+
 #[test]
 fn a_member_with_a_full_disk_steps_aside_until_it_has_room() {
+    run(fill_the_disk_of_a_leader);
+}
+
+#[test]
+#[should_panic(expected = "Refused(Busy)")]
+fn a_full_member_that_stays_is_caught() {
     run(async |world| {
-        world.found().await?;
-        let client = connect(world).await;
-        let sick = world.leader(0).unwrap().0;
-        let id = sick.member.id();
-        let disk = disk_of(world.server(id).unwrap().0);
-        disk.set_capacity(Some(0));
-        for key in 0..100 {
-            assert!(write(&client, key, Some(&VALUE)).await);
-        }
-        sleep(Duration::from_secs(1)).await;
-        for partition in 0..PARTITIONS {
-            let (leader, status) = world.leader(partition).unwrap();
-            assert_ne!(leader.member.id(), id);
-            assert!(sick.member.groups().of(partition).unwrap().status().last < status.last);
-        }
-        for (_, server) in world.servers() {
-            assert_eq!(server.member.full_disks(), [id]);
-            assert_eq!(server.member.is_ready(), server.member.id() != id);
-        }
-        disk.set_capacity(None);
-        let has_returned =
-            async |world: &SimCluster| sick.member.is_ready() && world.is_whole().await;
-        world.until("a whole cluster", has_returned).await
+        budget_mutant::choose(Some(BudgetMutant::FullMemberStays));
+        fill_the_disk_of_a_leader(world).await
     });
+}
+
+async fn fill_all_disks_with_records(world: &Rc<SimCluster>) -> Result<(), String> {
+    // The smallest misses puts, and then deletes.
+    for (machine, kib) in [300 + below(100), 400, 400 + below(100)]
+        .into_iter()
+        .enumerate()
+    {
+        disk_of(machine).set_capacity(Some(kib << 10));
+    }
+    world.found().await?;
+    let client = connect(world).await;
+    let mut records = 0;
+    while write(&client, records, Some(&VALUE)).await {
+        records += 1;
+    }
+    assert!(records > 80, "{records}");
+    let mut mixed = Batch::new();
+    mixed.put(b"absent", &VALUE).unwrap();
+    mixed.get(b"absent").unwrap();
+    mixed.delete(b"absent").unwrap();
+    let answers = client.execute(mixed).await;
+    assert!(matches!(
+        answers.get(1),
+        Some(Outcome::Missing | Outcome::Value(_))
+    ));
+    assert!(matches!(answers.get(2), Some(Outcome::Deleted { .. })));
+    for key in 0..records {
+        assert!(write(&client, key, None).await);
+    }
+    world
+        .until("room", async |_| write(&client, 0, Some(&VALUE)).await)
+        .await?;
+    world.until("a whole cluster", SimCluster::is_whole).await?;
+    assert_eq!(
+        [0, 1, 2].map(|machine| disk_of(machine).overflows()),
+        [0; 3]
+    );
+    Ok(())
 }
 
 #[test]
 fn disks_that_are_full_of_records_take_deletes_and_never_overflow() {
+    run(fill_all_disks_with_records);
+}
+
+#[test]
+#[should_panic(expected = "write(&client, key, None)")]
+fn a_log_in_the_room_of_the_checkpoint_is_caught() {
     run(async |world| {
-        // The smallest misses puts, and then deletes.
-        for (machine, kib) in [300 + below(100), 400, 400 + below(100)]
-            .into_iter()
-            .enumerate()
-        {
-            disk_of(machine).set_capacity(Some(kib << 10));
-        }
-        world.found().await?;
-        let client = connect(world).await;
-        let mut records = 0;
-        while write(&client, records, Some(&VALUE)).await {
-            records += 1;
-            // The simulation's margins are a few records, so announcements must keep up.
-            sleep(Duration::from_millis(50)).await;
-        }
-        assert!(records > 80, "{records}");
-        for key in 0..records {
-            assert!(write(&client, key, None).await);
-        }
-        world
-            .until("room", async |_| write(&client, 0, Some(&VALUE)).await)
-            .await?;
-        world.until("a whole cluster", SimCluster::is_whole).await?;
-        assert_eq!(
-            [0, 1, 2].map(|machine| disk_of(machine).overflows()),
-            [0; 3]
-        );
-        Ok(())
+        budget_mutant::choose(Some(BudgetMutant::NoRoomForCheckpoint));
+        fill_all_disks_with_records(world).await
     });
 }
 

@@ -23,6 +23,7 @@
 //! Those of [`member_clients`] read through followers.
 //!
 //! In some seeds servers have memory limits, and a client of [`full_store`] fills them. [`full_disks`] does so with disks.
+//! [`budgets`] watches the bytes of both.
 //!
 //! [`redis`] runs scripts, transactions and locks on members and on single servers, with features in combination.
 //!
@@ -33,6 +34,7 @@
     reason = "a test stops at the first thing that fails"
 )]
 
+mod budgets;
 mod clients;
 mod clocks;
 mod expiry;

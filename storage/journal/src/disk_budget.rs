@@ -52,9 +52,16 @@ impl DiskBudget {
     }
 
     /// Reads the room on the disk, and decides anew. `needed_bytes` bounds the next checkpoint.
-    pub fn measure(&self, directory: &impl Directory, written_bytes: u64, needed_bytes: u64) {
+    pub fn measure<D: Directory>(
+        &self,
+        directory: &D,
+        log: &GroupCommit<D, impl CommitSignals>,
+        needed_bytes: u64,
+    ) {
+        let reserved_bytes = log.bytes_until_spare();
         self.change(|plan| {
-            plan.measure(written_bytes, directory.free_bytes(), needed_bytes);
+            plan.reserved_bytes = reserved_bytes;
+            plan.measure(log.written_bytes(), directory.free_bytes(), needed_bytes);
             self.is_exhausted.store(plan.is_exhausted(), Relaxed);
             self.is_due.store(plan.is_due(), Relaxed);
         });

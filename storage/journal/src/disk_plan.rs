@@ -6,6 +6,7 @@
 //! 2. While it is written, the log may grow by a step and by half of what the checkpoint has written. Beyond that, writers wait.
 //!    Two checkpoints and the log thus take at most four times the records, 2.5 steps and 2.5 segments.
 //! 3. The log leaves room on the disk for the next checkpoint. That one is due early when the log has taken half of the rest.
+//!    It leaves an eighth more, which the checkpoint releases as it advances. So writers on a small disk wait often, but briefly.
 //! 4. If the log may not grow and no checkpoint can help, the plan is *exhausted*: puts are refused, and deletes go on.
 
 use crate::durability::{Durability, next_segment_bytes};
@@ -13,6 +14,7 @@ use crate::replay::RecoveryReport;
 
 /// An early checkpoint must free one part in this many of a step, and of its own length.
 const WORTHWHILE_PART: u64 = 16;
+const RELEASED_PART: u64 = 8;
 
 #[derive(Debug)]
 pub(crate) struct DiskPlan {
@@ -36,6 +38,8 @@ pub(crate) struct DiskPlan {
     needed_without_room: Option<u64>,
     /// The room that an early checkpoint would also free in an engine's files.
     pub(crate) garbage_bytes: u64,
+    /// The bytes that the log can take before it needs another segment.
+    pub(crate) reserved_bytes: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +63,7 @@ impl DiskPlan {
             measured_at: found.record_bytes,
             needed_bytes: 0,
             garbage_bytes: 0,
+            reserved_bytes: 0,
             spare_bytes: u64::MAX,
         };
         plan.schedule();
@@ -89,10 +94,12 @@ impl DiskPlan {
         let kept_bytes = growth_bytes.min(log_during_copy + self.segment_bytes);
         // The log takes its room a segment at a time, admitted writes still reach it, and so do deletes until a checkpoint is due.
         let margin = next_segment_bytes(self.segment_bytes, free_bytes)
+            .saturating_sub(self.reserved_bytes)
             + self.step_bytes() / 2
             + needed_bytes / WORTHWHILE_PART;
+        let uncopied_bytes = needed_bytes.saturating_sub(copied_bytes);
         self.spare_bytes = free_bytes
-            .saturating_sub(self.needed_bytes.saturating_sub(copied_bytes) + kept_bytes + margin);
+            .saturating_sub(uncopied_bytes + uncopied_bytes / RELEASED_PART + kept_bytes + margin);
         self.needed_without_room = self
             .lacks_room()
             .then(|| self.needed_without_room.unwrap_or(needed_bytes));
@@ -245,6 +252,8 @@ mod tests {
         }
 
         fn measure(&mut self) {
+            let [start, end] = *self.borders.last_chunk().unwrap();
+            self.plan.reserved_bytes = start.midpoint(end).saturating_sub(self.written_bytes);
             self.plan
                 .measure(self.written_bytes, self.free_bytes(), self.record_bytes);
         }
@@ -305,6 +314,20 @@ mod tests {
                 prop_assert!(model.run(record_mib * MIB, puts_per_copy) <= formula);
                 prop_assert_eq!(model.refusals, 0);
                 prop_assert!(model.written_bytes > 4000 * MIB);
+            }
+        }
+
+        #[test]
+        fn overwrites_on_a_small_disk_do_not_wait_for_a_whole_checkpoint(record_mib in 300..1500_u64, tenths in 27..40_u64) {
+            let mut model = Model::new(record_mib * tenths / 10 * MIB);
+            model.run(record_mib * MIB, 5);
+            for _ in 0..100 {
+                let before = model.written_bytes;
+                for _ in 0..50 {
+                    (0..5).for_each(|_| model.put(record_mib * MIB));
+                    model.copy();
+                }
+                prop_assert!(model.written_bytes > before);
             }
         }
 

@@ -255,6 +255,10 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
         (bytes, bytes >= self.rules.sync_after_bytes)
     }
 
+    pub(crate) fn bytes_until_spare(&self) -> u64 {
+        self.files().journal.bytes_until_spare()
+    }
+
     /// Makes the committer remove the segments whose records are all at most `sequence`, because a checkpoint includes them.
     /// Writers wait meanwhile, so the servers use [`DiskBudget::finish`](crate::DiskBudget::finish) instead.
     pub fn purge_through(&self, sequence: u64) {
@@ -272,8 +276,10 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
     /// Removes the segments whose records are all at most `through`. No lock is held meanwhile, because each takes up to 0.1 s.
     pub(crate) fn remove_segments(&self, directory: &D, through: u64) -> io::Result<()> {
         loop {
+            // A file system may free blocks during any sync, also the log's. So it gets one file at a time.
+            directory.sync()?;
             let Some(first) = self.files().journal.replaced_segment(through) else {
-                return directory.sync();
+                return Ok(());
             };
             match directory.remove(&FileKind::Segment.name(first)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

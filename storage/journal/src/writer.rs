@@ -305,13 +305,20 @@ impl<D: Directory> Journal<D> {
     /// Returns the length of the spare segment that should be [made](Spare::make) now, if one is needed.
     #[must_use]
     pub fn spare_bytes_wanted(&self) -> Option<u64> {
+        (self.bytes_until_spare() == 0).then(|| self.next_segment_bytes())
+    }
+
+    /// The bytes that can be written before the journal takes more room on the disk.
+    pub(crate) fn bytes_until_spare(&self) -> u64 {
+        if let Some(spare) = &self.spare {
+            return self.room_bytes() + spare.bytes / 2;
+        }
         let longest = self.options.segment_bytes;
         let active_bytes = self
             .active
             .bytes
             .clamp(next_segment_bytes(longest, 0), longest);
-        let is_time = self.spare.is_none() && self.room_bytes() < active_bytes / 2;
-        is_time.then(|| self.next_segment_bytes())
+        (self.room_bytes() + 1).saturating_sub(active_bytes / 2)
     }
 
     fn next_segment_bytes(&self) -> u64 {

@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use batchkv_consensus::DiskState;
 use batchkv_protocol::{Operation, Refusal};
+#[cfg(feature = "simulation")]
+use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use batchkv_store::memory_limit;
 
 use super::cluster_view::ClusterView;
@@ -135,6 +137,8 @@ impl DiskRoom {
                 continue;
             };
             partitions.insert(partition, writes);
+            #[cfg(feature = "simulation")]
+            let is_full = is_full && !budget_mutant::is(BudgetMutant::FullMemberStays);
             if is_full && writes == Writes::All {
                 dispensable.insert(partition, incarnation::group(partition, local.incarnation));
             }
@@ -143,12 +147,22 @@ impl DiskRoom {
             !dispensable.is_empty() && dispensable.len() == partitions.len(),
             Relaxed,
         );
-        *self.partitions.lock() = partitions;
         self.is_any_full.store(!servers.is_empty(), Relaxed);
+        self.set_partitions(partitions);
         let shrunk = if is_full { shrunk_group(view) } else { None };
         self.own
             .set_groups(dispensable.values().copied().collect(), shrunk);
         dispensable.into_keys().collect()
+    }
+
+    fn set_partitions(&self, new: BTreeMap<u32, Writes>) {
+        let mut old = self.partitions.lock();
+        let has_less_room =
+            |(partition, writes)| writes < old.get(partition).unwrap_or(&Writes::All);
+        if new.iter().any(has_less_room) {
+            self.own.recall_proposals();
+        }
+        *old = new;
     }
 }
 

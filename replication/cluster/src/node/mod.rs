@@ -205,7 +205,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         let _ended = self
             .shared
             .consensus
-            .limit_logs(crate::limits::log_pool_bytes(max_bytes));
+            .limit_logs(system::log_pool_bytes(max_bytes));
     }
 
     /// The memory that puts may still take.

@@ -73,6 +73,8 @@ pub(super) fn config() -> Config {
     config
 }
 
+pub(super) use crate::limits::log_pool_bytes;
+
 /// Resolves `host:port`.
 pub(super) async fn lookup(host: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host(host).await?.collect())

@@ -47,6 +47,15 @@ pub(super) fn config() -> Config {
     }
 }
 
+/// The least pool has 4 KiB, so that it cuts even these logs.
+pub(super) fn log_pool_bytes(max_bytes: u64) -> usize {
+    use batchkv_simulation::budget_mutant::{self, BudgetMutant};
+    if budget_mutant::is(BudgetMutant::LogPoolIgnored) {
+        return usize::MAX;
+    }
+    crate::limits::log_pool_bytes(max_bytes) >> 13
+}
+
 pub(super) async fn lookup(host: &str) -> io::Result<Vec<SocketAddr>> {
     net::lookup(host)
 }

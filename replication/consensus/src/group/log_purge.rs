@@ -48,9 +48,11 @@ pub(crate) async fn keep_bounded(
         };
         least_bytes = log.bytes();
         let applied = *applied.borrow_and_update();
-        if let Some(last) = last.filter(|last| *last > 0)
-            && purge(&raft, last.min(applied)).await.is_none()
-        {
+        let Some(last) = last.filter(|last| *last > 0) else {
+            continue;
+        };
+        log.expect_purge(last.min(applied));
+        if purge(&raft, last.min(applied)).await.is_none() {
             return;
         }
     }

@@ -138,13 +138,8 @@ async fn begin(
     let recovers = recovers && !mutant::is(Mutant::ForgetfulVoter);
     let votes = persistent.vote.is_none() && !recovers;
     let position = (persistent.time_millis, persistent.meta.clone());
-    let log = SharedLog::new(
-        (node, ends.single_voter.clone()),
-        persistent,
-        journal,
-        Rc::clone(&rpc.log_pool),
-        appended,
-    );
+    let voter = (node, ends.single_voter.clone());
+    let log = SharedLog::new(voter, persistent, journal, rpc.log_pool.clone(), appended);
     let peers = PeerFactory {
         rpc: Rc::clone(rpc),
         group,
@@ -163,14 +158,8 @@ async fn begin(
     let raft = Raft::new(node, openraft, peers, log.clone(), adapter).await;
     let raft = raft.map_err(|error| StartError::Config(error.to_string()))?;
     let last_contact = &ends.last_contact;
-    let member = GroupRpcHandler::new(
-        (&raft, &log),
-        rpc,
-        group,
-        last_contact,
-        votes,
-        (had, recovers),
-    );
+    let past = (had, recovers);
+    let member = GroupRpcHandler::new((&raft, &log), rpc, group, last_contact, votes, past);
     rpc.open(group, Rc::clone(&member) as Rc<dyn crate::rpc::RpcHandler>);
     let proposer = Proposer {
         node,

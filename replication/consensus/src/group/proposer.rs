@@ -13,7 +13,7 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ProposeError;
-use crate::journal::EntrySource;
+use crate::journal::{EntrySource, GroupJournal};
 use crate::limits::ROOM_POLL_TIME;
 use crate::monotonic_clock;
 use crate::proposal_batcher::{BatchDecision, ProposalBatcher};
@@ -45,10 +45,16 @@ pub(crate) struct Proposer {
 impl Proposer {
     pub(crate) async fn run(self, mut submissions: mpsc::UnboundedReceiver<Submission>) {
         let this = Rc::new(self);
-        let mut rounds = ProposalBatcher::default();
+        let mut rounds = ProposalBatcher::<WaitingProposal>::default();
         let mut under_way = FuturesUnordered::new();
         let mut ticket = 0;
+        let mut recalls = this.recalls();
         loop {
+            if std::mem::replace(&mut recalls, this.recalls()) != recalls {
+                rounds
+                    .recall()
+                    .for_each(|waiting| waiting.caller.refuse(&ProposeError::Busy));
+            }
             let now = monotonic_clock::now();
             // A former leader appends nothing, and sends its callers away at once.
             let must_wait = !this.log.has_room(EntrySource::Proposer) && this.is_leader();
@@ -75,6 +81,9 @@ impl Proposer {
                 Some(begun) = under_way.next() => rounds.done(begun),
                 submission = submissions.recv() => {
                     let Some(submission) = submission else { break };
+                    if rounds.is_empty() {
+                        recalls = this.recalls();
+                    }
                     rounds.push(submission.bytes, submission.waiting);
                     while let Ok(more) = submissions.try_recv() {
                         rounds.push(more.bytes, more.waiting);
@@ -123,6 +132,10 @@ impl Proposer {
             };
             give_up(&this.tickets, ticket, &error);
         }
+    }
+
+    fn recalls(&self) -> u64 {
+        self.log.journal().map_or(0, GroupJournal::recalls)
     }
 
     /// The newest term that this member knows.

@@ -90,7 +90,7 @@ impl GroupRpcHandler {
             Request::Append(append, shared) => {
                 let last_contact = monotonic_clock::now();
                 if !append.entries.is_empty() {
-                    self.wait_for_room().await?;
+                    self.wait_for_room(append.leader_commit).await?;
                 }
                 let appended = self.append(append).await?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
@@ -157,14 +157,11 @@ impl GroupRpcHandler {
     }
 
     /// After a refusal the leader sends its entries again.
-    async fn wait_for_room(&self) -> Result<(), RefusedRequest> {
+    async fn wait_for_room(&self, leader_commit: Option<LogId>) -> Result<(), RefusedRequest> {
         let room = timeout(ROOM_WAIT_MAX, self.log.wait_for_room(EntrySource::Leader)).await;
-        if room.is_err()
-            || self
-                .log
-                .journal()
-                .is_some_and(GroupJournal::refuses_entries)
-        {
+        let are_committed = leader_commit > self.log.last();
+        let refuses = |journal: &GroupJournal| journal.refuses_entries(are_committed);
+        if room.is_err() || self.log.journal().is_some_and(refuses) {
             return Err(RefusedRequest::Failed);
         }
         Ok(())

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_journal::notice;
-use batchkv_journal::{CheckpointWriter, DiskBudget, Durability};
+use batchkv_journal::{CheckpointWriter, CommitSignals as _, DiskBudget, Durability};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{mpsc, oneshot};
@@ -214,6 +214,10 @@ async fn write(
             CheckpointStep::Block(block) => {
                 checkpoint.block(&block)?;
                 budget.copied(block.len());
+                if budget.must_wait(log.written_bytes()) {
+                    // Only a measurement releases room.
+                    log.signals.work();
+                }
             }
             CheckpointStep::SyncIfDue => checkpoint.sync_if_due()?,
             CheckpointStep::Finish => return budget.finish(checkpoint, log),

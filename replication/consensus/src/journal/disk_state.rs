@@ -3,6 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+#[cfg(feature = "simulation")]
+use batchkv_simulation::budget_mutant::{self, BudgetMutant};
+use tokio::time::Instant;
+
+/// The time in which leaders learn that a disk is full.
+const NEWS_TIME: Duration = Duration::from_millis(300);
 
 /// A node with a full disk keeps the remaining room for its next checkpoint. So it takes entries only for groups that need it.
 /// A group whose records were deleted meanwhile catches up, also by a snapshot.
@@ -11,6 +19,8 @@ pub struct DiskState {
     pub(super) is_full: Arc<AtomicBool>,
     pub(super) is_log_full: AtomicBool,
     pub(super) checkpoint_bytes: AtomicU64,
+    full_since: Mutex<Option<Instant>>,
+    recalls: AtomicU64,
     groups: Mutex<GroupNeeds>,
 }
 
@@ -35,6 +45,10 @@ impl DiskState {
 
     /// Sets an upper bound on the length of the next checkpoint.
     pub fn expect_checkpoint(&self, bytes: u64) {
+        #[cfg(feature = "simulation")]
+        if budget_mutant::is(BudgetMutant::NoRoomForCheckpoint) {
+            return;
+        }
         self.checkpoint_bytes.store(bytes, Relaxed);
     }
 
@@ -44,6 +58,37 @@ impl DiskState {
             dispensable,
             shrunk,
         };
+    }
+
+    /// Makes all groups refuse their waiting proposals as busy. They were admitted when disks had more room.
+    pub fn recall_proposals(&self) {
+        self.recalls.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn recalls(&self) -> u64 {
+        self.recalls.load(Relaxed)
+    }
+
+    pub(super) fn set_full(&self, is_full: bool) {
+        let was_full = self.is_full.swap(is_full, Relaxed);
+        if is_full && !was_full {
+            *self.full_since() = Some(Instant::now());
+            self.recall_proposals();
+        }
+    }
+
+    /// Whether the disk is full, and leaders may still admit puts for it.
+    pub(super) fn is_newly_full(&self) -> bool {
+        self.is_full.load(Relaxed)
+            && self
+                .full_since()
+                .is_some_and(|since| since.elapsed() < NEWS_TIME)
+    }
+
+    fn full_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.full_since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn is_dispensable(&self, group: u32) -> bool {

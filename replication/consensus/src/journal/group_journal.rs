@@ -61,14 +61,24 @@ impl GroupJournal {
         !self.is_synced && (self.copy_window.is_full() || self.writer.is_behind(source))
     }
 
-    /// See [`DiskState`](super::DiskState).
-    pub(crate) fn refuses_entries(&self) -> bool {
+    /// The number of [recalls](super::DiskState::recall_proposals) so far.
+    pub(crate) fn recalls(&self) -> u64 {
+        if self.is_synced {
+            0
+        } else {
+            self.writer.state.recalls()
+        }
+    }
+
+    /// See [`DiskState`](super::DiskState). `are_committed` tells whether the group has committed entries without this member.
+    pub(crate) fn refuses_entries(&self, are_committed: bool) -> bool {
         let state = &self.writer.state;
         if self.is_synced || !state.is_full.load(Ordering::Relaxed) {
             return false;
         }
-        // A backlog may have puts that only the others had room for.
-        let is_harmful = state.is_dispensable(self.group) || self.writer.budget.is_overdrawn();
+        // A backlog may have puts that only the others had room for. The members that have it go on, or no delete could follow.
+        let is_too_much = are_committed && self.writer.budget.is_overdrawn();
+        let is_harmful = state.is_dispensable(self.group) || is_too_much;
         is_harmful && !state.gains_room_from(self.group)
     }
 

@@ -228,6 +228,7 @@ impl LogWriter {
     pub(crate) fn is_behind(&self, source: EntrySource) -> bool {
         let grace_bytes = match source {
             EntrySource::Proposer => 0,
+            EntrySource::Leader if self.state.is_newly_full() => return true,
             EntrySource::Leader => 2 * self.waiting_bytes_max,
         };
         let waiting_bytes = self.log.waiting_bytes() as u64;
@@ -299,8 +300,7 @@ impl LogCommitter {
     /// Measures the disk, prepares the next segment, and publishes the state.
     fn maintain(&mut self, now: std::time::Instant) {
         let checkpoint_bytes = self.state.checkpoint_bytes.load(Ordering::Relaxed);
-        self.budget
-            .measure(&self.disk, self.log.written_bytes(), checkpoint_bytes);
+        self.budget.measure(&self.disk, &self.log, checkpoint_bytes);
         if self.budget.is_due() {
             self.log.signals.progress();
         }
@@ -310,9 +310,7 @@ impl LogCommitter {
         self.state
             .is_log_full
             .store(self.log.is_full(), Ordering::Relaxed);
-        self.state
-            .is_full
-            .store(self.log.is_full() || is_exhausted, Ordering::Relaxed);
+        self.state.set_full(self.log.is_full() || is_exhausted);
     }
 
     /// Writes the appended records and syncs them. With `is_beside` later records are written meanwhile.

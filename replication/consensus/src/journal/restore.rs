@@ -18,8 +18,8 @@ use crate::memory_log::MemoryLog;
 use crate::state_machine::{CommittedEntry, Proposal};
 use crate::types::{Entry, FormerState, LogId, SnapshotMeta, StoredMembership, Vote};
 
-/// Most bytes of applied entries that are kept for followers that lack them.
-const APPLIED_BYTES_MAX: usize = 1 << 20;
+/// All groups together keep one part in this many of a segment of applied entries, for followers that lack them: 16 MiB by default.
+const APPLIED_PART: u64 = 8;
 
 /// Receives the groups' states while a journal is read. Each error ends the start, and gives the reason.
 pub trait Restore {
@@ -140,6 +140,7 @@ pub fn restore(
         left: BTreeMap::new(),
         headless: BTreeSet::new(),
         metadata: Bytes::new(),
+        applied_bytes_max: (durability.segment_bytes / APPLIED_PART) as usize,
         progress: Progress::new(Arc::clone(&durability.notice)),
     };
     let (journal, _) = open(Arc::clone(&disk), options, &mut reading)?;
@@ -172,6 +173,7 @@ struct JournalReplay<'a, R> {
     /// record must say so.
     headless: BTreeSet<u32>,
     metadata: Bytes,
+    applied_bytes_max: usize,
     progress: Progress,
 }
 
@@ -248,6 +250,7 @@ impl<R: Restore> JournalReplay<'_, R> {
 
     /// Applies a record to the persistent state of a group.
     fn change(&mut self, group: u32, record: Record) -> Result<(), String> {
+        let kept_bytes = self.applied_bytes_max / self.groups.len().max(1);
         let Some(persistent) = self.groups.get_mut(&group) else {
             self.headless.insert(group);
             return Ok(());
@@ -262,6 +265,7 @@ impl<R: Restore> JournalReplay<'_, R> {
                 checked.map_err(|error| error.to_string())?;
                 persistent.log.append(entries);
                 persistent.apply(group, committed, self.restore)?;
+                persistent.shorten_log(kept_bytes);
             }
             Record::State(state) => {
                 self.restore.install(group)?;
@@ -328,14 +332,15 @@ impl PersistentState {
                 self.apply_one(group, entry, restore)?;
             }
         }
-        if self.log.bytes() > 2 * APPLIED_BYTES_MAX {
-            let last = self
-                .log
-                .purgeable(APPLIED_BYTES_MAX)
-                .min(self.meta.last_log_id);
+        Ok(())
+    }
+
+    /// Drops applied entries down to `kept_bytes`, once the log has twice as many.
+    fn shorten_log(&mut self, kept_bytes: usize) {
+        if self.log.bytes() > 2 * kept_bytes {
+            let last = self.log.purgeable(kept_bytes).min(self.meta.last_log_id);
             last.into_iter().for_each(|last| self.log.purge(last));
         }
-        Ok(())
     }
 
     fn apply_one(
@@ -446,6 +451,7 @@ mod tests {
                 left: BTreeMap::new(),
                 headless: BTreeSet::new(),
                 metadata: Bytes::new(),
+                applied_bytes_max: 1 << 20,
                 progress: Progress::new(Arc::new(drop)),
             };
             for (sequence, record) in (1..).zip(records) {

@@ -11,6 +11,7 @@
     reason = "`tokio_unstable` is tokio's, and no feature of ours"
 )]
 
+mod log_memory;
 pub(crate) mod operation_log;
 mod referee;
 mod scenarios;

@@ -1,9 +1,10 @@
 //! The state machine of the simulations: a list of all operations in order.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use batchkv_simulation::mutant::{self, Mutant};
 use bytes::{Buf, Bytes};
@@ -15,6 +16,11 @@ use crate::{CommittedEntry, SnapshotImport, SnapshotStream, StateMachine};
 
 /// Operations in one chunk of a snapshot. The number is small, so that a transfer has many chunks.
 const CHUNK_OPERATIONS: usize = 16;
+
+thread_local! {
+    /// The node whose state machine applies nothing at present.
+    pub(super) static STALLED_NODE: Cell<Option<u64>> = const { Cell::new(None) };
+}
 
 /// All operations that a member has applied. The test reads the same list.
 pub(super) type Operations = Rc<RefCell<Vec<u64>>>;
@@ -51,6 +57,9 @@ impl StateMachine for OperationLog {
         &mut self,
         entries: Vec<CommittedEntry<AppendedFlag>>,
     ) -> Result<Vec<Option<usize>>, String> {
+        while STALLED_NODE.get() == Some(self.node) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         let mut answers = Vec::new();
         let (mut operations, mut referee) =
             (self.operations.borrow_mut(), self.referee.borrow_mut());

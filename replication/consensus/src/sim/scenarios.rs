@@ -15,7 +15,7 @@ use crate::transport::memory::Faults;
 use crate::{ChangeError, Config, ProposeError, ReadError, SnapshotFailure, SnapshotRules};
 
 /// Runs a case in a cluster of three voters that has a leader.
-fn with_three<F>(config: Config, case: F)
+pub(super) fn with_three<F>(config: Config, case: F)
 where
     F: AsyncFnOnce(&SimCluster) -> Result<(), String>,
 {
@@ -29,7 +29,7 @@ where
     outcome.expect("the case holds");
 }
 
-fn followers(cluster: &SimCluster) -> Vec<u64> {
+pub(super) fn followers(cluster: &SimCluster) -> Vec<u64> {
     let leader = cluster.leader().map(|member| member.id);
     let ids = cluster.ids().into_iter();
     ids.filter(|id| Some(*id) != leader).collect()
@@ -241,7 +241,7 @@ fn a_change_of_the_voters_that_its_leader_did_not_finish_is_finished_by_the_next
 }
 
 /// Cuts off a follower until it lacks far more entries than the log has.
-async fn leave_behind(cluster: &SimCluster) -> Result<u64, String> {
+pub(super) async fn leave_behind(cluster: &SimCluster) -> Result<u64, String> {
     let follower = followers(cluster)[0];
     cluster.cut_off(follower);
     for _ in 0..600 {
@@ -305,25 +305,6 @@ fn a_lagging_member_gets_a_snapshot_over_a_bad_network() {
                 member.operations.borrow().len() > 600
             })
             .await?;
-        assert!(cluster.referee.borrow().installs > 0, "it came by entries");
-        Ok(())
-    });
-}
-
-#[test]
-#[ignore = "full tier"]
-fn an_absent_member_costs_the_others_no_more_than_their_pool() {
-    const POOL_BYTES: usize = 16 << 10;
-    with_three(Config::default(), async |cluster| {
-        for member in cluster.all() {
-            member.groups.limit_logs(POOL_BYTES);
-        }
-        leave_behind(cluster).await?;
-        for member in cluster.all() {
-            let bytes = member.handle.status().log_bytes;
-            assert!(bytes <= POOL_BYTES / 2 * 3, "{}: {bytes}", member.id);
-        }
-        cluster.settle().await?;
         assert!(cluster.referee.borrow().installs > 0, "it came by entries");
         Ok(())
     });

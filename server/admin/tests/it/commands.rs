@@ -181,7 +181,13 @@ fn whoever_waits_for_a_whole_cluster_is_told_what_it_lacks() {
     gone.servers[2].state = ServerState::Gone;
     gone.servers[2].heard_millis = None;
     type Case = (&'static str, fn(&mut ClusterStatus));
-    let cases: [Case; 7] = [
+    let cases: [Case; 8] = [
+        (
+            "server 2 at 127.0.0.1:1 is catching up by snapshots",
+            |it| {
+                it.servers[1].copies = 1;
+            },
+        ),
         ("server 2 at 127.0.0.1:1 is silent", |it| {
             it.servers[1].heard_millis = Some(2000);
         }),

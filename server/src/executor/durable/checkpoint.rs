@@ -94,8 +94,7 @@ impl<E: Exportable> Checkpointer<E> {
             files.map_or(0, |files| files.garbage_bytes(self.store.disk.free_bytes()));
         log.budget.expect_garbage(garbage_bytes);
         let needed_bytes = files.map_or_else(|| engine.live_bytes(), DiskEngine::scratch_bytes);
-        log.budget
-            .measure(&self.store.disk, log.written_bytes(), needed_bytes);
+        log.budget.measure(&self.store.disk, log, needed_bytes);
         let is_due = log.budget.is_due() || files.is_some_and(DiskEngine::is_due);
         let may_begin = self.saving.is_none() && log.fault().is_none() && !log.is_closed();
         if is_due && may_begin && Instant::now() >= self.from {

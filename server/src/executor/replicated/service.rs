@@ -161,22 +161,7 @@ async fn join_and_serve<E: Exportable>(
     let beside = async {
         if let Ok(mut handle) = handle.await {
             member.ready().await;
-            let shown = Arc::downgrade(&member);
-            handle.observer.cluster = Some(Arc::new(move || Some(shown.upgrade()?.status())));
-            let shown = Arc::downgrade(&member);
-            let is_ready = move || shown.upgrade().is_some_and(|member| member.is_ready());
-            let is_ready = move || stopping.has_changed().is_ok() && is_ready();
-            let _set_once = handle
-                .observer
-                .is_ready
-                .get_or_insert_default()
-                .set(Box::new(is_ready));
-            let shown = Arc::downgrade(&member);
-            let full_servers = move || shown.upgrade().map_or(Vec::new(), |it| it.full_servers());
-            handle.observer.full_servers = Some(Arc::new(full_servers));
-            let shown = Arc::downgrade(&member);
-            let full_disks = move || shown.upgrade().map_or(Vec::new(), |it| it.full_disks());
-            handle.observer.full_disks = Some(Arc::new(full_disks));
+            show(&member, &mut handle.observer, stopping);
             let observer = handle.observer().clone();
             started(handle);
             publish_load(&member, &observer).await;
@@ -192,6 +177,29 @@ async fn join_and_serve<E: Exportable>(
         Some(EndReason::Lost(reason)) => Err(MemberError::Lost(reason)),
         Some(EndReason::Drained) | None => Ok(Some(totals)),
     }
+}
+
+/// Lets the observer ask the member, without keeping it alive. `stopping` closes when the server begins to stop.
+fn show<E: Exportable>(
+    member: &Arc<Member<E>>,
+    observer: &mut Observer,
+    stopping: tokio::sync::watch::Receiver<()>,
+) {
+    let shown = Arc::downgrade(member);
+    observer.cluster = Some(Arc::new(move || Some(shown.upgrade()?.status())));
+    let shown = Arc::downgrade(member);
+    let is_ready = move || shown.upgrade().is_some_and(|member| member.is_ready());
+    let is_ready = move || stopping.has_changed().is_ok() && is_ready();
+    let _set_once = observer
+        .is_ready
+        .get_or_insert_default()
+        .set(Box::new(is_ready));
+    let shown = Arc::downgrade(member);
+    let full_servers = move || shown.upgrade().map_or(Vec::new(), |it| it.full_servers());
+    observer.full_servers = Some(Arc::new(full_servers));
+    let shown = Arc::downgrade(member);
+    let full_disks = move || shown.upgrade().map_or(Vec::new(), |it| it.full_disks());
+    observer.full_disks = Some(Arc::new(full_disks));
 }
 
 /// Becomes a member. The cluster that admitted the server may cease to exist before the server appears in its

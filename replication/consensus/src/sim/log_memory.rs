@@ -1,0 +1,45 @@
+//! Logs stay within their pool while a member stands still.
+
+use super::operation_log::STALLED_NODE;
+use super::scenarios::{followers, leave_behind, with_three};
+use crate::Config;
+
+const POOL_BYTES: usize = 16 << 10;
+
+#[test]
+#[ignore = "full tier"]
+fn an_absent_member_costs_the_others_no_more_than_their_pool() {
+    with_three(Config::default(), async |cluster| {
+        for member in cluster.all() {
+            member.groups.limit_logs(POOL_BYTES);
+        }
+        leave_behind(cluster).await?;
+        for member in cluster.all() {
+            let bytes = member.handle.status().log_bytes;
+            assert!(bytes <= POOL_BYTES / 2 * 3, "{}: {bytes}", member.id);
+        }
+        cluster.settle().await?;
+        assert!(cluster.referee.borrow().installs > 0, "it came by entries");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_follower_that_applies_nothing_takes_no_more_entries_than_its_pool() {
+    with_three(Config::default(), async |cluster| {
+        let follower = cluster.member(followers(cluster)[0]).ok_or("gone")?;
+        follower.groups.limit_logs(POOL_BYTES);
+        STALLED_NODE.set(Some(follower.id));
+        for _ in 0..600 {
+            cluster.write_one().await?;
+        }
+        let bytes = follower.handle.status().log_bytes;
+        assert!(
+            (POOL_BYTES / 2..POOL_BYTES / 2 * 3).contains(&bytes),
+            "{bytes}"
+        );
+        STALLED_NODE.set(None);
+        Ok(())
+    });
+}

@@ -1,0 +1,30 @@
+//! Deliberate faults by which a member exceeds its memory or its disk. The simulation must detect them.
+
+use std::cell::Cell;
+
+/// A fault of every server of this thread's world.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BudgetMutant {
+    /// Each log keeps its own limit, whatever the server's memory.
+    LogPoolIgnored,
+    /// The log leaves no room for the next checkpoint.
+    NoRoomForCheckpoint,
+    /// A member with a full disk keeps its leaderships, and takes entries.
+    FullMemberStays,
+}
+
+thread_local! {
+    static CHOSEN: Cell<Option<BudgetMutant>> = const { Cell::new(None) };
+}
+
+/// Selects the fault until the next world [begins](crate::begin).
+pub fn choose(mutant: Option<BudgetMutant>) {
+    CHOSEN.set(mutant);
+}
+
+/// Whether this is the selected fault.
+#[must_use]
+pub fn is(mutant: BudgetMutant) -> bool {
+    CHOSEN.get() == Some(mutant)
+}
