@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import time
 from collections.abc import Callable, Iterable
@@ -54,6 +55,11 @@ class Server(NamedTuple):
     def wait_for_whole_cluster(self) -> None:
         run("batchkv-admin", "--hosts", self.host, "status", "--wait", RUN_SECS_MAX)
 
+    def memory_mib(self, field: str = "VmHWM") -> int:
+        """By default the peak of its resident size."""
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(re.search(rf"{field}:\s+(\d+)", status)[1]) >> 10
+
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
@@ -69,10 +75,10 @@ class Servers(ExitStack):
         self._ports = [f"--{name}-listen=127.0.0.1:0" for name in ports]
         self._started = 0
 
-    def start(self, *flags: object, listen: str = "127.0.0.1:0", **variables: str) -> Server:
+    def start(self, *flags: object, listen: str = "127.0.0.1:0", wrapper: Iterable[str] = (), **variables: str) -> Server:
         self._started += 1
         log = self._directory / f"server-{self._started}.log"
-        command = [self._program, f"--listen={listen}", *self._ports, *map(str, flags)]
+        command = [*wrapper, self._program, f"--listen={listen}", *self._ports, *map(str, flags)]
         environment = os.environ | {"RUST_LOG": ""} | variables
         with log.open("w") as errors:
             process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True, env=environment)

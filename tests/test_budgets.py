@@ -5,19 +5,24 @@ from __future__ import annotations
 import json
 import os
 import re
-import signal
+import select
 import subprocess
+import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from logged_servers import Server, Servers, wait_until
-from support import CHECKOUT, NO_TIME_LIMIT, PROGRAMS, run
+from confinement import Confinement, why_not
+from logged_servers import LONE_MEMBER, Server, Servers, wait_until
+from nemesis_budgets import Trial
+from support import CHECKOUT, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
 from test_full_disk import disk, fill, put
+from test_redis_clients import Peer
 
 pytestmark = pytest.mark.full
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="a disk of its own needs root")
+needs_confinement = pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
 
 OK = b"+OK\r\n"
 # Ten of them have about a MiB.
@@ -26,13 +31,8 @@ TRIES_MAX = 10
 KINDS = {"single": (), "lsm": ("--engine=lsm",), "member": ("--cluster", "--bootstrap", "--replicas=1")}
 
 
-def mib_of(server: Server, field: str = "VmHWM") -> int:
-    status = Path(f"/proc/{server.process.pid}/status").read_text()
-    return int(re.search(rf"{field}:\s+(\d+)", status)[1]) >> 10
-
-
 def puts(server: Server, keys: Iterable[int]) -> Iterator[bytes]:
-    """Leaves timeouts out: on a small disk a put may wait for a whole checkpoint, which takes long on a busy machine."""
+    """Leaves timeouts out: on a disk that is full of records a put may wait for a whole checkpoint, which takes long on a busy machine."""
     with closing(server.connect()) as peer:
         for key in keys:
             replies = (peer.ask("SET", key, VALUE) for _ in range(TRIES_MAX))
@@ -90,24 +90,19 @@ def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_pa
         if any((tmp_path / "data").glob("image-*")):
             break
     keys = sorted(server.ask("KEYS", "*").split())
-    peak_mib = mib_of(server)
+    peak_mib = server.memory_mib()
     server.kill()
     again = servers.start(*flags)
-    assert mib_of(again) <= peak_mib + 10
+    assert again.memory_mib() <= peak_mib + 10
     assert sorted(again.ask("KEYS", "*").split()) == keys
 
 
+@needs_confinement
+@pytest.mark.parametrize("kind", ["members", "cache", "lsm"])
 @pytest.mark.loaded_cluster
-def test_members_stay_within_256_mib_while_one_hangs_and_catches_up(servers: Servers) -> None:
-    first, second, hung = servers.three("--max-memory=74MiB")
-    hung.process.send_signal(signal.SIGSTOP)
-    # Writes may time out until its partitions have other leaders.
-    stored = (reply for reply in puts(first, (number % 500 for number in range(3100))) if reply == OK)
-    for _ in range(3000):
-        next(stored)
-    hung.process.send_signal(signal.SIGCONT)
-    first.wait_for_whole_cluster()
-    assert max(map(mib_of, (first, second, hung))) < 256
+def test_full_servers_keep_their_budgets_through_all_faults(tmp_path: Path, kind: str) -> None:
+    with Trial(kind, 2, 256, PROGRAMS, tmp_path) as trial:
+        print(trial.run())
 
 
 @needs_root
@@ -138,7 +133,7 @@ def test_a_member_with_a_full_disk_says_so_and_steps_aside(servers: Servers, tmp
 
 def test_idle_http_connections_keep_no_copy_of_a_long_value(servers: Servers) -> None:
     server = servers.start("--threads=2", "--idle-timeout=600")
-    before_mib = mib_of(server, "VmRSS")
+    before_mib = server.memory_mib("VmRSS")
     with ExitStack() as connections:
         for _ in range(100):
             connection = connections.enter_context(closing(server.http()))
@@ -146,4 +141,52 @@ def test_idle_http_connections_keep_no_copy_of_a_long_value(servers: Servers) ->
             connection.getresponse().read()
             connection.request("GET", "/v1/keys/key")
             assert connection.getresponse().read() == 10 * VALUE.encode()
-        assert mib_of(server, "VmRSS") - before_mib < 40
+        assert server.memory_mib("VmRSS") - before_mib < 40
+
+
+@needs_root
+@pytest.mark.loaded_cluster
+def test_a_leader_with_room_takes_deletes_after_a_burst_has_filled_its_followers(servers: Servers, tmp_path: Path) -> None:
+    with disk(tmp_path / "one", "250m") as (one, _), disk(tmp_path / "other", "300m") as (other, _):
+        first = servers.start("--cluster", "--bootstrap", "--data-dir", tmp_path / "data")
+        for small in (one, other):
+            servers.start("--cluster", "--join", first.host, "--data-dir", small / "data")
+        first.wait_for_whole_cluster()
+        load = "--mix=update=1 --chooser=uniform --no-load --value-bytes=20000 --in-flight=8000 --operations=20000".split()
+        subprocess.run([PROGRAMS / "batchkv-client", "--hosts", first.host, *load, *NO_TIME_LIMIT], capture_output=True, check=False)
+        wait_until("the refusal", lambda: b"disk is full" in first.ask("SET", uuid.uuid4(), VALUE))
+        wait_until("the flush", lambda: first.ask("FLUSHALL") == OK)
+        first.wait_for_whole_cluster()
+        assert not any("no checkpoint was written" in log.read_text() for log in tmp_path.glob("*.log"))
+
+
+def test_a_drain_names_the_server_that_lacks_memory(servers: Servers) -> None:
+    first = servers.start(*LONE_MEMBER)
+    assert set(puts(first, range(400))) == {OK}
+    servers.start("--cluster", "--join", first.host, "--max-memory=20MiB")
+    command = ["timeout", str(RUN_SECS_MAX), PROGRAMS / "batchkv-admin", "--hosts", first.host, "drain", "1"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as drain:
+        assert any(re.search("server 2 needs about .* may use 20.0 MiB: raise its --max-memory", line) for line in drain.stderr)
+        drain.terminate()
+
+
+@pytest.fixture
+def confined(servers: Servers, tmp_path: Path) -> Iterator[tuple[Server, list[Peer]]]:
+    """A nearly full server in 256 MiB, with many clients."""
+    with Confinement(tmp_path / "disk", 256, 64) as place, ExitStack() as stack:
+        if not place.group:
+            pytest.skip("the test needs a control group")
+        server = servers.start(wrapper=place.wrapper())
+        stack.callback(server.kill)
+        assert set(puts(server, range(1400))) == {OK}
+        yield server, [stack.enter_context(closing(server.connect())) for _ in range(300)]
+
+
+@needs_confinement
+def test_many_clients_with_long_values_do_not_end_a_full_server(confined: tuple[Server, list[Peer]]) -> None:
+    server, peers = confined
+    assert {peer.ask("SET", "long", 10 * VALUE) for peer in peers} == {OK}
+    for peer in peers:
+        peer.send(b"GET long\r\n")
+    wait_until("the start of each reply", lambda: len(select.select(peers, [], [], 0)[0]) == len(peers))
+    assert server.memory_mib() < 256

@@ -40,6 +40,9 @@ class Peer:
         self._socket.connect(address)
         self._replies = self._socket.makefile("rb")
 
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
     def send(self, data: bytes) -> None:
         self._socket.sendall(data)
 
