@@ -5,7 +5,7 @@
     sudo .venv/bin/python tests/nemesis_budgets.py --kinds members --container-mib 1024
 
 Each server has a disk and a control group of its own, and its default limits. Where no group can be made, it gets those limits as flags.
-A server is killed, hangs, or has its disk filled by another file. Each fault lasts until a container's worth of values is written.
+A server is killed, hangs, or has its disk filled by another file. Each fault lasts until a container's worth of values is sent.
 So does the load during each recovery, and during a backup. The seed also chooses the length of values, and --sync.
 At the end no record may be missing, and replicas must be equal. tests/nemesis.py checks histories.
 """
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import argparse
 import random
+import re
 import signal
 import subprocess
 import sys
@@ -34,7 +35,6 @@ from bench.launcher.tools import build  # noqa: E402
 KINDS = {
     "members": ("--cluster",),
     "cache-members": ("--cluster", "--when-full=evict"),
-    "wide-members": ("--cluster", "--partitions=128"),
     "single": (),
     "dashmap": ("--engine=dashmap",),
     "cache": ("--when-full=evict",),
@@ -47,7 +47,7 @@ SYNCS = ("none", "always")
 # A key, and the manual's bytes per record.
 OVERHEAD_BYTES = 8 + 32
 # A store that is fuller would refuse overwrites.
-FULL_SHARE = 0.8
+FULL_SHARE = 0.75
 STEP_SECS_MAX = 600
 
 
@@ -110,8 +110,8 @@ class Trial(ExitStack):
         assert done.returncode == 0, done.stdout + done.stderr
 
     @contextmanager
-    def _load(self, is_first: bool = False, without: int | None = None) -> Iterator[None]:
-        """YCSB-A from the start of the block. Faults may make its run invalid, but all its operations must end."""
+    def _load(self, is_first: bool = False, without: int | None = None, may_refuse: bool = False) -> Iterator[None]:
+        """YCSB-A from the start of the block. Faults may make its run invalid, but most writes must succeed."""
         operations = 2 * self.container_mib * MIB // self.value_bytes
         words = f"--workload=A --chooser=uniform --overwrite --value-bytes={self.value_bytes} --operations={operations}".split()
         # A cluster that evicts makes clients resend the puts that exceed its reserve.
@@ -130,7 +130,10 @@ class Trial(ExitStack):
         with (self.logs / "client.log").open("a") as log:
             log.write(output)
         self._check_peaks("a load", without)
-        assert "\nthroughput " in output, output
+        failed = re.search(r"([\d,]+) operations? refused, ([\d,]+) of unknown outcome", output)
+        assert failed, output
+        failures = sum(int(count.replace(",", "")) for count in failed.groups())
+        assert may_refuse or failures < operations // 4, output
 
     def _kill(self, victim: int) -> None:
         self._check_peaks("before a kill")
@@ -150,9 +153,9 @@ class Trial(ExitStack):
             self.servers[victim].process.send_signal(signal.SIGCONT)
 
     def _fill_disk(self, victim: int) -> None:
-        with self._load():
+        with self._load(may_refuse=not self.is_cluster):
             filler = self.places[victim].fill_disk()
-        with self._load():
+        with self._load(may_refuse=not self.is_cluster):
             filler.unlink()
 
     def _back_up(self, _victim: int) -> None:

@@ -152,7 +152,7 @@ def test_a_leader_with_room_takes_deletes_after_a_burst_has_filled_its_followers
         for small in (one, other):
             servers.start("--cluster", "--join", first.host, "--data-dir", small / "data")
         first.wait_for_whole_cluster()
-        load = "--mix=update=1 --chooser=uniform --no-load --value-bytes=20000 --in-flight=8000 --operations=20000".split()
+        load = ["--mix=update=1", "--chooser=uniform", "--no-load", "--value-bytes=20000", "--in-flight=8000", "--operations=20000"]
         subprocess.run([PROGRAMS / "batchkv-client", "--hosts", first.host, *load, *NO_TIME_LIMIT], capture_output=True, check=False)
         wait_until("the refusal", lambda: b"disk is full" in first.ask("SET", uuid.uuid4(), VALUE))
         wait_until("the flush", lambda: first.ask("FLUSHALL") == OK)

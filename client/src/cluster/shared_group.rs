@@ -86,7 +86,7 @@ pub(crate) struct SharedGroup {
     current: usize,
     /// Number of operations that were refused for lack of memory or of room on disks, and the last such reason.
     without_room: usize,
-    lack: Refusal,
+    reason: Refusal,
 }
 
 struct GroupMember {
@@ -106,7 +106,7 @@ impl SharedGroup {
             members: Vec::new(),
             current: 0,
             without_room: 0,
-            lack: Refusal::OutOfMemory,
+            reason: Refusal::OutOfMemory,
         };
         group.add(first);
         group
@@ -139,9 +139,9 @@ impl SharedGroup {
     }
 
     fn count_refusal(&mut self, refusal: Answer<'_>) {
-        if let Answer::Refused(lack @ (Refusal::OutOfMemory | Refusal::DiskFull)) = refusal {
+        if let Answer::Refused(reason @ (Refusal::OutOfMemory | Refusal::DiskFull)) = refusal {
             self.without_room += 1;
-            self.lack = lack;
+            self.reason = reason;
         }
     }
 
@@ -166,7 +166,7 @@ impl SharedGroup {
         let refused = needs.fold(MemoryNeed::Delete, Ord::max);
         let (mut remainders, mut next) = (Vec::new(), Vec::new());
         for mut member in self.members {
-            match member.due.refuse_writes(refused, self.lack) {
+            match member.due.refuse_writes(refused, self.reason) {
                 true => remainders.push(member.due),
                 false => next.extend(member.due.end(member.outcomes)),
             }

@@ -49,6 +49,10 @@ pub const COPY_AGAIN_MAX: Duration = Duration::from_secs(16);
 /// How many times its size limit a log may reach while a member that was sent a snapshot still needs its entries.
 pub const COPIED_LOG_TIMES: usize = 2;
 
+/// The most committed entries that may wait for one state machine, in bytes.
+pub(crate) const UNAPPLIED_BYTES_MAX: usize = 32 << 20;
+/// The time in which leaders learn that a disk is full.
+pub(crate) const ANNOUNCEMENT_TIME: Duration = Duration::from_millis(300);
 /// How long entries wait for a purge while the pool of logs is full.
 pub(crate) const PURGE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often waiting entries and snapshots look for room.

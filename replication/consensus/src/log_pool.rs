@@ -7,12 +7,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use crate::config::Config;
-use crate::limits::COPIED_LOG_TIMES;
+use crate::limits::{COPIED_LOG_TIMES, UNAPPLIED_BYTES_MAX};
 
 /// Entries that all members have are dropped whenever the log has grown by one part in this many of its own limit.
 const SHARED_PART: usize = 64;
-/// The most committed entries that may wait for one state machine, in bytes.
-const UNAPPLIED_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogPool {

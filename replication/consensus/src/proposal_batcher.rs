@@ -60,7 +60,7 @@ impl<T> ProposalBatcher<T> {
     }
 
     /// Removes the proposals that are in no batch yet, and returns their callers.
-    pub(crate) fn recall(&mut self) -> impl Iterator<Item = T> {
+    pub(crate) fn cancel(&mut self) -> impl Iterator<Item = T> {
         self.waiting.drain(..).map(|(_, caller)| caller)
     }
 

@@ -16,6 +16,9 @@ use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
 /// A member takes no further window into a batch with this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
+/// A batch on its way to the leaders exists this many times. Only long ones count so: short requests cannot wait for memory.
+const FORWARDED_COPIES: usize = 3;
+const LONG_BATCH_BYTES: usize = 64 << 10;
 /// The memory of a queued operation beside its key and value.
 const OPERATION_BYTES: usize = 48;
 /// Bytes of values that a forwarded batch should bring, judged by the one before. They stay in memory until the peer reads them.
@@ -214,7 +217,13 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
     /// The memory of unanswered operations.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        self.queue.bytes() + self.queue.forwarded.value_bytes() + self.queue.fetched.value_bytes()
+        let bytes = self.queue.bytes();
+        let copies = if self.queue.is_waiting && bytes >= LONG_BATCH_BYTES {
+            FORWARDED_COPIES
+        } else {
+            1
+        };
+        copies * bytes + self.queue.forwarded.value_bytes() + self.queue.fetched.value_bytes()
     }
 
     /// Plans the next operations, forwards their writes, and confirms the replicas for their reads.
@@ -306,8 +315,12 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
 
     fn request(&mut self, values: usize, batch: Batch, partitions: Option<Vec<u32>>) {
         self.queue.is_waiting = true;
-        let (dispatcher, inbox) = (Arc::clone(&self.dispatcher), Arc::clone(&self.inbox));
+        let (dispatcher, inbox) = (Arc::clone(&self.dispatcher), Arc::downgrade(&self.inbox));
         tokio::spawn(async move {
+            // The connection may have been closed for the memory of this batch.
+            let Some(inbox) = inbox.upgrade() else {
+                return;
+            };
             let forwarder = dispatcher
                 .forwarder
                 .as_ref()

@@ -156,6 +156,11 @@ impl Budget {
         self.bytes.load(Ordering::Relaxed) < self.pending_bytes_max.min(self.bytes_max / 16)
     }
 
+    /// Whether long requests must take turns.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > self.bytes_max / 4
+    }
+
     /// Counts a peer as stalled.
     pub(crate) fn stalled(&self) -> StalledPeer<'_> {
         self.stalled_peers.fetch_add(1, Ordering::Relaxed);

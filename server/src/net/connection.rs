@@ -171,15 +171,19 @@ pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
         tracing::debug!("a connection is closed: {}", reason.word());
         context.stats.closed(reason);
     }
-    // Connections that linger keep their buffers, and any number of them may exceed the budget at once.
-    let lingers = match end {
-        ConnectionEnd::ClosedWithReason(CloseReason::Exhausted) => connection.charge.may_linger(),
-        ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown => true,
-        ConnectionEnd::PeerClosed | ConnectionEnd::WriteTimeout => false,
-    };
-    if lingers {
-        connection.linger().await;
+    match end {
+        ConnectionEnd::ClosedWithReason(CloseReason::Exhausted) => {
+            connection = connection.without_requests();
+            connection.update_charge();
+            // Any number of connections may exceed the budget at once, each with a long answer.
+            if !connection.charge.may_linger() {
+                return;
+            }
+        }
+        ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown => {}
+        ConnectionEnd::PeerClosed | ConnectionEnd::WriteTimeout => return,
     }
+    connection.linger().await;
 }
 
 /// Sends the reason for the refusal to a peer that is not served.
@@ -255,10 +259,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             let progress = self.answer();
             self.publish_counters();
             if !self.update_charge() {
-                self.input = P::Input::default();
-                self.turn = None;
                 P::write_error(EXHAUSTED, &mut self.output);
-                self.update_charge();
                 return ConnectionEnd::ClosedWithReason(CloseReason::Exhausted);
             }
             let step = match progress {
@@ -440,9 +441,10 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             true => PIPELINE_BYTES,
             false => INPUT_BYTES,
         };
+        let is_long = self.input.len() >= LONG_REQUEST_BYTES;
         // A member forwards requests that already have a turn.
         let needs_turn =
-            self.input.len() >= LONG_REQUEST_BYTES && !self.session.is_member_or_operator();
+            is_long && self.context.budget.is_scarce() && !self.session.is_member_or_operator();
         let long_since = self.frame_since.filter(|_| needs_turn);
         self.turn.take_if(|_| long_since.is_none());
         let read = async {

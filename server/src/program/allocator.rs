@@ -12,7 +12,7 @@ const ARENAS_MAX: u64 = 32;
 /// Call it before the server's threads start.
 pub(crate) fn limit_arenas(record_bytes: u64) {
     let arenas = (record_bytes / BYTES_PER_ARENA).max(1);
-    if arenas >= ARENAS_MAX {
+    if arenas >= ARENAS_MAX || std::env::var_os("MALLOC_ARENA_MAX").is_some() {
         return;
     }
     // SAFETY: the call takes two integers, and changes a setting under the allocator's own lock.

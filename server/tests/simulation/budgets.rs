@@ -1,4 +1,5 @@
 //! The bytes in each server's logs and on its disk, throughout a schedule of faults under steady overwrites.
+//! [`full_store`](crate::full_store) checks the records.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,12 +9,11 @@ use batchkv_journal::SyncPolicy;
 use batchkv_simulation::below;
 use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use batchkv_simulation::disk::Faulty;
-use batchkv_store::Engine as _;
 use tokio::time::sleep;
 
 use crate::clients::connect;
 use crate::sim_cluster::{PARTITIONS, REPLICAS, Run, Setup, SimCluster, disk, join_all, run_in};
-use crate::{assert_kept, chosen, fault_schedule, full_store};
+use crate::{assert_kept, chosen, fault_schedule};
 
 const RECORDS: u64 = 60;
 const VALUE: [u8; 300] = [7; 300];
@@ -32,11 +32,9 @@ fn check(world: &SimCluster) -> Result<(), String> {
             let unapplied_bytes = status.last.saturating_sub(status.applied) * ENTRY_BYTES;
             (status.log_bytes as u64).saturating_sub(unapplied_bytes)
         });
-        let record_bytes = server.member.engine().usage().memory_bytes;
         let file_bytes = Faulty::take(&disk(machine)).map_or(0, |disk| disk.peak_bytes());
         for (name, bytes, max) in [
             ("logs", applied_bytes.sum(), APPLIED_BYTES_MAX),
-            ("records", record_bytes, full_store::limit_bytes(machine)),
             ("files", file_bytes, DISK_BYTES_MAX),
         ] {
             if bytes > max {

@@ -129,18 +129,34 @@ async fn fill_all_disks_with_records(world: &Rc<SimCluster>) -> Result<(), Strin
         records += 1;
     }
     assert!(records > 80, "{records}");
-    let mut mixed = Batch::new();
-    mixed.put(b"absent", &VALUE).unwrap();
-    mixed.get(b"absent").unwrap();
-    mixed.delete(b"absent").unwrap();
-    let answers = client.execute(mixed).await;
-    assert!(matches!(
-        answers.get(1),
-        Some(Outcome::Missing | Outcome::Value(_))
-    ));
-    assert!(matches!(answers.get(2), Some(Outcome::Deleted { .. })));
+    // A checkpoint may still make room for a few puts.
+    let answers = loop {
+        let key = records.to_le_bytes();
+        let mut mixed = Batch::new();
+        mixed.delete(&key).unwrap();
+        mixed.put(&key, &VALUE).unwrap();
+        mixed.get(&key).unwrap();
+        let answers = client.execute(mixed).await;
+        if answers.get(1) != Some(Outcome::Stored) {
+            break answers;
+        }
+        records += 1;
+    };
+    let expected = [
+        Outcome::Deleted { existed: false },
+        Outcome::Refused(Refusal::DiskFull),
+        Outcome::Missing,
+    ];
+    assert_eq!(
+        [0, 1, 2].map(|at| answers.get(at)),
+        expected.map(Some),
+        "the disks refuse more than puts"
+    );
     for key in 0..records {
-        assert!(write(&client, key, None).await);
+        assert!(
+            write(&client, key, None).await,
+            "the disks refuse more than puts"
+        );
     }
     world
         .until("room", async |_| write(&client, 0, Some(&VALUE)).await)
@@ -159,7 +175,7 @@ fn disks_that_are_full_of_records_take_deletes_and_never_overflow() {
 }
 
 #[test]
-#[should_panic(expected = "write(&client, key, None)")]
+#[should_panic(expected = "the disks refuse more than puts")]
 fn a_log_in_the_room_of_the_checkpoint_is_caught() {
     run(async |world| {
         budget_mutant::choose(Some(BudgetMutant::NoRoomForCheckpoint));

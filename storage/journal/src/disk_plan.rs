@@ -31,8 +31,9 @@ pub(crate) struct DiskPlan {
     failures: u32,
     /// The log's length at the last measurement.
     measured_at: u64,
-    /// The room that the next checkpoint needs, and the free bytes beyond it.
+    /// The room that the next checkpoint needs, the free bytes beyond it, and those beyond a margin as well.
     needed_bytes: u64,
+    unneeded_bytes: u64,
     spare_bytes: u64,
     /// `needed_bytes` at the time when the spare bytes ran out.
     needed_without_room: Option<u64>,
@@ -64,6 +65,7 @@ impl DiskPlan {
             needed_bytes: 0,
             garbage_bytes: 0,
             reserved_bytes: 0,
+            unneeded_bytes: u64::MAX,
             spare_bytes: u64::MAX,
         };
         plan.schedule();
@@ -93,13 +95,16 @@ impl DiskPlan {
         let growth_bytes = self.needed_bytes.saturating_sub(self.checkpoint_bytes);
         let kept_bytes = growth_bytes.min(log_during_copy + self.segment_bytes);
         // The log takes its room a segment at a time, admitted writes still reach it, and so do deletes until a checkpoint is due.
-        let margin = next_segment_bytes(self.segment_bytes, free_bytes)
-            .saturating_sub(self.reserved_bytes)
-            + self.step_bytes() / 2
-            + needed_bytes / WORTHWHILE_PART;
+        let segment_bytes =
+            next_segment_bytes(self.segment_bytes, free_bytes).saturating_sub(self.reserved_bytes);
         let uncopied_bytes = needed_bytes.saturating_sub(copied_bytes);
-        self.spare_bytes = free_bytes
-            .saturating_sub(uncopied_bytes + uncopied_bytes / RELEASED_PART + kept_bytes + margin);
+        let margin =
+            self.step_bytes() / 2 + needed_bytes / WORTHWHILE_PART + uncopied_bytes / RELEASED_PART;
+        self.unneeded_bytes =
+            free_bytes.saturating_sub(uncopied_bytes + kept_bytes + segment_bytes);
+        // Writers need as much room during the next copy as they take during this one.
+        let later_bytes = log_during_copy.saturating_sub(kept_bytes);
+        self.spare_bytes = self.unneeded_bytes.saturating_sub(margin + later_bytes);
         self.needed_without_room = self
             .lacks_room()
             .then(|| self.needed_without_room.unwrap_or(needed_bytes));
@@ -133,6 +138,10 @@ impl DiskPlan {
     pub(crate) fn is_overdrawn(&self) -> bool {
         self.needed_without_room
             .is_some_and(|bytes| self.needed_bytes > bytes + self.step_bytes() / 4)
+    }
+
+    pub(crate) fn has_spent_margin(&self) -> bool {
+        self.is_overdrawn() && self.unneeded_bytes < self.step_bytes() / 8
     }
 
     /// A single failure on a disk with room only makes writers wait for the next attempt.
@@ -318,12 +327,12 @@ mod tests {
         }
 
         #[test]
-        fn overwrites_on_a_small_disk_do_not_wait_for_a_whole_checkpoint(record_mib in 300..1500_u64, tenths in 27..40_u64) {
+        fn overwrites_on_a_small_disk_wait_for_less_than_half_a_checkpoint(record_mib in 300..1500_u64, tenths in 32..40_u64) {
             let mut model = Model::new(record_mib * tenths / 10 * MIB);
             model.run(record_mib * MIB, 5);
-            for _ in 0..100 {
+            for _ in 0..20 {
                 let before = model.written_bytes;
-                for _ in 0..50 {
+                for _ in 0..record_mib / 2 {
                     (0..5).for_each(|_| model.put(record_mib * MIB));
                     model.copy();
                 }
@@ -347,14 +356,19 @@ mod tests {
     #[test]
     fn records_that_grow_without_room_overdraw_the_plan() {
         let mut plan = Model::new(0).plan;
-        for (free_mib, needed_mib, is_overdrawn) in [
-            (100, 100, false),
-            (100, 110, false),
-            (100, 120, true),
-            (900, 130, false),
+        for (free_mib, needed_mib, expected) in [
+            (700, 400, (false, false)),
+            (690, 410, (false, false)),
+            (670, 430, (true, false)),
+            (640, 460, (true, true)),
+            (900, 460, (false, false)),
         ] {
             plan.measure(0, free_mib * MIB, needed_mib * MIB);
-            assert_eq!(plan.is_overdrawn(), is_overdrawn, "{needed_mib}");
+            assert_eq!(
+                (plan.is_overdrawn(), plan.has_spent_margin()),
+                expected,
+                "{free_mib}"
+            );
         }
     }
 

@@ -160,7 +160,7 @@ impl DiskRoom {
         let has_less_room =
             |(partition, writes)| writes < old.get(partition).unwrap_or(&Writes::All);
         if new.iter().any(has_less_room) {
-            self.own.recall_proposals();
+            self.own.cancel_proposals();
         }
         *old = new;
     }

@@ -158,8 +158,8 @@ async fn begin(
     let raft = Raft::new(node, openraft, peers, log.clone(), adapter).await;
     let raft = raft.map_err(|error| StartError::Config(error.to_string()))?;
     let last_contact = &ends.last_contact;
-    let past = (had, recovers);
-    let member = GroupRpcHandler::new((&raft, &log), rpc, group, last_contact, votes, past);
+    let former = (had, recovers);
+    let member = GroupRpcHandler::new((&raft, &log), rpc, group, last_contact, votes, former);
     rpc.open(group, Rc::clone(&member) as Rc<dyn crate::rpc::RpcHandler>);
     let proposer = Proposer {
         node,

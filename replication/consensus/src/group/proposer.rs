@@ -48,11 +48,11 @@ impl Proposer {
         let mut rounds = ProposalBatcher::<WaitingProposal>::default();
         let mut under_way = FuturesUnordered::new();
         let mut ticket = 0;
-        let mut recalls = this.recalls();
+        let mut cancellations = this.cancellations();
         loop {
-            if std::mem::replace(&mut recalls, this.recalls()) != recalls {
+            if std::mem::replace(&mut cancellations, this.cancellations()) != cancellations {
                 rounds
-                    .recall()
+                    .cancel()
                     .for_each(|waiting| waiting.caller.refuse(&ProposeError::Busy));
             }
             let now = monotonic_clock::now();
@@ -82,7 +82,7 @@ impl Proposer {
                 submission = submissions.recv() => {
                     let Some(submission) = submission else { break };
                     if rounds.is_empty() {
-                        recalls = this.recalls();
+                        cancellations = this.cancellations();
                     }
                     rounds.push(submission.bytes, submission.waiting);
                     while let Ok(more) = submissions.try_recv() {
@@ -134,8 +134,8 @@ impl Proposer {
         }
     }
 
-    fn recalls(&self) -> u64 {
-        self.log.journal().map_or(0, GroupJournal::recalls)
+    fn cancellations(&self) -> u64 {
+        self.log.journal().map_or(0, GroupJournal::cancellations)
     }
 
     /// The newest term that this member knows.

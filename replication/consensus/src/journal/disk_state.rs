@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 #[cfg(feature = "simulation")]
 use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use tokio::time::Instant;
 
-/// The time in which leaders learn that a disk is full.
-const NEWS_TIME: Duration = Duration::from_millis(300);
+use crate::limits::ANNOUNCEMENT_TIME;
 
 /// A node with a full disk keeps the remaining room for its next checkpoint. So it takes entries only for groups that need it.
 /// A group whose records were deleted meanwhile catches up, also by a snapshot.
@@ -20,7 +18,7 @@ pub struct DiskState {
     pub(super) is_log_full: AtomicBool,
     pub(super) checkpoint_bytes: AtomicU64,
     full_since: Mutex<Option<Instant>>,
-    recalls: AtomicU64,
+    cancellations: AtomicU64,
     groups: Mutex<GroupNeeds>,
 }
 
@@ -61,19 +59,19 @@ impl DiskState {
     }
 
     /// Makes all groups refuse their waiting proposals as busy. They were admitted when disks had more room.
-    pub fn recall_proposals(&self) {
-        self.recalls.fetch_add(1, Relaxed);
+    pub fn cancel_proposals(&self) {
+        self.cancellations.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn recalls(&self) -> u64 {
-        self.recalls.load(Relaxed)
+    pub(super) fn cancellations(&self) -> u64 {
+        self.cancellations.load(Relaxed)
     }
 
     pub(super) fn set_full(&self, is_full: bool) {
         let was_full = self.is_full.swap(is_full, Relaxed);
         if is_full && !was_full {
             *self.full_since() = Some(Instant::now());
-            self.recall_proposals();
+            self.cancel_proposals();
         }
     }
 
@@ -82,7 +80,7 @@ impl DiskState {
         self.is_full.load(Relaxed)
             && self
                 .full_since()
-                .is_some_and(|since| since.elapsed() < NEWS_TIME)
+                .is_some_and(|since| since.elapsed() < ANNOUNCEMENT_TIME)
     }
 
     fn full_since(&self) -> MutexGuard<'_, Option<Instant>> {

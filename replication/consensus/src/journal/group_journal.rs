@@ -61,12 +61,12 @@ impl GroupJournal {
         !self.is_synced && (self.copy_window.is_full() || self.writer.is_behind(source))
     }
 
-    /// The number of [recalls](super::DiskState::recall_proposals) so far.
-    pub(crate) fn recalls(&self) -> u64 {
+    /// The number of [cancellations](super::DiskState::cancel_proposals) so far.
+    pub(crate) fn cancellations(&self) -> u64 {
         if self.is_synced {
             0
         } else {
-            self.writer.state.recalls()
+            self.writer.state.cancellations()
         }
     }
 
@@ -76,9 +76,15 @@ impl GroupJournal {
         if self.is_synced || !state.is_full.load(Ordering::Relaxed) {
             return false;
         }
-        // A backlog may have puts that only the others had room for. The members that have it go on, or no delete could follow.
-        let is_too_much = are_committed && self.writer.budget.is_overdrawn();
-        let is_harmful = state.is_dispensable(self.group) || is_too_much;
+        let budget = &self.writer.budget;
+        // A backlog may have puts that only the others had room for. New entries may take the whole margin, because deletes follow
+        // them. Only a leader of an earlier release keeps sending puts.
+        let lacks_room = if are_committed {
+            budget.is_overdrawn()
+        } else {
+            budget.has_spent_margin()
+        };
+        let is_harmful = state.is_dispensable(self.group) || lacks_room;
         is_harmful && !state.gains_room_from(self.group)
     }
 

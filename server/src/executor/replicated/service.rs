@@ -161,7 +161,7 @@ async fn join_and_serve<E: Exportable>(
     let beside = async {
         if let Ok(mut handle) = handle.await {
             member.ready().await;
-            show(&member, &mut handle.observer, stopping);
+            attach_observer(&member, &mut handle.observer, stopping);
             let observer = handle.observer().clone();
             started(handle);
             publish_load(&member, &observer).await;
@@ -180,7 +180,7 @@ async fn join_and_serve<E: Exportable>(
 }
 
 /// Lets the observer ask the member, without keeping it alive. `stopping` closes when the server begins to stop.
-fn show<E: Exportable>(
+fn attach_observer<E: Exportable>(
     member: &Arc<Member<E>>,
     observer: &mut Observer,
     stopping: tokio::sync::watch::Receiver<()>,

@@ -17,6 +17,16 @@ const LINGER_TIME: Duration = Duration::from_secs(2);
 const LINGER_BYTES_MAX: usize = 16 << 20;
 
 impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
+    /// Frees everything but the output. Requests that a member was about to forward are not sent.
+    pub(super) fn without_requests(self) -> Self {
+        Self {
+            output: self.output,
+            open: self.open,
+            client: self.client,
+            ..Self::new(self.stream, self.context)
+        }
+    }
+
     /// Sends the remaining output and half-closes. Then discards input until the peer closes: closing with unread
     /// input would reset the connection and destroy the last answers.
     pub(super) async fn linger(&mut self) {

@@ -1,4 +1,4 @@
-//! Connections take turns to send long requests. Many at once would exhaust the [budget](crate::budget), and be closed.
+//! While the [budget](crate::budget) is scarce, connections take turns to send long requests. Many at once would be closed.
 //!
 //! A slow or silent peer loses its turn, and no wait is long. Without a turn only the budget bounds a connection.
 
@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// A request needs a turn once this much of it has come.
 pub(super) const LONG_REQUEST_BYTES: usize = 64 << 10;
-/// The time from a request's first byte after which it neither waits for a turn nor keeps one.
-pub(super) const TURN_TIME_MAX: Duration = Duration::from_secs(3);
+/// The time from a request's first byte after which it is read without a turn.
+pub(super) const TURN_TIME_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_millis(100);
 
 /// Awaits `read` with one of the `turns`, or without one from `end` on. The turn stays in `turn`.

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, Builder, JoinHandle};
-use std::time::Duration;
 
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree};
@@ -17,7 +16,6 @@ pub(super) const FILE_BYTES: u64 = 16 << 20;
 const LEVELS: usize = 7;
 /// The most files that may overlap: each get looks at all of them.
 const OVERLAPPING_FILES_MAX: usize = 20;
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The compaction thread. It sleeps until it is woken, and ends when this value is dropped.
 pub(super) struct Compactor {
@@ -44,6 +42,16 @@ impl Compactor {
             thread: Some(thread),
             shared,
         })
+    }
+
+    /// Whether writers should wait for this thread. After a failure they must not: only their next flush wakes it.
+    pub(super) fn is_behind(&self, tree: &AnyTree) -> bool {
+        let failed = self
+            .shared
+            .failed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        failed.is_none() && tree.l0_run_count() > OVERLAPPING_FILES_MAX
     }
 
     /// Starts a compaction where one is due.
@@ -79,23 +87,41 @@ impl Shared {
             let merged = tree.compact(strategy.clone(), NO_SNAPSHOT);
             let failed = merged.err().map(system);
             let is_done = failed.is_some() || files_of(tree) == before;
-            // Writers wait for this thread then, so no flush would wake it.
-            let must_retry = failed.is_some() && is_behind(tree);
             *self.failed.lock().unwrap_or_else(PoisonError::into_inner) = failed;
-            if must_retry {
-                thread::park_timeout(RETRY_PAUSE);
-            } else if is_done {
+            if is_done {
                 thread::park();
             }
         }
     }
 }
 
-pub(super) fn is_behind(tree: &AnyTree) -> bool {
-    tree.l0_run_count() > OVERLAPPING_FILES_MAX
-}
-
 /// The number of files on each level: a step that merges files changes it.
 fn files_of(tree: &AnyTree) -> [Option<usize>; LEVELS] {
     std::array::from_fn(|level| tree.level_table_count(level))
+}
+
+#[cfg(test)]
+mod tests {
+    use lsm_tree::Config;
+
+    use super::*;
+
+    #[test]
+    fn writers_do_not_wait_for_a_compaction_that_has_failed() {
+        let directory = tempfile::tempdir().unwrap();
+        let tree = Config::new(&directory, Default::default(), Default::default())
+            .open()
+            .unwrap();
+        for number in 0..=OVERLAPPING_FILES_MAX as u64 {
+            tree.insert("key", "value", number);
+            tree.flush_active_memtable(0).unwrap();
+        }
+        let compactor = Compactor {
+            thread: None,
+            shared: Arc::default(),
+        };
+        assert!(compactor.is_behind(&tree));
+        *compactor.shared.failed.lock().unwrap() = Some(io::ErrorKind::StorageFull.into());
+        assert!(!compactor.is_behind(&tree));
+    }
 }

@@ -8,7 +8,7 @@ use batchkv_protocol::record::Record;
 use lsm_tree::AbstractTree;
 
 use super::mark::{MARK_KEY, Mark};
-use super::{KEY_BYTES_MAX, Lsm, NO_SNAPSHOT, compaction, flushed, garbage, system, tree_key};
+use super::{KEY_BYTES_MAX, Lsm, NO_SNAPSHOT, flushed, garbage, system, tree_key};
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{DiskEngine, Engine};
 
@@ -71,7 +71,7 @@ impl DiskEngine for Lsm {
 
     fn is_behind(&self) -> bool {
         self.unflushed_bytes.load(Relaxed) > self.unflushed_bytes_max
-            || compaction::is_behind(&self.tree)
+            || self.compactor.is_behind(&self.tree)
     }
 
     fn scratch_bytes(&self) -> u64 {
