@@ -29,6 +29,8 @@ const BLOCK_BYTES: usize = 256 << 10;
 /// thus uses little of a core and of the disk.
 const PAUSE_FACTOR: u32 = 19;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// The least time between two measurements while the log is far from its bound. Each delays the next sync.
+const MEASURE_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Time between two looks whether the log is synced.
 const SYNC_PAUSE: Duration = Duration::from_millis(5);
 /// How long a checkpoint waits for a log that has no room. The checkpoint itself takes room.
@@ -42,6 +44,8 @@ pub(super) struct Checkpointer<E: Exportable> {
     saving: Option<Saving>,
     /// The earliest time for the next one.
     from: Instant,
+    /// The time of the last measurement of the disk, unless a checkpoint has ended since.
+    measured: Option<Instant>,
     /// Whether the last one could be written.
     is_saved: bool,
     /// The thread that writes a checkpoint, or has written the last one.
@@ -75,6 +79,7 @@ impl<E: Exportable> Checkpointer<E> {
             notice,
             saving: None,
             from: Instant::now(),
+            measured: None,
             is_saved: true,
             thread: None,
         }
@@ -90,6 +95,13 @@ impl<E: Exportable> Checkpointer<E> {
         self.take_result();
         let DurableShared { log, engine, .. } = &*self.store.shared;
         let files = engine.on_disk();
+        let is_recent = self
+            .measured
+            .is_some_and(|at| at.elapsed() < MEASURE_PAUSE_MIN);
+        if is_recent && files.is_none() && log.budget.may_pause(log.written_bytes()) {
+            return;
+        }
+        self.measured = Some(Instant::now());
         let garbage_bytes =
             files.map_or(0, |files| files.garbage_bytes(self.store.disk.free_bytes()));
         log.budget.expect_garbage(garbage_bytes);
@@ -113,6 +125,7 @@ impl<E: Exportable> Checkpointer<E> {
         };
         let duration = saving.began.elapsed();
         self.saving = None;
+        self.measured = None;
         if let Err(error) = saved {
             return self.not_saved(&error, duration);
         }
