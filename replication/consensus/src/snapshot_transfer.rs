@@ -24,7 +24,9 @@ use bytes::Bytes;
 use crate::config::Config;
 use crate::dyn_state_machine::DynSnapshot;
 use crate::journal::SnapshotReceiver;
-use crate::limits::{CHUNK_BYTES, CHUNK_LOST_MAX, CHUNK_TRIES_MAX, IMPORT_IDLE_MAX};
+use crate::limits::{
+    CHUNK_BYTES, CHUNK_LOST_MAX, CHUNK_TRIES_MAX, IMPORT_IDLE_MAX, ROOM_POLL_TIME,
+};
 use crate::monotonic_clock;
 use crate::raft_log::SharedLog;
 use crate::rpc::GroupPeer;
@@ -194,6 +196,10 @@ impl TransferReceiver {
         crc: u32,
         bytes: Bytes,
     ) -> Reply {
+        // The sender repeats a chunk that waits for a slow disk. An early reply would tell it that the chunk was damaged.
+        while self.is_taking(from, transfer) {
+            tokio::time::sleep(ROOM_POLL_TIME).await;
+        }
         let (next, import) = match &mut *self.arriving.borrow_mut() {
             Some(arriving) if arriving.is(from, transfer) => {
                 arriving.touched = monotonic_clock::now();
@@ -225,6 +231,13 @@ impl TransferReceiver {
             }
             _ => Reply::Refused(RefusedRequest::NoTransfer),
         }
+    }
+
+    fn is_taking(&self, from: u64, transfer: u64) -> bool {
+        let arriving = self.arriving.borrow();
+        arriving
+            .as_ref()
+            .is_some_and(|it| it.is(from, transfer) && it.import.is_none())
     }
 
     /// Ends a transfer of `chunks` chunks, if all of them have arrived.

@@ -1,6 +1,6 @@
 //! Logs stay within their pool while a member stands still.
 
-use super::operation_log::STALLED_NODE;
+use super::operation_log::{FIRST_CHUNK_TIME, STALLED_NODE};
 use super::scenarios::{followers, leave_behind, with_three};
 use crate::Config;
 
@@ -40,6 +40,22 @@ fn a_follower_that_applies_nothing_takes_no_more_entries_than_its_pool() {
             "{bytes}"
         );
         STALLED_NODE.set(None);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_member_gets_its_snapshot_although_a_chunk_outlasts_the_timeout() {
+    with_three(Config::default(), async |cluster| {
+        for member in cluster.all() {
+            member.groups.limit_logs(POOL_BYTES);
+        }
+        leave_behind(cluster).await?;
+        FIRST_CHUNK_TIME.set(Some(3 * Config::default().election_max));
+        cluster.settle().await?;
+        FIRST_CHUNK_TIME.set(None);
+        assert!(cluster.referee.borrow().installs > 0, "it came by entries");
         Ok(())
     });
 }

@@ -20,6 +20,8 @@ const CHUNK_OPERATIONS: usize = 16;
 thread_local! {
     /// The node whose state machine applies nothing at present.
     pub(super) static STALLED_NODE: Cell<Option<u64>> = const { Cell::new(None) };
+    /// How long the first chunk of each snapshot waits for its receiver's disk.
+    pub(super) static FIRST_CHUNK_TIME: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
 /// All operations that a member has applied. The test reads the same list.
@@ -114,6 +116,9 @@ impl SnapshotStream for SnapshotPages {
 
 impl SnapshotImport for Vec<u64> {
     async fn take(&mut self, mut chunk: Bytes) -> Result<(), String> {
+        if let Some(time) = FIRST_CHUNK_TIME.get().filter(|_| self.is_empty()) {
+            tokio::time::sleep(time).await;
+        }
         while chunk.has_remaining() {
             self.push(chunk.try_get_u64_le().map_err(|error| error.to_string())?);
         }
