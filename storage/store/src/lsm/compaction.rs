@@ -59,11 +59,12 @@ impl Compactor {
     /// # Errors
     /// The error that stopped the last compaction; the thread now tries again.
     pub(super) fn wake(&self) -> io::Result<()> {
+        // In this order, so that a failure of the new attempt stays on record.
+        let failed = self.shared.failed.lock();
+        let failed = failed.unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
-        let failed = self.shared.failed.lock();
-        let failed = failed.unwrap_or_else(PoisonError::into_inner).take();
         failed.map_or(Ok(()), Err)
     }
 }
