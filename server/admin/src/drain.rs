@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use batchkv_protocol::operator::{GroupStatus, ServerState, ServerStatus};
+use batchkv_protocol::operator::{GroupStatus, MemberRole, ServerState, ServerStatus};
 use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
@@ -162,7 +162,12 @@ impl Drain {
 
 /// The reason why `server` cannot take the partitions that are being copied to it, if there is one.
 fn lack_of_room(status: &ClusterStatus, server: u64, details: &DetailedStatus) -> Option<String> {
-    if StoreState::of(details).is_some_and(|store| store.is_disk_full) {
+    let mut members = status
+        .partitions
+        .iter()
+        .flat_map(|partition| &partition.group.members);
+    let is_target = members.any(|member| member.id == server && member.role == MemberRole::Learner);
+    if is_target && StoreState::of(details).is_some_and(|store| store.is_disk_full) {
         return Some(format!(
             "the disk of server {server} is full: make room there"
         ));

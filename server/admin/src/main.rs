@@ -177,11 +177,10 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
     };
     let others = other_clusters(&status);
     let members = server_versions::details_of_members(&status);
-    let full_disks = Vec::from_iter(wait::full_disks(hosts, &members));
+    let mut link = admin_connection::to_any(hosts)?;
+    let full_disks = Vec::from_iter(wait::full_disks(&link.details()?, &members));
     // A server that is older than the question knows of none.
-    let full = match admin_connection::to_any(hosts)
-        .and_then(|mut link| link.ask(OperatorRequest::FullServers))
-    {
+    let full = match link.ask(OperatorRequest::FullServers) {
         Ok(OperatorAnswer::FullServers(full)) => full,
         _ => Vec::new(),
     };

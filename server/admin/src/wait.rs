@@ -54,7 +54,7 @@ fn status_with_room(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
     let mut link = admin_connection::to_any(hosts)?;
     let status = crate::status(&mut link)?;
     let members = server_versions::details_of_members(&status);
-    if let Some(id) = full_disks(hosts, &members).first() {
+    if let Some(id) = full_disks(&link.details()?, &members).first() {
         bail!("the disk of server {id} is full");
     }
     Ok(status)
@@ -63,10 +63,9 @@ fn status_with_room(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
 /// The servers with full disks that any of these sources knows. An older host knows none, and the members' own addresses may be out
 /// of reach.
 pub(crate) fn full_disks(
-    hosts: &[String],
+    host: &DetailedStatus,
     members: &BTreeMap<u64, DetailedStatus>,
 ) -> BTreeSet<u64> {
-    let host = admin_connection::to_any(hosts).and_then(|mut link| link.details());
-    let states = members.values().chain(&host).filter_map(StoreState::of);
+    let states = members.values().chain([host]).filter_map(StoreState::of);
     states.flat_map(|state| state.full_disks).collect()
 }

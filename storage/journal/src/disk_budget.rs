@@ -180,7 +180,8 @@ impl DiskBudget {
     #[must_use]
     pub fn failure_notice(reason: &impl Display) -> String {
         format!(
-            "no checkpoint was written: {reason}; the server will retry, and its disk counts as full once the log is at its limit"
+            "no checkpoint was written: {reason}; the server will retry, and its disk counts as full once the log is at its limit \
+             (the manual has cures under \"Disk full, disk broken\")"
         )
     }
 }

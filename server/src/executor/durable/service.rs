@@ -251,11 +251,9 @@ pub(super) fn restore<E: Exportable, D: Directory>(
         notice!(
             INFO,
             notice,
-            "{} records read from {} ({} MiB) in {:.1} s",
-            match engine.on_disk() {
-                Some(_) => recovered.records,
-                None => engine.usage().records,
-            },
+            "{}{} records read from {} ({} MiB) in {:.1} s",
+            engine.on_disk().map_or("", |_| "about "),
+            engine.usage().records,
             directory.display(),
             recovered.bytes >> 20,
             began.elapsed().as_secs_f64()
