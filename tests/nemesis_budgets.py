@@ -4,7 +4,7 @@
     sudo .venv/bin/python tests/nemesis_budgets.py --seeds 1..4
     sudo .venv/bin/python tests/nemesis_budgets.py --kinds members --container-mib 1024
 
-Each server has a disk and a control group of its own, and its default limits. Where no group can be made, it gets those limits as flags.
+Each server has a disk and a control group of its own, and its default limits. Where no group can be made, a flag limits only its records.
 A server is killed, hangs, or has its disk filled by another file. Each fault lasts until a container's worth of values is sent.
 So does the load during each recovery, and during a backup. The seed also chooses the length of values, and --sync.
 At the end no record may be missing, and replicas must be equal. tests/nemesis.py checks histories.

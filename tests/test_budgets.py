@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import resource
 import select
 import subprocess
 import uuid
@@ -173,6 +174,7 @@ def test_a_drain_names_the_server_that_lacks_memory(servers: Servers) -> None:
 @pytest.fixture
 def confined(servers: Servers, tmp_path: Path) -> Iterator[tuple[Server, list[Peer]]]:
     """A nearly full server in 256 MiB, with many clients."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with Confinement(tmp_path / "disk", 256, 64) as place, ExitStack() as stack:
         if not place.group:
             pytest.skip("the test needs a control group")
@@ -190,3 +192,40 @@ def test_many_clients_with_long_values_do_not_end_a_full_server(confined: tuple[
         peer.send(b"GET long\r\n")
     wait_until("the start of each reply", lambda: len(select.select(peers, [], [], 0)[0]) == len(peers))
     assert server.memory_mib() < 256
+    assert server.ask("STRLEN", "long") == b":1000000\r\n"
+
+
+@needs_confinement
+def test_idle_http_connections_leave_memory_for_other_clients(confined: tuple[Server, list[Peer]]) -> None:
+    server, peers = confined
+    with ExitStack() as connections:
+        for _ in range(2000):
+            connection = connections.enter_context(closing(server.http()))
+            connection.request("GET", "/v1/keys/none")
+            if connection.getresponse().status == 503:
+                break
+        else:
+            pytest.fail("no connection was refused")
+        assert peers[0].ask("SET", "long", 10 * VALUE) == OK
+
+
+@needs_confinement
+@pytest.mark.loaded_cluster
+def test_a_member_that_relays_long_values_stays_in_its_container(servers: Servers, tmp_path: Path) -> None:
+    with Confinement(tmp_path / "disk", 256, 800) as place, ExitStack() as stack:
+        if not place.group:
+            pytest.skip("the test needs a control group")
+        first = servers.start("--cluster", "--bootstrap")
+        servers.start("--cluster", "--join", first.host)
+        member = servers.start("--cluster", "--join", first.host, "--data-dir", place.data, wrapper=place.wrapper())
+        stack.callback(member.kill)
+        first.wait_for_whole_cluster()
+        for key in range(40):
+            wait_until("a put", lambda key=key: first.ask("SET", key, 10 * VALUE) == OK)
+        place.fill_disk()
+        wait_until("the handover", lambda: first.ask("SET", "key", VALUE) == OK and b"slave" in member.ask("ROLE"))
+        peers = [stack.enter_context(closing(member.connect())) for _ in range(6)]
+        for peer in peers:
+            peer.send(b"".join(b"GET %d\r\n" % key for key in range(40)))
+        assert all(peer.reply().startswith(b"$1000000\r\n") for _ in range(40) for peer in peers)
+        assert member.memory_mib() < 256

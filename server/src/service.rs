@@ -224,11 +224,12 @@ fn dispatcher<X: DynExecutor + ?Sized>(
             ..Default::default()
         });
     };
-    let own = (address.to_string(), access.clone());
-    Ok(crate::dispatch::Dispatcher::new(
+    Ok(crate::dispatch::Dispatcher::with_budget(
         executor.clone(),
         config.map.partitioning(),
-        own,
+        address.to_string(),
+        access.clone(),
+        config.buffer_bytes_max,
         count,
     ))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use batchkv_client::client::DEADLINE;
 use batchkv_client::error::Loss;
 use batchkv_client::{Answers, Batch, Client, ConnectionError, Options};
-use batchkv_protocol::{Partitioning, Refusal};
+use batchkv_protocol::Refusal;
 use batchkv_security::AccessControl;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore};
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 #[cfg(feature = "cluster")]
 use super::all_records::{count, delete, retry};
-use super::value_budget::{BatchPart, ValueBudget};
+use super::value_budget::{AwaitedValues, BatchPart, ValueBudget};
 use crate::net::connection_limit::member_id;
 
 /// Most batches of hints in flight.
@@ -29,28 +29,39 @@ pub(super) struct Forwarder {
     client: OnceCell<Client>,
     /// Runs the client's connections.
     runtime: Handle,
-    values: ValueBudget,
+    pub(super) values: ValueBudget,
     hints: Semaphore,
 }
 
 impl Forwarder {
-    pub(super) fn start(
-        address: String,
-        access: AccessControl,
-        partitioning: Partitioning,
-    ) -> Arc<Self> {
+    pub(super) fn start(address: String, access: AccessControl, values: ValueBudget) -> Arc<Self> {
         Arc::new(Self {
             address,
             access,
             client: OnceCell::new(),
             runtime: Handle::current(),
-            values: ValueBudget::new(partitioning),
+            values,
             hints: Semaphore::new(HINTS_MAX),
         })
     }
 
-    /// The answers to a batch in which `values` operations return values.
-    pub(super) async fn execute(self: &Arc<Self>, values: usize, batch: Batch) -> Answers {
+    /// The answers to a batch in which `count` operations return values.
+    pub(super) async fn execute(self: &Arc<Self>, count: usize, batch: Batch) -> Answers {
+        self.execute_awaiting(
+            AwaitedValues {
+                count,
+                bytes_each: 0,
+            },
+            batch,
+        )
+        .await
+    }
+
+    pub(super) async fn execute_awaiting(
+        self: &Arc<Self>,
+        values: AwaitedValues,
+        batch: Batch,
+    ) -> Answers {
         if batch.is_empty() {
             return Answers::default();
         }
@@ -60,13 +71,17 @@ impl Forwarder {
         let mut parts = JoinSet::new();
         for (partition, BatchPart { indexes, batch }) in self.values.split(batch) {
             let forwarder = Arc::clone(self);
-            parts.spawn(async move { (indexes, forwarder.send_part(partition, batch).await) });
+            parts.spawn(async move {
+                let answers = forwarder.send_part(partition, batch, values.bytes_each);
+                (indexes, answers.await)
+            });
         }
         Answers::joined(parts.join_all().await)
     }
 
-    async fn send_part(&self, partition: u32, batch: Batch) -> Answers {
-        match timeout(DEADLINE, self.values.of_partition(partition, &batch)).await {
+    async fn send_part(&self, partition: u32, batch: Batch, bytes_each: usize) -> Answers {
+        let permits = self.values.of_partition(partition, &batch, bytes_each);
+        match timeout(DEADLINE, permits).await {
             Ok(_permits) => self.send(batch).await,
             Err(_elapsed) => Answers::refused(batch.len(), Refusal::Busy),
         }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
+use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 use batchkv_protocol::{
     Answer, AnswerSink as _, Counters, Found, Operation, Partitioning, Position, Refusal,
 };
@@ -31,6 +32,7 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use self::forwarder::Forwarder;
 pub use self::pipeline::{Drained, Pipeline};
 use self::store_figures::Census;
+use self::value_budget::ValueBudget;
 use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::executor::member_api::MemberApi;
@@ -96,10 +98,30 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
         (address, access): (String, AccessControl),
         count: impl Fn(Counters, u64) + Send + Sync + 'static,
     ) -> Arc<Self> {
+        Self::with_budget(
+            executor,
+            partitioning,
+            address,
+            access,
+            BUFFER_BYTES_MAX,
+            count,
+        )
+    }
+
+    /// Like [`new`](Self::new), for a server whose connections may take `buffer_bytes_max` together.
+    pub(crate) fn with_budget(
+        executor: Arc<X>,
+        partitioning: Partitioning,
+        address: String,
+        access: AccessControl,
+        buffer_bytes_max: u64,
+        count: impl Fn(Counters, u64) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let values = ValueBudget::new(partitioning, buffer_bytes_max);
         Arc::new(Self {
             forwarder: executor
                 .is_member()
-                .then(|| Forwarder::start(address, access, partitioning)),
+                .then(|| Forwarder::start(address, access, values)),
             executor,
             partitioning,
             census: Census::default(),
@@ -119,6 +141,12 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
     #[must_use]
     pub fn member(&self) -> Option<&dyn MemberApi> {
         self.executor.member()
+    }
+
+    fn forwarder(&self) -> &Arc<Forwarder> {
+        self.forwarder
+            .as_ref()
+            .expect("only members queue operations")
     }
 
     async fn execute_batch(self: Arc<Self>, batch: Batch) -> Answers {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use batchkv_client::{Answers, Batch};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Change, Update};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Position};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
@@ -10,14 +11,15 @@ use tokio::sync::Notify;
 
 use super::Dispatcher;
 use super::plan::{self, MissingAnswer, Source};
+use super::value_budget::AwaitedValues;
 use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
 use crate::executor::Executor;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
 /// A member takes no further window into a batch with this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
-/// A batch on its way to the leaders exists this many times. Only long ones count so: short requests cannot wait for memory.
-const FORWARDED_COPIES: usize = 3;
+/// A batch on its way to the leaders has this many copies. Only those of long ones count: short requests cannot wait for memory.
+const FORWARDED_COPIES: usize = 2;
 const LONG_BATCH_BYTES: usize = 64 << 10;
 /// The memory of a queued operation beside its key and value.
 const OPERATION_BYTES: usize = 48;
@@ -26,6 +28,8 @@ const FORWARDED_BYTES: usize = 1 << 20;
 /// Operations that return values in a connection's first forwarded batch, and most in a later one.
 const FIRST_VALUES: usize = 64;
 const VALUES_MAX: usize = 512;
+/// One response lowers the expected length of fetched values at most by this factor.
+const ESTIMATE_FALL_MAX: usize = 4;
 
 /// Why [`Pipeline::drain`] has returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +51,8 @@ pub struct Pipeline<X: ?Sized> {
     queue: Queue,
     /// Most operations that return values in the next forwarded batch.
     values_max: usize,
+    /// The expected length of a fetched value. It begins with the greatest.
+    fetched_value_bytes: usize,
     inbox: Arc<Inbox>,
 }
 
@@ -61,6 +67,8 @@ struct Queue {
     /// The first operation without an answer.
     next: usize,
     is_waiting: bool,
+    /// The memory of the copies that are on their way to the leaders.
+    copied_bytes: usize,
     replicas: ConfirmedReplicas,
     forwarded: Answers,
     fetched: Answers,
@@ -109,6 +117,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             counters: Counters::default(),
             queue: Queue::default(),
             values_max: FIRST_VALUES,
+            fetched_value_bytes: VALUE_BYTES_MAX,
             inbox: Arc::default(),
         }
     }
@@ -217,19 +226,15 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
     /// The memory of unanswered operations.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        let bytes = self.queue.bytes();
-        let copies = if self.queue.is_waiting && bytes >= LONG_BATCH_BYTES {
-            FORWARDED_COPIES
-        } else {
-            1
-        };
-        copies * bytes + self.queue.forwarded.value_bytes() + self.queue.fetched.value_bytes()
+        let queue = &self.queue;
+        let value_bytes = queue.forwarded.value_bytes() + queue.fetched.value_bytes();
+        queue.bytes() + queue.copied_bytes + value_bytes
     }
 
     /// Plans the next operations, forwards their writes, and confirms the replicas for their reads.
     fn start(&mut self) {
         let queue = &mut self.queue;
-        let (values, batch) = plan::plan(&queue.batch, &mut queue.sources, self.values_max);
+        let (count, batch) = plan::plan(&queue.batch, &mut queue.sources, self.values_max);
         let mut are_read = vec![false; self.dispatcher.partitioning.partitions() as usize];
         for (source, (_, partition)) in queue.sources.iter().zip(&queue.places).skip(queue.next) {
             are_read[*partition as usize] |= *source == Source::Replica;
@@ -238,6 +243,10 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             .zip(are_read)
             .filter_map(|(partition, is_read)| is_read.then_some(partition));
         self.report_uses();
+        let values = AwaitedValues {
+            count,
+            bytes_each: 0,
+        };
         self.request(values, batch, Some(partitions.collect()));
     }
 
@@ -299,41 +308,46 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
 
     /// Asks the leaders for the next reads that no replica here can answer.
     fn fetch(&mut self) {
+        let bytes_each = self.fetched_value_bytes;
+        let budget = &self.dispatcher.forwarder().values;
+        let values_max = budget.fetched_values_max(bytes_each).min(self.values_max);
         let (queue, mut batch) = (&mut self.queue, Batch::new());
         for (at, source) in queue.sources.iter_mut().enumerate().skip(queue.next) {
             if matches!(source, Source::Replica | Source::Fetched(_))
                 && queue.replicas.slot(queue.places[at].1).is_none()
             {
-                *source = match batch.len() < self.values_max {
+                *source = match batch.len() < values_max {
                     true => Source::Fetched(plan::forward(&mut batch, &queue.batch.operation(at))),
                     false => Source::Replica,
                 };
             }
         }
-        self.request(batch.len(), batch, None);
+        let count = batch.len();
+        self.request(AwaitedValues { count, bytes_each }, batch, None);
     }
 
-    fn request(&mut self, values: usize, batch: Batch, partitions: Option<Vec<u32>>) {
+    fn request(&mut self, values: AwaitedValues, batch: Batch, partitions: Option<Vec<u32>>) {
         self.queue.is_waiting = true;
-        let (dispatcher, inbox) = (Arc::clone(&self.dispatcher), Arc::downgrade(&self.inbox));
+        if batch.bytes() >= LONG_BATCH_BYTES {
+            self.queue.copied_bytes = FORWARDED_COPIES * batch.bytes();
+        }
+        let dispatcher = Arc::clone(&self.dispatcher);
+        let inbox = Arc::downgrade(&self.inbox);
         tokio::spawn(async move {
             // The connection may have been closed for the memory of this batch.
             let Some(inbox) = inbox.upgrade() else {
                 return;
             };
-            let forwarder = dispatcher
-                .forwarder
-                .as_ref()
-                .expect("only members queue operations");
+            let forwarder = dispatcher.forwarder();
             let confirmed = async { Some(dispatcher.executor.confirm(partitions?).await) };
             let (answers, replicas) =
-                tokio::join!(biased; forwarder.execute(values, batch), confirmed);
+                tokio::join!(biased; forwarder.execute_awaiting(values, batch), confirmed);
             *inbox
                 .response
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner) = Some(Response {
                 answers,
-                values,
+                values: values.count,
                 replicas,
             });
             inbox.notify.notify_one();
@@ -358,8 +372,14 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let queue = &mut self.queue;
         match response.replicas {
             Some(replicas) => (queue.forwarded, queue.replicas) = (response.answers, replicas),
-            None => queue.fetched = response.answers,
+            None => {
+                let mean_bytes = response.answers.value_bytes() / response.values.max(1);
+                self.fetched_value_bytes =
+                    mean_bytes.max(self.fetched_value_bytes / ESTIMATE_FALL_MAX);
+                queue.fetched = response.answers;
+            }
         }
+        queue.copied_bytes = 0;
         queue.is_waiting = false;
         true
     }

@@ -2,6 +2,8 @@
 //!
 //! A batch takes its permits from a common budget, but never waits for that: reads of an unavailable partition can hold all of it.
 //! If the common budget is used up, each partition's operations wait for a budget of their own partition.
+//!
+//! A value takes one permit. A fetched one that is expected to be long takes more, so that reads fit into a small container.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +16,25 @@ use super::plan;
 
 /// The common budget. Those of the partitions together are as large.
 const VALUES_MAX: usize = (1 << 30) / VALUE_BYTES_MAX;
+/// For fetched values, the common budget stands for one part in this many of the connections' memory.
+const FETCHED_PART: u64 = 4;
+/// The common budget has room for at least this many fetches.
+const FETCHES_MIN: usize = 4;
 
 pub(super) struct ValueBudget {
+    permit_bytes: usize,
     partitioning: Partitioning,
     common: Semaphore,
     of_partitions: Box<[Semaphore]>,
     partition_values_max: usize,
+}
+
+/// The values that a batch may return.
+#[derive(Clone, Copy)]
+pub(super) struct AwaitedValues {
+    pub(super) count: usize,
+    /// The expected length of each, or 0 without an estimate.
+    pub(super) bytes_each: usize,
 }
 
 /// The operations of a batch on one partition.
@@ -31,10 +46,11 @@ pub(super) struct BatchPart {
 }
 
 impl ValueBudget {
-    pub(super) fn new(partitioning: Partitioning) -> Self {
+    pub(super) fn new(partitioning: Partitioning, buffer_bytes_max: u64) -> Self {
         let partitions = partitioning.partitions() as usize;
         let partition_values_max = VALUES_MAX.div_ceil(partitions);
         Self {
+            permit_bytes: ((buffer_bytes_max / FETCHED_PART) as usize / VALUES_MAX).max(1),
             partitioning,
             common: Semaphore::new(VALUES_MAX),
             of_partitions: (0..partitions)
@@ -44,17 +60,34 @@ impl ValueBudget {
         }
     }
 
+    /// The most values of this length that one batch should fetch.
+    pub(super) fn fetched_values_max(&self, bytes_each: usize) -> usize {
+        (VALUES_MAX / FETCHES_MIN * self.permit_bytes / bytes_each.max(1)).max(1)
+    }
+
+    fn permits(&self, count: usize, bytes_each: usize) -> usize {
+        count * bytes_each.div_ceil(self.permit_bytes).max(1)
+    }
+
     /// `None` if the common budget is used up.
-    pub(super) fn try_common(&self, values: usize) -> Option<SemaphorePermit<'_>> {
+    pub(super) fn try_common(&self, values: AwaitedValues) -> Option<SemaphorePermit<'_>> {
+        let permits = self.permits(values.count, values.bytes_each);
         self.common
-            .try_acquire_many(values.min(VALUES_MAX) as u32)
+            .try_acquire_many(permits.min(VALUES_MAX) as u32)
             .ok()
     }
 
     /// Waits until the partition's budget allows the values of `batch`. A larger batch takes the whole budget.
-    pub(super) async fn of_partition(&self, partition: u32, batch: &Batch) -> SemaphorePermit<'_> {
-        let values = plan::values(batch).min(self.partition_values_max);
-        let permits = self.of_partitions[partition as usize].acquire_many(values as u32);
+    pub(super) async fn of_partition(
+        &self,
+        partition: u32,
+        batch: &Batch,
+        bytes_each: usize,
+    ) -> SemaphorePermit<'_> {
+        let count = self
+            .permits(plan::values(batch), bytes_each)
+            .min(self.partition_values_max);
+        let permits = self.of_partitions[partition as usize].acquire_many(count as u32);
         permits.await.expect("the semaphore is never closed")
     }
 

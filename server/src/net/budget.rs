@@ -22,7 +22,7 @@
 //! | commands that Redis connections read ahead | half of that budget | `server/src/net/connection/read_ahead.rs` |
 //! | requests and responses of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once half is used | this file |
 //! | values that the gateway awaits | 1 GiB | `server/gateway/src/store.rs` |
-//! | values that a member awaits from leaders | 1 GiB | `server/src/dispatch/forwarder.rs` |
+//! | values that a member awaits from leaders | 2,048; long ones about half of that budget | `server/src/dispatch/value_budget.rs` |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -159,6 +159,12 @@ impl Budget {
     /// Whether long requests must take turns.
     pub(crate) fn is_scarce(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max / 4
+    }
+
+    /// HTTP and gRPC connections keep their buffers while they are idle, so new ones leave the last quarter to others.
+    #[cfg(feature = "gateway")]
+    pub(crate) fn admits_gateway_connection(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) < self.bytes_max / 4 * 3
     }
 
     /// Counts a peer as stalled.

@@ -448,9 +448,11 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         let long_since = self.frame_since.filter(|_| needs_turn);
         self.turn.take_if(|_| long_since.is_none());
         let read = async {
-            let read = self
-                .ahead
-                .read(&mut self.stream, self.input.spare_within(input_bytes));
+            // The buffer grows only once it is this connection's turn.
+            let read = async {
+                let spare = self.input.spare_within(input_bytes);
+                self.ahead.read(&mut self.stream, spare).await
+            };
             let Some(since) = long_since else {
                 return read.await;
             };

@@ -87,7 +87,7 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
     };
     let own_bytes = CONNECTION_BYTES + context.access.session_bytes();
     let mut charge = context.budget.charge();
-    if !charge.set(own_bytes) {
+    if !context.budget.admits_gateway_connection() || !charge.set(own_bytes) {
         context.stats.closed(CloseReason::Exhausted);
         return refuse(protocol, stream, EXHAUSTED.to_owned()).await;
     }
