@@ -103,6 +103,11 @@ impl DiskBudget {
         self.plan().has_spent_margin()
     }
 
+    /// Whether the log is as long as writers could have made it by a checkpoint's end. No more should be [exempt](Self::exempt).
+    pub fn is_overdue(&self) -> bool {
+        self.plan().is_overdue()
+    }
+
     /// Whether writers must wait for a checkpoint's progress, or for the next measurement.
     #[inline]
     pub fn must_wait(&self, written_bytes: u64) -> bool {
@@ -126,7 +131,7 @@ impl DiskBudget {
 
     /// The log has got `bytes` for which no writer should wait.
     pub fn exempt(&self, bytes: usize) {
-        self.change(|plan| plan.extend(bytes as u64));
+        self.change(|plan| plan.exempt(bytes as u64));
     }
 
     /// The checkpoint waits for something else, so only the room on the disk may stop writers.

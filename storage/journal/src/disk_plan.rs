@@ -174,10 +174,21 @@ impl DiskPlan {
     }
 
     /// A series of failing checkpoints earns the log nothing.
-    pub(crate) fn extend(&mut self, bytes: u64) {
+    fn extend(&mut self, bytes: u64) {
         if !self.keeps_failing() {
             self.pace_end = self.pace_end.saturating_add(bytes);
         }
+    }
+
+    /// Before a checkpoint is due, such bytes only bring it nearer.
+    pub(crate) fn exempt(&mut self, bytes: u64) {
+        if self.measured_at >= self.due_at {
+            self.extend(bytes);
+        }
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.measured_at.saturating_sub(self.due_at) > self.step_bytes() + self.checkpoint_bytes / 2
     }
 
     pub(crate) fn excuse(&mut self, written_bytes: u64) {
@@ -275,8 +286,24 @@ mod tests {
             if self.written_bytes >= self.plan.log_end() {
                 return;
             }
-            self.written_bytes += MIB;
             self.record_bytes = record_bytes_max.min(self.record_bytes + MIB);
+            self.append();
+        }
+
+        /// Receives the snapshot of one partition in 16, unless it must wait.
+        fn import(&mut self) {
+            if self.plan.is_overdue() {
+                return;
+            }
+            for _ in 0..self.record_bytes / MIB / 16 {
+                self.append();
+                self.plan.exempt(MIB);
+                self.measure();
+            }
+        }
+
+        fn append(&mut self) {
+            self.written_bytes += MIB;
             let [start, end] = *self.borders.last_chunk().unwrap();
             if self.written_bytes > start.midpoint(end) {
                 self.borders
@@ -324,6 +351,20 @@ mod tests {
                 prop_assert_eq!(model.refusals, 0);
                 prop_assert!(model.written_bytes > 4000 * MIB);
             }
+        }
+
+        #[test]
+        fn a_members_formula_holds_through_any_number_of_snapshots(record_mib in 16..3000_u64, copies_per_import in 1..200_u64) {
+            let mut model = Model::new(u64::MAX / 2);
+            model.run(record_mib * MIB, 1);
+            for step in 0..10_000 {
+                if step % copies_per_import == 0 {
+                    model.import();
+                }
+                model.put(record_mib * MIB);
+                model.copy();
+            }
+            prop_assert!(model.peak_bytes <= (5 * record_mib + 512) * MIB);
         }
 
         #[test]

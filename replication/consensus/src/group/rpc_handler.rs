@@ -260,7 +260,12 @@ impl GroupRpcHandler {
             self.turns
                 .take(self.group, self.log_pool.logs(), monotonic_clock::now())
         };
-        while self.log.last().is_some() && !take() {
+        let is_delayed = || {
+            self.log
+                .journal()
+                .is_some_and(GroupJournal::delays_snapshots)
+        };
+        while self.log.last().is_some() && (is_delayed() || !take()) {
             sleep(ROOM_POLL_TIME).await;
         }
     }

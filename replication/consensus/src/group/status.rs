@@ -8,6 +8,7 @@ use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::limits::FEW_ENTRIES;
 use crate::raft_log::SharedLog;
 use crate::runtime::sleep_aligned;
 use crate::state_machine_adapter::Raft;
@@ -67,7 +68,8 @@ pub struct MemberStatus {
     pub address: Arc<str>,
     /// Whether it votes. A learner only receives entries.
     pub voter: bool,
-    /// Index of the last entry that it is known to hold; only a leader knows.
+    /// Index of the last entry that it is known to hold; only a leader knows. Also `None` if it needs a snapshot for a few long
+    /// entries, because its index would make it seem up to date.
     pub matched: Option<u64>,
 }
 
@@ -125,11 +127,14 @@ impl Status {
 fn members(metrics: &RaftMetrics<Types>) -> Arc<[MemberStatus]> {
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
+    let purged = metrics.purged.map_or(0, |id| id.index);
+    let last = metrics.last_log_index.unwrap_or(0);
+    let shows_lag = |matched: &u64| *matched >= purged || matched + FEW_ENTRIES < last;
     let nodes = membership.nodes().map(|(id, member)| MemberStatus {
         id: *id,
         address: Arc::clone(&member.address),
         voter: voters.contains(id),
-        matched: matched(metrics, *id),
+        matched: matched(metrics, *id).filter(shows_lag),
     });
     nodes.collect()
 }

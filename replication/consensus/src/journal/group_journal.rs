@@ -95,6 +95,12 @@ impl GroupJournal {
         lacks_room && !self.is_synced && !state.gains_room_from(self.group)
     }
 
+    /// Whether a new snapshot must wait for a checkpoint. On a full disk, the checkpoint may need that snapshot first.
+    pub(crate) fn delays_snapshots(&self) -> bool {
+        let is_full = self.writer.state.is_full.load(Ordering::Relaxed);
+        !self.is_synced && !is_full && self.writer.budget.is_overdue()
+    }
+
     /// Appends a record. Once the returned mark is durable, all earlier records of the group are, too.
     pub(crate) fn append(&self, record: &Record) -> LogMark {
         self.follow(self.writer.append(self.group, record))

@@ -13,7 +13,11 @@ fn an_absent_member_costs_the_others_no_more_than_their_pool() {
         for member in cluster.all() {
             member.groups.limit_logs(POOL_BYTES);
         }
-        leave_behind(cluster).await?;
+        let absent = leave_behind(cluster).await?;
+        let status = cluster.leader().ok_or("no leader")?.handle.status();
+        for member in status.members.iter() {
+            assert_eq!(member.matched.is_none(), member.id == absent);
+        }
         for member in cluster.all() {
             let bytes = member.handle.status().log_bytes;
             assert!(bytes <= POOL_BYTES / 2 * 3, "{}: {bytes}", member.id);
