@@ -161,14 +161,29 @@ def test_a_leader_with_room_takes_deletes_after_a_burst_has_filled_its_followers
         assert not any("no checkpoint was written" in log.read_text() for log in tmp_path.glob("*.log"))
 
 
+def drain_says(server: Server, pattern: str) -> bool:
+    command = ["timeout", str(RUN_SECS_MAX), PROGRAMS / "batchkv-admin", "--hosts", server.host, "drain", "1"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as drain:
+        is_said = any(re.search(pattern, line) for line in drain.stderr)
+        drain.terminate()
+    return is_said
+
+
+@needs_root
+def test_a_drain_names_the_server_with_a_full_disk(servers: Servers, tmp_path: Path) -> None:
+    with disk(tmp_path / "disk", "200m") as (seen, _):
+        first = servers.start(*LONE_MEMBER)
+        servers.start("--cluster", "--join", first.host, "--data-dir", seen / "data")
+        fill(seen)
+        wait_until("the report", lambda: json.loads(run("batchkv-admin", "--hosts", first.host, "status", "--json"))["full_disks"])
+        assert drain_says(first, "the disk of server 2 is full")
+
+
 def test_a_drain_names_the_server_that_lacks_memory(servers: Servers) -> None:
     first = servers.start(*LONE_MEMBER)
     assert set(puts(first, range(400))) == {OK}
     servers.start("--cluster", "--join", first.host, "--max-memory=20MiB")
-    command = ["timeout", str(RUN_SECS_MAX), PROGRAMS / "batchkv-admin", "--hosts", first.host, "drain", "1"]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as drain:
-        assert any(re.search("server 2 needs about .* may use 20.0 MiB: raise its --max-memory", line) for line in drain.stderr)
-        drain.terminate()
+    assert drain_says(first, "server 2 needs about .* may use 20.0 MiB: raise its --max-memory")
 
 
 @pytest.fixture
@@ -225,6 +240,7 @@ def test_a_member_that_relays_long_values_stays_in_its_container(servers: Server
         place.fill_disk()
         wait_until("the handover", lambda: first.ask("SET", "key", VALUE) == OK and b"slave" in member.ask("ROLE"))
         peers = [stack.enter_context(closing(member.connect())) for _ in range(6)]
+        assert {peer.ask("GET", "missing") for peer in 20 * peers} == {b"$-1\r\n"}
         for peer in peers:
             peer.send(b"".join(b"GET %d\r\n" % key for key in range(40)))
         assert all(peer.reply().startswith(b"$1000000\r\n") for _ in range(40) for peer in peers)

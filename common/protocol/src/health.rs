@@ -24,7 +24,7 @@ pub struct Health {
     pub silent: u64,
     /// Replicas that stopped because of a fault.
     pub stopped: u64,
-    /// Members that lack more than [`BEHIND_ENTRIES`] log entries.
+    /// Members that lack more than [`BEHIND_ENTRIES`] log entries, and live voters of which their leader cannot tell it.
     pub behind: u64,
     /// Partitions that are being copied to servers.
     pub copies: u64,
@@ -48,6 +48,12 @@ impl ClusterStatus {
                 .iter()
                 .filter(|server| server.state != ServerState::Gone)
         };
+        let unmeasured = groups()
+            .filter(|group| group.leader.is_some())
+            .flat_map(GroupStatus::voters)
+            .filter(|voter| voter.behind.is_none() && voter.role != MemberRole::Stopped)
+            .filter(|voter| servers().any(|server| server.id == voter.id && server.is_heard()));
+        let lagging = members(|member| member.behind.is_some_and(|behind| behind > BEHIND_ENTRIES));
         Health {
             leaderless: groups().filter(|group| group.leader.is_none()).count() as u64,
             majority_lost: groups()
@@ -56,7 +62,7 @@ impl ClusterStatus {
             missing: self.missing.into(),
             silent: servers().filter(|server| !server.is_heard()).count() as u64,
             stopped: members(|member| member.role == MemberRole::Stopped),
-            behind: members(|member| member.behind.is_some_and(|behind| behind > BEHIND_ENTRIES)),
+            behind: lagging + unmeasured.count() as u64,
             copies: servers().map(|server| u64::from(server.copies)).sum(),
             elections: servers().map(|server| u64::from(server.elections)).sum(),
             refused_per_sec: servers().map(|server| server.refused_per_sec).sum(),

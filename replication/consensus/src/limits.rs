@@ -49,7 +49,7 @@ pub const COPY_AGAIN_MAX: Duration = Duration::from_secs(16);
 /// How many times its size limit a log may reach while a member that was sent a snapshot still needs its entries.
 pub const COPIED_LOG_TIMES: usize = 2;
 
-/// Readers of a status take a member that lacks up to this many entries for up to date.
+/// No reader of a status takes a member that lacks more entries for up to date: see the protocol's `BEHIND_ENTRIES`.
 pub(crate) const FEW_ENTRIES: u64 = 1000;
 /// The most committed entries that may wait for one state machine, in bytes.
 pub(crate) const UNAPPLIED_BYTES_MAX: usize = 32 << 20;

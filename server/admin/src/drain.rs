@@ -155,19 +155,25 @@ impl Drain {
         if missing > 0 {
             return Some(format!("it waits for {servers}"));
         }
-        let mut targets = status.servers.iter().filter(up);
+        let may_be_target = |target: &&ServerStatus| {
+            status.partitions.iter().any(|partition| {
+                let members = &partition.group.members;
+                let votes = |id| {
+                    members
+                        .iter()
+                        .any(|it| it.id == id && it.role == MemberRole::Voter)
+                };
+                votes(self.server) && !votes(target.id)
+            })
+        };
+        let mut targets = status.servers.iter().filter(up).filter(may_be_target);
         targets.find_map(|target| lack_of_room(status, target.id, self.members.get(&target.id)?))
     }
 }
 
 /// The reason why `server` cannot take the partitions that are being copied to it, if there is one.
 fn lack_of_room(status: &ClusterStatus, server: u64, details: &DetailedStatus) -> Option<String> {
-    let mut members = status
-        .partitions
-        .iter()
-        .flat_map(|partition| &partition.group.members);
-    let is_target = members.any(|member| member.id == server && member.role == MemberRole::Learner);
-    if is_target && StoreState::of(details).is_some_and(|store| store.is_disk_full) {
+    if StoreState::of(details).is_some_and(|store| store.is_disk_full) {
         return Some(format!(
             "the disk of server {server} is full: make room there"
         ));

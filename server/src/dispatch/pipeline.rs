@@ -28,8 +28,6 @@ const FORWARDED_BYTES: usize = 1 << 20;
 /// Operations that return values in a connection's first forwarded batch, and most in a later one.
 const FIRST_VALUES: usize = 64;
 const VALUES_MAX: usize = 512;
-/// One response lowers the expected length of fetched values at most by this factor.
-const ESTIMATE_FALL_MAX: usize = 4;
 
 /// Why [`Pipeline::drain`] has returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,8 +49,6 @@ pub struct Pipeline<X: ?Sized> {
     queue: Queue,
     /// Most operations that return values in the next forwarded batch.
     values_max: usize,
-    /// The expected length of a fetched value. It begins with the greatest.
-    fetched_value_bytes: usize,
     inbox: Arc<Inbox>,
 }
 
@@ -117,7 +113,6 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             counters: Counters::default(),
             queue: Queue::default(),
             values_max: FIRST_VALUES,
-            fetched_value_bytes: VALUE_BYTES_MAX,
             inbox: Arc::default(),
         }
     }
@@ -308,8 +303,13 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
 
     /// Asks the leaders for the next reads that no replica here can answer.
     fn fetch(&mut self) {
-        let bytes_each = self.fetched_value_bytes;
         let budget = &self.dispatcher.forwarder().values;
+        // After a fault, all connections begin to fetch at once.
+        let bytes_each = if self.queue.replicas.has_unusable {
+            VALUE_BYTES_MAX
+        } else {
+            budget.fetched_value_bytes()
+        };
         let values_max = budget.fetched_values_max(bytes_each).min(self.values_max);
         let (queue, mut batch) = (&mut self.queue, Batch::new());
         for (at, source) in queue.sources.iter_mut().enumerate().skip(queue.next) {
@@ -374,8 +374,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             Some(replicas) => (queue.forwarded, queue.replicas) = (response.answers, replicas),
             None => {
                 let mean_bytes = response.answers.value_bytes() / response.values.max(1);
-                self.fetched_value_bytes =
-                    mean_bytes.max(self.fetched_value_bytes / ESTIMATE_FALL_MAX);
+                self.dispatcher.forwarder().values.note_fetched(mean_bytes);
                 queue.fetched = response.answers;
             }
         }

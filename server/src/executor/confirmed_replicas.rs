@@ -3,6 +3,8 @@
 /// Each of these replicas has applied all that was acknowledged before the batch arrived.
 #[derive(Debug, Default)]
 pub struct ConfirmedReplicas {
+    /// Whether a replica here was asked for, and cannot be read.
+    pub(crate) has_unusable: bool,
     /// By partition: its slot in the engine, and its committed time.
     pub(crate) partitions: Vec<Option<(u32, u64)>>,
     /// Changes when a replica of this member ends or gets another slot.

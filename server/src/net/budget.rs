@@ -22,7 +22,7 @@
 //! | commands that Redis connections read ahead | half of that budget | `server/src/net/connection/read_ahead.rs` |
 //! | requests and responses of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once half is used | this file |
 //! | values that the gateway awaits | 1 GiB | `server/gateway/src/store.rs` |
-//! | values that a member awaits from leaders | 2,048; long ones about half of that budget | `server/src/dispatch/value_budget.rs` |
+//! | values that a member awaits from leaders | 2,048, and fewer long ones | `server/src/dispatch/value_budget.rs` |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -188,7 +188,8 @@ impl DiskPlan {
     }
 
     pub(crate) fn is_overdue(&self) -> bool {
-        self.measured_at.saturating_sub(self.due_at) > self.step_bytes() + self.checkpoint_bytes / 2
+        let late_bytes = self.measured_at.saturating_sub(self.due_at);
+        late_bytes > self.step_bytes() + self.checkpoint_bytes / 2 && !self.keeps_failing()
     }
 
     pub(crate) fn excuse(&mut self, written_bytes: u64) {

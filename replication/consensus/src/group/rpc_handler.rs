@@ -242,6 +242,8 @@ impl GroupRpcHandler {
         if let Some(reply) = self.receiver.resumed(from, &begin) {
             return Ok(reply);
         }
+        // This transfer may wait for a checkpoint, which would wait for an earlier one that has broken off.
+        self.receiver.abort();
         // The leader repeats a transfer soon after this refusal, and reports no failure.
         let turn = timeout(ROOM_WAIT_MAX, self.wait_for_turn()).await;
         turn.map_err(|_elapsed| RefusedRequest::NoTransfer)?;

@@ -24,6 +24,14 @@ impl<E: Exportable> ReplicatedShared<E> {
 
     /// See [`Executor::confirm`](crate::executor::Executor::confirm).
     pub(super) async fn confirm(&self, partitions: Vec<u32>) -> ConfirmedReplicas {
+        let mut confirmed = self.confirm_usable(&partitions).await;
+        confirmed.has_unusable = partitions.into_iter().any(|partition| {
+            confirmed.slot(partition).is_none() && self.groups.with(partition, |_| ()).is_some()
+        });
+        confirmed
+    }
+
+    async fn confirm_usable(&self, partitions: &[u32]) -> ConfirmedReplicas {
         let generation = self.generation();
         let group = |running: &LocalGroup<_, _>| {
             // With a full disk, a follower may never reach the read index.
@@ -31,8 +39,8 @@ impl<E: Exportable> ReplicatedShared<E> {
             (!running.replica.is_importing() && !is_stuck).then(|| running.handle.group())
         };
         let local = partitions
-            .into_iter()
-            .filter_map(|partition| Some((partition, self.groups.with(partition, group)??)));
+            .iter()
+            .filter_map(|&partition| Some((partition, self.groups.with(partition, group)??)));
         let (partitions, groups): (Vec<_>, Vec<_>) = local.unzip();
         // With a time, all members know polls.
         let (Ok(now), Some(&last)) = (self.clock.now(), partitions.iter().max()) else {
@@ -40,6 +48,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         };
         let mut confirmed = ConfirmedReplicas {
             partitions: vec![None; last as usize + 1],
+            has_unusable: false,
             generation,
             now,
         };
