@@ -173,9 +173,14 @@ impl DiskBudget {
         });
     }
 
+    /// Whether the next attempt would probably fail, too. Otherwise its [pause](Self::retry_pause) may end.
+    pub fn keeps_failing(&self) -> bool {
+        self.plan().keeps_failing()
+    }
+
     /// The pause after a checkpoint that has failed after `duration`. Attempts thus take a small part of the disk's time.
     pub fn retry_pause(&self, duration: Duration) -> Duration {
-        if !self.plan().keeps_failing() {
+        if !self.keeps_failing() {
             return Duration::ZERO;
         }
         (10 * duration).clamp(Duration::from_secs(1), Duration::from_secs(60))

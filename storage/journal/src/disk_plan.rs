@@ -29,6 +29,8 @@ pub(crate) struct DiskPlan {
     running: Option<RunningCheckpoint>,
     /// The checkpoints that have failed in a row.
     failures: u32,
+    /// Whether the last measurement found no room, and no checkpoint in progress.
+    awaits_room: bool,
     /// The log's length at the last measurement.
     measured_at: u64,
     /// The room that the next checkpoint needs, the free bytes beyond it, and those beyond a margin as well.
@@ -60,6 +62,7 @@ impl DiskPlan {
             pace_end: 0,
             running: None,
             failures: 0,
+            awaits_room: false,
             needed_without_room: None,
             measured_at: found.record_bytes,
             needed_bytes: 0,
@@ -108,6 +111,11 @@ impl DiskPlan {
         self.needed_without_room = self
             .lacks_room()
             .then(|| self.needed_without_room.unwrap_or(needed_bytes));
+        if self.awaits_room && !self.lacks_room() {
+            // The likely cause of the failures is gone.
+            self.failures = 0;
+        }
+        self.awaits_room = self.lacks_room() && self.running.is_none();
     }
 
     /// The log since the newest checkpoint began.
@@ -412,6 +420,21 @@ mod tests {
                 "{free_mib}"
             );
         }
+    }
+
+    #[test]
+    fn failures_count_until_room_returns_between_two_attempts() {
+        let mut plan = Model::new(0).plan;
+        for _ in 0..2 {
+            plan.begin(0);
+            plan.measure(0, 0, MIB);
+            plan.end(false);
+            plan.measure(0, 1 << 40, MIB);
+        }
+        plan.measure(0, 0, MIB);
+        assert_eq!(plan.failures, 2);
+        plan.measure(0, 1 << 40, MIB);
+        assert!(!plan.keeps_failing());
     }
 
     #[test]

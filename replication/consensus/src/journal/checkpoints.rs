@@ -16,7 +16,7 @@ use batchkv_journal::{CheckpointWriter, CommitSignals as _, DiskBudget, Durabili
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::disk::Disk;
 use super::log_writer::{Log, LogWriter};
@@ -123,12 +123,10 @@ impl Checkpoints {
                         DiskBudget::failure_notice(reason)
                     );
                 }
-                sleep(
-                    self.writer
-                        .budget
-                        .retry_pause(monotonic_clock::now() - began),
-                )
-                .await;
+                let budget = &self.writer.budget;
+                let pause = budget.retry_pause(monotonic_clock::now() - began);
+                let room = self.writer.wait_until(|| !budget.keeps_failing());
+                let _room_or_end_of_pause = timeout(pause, room).await;
             }
             was_saved = saved.is_ok();
         }

@@ -109,7 +109,8 @@ impl<E: Exportable> Checkpointer<E> {
         log.budget.measure(&self.store.disk, log, needed_bytes);
         let is_due = log.budget.is_due() || files.is_some_and(DiskEngine::is_due);
         let may_begin = self.saving.is_none() && log.fault().is_none() && !log.is_closed();
-        if is_due && may_begin && Instant::now() >= self.from {
+        let is_pausing = Instant::now() < self.from && log.budget.keeps_failing();
+        if is_due && may_begin && !is_pausing {
             self.begin(garbage_bytes > 0 && log.budget.is_due_early());
         }
     }
