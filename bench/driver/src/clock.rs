@@ -5,6 +5,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use batchkv_telemetry::kernel_counters::unix_time_at;
 
+/// The time by which workers pace and measure. Tests can pause it.
+#[inline]
+pub(crate) fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
+
 /// Nanoseconds since 1970 at an instant of this process, to compare instants exactly.
 pub(crate) fn unix_nanos(instant: Instant) -> u64 {
     u64::try_from(unix_time_at(instant).as_nanos()).unwrap_or(u64::MAX)

@@ -54,13 +54,13 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
     "testbed": (*_NODES, "shares-machine", "tasks", "warmup-secs"),
     **dict.fromkeys(("servers", "clients", "hosts-file", "local"), _NODES),
     **dict.fromkeys(("target", "hosts", "kubernetes"), _STORE),
-    **dict.fromkeys(("commit", "bin-dir"), (*PROGRAMS, "placement")),
+    **dict.fromkeys(("commit", "bin-dir"), (*PROGRAMS, "placement", "linger")),
     # Files and properties can set anything.
     **dict.fromkeys(("config", "P", "p"), ("",)),
 }
 # The seed changes with the repetition, and the launcher chooses as many partitions as the load needs.
 FREE = ("seed", "partitions")
-# On a cluster the client fits these to --in-flight or --rate, which then decides the load.
+# The client fits these to --rate, and on a cluster to --in-flight, which then decides the load.
 CLUSTER_SETTINGS = ("tasks", "threads", "window")
 
 
@@ -187,8 +187,8 @@ def check_no_more(first: Labelled, second: Labelled, allowed: Iterable[str] = ()
         # The client fits its default load to its threads and to the servers.
         labelled += ["tasks", "batch-size"]
     labelled += FREE
-    fitted_runs = sum("cluster-load" in run.description for run in (first, second))
-    # Two clients that fit the same load to a cluster must agree.
+    fitted_runs = sum(bool({"cluster-load", "rate-load"} & run.description.keys()) for run in (first, second))
+    # Two clients that fit the same load must agree.
     may_differ = fitted_runs == 1 or (fitted_runs == 2 and is_other_point)
     fitted = CLUSTER_SETTINGS if may_differ else ()
     for name in differing(first.description, second.description):

@@ -20,7 +20,7 @@ RECORD_FLAGS = {"load": "true", "verify": "true"}
 # The only other settings that a run with a ratio to the record may have. None of them changes the operations or their results.
 RECORD_MAY_DIFFER = {
     "name", "line", "fingerprint", "value_check", "hosts", "seed", "secs", "warmup-secs", "operations", "shares-machine",
-    "default-load", "cluster-load", "tasks", "batch-size", "window", "in-flight", "connections", "threads", "dedup-answers",
+    "default-load", "cluster-load", "rate-load", "tasks", "batch-size", "window", "in-flight", "connections", "threads", "dedup-answers",
     "audit", "check-linearizability", "server-time",
 }  # fmt: skip
 

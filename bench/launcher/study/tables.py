@@ -56,11 +56,11 @@ def knobs(definition: Definition, rows: list[Row]) -> Iterator[str]:
         yield f"{name:<48} {ops_per_sec:12.0f} ops/s  {ops_per_sec / base_ops_per_sec:.3f} of {base}{_in_flight(runs)}"
     for part, name, runs in counted(definition, rows):
         if part == "tasks":
-            # With a window of 1, a task that never waits for the generator has one batch unanswered and one full.
-            in_progress = 2 * int(runs[0]["flags"]["tasks"]) * int(runs[0]["flags"]["batch-size"])
+            # With a window of 1, a task that never waits for the generator has one batch unanswered.
+            in_progress = int(runs[0]["flags"]["tasks"]) * int(runs[0]["flags"]["batch-size"])
             latency_us = median_of(METRICS["latency_mean_us"], runs)
             ratio = latency_us / 1e6 * median_of(THROUGHPUT, runs) / in_progress
-            yield f"{name:<48} {latency_us:12.0f} us mean latency, {ratio:.3f} of two full batches per task / throughput (Little's law)"
+            yield f"{name:<48} {latency_us:12.0f} us mean latency, {ratio:.3f} of one batch per task / throughput (Little's law)"
 
 
 def data_sizes(definition: Definition, rows: list[Row]) -> Iterator[str]:

@@ -67,12 +67,12 @@ def test_a_busy_loop_runs_during_every_second_run_and_no_longer(tmp_path: Path) 
 def test_knobs_are_compared_with_the_standard_job_and_invalid_runs_are_left_out() -> None:
     rows = [row("batch size", {"batch-size": 64}, ops_per_sec=rate) for rate in (7e6, 8e6, 12e6)]
     rows += [row("batch size", {"batch-size": 8192}, verdict, ops_per_sec=rate) for verdict, rate in (("VALID", 1e7), ("INVALID", 1))]
-    rows += [row("tasks", {"tasks": 16}, ops_per_sec=1e6, latency_us={"mean": 3104}, flags={"tasks": "16", "batch-size": "100"})]
+    rows += [row("tasks", {"tasks": 16}, ops_per_sec=1e6, latency_us={"mean": 1552}, flags={"tasks": "16", "batch-size": "100"})]
     assert [" ".join(line.split()) for line in tables.knobs(define("knobs"), rows)] == [
         "batch-size 8192 10000000 ops/s 1.000 of batch-size 8192",
         "batch-size 64 8000000 ops/s 0.800 of batch-size 8192",
         "tasks 16 1000000 ops/s 1.000 of tasks 16",
-        "tasks 16 3104 us mean latency, 0.970 of two full batches per task / throughput (Little's law)",
+        "tasks 16 1552 us mean latency, 0.970 of one batch per task / throughput (Little's law)",
     ]
 
 

@@ -196,8 +196,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "BYTES", default_value_t, allow_negative_numbers = true, value_parser = value_sizes, help_heading = help::WORKLOAD)]
     pub(crate) value_bytes: ValueSizes,
     /// Number of concurrent tasks in this client; each has its own buffers and windows [default: as few as keep threads and
-    /// servers busy; 128 if --batch-size, --window, --in-flight or --rate names a load. On a cluster without --window: one
-    /// per thread with --rate, else one for each 16,384 of --in-flight, up to the cores]
+    /// servers busy; one per thread with --rate; 128 with --window or --linger, or if --batch-size or --in-flight names a closed
+    /// loop. On a cluster without --window: one per thread with --rate, else one for each 16,384 of --in-flight, up to the cores]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
     pub(crate) tasks: Option<u32>,
     /// Operations per request [default: 2048; 8192 with --dedup-answers, or if --tasks, --window, --in-flight or --rate names
@@ -211,8 +211,8 @@ pub(crate) struct RunArgs {
     /// As --batch-size, for the same load
     #[arg(long = "batchSize", value_name = "B", overrides_with = "batch_size", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
     pub(crate) course_batch_size: Option<usize>,
-    /// Requests that a task may have in flight to each server [default: 1. On a cluster: a closed loop with --in-flight has 1024
-    /// and sends in waves; with --rate, the tasks share 128]
+    /// Requests that a task may have in flight to each server [default: 1; 48 or more for the default tasks of --rate without --linger.
+    /// On a cluster: a closed loop with --in-flight has 1024 and sends in waves; with --rate, the tasks share 128]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX), help_heading = help::LOAD)]
     pub(crate) window: Option<usize>,
     /// Operations that this client may have generated and unanswered, for all tasks, servers and partitions together. Requests
@@ -225,9 +225,10 @@ pub(crate) struct RunArgs {
     /// How the operations of --rate arrive: constant or poisson
     #[arg(long, value_name = "LAW", requires = "rate", default_value_t, help_heading = help::LOAD)]
     pub(crate) arrivals: Arrivals,
-    /// With --rate: milliseconds after which a batch is sent even if it is not full
-    #[arg(long, value_name = "MILLIS", requires = "rate", default_value = "1", allow_negative_numbers = true, value_parser = millis(Duration::ZERO, LINGER_MAX), help_heading = help::LOAD)]
-    pub(crate) linger: Duration,
+    /// With --rate: milliseconds after which a batch is sent even if it is not full [default: at once if nothing is unanswered,
+    /// else within a small part of a round trip]
+    #[arg(long, value_name = "MILLIS", requires = "rate", allow_negative_numbers = true, value_parser = millis(Duration::ZERO, LINGER_MAX), help_heading = help::LOAD)]
+    pub(crate) linger: Option<Duration>,
     /// Connections to each server; to members of a cluster this many for reads and as many again for writes [default: one per
     /// thread of the server, and at least one per worker]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, CONNECTIONS_MAX), help_heading = help::LOAD)]

@@ -57,7 +57,7 @@ pub(crate) struct Config {
     pub(crate) batch_size: usize,
     /// The requests that a task may have in flight to each server.
     pub(crate) window: usize,
-    /// The part of the window that batches may use which leave after `--linger`, before they are full.
+    /// The part of the window that batches may use which leave before they are full.
     pub(crate) partial_window: usize,
     /// The tasks and the window for the steps before and after the workload, which `in_flight` does not bound.
     pub(crate) loading_tasks: u32,
@@ -142,7 +142,7 @@ impl Config {
         if hosts.len() > 1 && spec.mix().share(Kind::Scan) > 0.0 {
             return Err(mix_flag.wrong(SCANS_NEED));
         }
-        let window = args.window.unwrap_or(1);
+        let window = load.window;
         Ok(Self {
             hosts,
             target,
@@ -233,8 +233,8 @@ impl Config {
         if let Some(offer) = &self.offer {
             flags.push(("rate", offer.ops_per_sec.to_string()));
             flags.push(("arrivals", offer.arrivals.to_string()));
-            let linger_millis = offer.linger.as_secs_f64() * 1e3;
-            flags.push(("linger", linger_millis.to_string()));
+            let linger_millis = offer.linger.map(|linger| linger.as_secs_f64() * 1e3);
+            flags.extend(linger_millis.map(|millis| ("linger", millis.to_string())));
         }
         if self.levels != ConsistencyLevels::default() {
             flags.push(("ack", self.levels.ack_name().into()));
@@ -245,6 +245,9 @@ impl Config {
         }
         if self.load_origin == LoadOrigin::Default {
             flags.push(("default-load", "true".into()));
+        }
+        if self.load_origin == LoadOrigin::Rate {
+            flags.push(("rate-load", "true".into()));
         }
         if self.has_cluster_load {
             flags.push(("cluster-load", "true".into()));
@@ -264,7 +267,9 @@ impl Config {
     /// The settings for a cluster, if they differ from these.
     pub(crate) fn for_cluster(&self) -> Option<Self> {
         let load = self.cluster_load?;
-        if (load.tasks, load.window) == (self.tasks, self.window) {
+        if (load.tasks, load.window, load.partial_window)
+            == (self.tasks, self.window, self.partial_window)
+        {
             return None;
         }
         Some(Self {
@@ -284,7 +289,7 @@ impl Config {
         let name = match self.load_origin {
             LoadOrigin::Default => "default load",
             LoadOrigin::Course => "the course's load",
-            LoadOrigin::Flags => "load",
+            LoadOrigin::Rate | LoadOrigin::Flags => "load",
         };
         let tasks = counted(self.tasks as usize, "task");
         let batch_size = grouped(self.batch_size as u64);
@@ -318,11 +323,13 @@ impl Config {
         let Some(offer) = &self.offer else {
             return format!("closed loop, {sizes}");
         };
+        let departure = match offer.linger {
+            Some(linger) => format!("when full or after {} ms", linger.as_secs_f64() * 1e3),
+            None => "without a linger".to_owned(),
+        };
         format!(
-            "open loop, {} arrivals at {} ops/s a client, batches sent when full or after {} ms, {sizes}",
-            offer.arrivals,
-            offer.ops_per_sec,
-            offer.linger.as_secs_f64() * 1e3,
+            "open loop, {} arrivals at {} ops/s a client, batches sent {departure}, {sizes}",
+            offer.arrivals, offer.ops_per_sec,
         )
     }
 
@@ -364,7 +371,7 @@ impl Config {
     /// The settings that all clients of a run must share, as text that can be compared.
     pub(crate) fn agreement(&self) -> String {
         let mut own = vec!["connections", "threads", "client", "shares-machine"];
-        if self.load_origin == LoadOrigin::Default {
+        if matches!(self.load_origin, LoadOrigin::Default | LoadOrigin::Rate) {
             // They follow from the threads.
             own.push("tasks");
         }

@@ -51,7 +51,8 @@ fn the_flags_decide_the_size_of_the_load() {
         ("--tasks 4", (4, 8192, None)),
         ("--batch-size 64", (128, 64, None)),
         ("--window 1", (128, 8192, None)),
-        ("--rate 1000", (128, 8192, None)),
+        ("--rate 1000 --threads 3", (3, 8192, None)),
+        ("--rate 1000 --linger 1", (128, 8192, None)),
         ("--in-flight 100", (100, 8192, Some(100))),
         ("-numClients 4 -batchSize 16", (4, 16, Some(64))),
         ("-batchSize 16", (128, 16, Some(2048))),
@@ -84,7 +85,7 @@ fn an_open_loop_on_a_cluster_keeps_half_of_its_window_for_full_batches() {
 
 #[test]
 fn an_open_loop_with_many_tasks_is_the_same_on_a_cluster() {
-    for flags in ["--tasks 128", "--tasks 500", "--threads 200"] {
+    for flags in ["--tasks 128", "--tasks 500", "--threads 200 --linger 1"] {
         let config = config(&format!("--rate 1000 {flags}")).unwrap();
         assert!(config.for_cluster().is_none(), "{flags}");
     }
@@ -174,7 +175,7 @@ fn unambiguous_values_are_accepted() {
     let offer = config.offer.unwrap();
     assert_eq!(
         (offer.ops_per_sec, offer.linger),
-        (1.5e6, Duration::from_micros(500))
+        (1.5e6, Some(Duration::from_micros(500)))
     );
     let sizes = |line| {
         super::tests::config(line)
@@ -287,16 +288,17 @@ fn a_rate_makes_the_loop_open() {
     let expected = OfferedLoad {
         ops_per_sec: 20_000.0,
         arrivals: Arrivals::Poisson,
-        linger: Duration::from_micros(500),
+        linger: Some(Duration::from_micros(500)),
     };
     assert_eq!(offer, Some(expected));
     let standard = config("--rate 5").unwrap();
     let offer = standard.offer.unwrap();
-    assert_eq!(
-        (offer.arrivals, offer.linger),
-        (Arrivals::Constant, Duration::from_millis(1))
-    );
-    for flag in [("rate", "5"), ("arrivals", "constant"), ("linger", "1")] {
+    assert_eq!((offer.arrivals, offer.linger), (Arrivals::Constant, None));
+    for flag in [
+        ("rate", "5"),
+        ("arrivals", "constant"),
+        ("rate-load", "true"),
+    ] {
         assert!(
             standard.flags().contains(&(flag.0, flag.1.into())),
             "{flag:?}"

@@ -18,6 +18,9 @@ const DEFAULT_TASKS_PER_THREAD: usize = 4;
 /// For servers with a log: the more requests wait, the more share an fsync or a round of consensus.
 const LOGGING_TASKS: usize = 32;
 
+/// The least window of an open loop's default tasks. It is twice their requests per round trip: see `load/send_spacing.rs`.
+const SPACED_WINDOW_MIN: u32 = 48;
+
 /// The source of a load's size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LoadOrigin {
@@ -25,6 +28,8 @@ pub(crate) enum LoadOrigin {
     Default,
     /// `-numClients` or `-batchSize`: a task has one batch, which it splits over the servers.
     Course,
+    /// `--rate` without tasks, window or linger. Many tasks would each send their operations one by one.
+    Rate,
     Flags,
 }
 
@@ -34,6 +39,7 @@ pub(super) struct LoadSize {
     pub(super) origin: LoadOrigin,
     pub(super) tasks: u32,
     pub(super) batch_size: usize,
+    pub(super) window: usize,
     pub(super) in_flight: Option<usize>,
 }
 
@@ -50,8 +56,15 @@ impl LoadSize {
             origin: LoadOrigin::Flags,
             tasks: tasks.unwrap_or(STANDARD_TASKS),
             batch_size: batch_size.unwrap_or(STANDARD_BATCH_SIZE),
+            window: args.window.unwrap_or(1),
             in_flight: args.in_flight,
         };
+        if args.rate.is_some() && tasks.is_none() && args.window.is_none() && args.linger.is_none()
+        {
+            load.origin = LoadOrigin::Rate;
+            load.tasks = threads.max(args.connections.unwrap_or(1)) as u32;
+            load.window = STANDARD_TASKS.div_ceil(load.tasks).max(SPACED_WINDOW_MIN) as usize;
+        }
         if let Some(operations) = args.in_flight {
             load.tasks = load.tasks.min(operations as u32);
         }
@@ -80,6 +93,7 @@ impl LoadSize {
             origin: LoadOrigin::Default,
             tasks: tasks.max(connections),
             batch_size,
+            window: 1,
             in_flight: None,
         }
     }

@@ -41,6 +41,6 @@ pub(crate) struct OfferedLoad {
     /// Of all tasks together.
     pub(crate) ops_per_sec: f64,
     pub(crate) arrivals: Arrivals,
-    /// A batch is sent when its oldest operation has waited so long, full or not.
-    pub(crate) linger: Duration,
+    /// A batch is sent when its oldest operation has waited so long, full or not. `None`: see `load/send_spacing.rs`.
+    pub(crate) linger: Option<Duration>,
 }

@@ -1,7 +1,9 @@
 //! What a task has asked for and not sent: a buffer a server, or two a partition of a cluster.
 
+use std::mem;
 use std::rc::Rc;
 
+use crate::clock;
 use crate::load::cluster_stats::destination;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::start_times::StartTimes;
@@ -15,12 +17,14 @@ pub(crate) struct Buffer {
     pub(crate) steps: Vec<Step>,
     /// A cluster's: what the steps take in a group at most, in bytes.
     pub(crate) bytes: usize,
-    /// A closed loop's: when the steps' operations were generated.
+    /// A closed loop's: when the steps' operations began.
     pub(crate) starts: StartTimes,
     /// An open loop's: when each step was to arrive, in nanoseconds since the schedule's zero.
     pub(crate) intended: Vec<u64>,
-    /// Steps whose operations are in `starts`.
+    /// Steps whose operations are in `starts` or `ahead`.
     pub(crate) started_steps: usize,
+    /// A closed loop's operations that were generated while the window was full. No caller waits for them yet.
+    pub(super) ahead: usize,
 }
 
 /// Why a task asks for no more operations for now.
@@ -47,6 +51,7 @@ impl Buffer {
             starts: StartTimes::default(),
             intended: Vec::new(),
             started_steps: 0,
+            ahead: 0,
         }
     }
 
@@ -55,6 +60,21 @@ impl Buffer {
     pub(crate) fn is_full(&self, worker: &Worker, full_steps: usize) -> bool {
         let cluster = worker.cluster.as_ref();
         self.steps.len() >= full_steps || cluster.is_some_and(|it| it.is_full(self.bytes))
+    }
+
+    /// Lets the operations that were generated ahead begin at the moment when the window got room, if it has.
+    pub(super) fn start_ahead(&mut self, worker: &Worker) {
+        let Some(freed) = self.inflight.freed().filter(|_| self.ahead > 0) else {
+            return;
+        };
+        let operations = mem::take(&mut self.ahead);
+        self.starts.add(freed, freed, operations);
+        let now = clock::now();
+        worker.generated(
+            now,
+            operations,
+            (now - freed).as_nanos() * operations as u128,
+        );
     }
 
     /// When its first operation was to arrive.

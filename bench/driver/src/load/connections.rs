@@ -47,6 +47,9 @@ pub(crate) struct WorkerConnections {
     /// Workers of the client.
     threads: usize,
     way: Routing,
+    /// Gets all requests in place of the servers.
+    #[cfg(test)]
+    pub(super) detour: Option<Box<dyn Fn(Request)>>,
 }
 
 /// Connections with the places of their servers.
@@ -151,6 +154,8 @@ impl WorkerConnections {
             can_scan,
             has_updates,
             threads: config.threads,
+            #[cfg(test)]
+            detour: None,
             way: Routing::Fixed(links),
         })
     }
@@ -205,6 +210,8 @@ impl WorkerConnections {
             can_scan: false,
             has_updates,
             threads: config.threads,
+            #[cfg(test)]
+            detour: None,
             way: Routing::Cluster(GroupSender::new(pool, registry.newest(partitions), spawn)),
         })
     }
@@ -235,6 +242,10 @@ impl WorkerConnections {
     }
 
     pub(crate) fn submit(&self, link: usize, request: Request) {
+        #[cfg(test)]
+        if let Some(detour) = &self.detour {
+            return detour(request);
+        }
         match &self.way {
             Routing::Fixed(links) => links[link].1.submit(request),
             Routing::Cluster(sender) => sender.send(request),

@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{interval, sleep_until};
 
-use crate::clock::never;
+use crate::clock::{self, never};
 use crate::command::config::{Config, SCANS_NEED};
 use crate::command::config_error::{ConfigError, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
@@ -194,7 +194,7 @@ async fn follow_commands(
                 worker.send(Message::Done);
             },
             _ = progress.tick() => report_last_answer(),
-            () = second_over => worker.close_seconds(Instant::now()),
+            () = second_over => worker.close_seconds(clock::now()),
         }
     }
     let accounts = links.settle(worker, SETTLE_TIME).await;
@@ -254,7 +254,7 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
 }
 
 fn end_count(worker: &Worker) {
-    worker.close_seconds(Instant::now());
+    worker.close_seconds(clock::now());
     let boundary = worker.stats.borrow().boundary();
     if let Some(boundary) = boundary {
         worker.close_seconds(boundary);

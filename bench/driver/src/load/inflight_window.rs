@@ -6,7 +6,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use crate::clock;
 use crate::load::inflight_budget::InflightBudget;
+use crate::load::send_spacing::SendSpacing;
 
 /// How many of a task's requests to a server are unanswered, and who waits for there to be fewer.
 #[derive(Debug)]
@@ -18,18 +20,29 @@ pub(crate) struct InflightWindow {
     unanswered: Cell<usize>,
     /// When a request ended last for which the task waited.
     room_since: Cell<Instant>,
+    /// When the first request ended since the last one was sent. A window that was full has had room since then.
+    freed: Cell<Option<Instant>>,
+    /// Present in an open loop without `--linger`.
+    spacing: Option<RefCell<SendSpacing>>,
     waiting: RefCell<Option<Waker>>,
     /// The task's share of `--in-flight`, which all its windows refund.
     budget: Option<Rc<InflightBudget>>,
 }
 
 impl InflightWindow {
-    pub(super) fn new(server: usize, link: usize, budget: Option<Rc<InflightBudget>>) -> Self {
+    pub(super) fn new(
+        server: usize,
+        link: usize,
+        budget: Option<Rc<InflightBudget>>,
+        spacing: Option<SendSpacing>,
+    ) -> Self {
         Self {
             server,
             link,
             unanswered: Cell::new(0),
-            room_since: Cell::new(Instant::now()),
+            room_since: Cell::new(clock::now()),
+            freed: Cell::new(None),
+            spacing: spacing.map(RefCell::new),
             waiting: RefCell::new(None),
             budget,
         }
@@ -56,6 +69,19 @@ impl InflightWindow {
     /// A request is about to be submitted.
     pub(crate) fn enter(&self) {
         self.unanswered.set(self.unanswered.get() + 1);
+        self.freed.set(None);
+        if let Some(spacing) = &self.spacing {
+            spacing.borrow_mut().sent(clock::now());
+        }
+    }
+
+    pub(super) fn freed(&self) -> Option<Instant> {
+        self.freed.get()
+    }
+
+    /// The earliest time for a request that is not full, if requests are spaced.
+    pub(super) fn next_partial(&self) -> Option<Instant> {
+        self.spacing.as_ref().map(|spacing| spacing.borrow().next)
     }
 
     /// When the task had waited for a request's end last: since then there has been room for another.
@@ -63,12 +89,20 @@ impl InflightWindow {
         self.room_since.get()
     }
 
-    /// A request ended at `now`, whose operations were `charged` to the budget.
-    pub(crate) fn leave(&self, now: Instant, charged: usize) {
+    /// A request that was `queued` then has ended at `now`. Its operations were `charged` to the budget.
+    pub(crate) fn leave(&self, queued: Instant, now: Instant, charged: usize) {
         if let Some(budget) = &self.budget {
             budget.refund(charged);
         }
         self.unanswered.set(self.unanswered.get() - 1);
+        self.freed.set(self.freed.get().or(Some(now)));
+        if let Some(spacing) = &self.spacing {
+            let mut spacing = spacing.borrow_mut();
+            spacing.answered(now - queued);
+            if self.unanswered.get() == 0 {
+                spacing.idle(now);
+            }
+        }
         if let Some(waiting) = self.waiting.take() {
             self.room_since.set(now);
             waiting.wake();

@@ -1,6 +1,8 @@
 //! The load: worker threads, their tasks, and what they count.
 
 pub(crate) mod buffer;
+#[cfg(test)]
+mod calibration_tests;
 pub(crate) mod cluster_stats;
 pub(crate) mod connections;
 pub(crate) mod control;
@@ -19,6 +21,7 @@ pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod schedule;
 mod send_order;
+mod send_spacing;
 pub(crate) mod server_registry;
 pub(crate) mod source;
 pub(crate) mod start_times;

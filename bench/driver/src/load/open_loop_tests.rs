@@ -39,7 +39,7 @@ fn schedule(arrivals: Arrivals) -> Schedule {
     let offer = OfferedLoad {
         ops_per_sec: OPS_PER_SEC,
         arrivals,
-        linger: LINGER,
+        linger: Some(LINGER),
     };
     Schedule::new(&offer, 0, 1, 7, 0)
 }
@@ -69,7 +69,11 @@ fn by_the_driver(arrivals: Arrivals, mut server: Server) -> Latencies {
             }
             continue;
         }
-        let firsts = buffer.first().copied().filter(|_| !is_ready);
+        let firsts = buffer
+            .first()
+            .copied()
+            .or(open.next_arrival())
+            .filter(|_| !is_ready);
         let wake = open.wake(firsts.into_iter(), BATCH_SIZE - buffer.len());
         let wake = wake.filter(|_| buffer.len() < BATCH_SIZE);
         match under_way

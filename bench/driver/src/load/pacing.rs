@@ -87,6 +87,17 @@ impl Open {
         self.begin
     }
 
+    /// The time of the next arrival, if there is one, in nanoseconds since [`begin`](Self::begin).
+    pub(super) fn next_arrival(&self) -> Option<u64> {
+        (!self.is_over()).then(|| self.schedule.next().as_nanos() as u64)
+    }
+
+    /// The time of an `arrival`, or the `earliest` for its request if that is later.
+    pub(super) fn spaced(&self, arrival: u64, earliest: Option<Instant>) -> u64 {
+        let since = earliest.map(|it| it.saturating_duration_since(self.begin));
+        arrival.max(since.unwrap_or_default().as_nanos() as u64)
+    }
+
     /// Whether nothing more arrives.
     pub(crate) fn is_over(&self) -> bool {
         self.is_behind(self.begin + self.schedule.next())
@@ -182,12 +193,9 @@ impl Open {
         missing_steps: usize,
     ) -> Option<Instant> {
         let arriving = !self.is_over();
-        let next = arriving.then(|| self.begin + self.schedule.next());
         let full = arriving.then(|| self.begin + self.schedule.later(missing_steps));
         firsts
-            .map(|first| self.instant(first))
-            .chain(next)
-            .map(|first| first + self.linger)
+            .map(|first| self.instant(first) + self.linger)
             .chain(full)
             .min()
     }
@@ -205,7 +213,7 @@ mod tests {
         let offer = OfferedLoad {
             ops_per_sec: 1000.0,
             arrivals: Arrivals::Constant,
-            linger,
+            linger: Some(linger),
         };
         Open::new(Schedule::new(&offer, 0, 1, 1, 0), begin, linger)
     }
@@ -287,7 +295,10 @@ mod tests {
         assert_eq!(wake(&[first], 100), Some(begin + MILLI * 20));
         assert_eq!(wake(&[first], 10), Some(begin + MILLI * 10));
         // Without an open buffer the next arrival opens one.
-        assert_eq!(wake(&[], 100), Some(begin + MILLI * 21));
+        assert_eq!(
+            wake(&[open.next_arrival().unwrap()], 100),
+            Some(begin + MILLI * 21)
+        );
         assert!(!open.is_overdue(Some(first), begin + MILLI * 19));
         assert!(open.is_overdue(Some(first), begin + MILLI * 20));
         assert!(!open.is_overdue(None, begin + MILLI * 99));

@@ -13,7 +13,7 @@ use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use tokio::io::unix::AsyncFd;
 
-/// Alarms that lie closer together than this go off together.
+/// The timer rests this long before it goes off for other alarms that were waiting.
 const TICK: Duration = Duration::from_micros(50);
 
 /// The alarms of a worker's tasks, on one timer of the system.
@@ -64,7 +64,7 @@ impl PreciseTimer {
             // How often it went off is of no interest, nor that it was set anew meanwhile.
             let _ = self.timer.get_ref().0.wait();
             self.set_to.set(None);
-            self.go_off(Instant::now() + TICK);
+            self.go_off(Instant::now());
         }
     }
 
@@ -74,7 +74,7 @@ impl PreciseTimer {
         let due = std::mem::replace(&mut *waiting, later);
         due.into_values().for_each(Waker::wake);
         if let Some(((next, _), _)) = waiting.first_key_value() {
-            self.set(*next);
+            self.set((*next).max(until + TICK));
         }
     }
 
@@ -92,16 +92,18 @@ impl PreciseTimer {
         self.set_to.set(Some(instant));
     }
 
-    /// Waits until `instant`, less a tick.
+    /// Waits until `instant`. It also yields if that has passed, so that the connections run.
     pub(crate) async fn wait(&self, instant: Instant) {
         let key = (instant, self.numbers.replace(self.numbers.get() + 1));
         let _alarm = Alarm { timer: self, key };
+        let mut is_set = false;
         poll_fn(|cx| {
-            if Instant::now() + TICK >= instant {
+            if is_set && !self.waiting.borrow().contains_key(&key) {
                 return Poll::Ready(());
             }
             self.waiting.borrow_mut().insert(key, cx.waker().clone());
             self.set(instant);
+            is_set = true;
             Poll::Pending
         })
         .await;
@@ -137,7 +139,7 @@ mod tests {
                 let (timer, due) = (&timer, begin + Duration::from_micros(micros));
                 async move {
                     timer.wait(due).await;
-                    assert!(Instant::now() + TICK >= due);
+                    assert!(Instant::now() >= due);
                 }
             };
             let all = async { tokio::join!(one(30_000), one(700), one(10_000), one(0)) };

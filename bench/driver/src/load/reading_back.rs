@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use batchkv_workload::watchlist::hottest;
 
+use crate::clock;
 use crate::history::recorder::Recorder;
 use crate::history::write_log::{self, WriteLog};
 use crate::load::worker::Worker;
@@ -19,7 +20,7 @@ impl Worker {
     /// with the hottest.
     pub(crate) fn begin_reading_back(&self, most: usize) -> Vec<u64> {
         self.send_again(true);
-        self.mark_over(Instant::now(), true);
+        self.mark_over(clock::now(), true);
         let mut records = match self.audited() {
             Some(audited) => {
                 let mut records = self.witness.borrow().sample(usize::MAX, &[]);
@@ -98,7 +99,7 @@ impl Worker {
 
     /// Hands the sample to the recorder, and tells its ledger when the worker's writes were over.
     pub(crate) fn settle_ledger(&self) {
-        self.mark_over(Instant::now(), true);
+        self.mark_over(clock::now(), true);
         let Some(recorder) = self.recorder() else {
             return;
         };

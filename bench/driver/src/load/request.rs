@@ -32,6 +32,7 @@ use self::cluster_group::GroupState;
 use self::encoder::Encoder;
 pub(crate) use self::lazy_generation::LazyGeneration;
 use self::timing::Timing;
+use crate::clock;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::memory::RequestMemory;
 use crate::load::step::StepKind;
@@ -142,12 +143,12 @@ impl Request {
 
     /// The request has ended, and makes room for another.
     fn leave(mut self) {
-        let now = Instant::now();
+        let now = clock::now();
         self.worker.mark_over(now, false);
         if let Some(wave) = self.wave {
             wave.end(now);
         }
-        self.inflight.leave(now, self.memory.charged);
+        self.inflight.leave(self.queued, now, self.memory.charged);
         self.memory.clear();
         self.worker.spare.borrow_mut().push(self.memory);
     }
@@ -214,7 +215,7 @@ impl PipelinedRequest for Request {
 
     fn answered(&mut self, operations: usize) {
         self.group_state.answered_now = operations;
-        let now = Instant::now();
+        let now = clock::now();
         let memory = &mut self.memory;
         let gain = self.checker.end_frame(memory, now);
         self.worker.close_seconds(now);

@@ -110,7 +110,7 @@ mod tests {
         let offer = OfferedLoad {
             ops_per_sec: 1000.0,
             arrivals,
-            linger: Duration::ZERO,
+            linger: None,
         };
         Schedule::new(&offer, task, tasks, 1, 0)
     }

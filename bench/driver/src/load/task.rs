@@ -12,6 +12,7 @@ use batchkv_workload::Kind;
 use batchkv_workload::counters::FIRST_RECORD;
 use tokio::time::{sleep_until, timeout_at};
 
+use crate::clock;
 use crate::command::config::Config;
 use crate::load::buffer::{Buffer, FillOutcome, ask_all};
 use crate::load::connections::WorkerConnections;
@@ -20,6 +21,7 @@ use crate::load::inflight_budget::InflightBudget;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::pacing::{Open, Pacing};
 use crate::load::request::{LazyGeneration, Request};
+use crate::load::send_spacing::SendSpacing;
 use crate::load::source::{CLOSING_BATCH_SIZE, Source};
 use crate::load::step::StepKind;
 use crate::load::survey;
@@ -105,11 +107,14 @@ impl Task {
         // A cluster's partitions are many, and groups short.
         let needs_room = links.cluster.is_none() && !is_lazy;
         let room_steps = if needs_room { full_steps + 1 } else { 0 };
+        let is_spaced = is_run && config.offer.is_some_and(|offer| offer.linger.is_none());
+        let spacing = is_spaced.then(|| SendSpacing::new(config.partial_window, clock::now()));
         let inflight = |destination| {
             InflightWindow::new(
                 destination,
                 links.link_of(destination, task),
                 budget.clone(),
+                spacing,
             )
         };
         let buffer = |destination| Buffer::new(inflight(destination), room_steps);
@@ -125,13 +130,13 @@ impl Task {
             },
             partial_window: config.partial_window,
             budget,
-            wave: (is_run && config.has_waves).then(|| WaveQueue::new(Instant::now())),
+            wave: (is_run && config.has_waves).then(|| WaveQueue::new(clock::now())),
             full_steps,
             pairs,
             puts_follow: is_run
                 && (config.cache || worker.spec.mix().share(Kind::CompareAndSet) > 0.0),
             is_lazy,
-            room_since: Instant::now(),
+            room_since: clock::now(),
             unyielded_steps: 0,
             worker,
             links,
@@ -141,9 +146,9 @@ impl Task {
     /// Goes on until the source or the extent ends or the worker stops, then waits for the last answers.
     pub(crate) async fn run(mut self) {
         loop {
-            let from = Instant::now();
+            let from = clock::now();
             let filled = self.fill(from);
-            let to = Instant::now();
+            let to = clock::now();
             let operations = self.started(from, to);
             if let Some(budget) = &self.budget {
                 budget.charge(operations);
@@ -168,7 +173,7 @@ impl Task {
         for server in 0..self.buffers.len() {
             // What the load or the extent has left.
             if !self.buffers[server].steps.is_empty() {
-                self.send(server, Instant::now()).await;
+                self.send(server, clock::now()).await;
             }
         }
         self.send_wave();
@@ -237,18 +242,26 @@ impl Task {
             return fresh.operations;
         }
         let mut operations = 0;
+        let mut started = 0;
         for buffer in &mut self.buffers {
+            buffer.start_ahead(&self.worker);
             let fresh = &buffer.steps[buffer.started_steps..];
             let count = match self.pairs {
                 true => fresh.iter().filter(|step| step.is_operation()).count(),
                 false => fresh.len(),
             };
-            buffer.starts.add(from, to, count);
+            // Each operation of `--in-flight` stands for a caller, who also waits for the window.
+            if self.budget.is_some() || buffer.inflight.has_room(self.window) {
+                buffer.starts.add(from, to, count);
+                started += count;
+            } else {
+                buffer.ahead += count;
+            }
             buffer.started_steps = buffer.steps.len();
             operations += count;
         }
-        let ago_nanos = (to - from).as_nanos() * operations as u128 / 2;
-        self.worker.generated(to, operations, ago_nanos);
+        let ago_nanos = (to - from).as_nanos() * started as u128 / 2;
+        self.worker.generated(to, started, ago_nanos);
         operations
     }
 
@@ -258,13 +271,19 @@ impl Task {
             return;
         };
         let window = self.partial_window;
-        let overdue = |buffer: &Buffer| open.is_overdue(buffer.first(), now);
+        // An empty buffer may get the next arrival.
+        let first = |buffer: &Buffer| {
+            let arrival = buffer.first().or(open.next_arrival())?;
+            Some(open.spaced(arrival, buffer.inflight.next_partial()))
+        };
+        let overdue =
+            |buffer: &Buffer| !buffer.steps.is_empty() && open.is_overdue(first(buffer), now);
         let ready = |buffer: &Buffer| overdue(buffer) && buffer.inflight.has_room(window);
         if let Some(server) = self.buffers.iter().position(ready) {
             return self.send(server, now).await;
         }
         let waiting = self.buffers.iter().filter(|buffer| !overdue(buffer));
-        let firsts = waiting.filter_map(|buffer| buffer.first());
+        let firsts = waiting.filter_map(first);
         let missing = |buffer: &Buffer| self.full_steps - buffer.steps.len();
         let missing_steps = self.buffers.iter().map(missing).min().unwrap_or(0);
         let longest = now + IDLE_TIME_MAX;
@@ -272,8 +291,14 @@ impl Task {
         let wake = wake.map_or(longest, |wake| wake.min(longest));
         let mut sleep = pin!(sleep_until(wake.into()));
         let room = |cx: &mut Context<'_>| {
-            let mut overdue = self.buffers.iter().filter(|buffer| overdue(buffer));
-            overdue.any(|buffer| buffer.inflight.poll_room(window, cx).is_ready())
+            self.buffers.iter().any(|buffer| {
+                let inflight = &buffer.inflight;
+                if overdue(buffer) {
+                    return inflight.poll_room(window, cx).is_ready();
+                }
+                // The last answer ends the spacing.
+                inflight.next_partial() > Some(now) && inflight.poll_room(1, cx).is_ready()
+            })
         };
         let mut timer = pin!(self.worker.timer(wake));
         poll_fn(|cx| match room(cx) || timer.as_mut().poll(cx).is_ready() {
@@ -325,7 +350,7 @@ impl Task {
         // A worker that stops has sent nothing to wait for.
         if let Some(budget) = self.budget.as_ref().filter(|_| !self.worker.is_stopping()) {
             self.in_time(budget.available()).await;
-            self.room_since = Instant::now();
+            self.room_since = clock::now();
         }
     }
 
@@ -349,17 +374,17 @@ impl Task {
 
     /// Sends a buffer, in a closed loop full at `full`, once its server's window has room.
     async fn send(&mut self, server: usize, full: Instant) {
-        if let Some(inflight) = self.enter_window(server).await {
+        if let Some((inflight, ready)) = self.enter_window(server, full).await {
             let steps = self.buffers[server].steps.len();
             let link = inflight.link;
-            let request = self.request(server, inflight, full);
+            let request = self.request(server, inflight, ready);
             self.submit(link, request, steps).await;
         }
     }
 
     /// Sends the only server a request that was asked for at `asked`, and has no operations yet.
     async fn send_lazy(&mut self, asked: Instant) {
-        if let Some(inflight) = self.enter_window(0).await
+        if let Some((inflight, asked)) = self.enter_window(0, asked).await
             && let Source::Run(run) = &self.source
         {
             let lazy = LazyGeneration {
@@ -373,9 +398,15 @@ impl Task {
     }
 
     /// Waits for a place in a server's window, and takes it. `None` if it comes too late, or the worker stops.
-    async fn enter_window(&mut self, server: usize) -> Option<Rc<InflightWindow>> {
+    /// Also returns when the request was ready: in a closed loop at `full`, unless it was generated ahead.
+    async fn enter_window(
+        &mut self,
+        server: usize,
+        full: Instant,
+    ) -> Option<(Rc<InflightWindow>, Instant)> {
         let inflight = Rc::clone(&self.buffers[server].inflight);
-        if !inflight.has_room(self.window) {
+        let must_wait = !inflight.has_room(self.window);
+        if must_wait {
             // The window may be full of requests that wait for their wave.
             self.send_wave();
         }
@@ -384,8 +415,15 @@ impl Task {
         }
         // Meanwhile those for other servers waited as well.
         self.room_since = self.room_since.max(inflight.room_since());
+        let is_ahead = self.buffers[server].ahead > 0 || self.is_lazy && must_wait;
+        let ready = match (&self.pacing, inflight.freed()) {
+            (Pacing::Open(open), _) => self.ready(open, server),
+            (Pacing::Closed, Some(freed)) if is_ahead => full.max(freed),
+            (Pacing::Closed, _) => full,
+        };
+        self.buffers[server].start_ahead(&self.worker);
         inflight.enter();
-        Some(inflight)
+        Some((inflight, ready))
     }
 
     /// Passes a request of so many steps to connection `link`, or to the next wave.
@@ -409,17 +447,17 @@ impl Task {
         let Some(wave) = &mut self.wave else {
             return;
         };
-        for ((link, mut request), ticket) in wave.take(Instant::now()) {
+        for ((link, mut request), ticket) in wave.take(clock::now()) {
             request.wave = Some(ticket);
             self.links.submit(link, request);
         }
     }
 
     /// A request of what is in a server's buffer.
-    fn request(&mut self, server: usize, inflight: Rc<InflightWindow>, full: Instant) -> Request {
-        let (ready, schedule_begin) = match &self.pacing {
-            Pacing::Closed => (full, None),
-            Pacing::Open(open) => (self.ready(open, server), Some(open.begin())),
+    fn request(&mut self, server: usize, inflight: Rc<InflightWindow>, ready: Instant) -> Request {
+        let schedule_begin = match &self.pacing {
+            Pacing::Closed => None,
+            Pacing::Open(open) => Some(open.begin()),
         };
         let buffer = &mut self.buffers[server];
         let mut memory = self.worker.spare.borrow_mut().pop().unwrap_or_default();
@@ -447,13 +485,14 @@ impl Task {
         let buffer = &self.buffers[server];
         let last = buffer.intended.last().copied();
         let is_spent = self.budget.as_ref().is_some_and(|it| it.free() == 0);
-        let is_spent = is_spent || self.extent.left(Instant::now()) == 0;
+        let is_spent = is_spent || self.extent.left(clock::now()) == 0;
         let last = last.filter(|_| is_spent || buffer.is_full(&self.worker, self.full_steps));
-        let ready = open.ready(buffer.first().unwrap_or(0), last);
+        let first = open.spaced(buffer.first().unwrap_or(0), buffer.inflight.next_partial());
+        let ready = open.ready(first, last);
         let operations = buffer.steps.iter().zip(&buffer.intended);
         let operations = operations.filter(|(step, _)| step.is_operation());
         let intended = operations.map(|(_, intended)| *intended);
-        let waits = open.waits(intended, ready, self.room_since, Instant::now());
+        let waits = open.waits(intended, ready, self.room_since, clock::now());
         self.worker.stats.borrow_mut().arrivals().0.add(&waits);
         open.instant(ready)
     }
@@ -464,7 +503,7 @@ impl Task {
             return;
         };
         open.measure(self.worker.span());
-        let now = Instant::now();
+        let now = clock::now();
         self.worker.close_seconds(now);
         let mut stats = self.worker.stats.borrow_mut();
         let Some((start, end)) = stats.span else {

@@ -11,6 +11,7 @@ use batchkv_workload::LoadOrder;
 use tokio::task::JoinSet;
 use tokio::time::sleep_until;
 
+use crate::clock;
 use crate::command::config::Config;
 use crate::load::connections::WorkerConnections;
 use crate::load::extent::Extent;
@@ -76,7 +77,7 @@ impl TaskSet {
     /// Begins the workload. In a run by time these tasks also serve the measured window.
     pub(super) fn warm_up(&mut self) {
         self.worker.begin(Stage::WarmUp);
-        let begin = Instant::now();
+        let begin = clock::now();
         if let Some(lifetime) = &self.worker.updates.lifetime {
             lifetime.loaded_by.set(self.config.load.then_some(begin));
         }
@@ -175,14 +176,14 @@ impl TaskSet {
             config.seed,
             config.member.client,
         );
-        Pacing::Open(Open::new(schedule, begin, offer.linger))
+        Pacing::Open(Open::new(schedule, begin, offer.linger.unwrap_or_default()))
     }
 }
 
 async fn wait_for_window(worker: &Worker, start: Instant) {
     // A timer takes up to a millisecond, also if it is due.
-    if Instant::now() < start {
+    if clock::now() < start {
         sleep_until(start.into()).await;
     }
-    worker.close_seconds(Instant::now());
+    worker.close_seconds(clock::now());
 }

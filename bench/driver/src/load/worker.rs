@@ -21,6 +21,7 @@ use batchkv_workload::{
 };
 use tokio::sync::mpsc::UnboundedSender;
 
+use crate::clock;
 use crate::command::config::Config;
 use crate::history::read_sample::ReadSample;
 use crate::history::recorder::{EVENTS_MAX, Recorder, SentBatch};
@@ -138,11 +139,11 @@ impl Worker {
             deletes: config.spec.mix().share(Kind::Delete) > 0.0,
             recorder: recorder(config, index, writer)
                 .map_or_else(OnceCell::new, |it| RefCell::new(it).into()),
-            ends: RefCell::new(WriteWatermarks::new(Instant::now())),
+            ends: RefCell::new(WriteWatermarks::new(clock::now())),
             updates: UpdateState::new(config),
             batches: Cell::new(0),
             inserts: RefCell::new(Inserts::new(config.spec.records(), config.share(index))),
-            stats: RefCell::new(WorkerStats::new(Instant::now())),
+            stats: RefCell::new(WorkerStats::new(clock::now())),
             payload: Cell::default(),
             spare: RefCell::default(),
             drawn: RefCell::default(),
@@ -254,7 +255,7 @@ impl Worker {
         self.batches.set(batch.wrapping_add(1));
         SentBatch {
             batch,
-            queued: Instant::now(),
+            queued: clock::now(),
         }
     }
 
@@ -302,13 +303,13 @@ impl Worker {
     /// Begins the load or the warm-up.
     pub(crate) fn begin(&self, stage: Stage) {
         let volume = self.volume();
-        self.stats.borrow_mut().begin(stage, Instant::now(), volume);
+        self.stats.borrow_mut().begin(stage, clock::now(), volume);
     }
 
     /// Ends the stage early: nothing more is sent or counted.
     pub(crate) fn stop(&self) {
         self.stopping.set(true);
-        self.stats.borrow_mut().stop(Instant::now());
+        self.stats.borrow_mut().stop(clock::now());
     }
 
     /// The measured window from begin to end, once it is known.
@@ -459,7 +460,7 @@ impl Worker {
 
 /// The recorder of histories of worker `index`, and its ledger.
 fn recorder(config: &Config, index: usize, writer: u16) -> Option<Recorder> {
-    let ledger = config.audit.then(|| WriteLog::new(writer, Instant::now()));
+    let ledger = config.audit.then(|| WriteLog::new(writer, clock::now()));
     let list = config.watch_list.clone();
     let records = list.is_some() || ledger.is_some();
     records.then(|| Recorder::new(index, list, EVENTS_MAX / config.threads, ledger))

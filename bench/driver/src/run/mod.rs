@@ -259,7 +259,10 @@ impl Run {
     /// Waits for the last answers of a window that is over by `end`.
     async fn window_done(&mut self, end: Instant) {
         // An open loop still sends the arrivals of the window, and drops those that it cannot send in time.
-        let catch_up = self.config.offer.map(|offer| offer.linger + CATCH_UP_TIME);
+        let catch_up = self
+            .config
+            .offer
+            .map(|offer| offer.linger.unwrap_or_default() + CATCH_UP_TIME);
         let sent = end + catch_up.unwrap_or_default();
         self.all_done(Some(sent + self.drain_time())).await;
     }

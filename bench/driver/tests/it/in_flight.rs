@@ -95,7 +95,12 @@ fn a_bound_or_a_rate_goes_to_a_cluster_from_few_tasks() {
             "--rate 1e5 --threads 2 --tasks 4",
             ["4", "2", "32"],
         ),
-        (&server.address, "--rate 1e5 --threads 2", ["128", "2", "1"]),
+        (&server.address, "--rate 1e5 --threads 2", ["2", "2", "64"]),
+        (
+            &server.address,
+            "--rate 1e5 --threads 2 --linger 1",
+            ["128", "2", "1"],
+        ),
     ] {
         let scratch = Scratch::new("in-flight");
         let output = scratch.path().display();
@@ -109,7 +114,11 @@ fn a_bound_or_a_rate_goes_to_a_cluster_from_few_tasks() {
         assert_eq!(found, expected, "{flags}");
         assert_eq!(text.contains("in waves"), expected[2] == "1024", "{text}");
         let has_cluster_load = summary["flags"]["cluster-load"] == "true";
-        assert_eq!(has_cluster_load, expected[2] != "1", "{flags}");
+        assert_eq!(
+            has_cluster_load,
+            host == cluster && expected[2] != "1",
+            "{flags}"
+        );
     }
 }
 

@@ -208,7 +208,7 @@ fn an_open_loop_sends_what_arrives() {
         assert_eq!(code, 0, "{text}{complaints}");
         scratch.summary("")
     };
-    // The rate is so low that only the linger completes a batch.
+    // The rate is so low that no batch is full.
     let few = run("--rate 500 --workload F");
     assert_eq!(few["offered"]["intended"], 500);
     let counted =

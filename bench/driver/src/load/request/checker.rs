@@ -19,6 +19,7 @@ use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_workload::{Floor, Stamp, values};
 
+use crate::clock;
 use crate::history::read_sample::SampledOperation;
 use crate::history::recorder::{HistoryOperation, SentBatch};
 use crate::load::inflight_window::InflightWindow;
@@ -483,7 +484,7 @@ impl Checker {
 
     /// Counts the steps from `answered` on as refused.
     pub(super) fn refuse_rest(&mut self, memory: &RequestMemory, answered: usize, why: &str) {
-        let now = Instant::now();
+        let now = clock::now();
         let record = memory.steps[0].record();
         let rest = &memory.steps[answered..];
         self.gain.checks.errors += rest.iter().filter(|step| step.is_operation()).count() as u64;

@@ -4,7 +4,7 @@
 //! - For stamps, floors, certainties, histories and latencies only the first sending counts, and the last answer. So two groups
 //!   of a task that are under way together have no order, whichever of them is resent.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use batchkv_client::cluster::PartitionGroup;
 use batchkv_client::cluster::partition_group::{GroupRequirements, Sending};
@@ -14,6 +14,7 @@ use batchkv_protocol::{Ack, Answer};
 use batchkv_report::measurement::cluster::Trouble;
 
 use super::Request;
+use crate::clock;
 use crate::load::cluster_stats::{ClusterStats, DEADLINE, LOAD_DEADLINE};
 use crate::load::step::Step;
 
@@ -90,7 +91,7 @@ impl Request {
     /// Registers how long the group took, if a part of that time was in the window.
     pub(super) fn note_pause(&self) {
         let queued = self.queued;
-        let now = Instant::now();
+        let now = clock::now();
         let span = self.worker.span();
         if span.is_some_and(|(start, end)| now >= start && queued < end) {
             self.cluster().count(&Trouble {

@@ -20,6 +20,7 @@ use batchkv_report::history::history_row::RowOperation;
 use batchkv_workload::counters::FIRST_RECORD;
 use batchkv_workload::{Certainty, Floor, FormattedKey, FormattedKeys, Stamp, scans, values};
 
+use crate::clock;
 use crate::history::recorder::{HistoryOperation, SentBatch};
 use crate::load::memory::{Frame, RecordedWrite, RequestMemory};
 use crate::load::step::{Step, StepKind, wire_key};
@@ -333,7 +334,7 @@ impl Encoder {
     pub(super) fn end_frame(&mut self, memory: &mut RequestMemory, operations: usize) {
         let before = memory.frames.last().map_or(0, |frame| frame.end);
         let end = before + operations;
-        let written = Instant::now();
+        let written = clock::now();
         self.sample_steps(memory, before, end, written);
         memory.frames.push(Frame {
             end,

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
+use crate::clock;
 use crate::load::memory::RequestMemory;
 use crate::load::source::Run;
 use crate::load::worker::Worker;
@@ -23,13 +24,13 @@ impl LazyGeneration {
     /// Draws operations that were asked for at `asked`. Also returns when they were ready: as much later as the drawing takes.
     pub(super) fn draw(&self, worker: &Worker, asked: Instant) -> (RequestMemory, Instant) {
         let mut memory = worker.spare.borrow_mut().pop().unwrap_or_default();
-        let begin = Instant::now();
+        let begin = clock::now();
         let mut steps = worker.drawn.borrow_mut();
         let mut run = self.run.borrow_mut();
         run.enter_window(worker);
         let operations = run.draw_steps(worker, &mut steps, self.full_steps);
         worker.group(&mut steps, &mut Vec::new(), &mut memory);
-        let now = Instant::now();
+        let now = clock::now();
         let ready = asked + (now - begin);
         memory.starts.add(asked, ready, operations);
         let ago_nanos = ((now - asked) + (now - ready)).as_nanos() * operations as u128 / 2;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_report::measurement::latency::{FrameTimes, Latencies, LatencyPart};
 
+use crate::clock;
 use crate::load::memory::{Frame, RequestMemory, TAKEN};
 use crate::load::worker::Worker;
 use crate::load::worker_stats::WorkerStats;
@@ -135,7 +136,7 @@ impl Timing {
         let Some(begin) = self.schedule_begin else {
             return;
         };
-        let now = Instant::now();
+        let now = clock::now();
         worker.close_seconds(now);
         let mut stats = worker.stats.borrow_mut();
         let span = stats.span;
