@@ -25,6 +25,7 @@ use super::report::Message;
 use super::request::Request;
 use super::server_registry::ServerRegistry;
 use super::task_set::TaskSet;
+use super::test_server;
 use super::worker::Worker;
 use super::worker_stats::Stage;
 use crate::clock;
@@ -163,8 +164,7 @@ async fn run_worker(config: Config, links: WorkerConnections) -> Interval {
 /// Returns the driver's measurement and the store's.
 fn measure(delays: Delays, servers: u32, flags: &str) -> (Interval, Latencies) {
     // These servers only greet.
-    let hosts =
-        Vec::from_iter((0..servers).map(|index| batchkv_fakes::server::start(index, servers)));
+    let hosts = Vec::from_iter((0..servers).map(|index| test_server::start(index, servers)));
     let line = format!(
         "batchkv-client --hosts {} --records 1000 --chooser uniform --threads 1 {flags}",
         hosts.join(",")

@@ -3,16 +3,13 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::future::pending;
-use std::net::TcpListener;
 
 use batchkv_cli::parse_with_config;
-use batchkv_client::protocol::PartitionMap;
-use batchkv_server::config::{Config as ServerConfig, EngineKind};
 
 use super::*;
 
 use crate::command::args::Args;
+use crate::load::test_server;
 
 /// The system's allocator, counted for each thread apart.
 struct Counting;
@@ -52,29 +49,6 @@ const BATCH_SIZE: u64 = 64;
 /// Allocations that a second may cost.
 const SECOND_MAX: u64 = 100;
 
-/// A server on threads of its own, for as long as the process lives.
-fn server() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let config = ServerConfig {
-        server_index: 0,
-        map: PartitionMap::fixed(64, 1).unwrap(),
-        addresses: Vec::new(),
-        engine: EngineKind::Partitioned,
-        threads: 1,
-        max_memory_bytes: None,
-        buffer_bytes_max: 1 << 30,
-        max_connections: 10,
-        idle_timeout: Duration::from_secs(60),
-    };
-    thread::spawn(|| {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build();
-        let serving = batchkv_server::run(config, listener, |_| (), pending());
-        runtime.unwrap().block_on(serving).map(drop)
-    });
-    address
-}
-
 async fn next(reports: &mut UnboundedReceiver<Message>) -> Message {
     let message = reports.recv().await.expect("the worker goes on");
     if let Message::Failed(text) | Message::ServerLost(_, text) = &message {
@@ -105,7 +79,7 @@ async fn until_ops(reports: &mut UnboundedReceiver<Message>, ops: u64) -> (u64, 
 fn batches_allocate_nothing() {
     let flags = format!(
         "--hosts {} --records 5000 --batch-size {BATCH_SIZE} --tasks 8 --threads 1",
-        server()
+        test_server::start(0, 1)
     );
     let typed = ["batchkv-client"].into_iter().chain(flags.split(' '));
     let config = Config::new(&parse_with_config::<Args>(typed).unwrap().run).unwrap();

@@ -29,6 +29,8 @@ pub(crate) mod step;
 pub(crate) mod survey;
 pub(crate) mod task;
 mod task_set;
+#[cfg(test)]
+mod test_server;
 mod update_state;
 mod wave_queue;
 pub(crate) mod worker;
