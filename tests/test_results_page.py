@@ -17,6 +17,7 @@ from bench.results import __main__ as script
 from bench.results import page, run_series, sections
 from bench.results.__main__ import common_commit, measured
 from bench.results.client_series import ClientSeries
+from bench.results.fake_store import Delays
 from bench.results.run_series import RunSeries
 from bench.results.section import Section
 
@@ -175,3 +176,17 @@ def test_the_comparison_names_the_threads_of_each_store(tmp_path: Path) -> None:
     rows = {row["store"].split()[0]: row for row in table_of(short, tmp_path)}
     assert rows["batchkv"]["threads"] == str(len(os.sched_getaffinity(0)))
     assert int(rows["Redis"]["threads"]) >= 1 and rows["Redis"]["times Redis"] == "1.00"
+
+
+def test_the_fake_store_follows_its_schedule() -> None:
+    delays = Delays(read=1, write=2, each_hundredth=10, stall=300, stall_period=1000)
+    commands = [(1, False, 500), (2, True, 500), (200, False, 500), (3, False, 2100)]
+    assert [delays.of(*command) for command in commands] == [1, 2, 11, 201]
+
+
+@needs_programs
+@needs_redis
+@pytest.mark.full
+def test_no_client_reports_less_than_a_known_delay(tmp_path: Path) -> None:
+    rows = table_of(replace(sections.KNOWN_DELAYS, stores={"2 ms": Delays(0.002, 0.002)}, secs=2), tmp_path)
+    assert [min(map(float, row["p50, ms"].split("/"))) >= 2 for row in rows] == [True] * 3

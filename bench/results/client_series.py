@@ -85,11 +85,16 @@ class ClientSeries:
         ]
 
 
-def redis_benchmark_rate(flags: list[str], target: Target) -> float:
-    host, _, port = target.address.rpartition(":")
+def redis_benchmark(address: str, flags: list[str]) -> dict[str, str]:
+    """The figures of its only test."""
+    host, _, port = address.rpartition(":")
     said = _output(["redis-benchmark", "-h", host, "-p", port, "--csv", *flags])
     (test,) = csv.DictReader(said.splitlines())
-    return float(test["rps"])
+    return test
+
+
+def redis_benchmark_rate(flags: list[str], target: Target) -> float:
+    return float(redis_benchmark(target.address, flags)["rps"])
 
 
 def library_rate(flags: list[str], target: Target) -> float:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from bench.launcher.study.store_catalog import STORES, Store
 from bench.results import client_series, run_series, store_series
 from bench.results.client_series import ClientSeries
+from bench.results.known_delays import KNOWN_DELAYS
 from bench.results.run_series import RunSeries
 from bench.results.section import Section
 from bench.results.store_series import StoreSeries
@@ -178,4 +179,5 @@ SECTIONS: tuple[Section, ...] = (
     PARTITIONS,
     FAILOVER,
     EVENTS,
+    KNOWN_DELAYS,
 )

@@ -1,0 +1,112 @@
+"""A store with known delays, which measures its own latencies. It speaks as much of Redis's protocol as a benchmark needs."""
+
+from __future__ import annotations
+
+import itertools
+import queue
+import socketserver
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from io import BufferedIOBase
+
+
+@dataclass(frozen=True)
+class Delays:
+    """Pure: the seconds from a command's arrival until its reply is due."""
+
+    read: float
+    write: float
+    each_hundredth: float = 0  # further seconds
+    stall: float = 0  # at the start of each period
+    stall_period: float = 3
+
+    def of(self, number: int, is_write: bool, arrival: float) -> float:
+        usual = self.write if is_write else self.read
+        outlier = self.each_hundredth if number % 100 == 0 else 0
+        rest_of_stall = max(0, self.stall - arrival % self.stall_period)
+        return usual + outlier + rest_of_stall
+
+
+@dataclass(frozen=True)
+class _Reply:
+    content: bytes
+    arrival: float
+    delay: float | None  # None: no operation on a record, so it is not measured
+
+
+class FakeStore(socketserver.ThreadingTCPServer):
+    """Commands wait side by side, but the replies of a connection keep their order."""
+
+    daemon_threads = True
+    request_queue_size = 128
+
+    def __init__(self, delays: Delays) -> None:
+        super().__init__(("127.0.0.1", 0), _Connection)
+        self.port: int = self.socket.getsockname()[1]
+        # The Unix times of each operation's arrival and reply.
+        self.operations: list[tuple[float, float]] = []
+        self._delays = delays
+        self._numbers = itertools.count(1)
+        self._records: dict[bytes, bytes] = {}
+
+    def execute(self, command: list[bytes]) -> _Reply:
+        arrival = time.time()
+        match command:
+            case [b"GET", key]:
+                content = self._records.get(key, b"$-1\r\n")
+            case [b"SET", key, value]:
+                self._records[key] = b"$%d\r\n%s\r\n" % (len(value), value)
+                content = b"+OK\r\n"
+            case [b"PING"]:
+                return _Reply(b"+PONG\r\n", arrival, None)
+            case _:
+                return _Reply(b"-ERR unknown command\r\n", arrival, None)
+        return _Reply(content, arrival, self._delays.of(next(self._numbers), command[0] == b"SET", arrival))
+
+
+class _Connection(socketserver.StreamRequestHandler):
+    server: FakeStore
+    disable_nagle_algorithm = True
+
+    def handle(self) -> None:
+        replies: queue.SimpleQueue[_Reply | None] = queue.SimpleQueue()
+        sender = threading.Thread(target=self._send, args=(replies,), daemon=True)
+        sender.start()
+        # A client may leave without its replies.
+        with suppress(ConnectionError):
+            for command in _commands(self.rfile):
+                replies.put(self.server.execute(command))
+        replies.put(None)
+        sender.join()
+
+    def _send(self, replies: queue.SimpleQueue[_Reply | None]) -> None:
+        with suppress(ConnectionError):
+            while reply := replies.get():
+                if reply.delay is not None:
+                    wait_secs = reply.arrival + reply.delay - time.time()
+                    if wait_secs > 0:
+                        time.sleep(wait_secs)
+                    self.server.operations.append((reply.arrival, time.time()))
+                self.wfile.write(reply.content)
+
+
+def _commands(stream: BufferedIOBase) -> Iterator[list[bytes]]:
+    def word() -> bytes:
+        length = int(stream.readline().removeprefix(b"$"))
+        return stream.read(length + len(b"\r\n"))[:length]
+
+    while header := stream.readline():
+        yield [word() for _ in range(int(header.removeprefix(b"*")))]
+
+
+@contextmanager
+def running(delays: Delays) -> Iterator[FakeStore]:
+    with FakeStore(delays) as store:
+        threading.Thread(target=store.serve_forever, daemon=True).start()
+        try:
+            yield store
+        finally:
+            store.shutdown()
