@@ -267,9 +267,8 @@ impl Config {
     /// The settings for a cluster, if they differ from these.
     pub(crate) fn for_cluster(&self) -> Option<Self> {
         let load = self.cluster_load?;
-        if (load.tasks, load.window, load.partial_window)
-            == (self.tasks, self.window, self.partial_window)
-        {
+        let own = (self.tasks, self.window, self.partial_window);
+        if (load.tasks, load.window, load.partial_window) == own {
             return None;
         }
         Some(Self {
@@ -373,7 +372,7 @@ impl Config {
         let mut own = vec!["connections", "threads", "client", "shares-machine"];
         if matches!(self.load_origin, LoadOrigin::Default | LoadOrigin::Rate) {
             // They follow from the threads.
-            own.push("tasks");
+            own.extend(["tasks", "window"]);
         }
         let flags = self.flags();
         let shared = flags.iter().filter(|(name, _)| !own.contains(name));

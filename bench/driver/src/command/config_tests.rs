@@ -107,6 +107,10 @@ fn the_default_load_fills_10_gbe_with_a_twentieth_of_the_standard_job() {
 fn clients_with_different_cores_agree_on_the_default_load() {
     let agreement = |line| config(line).unwrap().agreement();
     assert_eq!(agreement("--threads 2"), agreement("--threads 16"));
+    assert_eq!(
+        agreement("--threads 2 --rate 5"),
+        agreement("--threads 16 --rate 5")
+    );
     assert_ne!(agreement("--tasks 8"), agreement("--tasks 16"));
 }
 
