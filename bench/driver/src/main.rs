@@ -38,8 +38,8 @@ use batchkv_cli::credentials::CredentialArgs;
 use batchkv_cli::parse_with_config;
 use batchkv_report::files::directory::prepare;
 use batchkv_report::files::{Results, merge, report};
-use batchkv_report::verdict::{self, Verdict};
-use command::args::{Args, Command, KeyCommand, RunArgs};
+use batchkv_report::verdict::{self, Finding, Verdict};
+use command::args::{Args, Command, GateArgs, KeyCommand, RunArgs};
 use command::config::{Config, Overwrite};
 use command::config_error::ConfigError;
 use command::lookup::look_up;
@@ -53,7 +53,7 @@ use tokio::runtime;
 const FAILED: u8 = 1;
 /// The command line is not valid.
 const WRONG_USAGE: u8 = 2;
-/// The run was QUALIFIED, and `--strict` accepts only VALID ones.
+/// The run was QUALIFIED, and `--strict` or `--fail-on-doubt` rejects it.
 const NOT_VALID: u8 = 3;
 /// A user ended the run early, and its figures are correct. Shells give this code for SIGINT.
 const INTERRUPTED: u8 = 130;
@@ -73,11 +73,7 @@ fn main() -> ExitCode {
     }
     let done = match args.command {
         None => measure(&args.run, &args.credentials, notice),
-        Some(Command::Merge {
-            dir,
-            strict,
-            details,
-        }) => merge_files(&dir, strict, details),
+        Some(Command::Merge { dir, gate, details }) => merge_files(&dir, gate, details),
         Some(Command::Rules) => {
             show(verdict::markdown().trim_end().as_bytes());
             Ok(ExitCode::SUCCESS)
@@ -160,18 +156,25 @@ fn measure(
     }
     let Measured {
         results,
+        extension,
         store,
         interrupted,
     } = runtime()?.block_on(run::run(config))?;
     // The measurements are written before the rules run: a rule that panics must not lose them, nor a full disk.
-    let measured = output.as_ref().map_or(Ok(()), |dir| results.write(dir));
+    let measured = output
+        .as_ref()
+        .map_or(Ok(()), |dir| results.write_with(&extension, dir));
     let results = merge::judge_client_with(alone, results, &store);
-    say(report::report(&results.summary, typed.details));
+    say(report::report_with(
+        &results.summary,
+        &extension,
+        typed.details,
+    ));
     if let Some(dir) = &output {
-        let judged = results.write_summary(dir);
+        let judged = results.write_summary_with(&extension, dir);
         measured.and(judged)?;
     }
-    let code = exit_code(&results, typed.strict);
+    let code = exit_code(&results, typed.gate);
     Ok(match interrupted && code == 0 {
         true => ExitCode::from(INTERRUPTED),
         false => ExitCode::from(code),
@@ -184,21 +187,22 @@ fn verify_workload(typed: &RunArgs, servers: u32) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(if proof.passed { 0 } else { FAILED }))
 }
 
-fn merge_files(dir: &Path, strict: bool, details: bool) -> anyhow::Result<ExitCode> {
-    let results = merge::merge(dir)?;
-    let written = results.write(dir);
-    say(report::report(&results.summary, details));
+fn merge_files(dir: &Path, gate: GateArgs, details: bool) -> anyhow::Result<ExitCode> {
+    let (results, extension) = merge::merge_extended(dir)?;
+    let written = results.write_with(&extension, dir);
+    say(report::report_with(&results.summary, &extension, details));
     written?;
-    Ok(ExitCode::from(exit_code(&results, strict)))
+    Ok(ExitCode::from(exit_code(&results, gate)))
 }
 
 fn one(command: &KeyCommand) -> anyhow::Result<ExitCode> {
     runtime()?.block_on(look_up(command))
 }
 
-fn exit_code(results: &Results, strict: bool) -> u8 {
+fn exit_code(results: &Results, gate: GateArgs) -> u8 {
+    let has_doubt = results.summary.findings.iter().any(Finding::is_doubt);
     match results.summary.verdict {
-        Verdict::Qualified if strict => NOT_VALID,
+        Verdict::Qualified if gate.strict || (gate.fail_on_doubt && has_doubt) => NOT_VALID,
         Verdict::Valid | Verdict::Qualified => 0,
         Verdict::Invalid => FAILED,
     }

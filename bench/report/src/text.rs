@@ -19,6 +19,15 @@ pub fn counted(count: usize, thing: &str) -> String {
     format!("{count} {thing}{plural}")
 }
 
+/// Milliseconds with as many digits as tell something.
+pub fn millis_text(millis: f64) -> String {
+    match millis {
+        ..1.0 => format!("{millis:.3}"),
+        ..100.0 => format!("{millis:.1}"),
+        _ => grouped(millis.round() as u64),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -57,15 +57,18 @@ impl LinkCounters {
         }
         let speed = speed_bytes(interface);
         let shaped_rate = self.shaped_rates.get(interface).copied();
-        let busy = |bytes| busy_secs(bytes, elapsed_secs, speed, shaped_rate);
-        busy(traffic.received_bytes).max(busy(traffic.sent_bytes))
+        // A qdisc limits only the sent bytes.
+        let received_secs = busy_secs(traffic.received_bytes, elapsed_secs, speed, None);
+        received_secs.max(busy_secs(
+            traffic.sent_bytes,
+            elapsed_secs,
+            speed,
+            shaped_rate,
+        ))
     }
 }
 
 /// The seconds for which one direction of a link was busy with the bytes of `elapsed_secs`. Rates are bytes per second.
-///
-/// A qdisc limits only the sent bytes, but testbeds shape both ends of a link alike. So its rate holds unless the traffic
-/// disproves it.
 fn busy_secs(bytes: u64, elapsed_secs: f64, speed: Option<f64>, shaped_rate: Option<f64>) -> f64 {
     let secs_at = |rate: Option<f64>| rate.map_or(0.0, |rate| bytes as f64 / rate);
     if secs_at(shaped_rate) > SHAPED_USE_MAX * elapsed_secs {
@@ -117,6 +120,16 @@ mod tests {
         assert_eq!(busy_secs(96, 1.0, None, Some(100.0)), 0.96);
         assert_eq!(busy_secs(400, 1.0, Some(1e4), Some(100.0)), 0.04);
         assert_eq!(busy_secs(96, 1.0, None, None), 0.0);
+    }
+
+    #[test]
+    fn a_qdisc_does_not_limit_received_bytes() {
+        let traffic = Traffic {
+            sent_bytes: 20,
+            received_bytes: 110,
+            ..Traffic::default()
+        };
+        assert_eq!(after(&[], false).link_secs("slow", traffic, 1.0), 0.2);
     }
 
     #[test]

@@ -55,13 +55,12 @@ pub(crate) struct Args {
 pub(crate) enum Command {
     #[command(flatten)]
     Key(Box<KeyCommand>),
-    /// Merges the files of a run's nodes into DIR's summary.json, throughput.csv, latency.hlog and nodes.csv.
+    /// Merges the files of a run's nodes into DIR's summary.json, throughput.csv, latency.csv, latency.hlog and nodes.csv.
     Merge {
         /// The run's directory, which holds client-*/, server-*.csv and resources-*.csv
         dir: PathBuf,
-        /// Exits 3 if the run is only QUALIFIED
-        #[arg(long)]
-        strict: bool,
+        #[command(flatten)]
+        gate: GateArgs,
         /// Prints the whole summary: the parts of the latency, servers, nodes and every check
         #[arg(long)]
         details: bool,
@@ -219,7 +218,7 @@ pub(crate) struct RunArgs {
     /// are sent before they are full to keep this bound [default: only --tasks, --batch-size and --window bound them]
     #[arg(long, value_name = "OPERATIONS", allow_negative_numbers = true, value_parser = count(1, IN_FLIGHT_MAX), help_heading = help::LOAD)]
     pub(crate) in_flight: Option<usize>,
-    /// Offers this many operations per second, over all tasks, as an open loop [default: a closed loop]
+    /// Offers this many operations per second, over all tasks of this client, as an open loop [default: a closed loop]
     #[arg(long, value_name = "OPS_PER_SEC", allow_negative_numbers = true, value_parser = number(RATE_MIN, RATE_MAX), help_heading = help::LOAD)]
     pub(crate) rate: Option<f64>,
     /// How the operations of --rate arrive: constant or poisson
@@ -265,7 +264,7 @@ pub(crate) struct RunArgs {
     /// Address at which the run's clients synchronise; client 0 listens on it
     #[arg(long, value_name = "HOST:PORT", value_parser = address, help_heading = help::CLIENTS)]
     pub(crate) barrier: Option<String>,
-    /// Directory for summary.json, throughput.csv, latency.hlog, nodes.csv and resources.csv; created if it does not exist
+    /// Directory for summary.json, throughput.csv, latency.csv, latency.hlog, nodes.csv and resources.csv; created if it does not exist
     #[arg(long, value_name = "DIR", help_heading = help::OUTPUT)]
     pub(crate) output: Option<PathBuf>,
     /// Does not check the values that are read; qualifies the run
@@ -297,9 +296,8 @@ pub(crate) struct RunArgs {
     /// How a cluster answers groups that have no writes: linearizable, or any (from any replica, which may return old data)
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = consistency_levels::reads, help_heading = help::SERVERS)]
     pub(crate) reads: Reads,
-    /// Exits 3 if the run is only QUALIFIED
-    #[arg(long, help_heading = help::CHECKS)]
-    pub(crate) strict: bool,
+    #[command(flatten)]
+    pub(crate) gate: GateArgs,
     /// Prints the whole summary: the parts of the latency, servers, nodes and every check
     #[arg(long, help_heading = help::OUTPUT)]
     pub(crate) details: bool,
@@ -313,4 +311,15 @@ pub(crate) struct RunArgs {
     /// Only checks the other flags, and reads certificates and the token: exits 2 for a wrong flag, 1 for an unusable file
     #[arg(long, help_heading = help::NO_RUN)]
     pub(crate) check: bool,
+}
+
+/// The QUALIFIED runs that count as failures.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct GateArgs {
+    /// Exits 3 if the run is only QUALIFIED
+    #[arg(long, help_heading = help::CHECKS)]
+    pub(crate) strict: bool,
+    /// Exits 3 if a figure is in doubt; a setting, such as a shared machine, passes
+    #[arg(long, help_heading = help::CHECKS)]
+    pub(crate) fail_on_doubt: bool,
 }

@@ -13,6 +13,7 @@ use batchkv_protocol::{
     Answer, AnswerWriter, Operation, Position, ReceiveBuffer, RequestFrame, SendBuffer,
 };
 use batchkv_report::measurement::latency::{Latencies, LatencyPart};
+use batchkv_workload::Kind;
 use tokio::runtime;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::{JoinSet, LocalSet, spawn_local};
@@ -243,6 +244,35 @@ fn percentiles_are_those_that_the_store_measures() {
                 &case,
             );
         }
+    }
+}
+
+#[test]
+fn each_kind_of_operation_has_its_own_latency() {
+    for flags in ["--tasks 8 --batch-size 1", "--rate 100 --batch-size 1"] {
+        let (measured, _) = measure(Delays::SlowWrites, 1, flags);
+        let mut operations = 0;
+        for (kind, delay) in [(Kind::Read, DELAY), (Kind::Update, 3 * DELAY)] {
+            let totals = measured.latencies.of_kind(kind).unwrap();
+            operations += totals.len();
+            assert_near(Duration::from_nanos(totals.min()), delay, flags);
+            assert_near(Duration::from_nanos(totals.max()), delay, flags);
+        }
+        assert_eq!(operations, measured.latencies.of(LatencyPart::Total).len());
+    }
+}
+
+#[test]
+fn a_read_of_a_cache_ends_with_its_fill() {
+    for flags in ["--tasks 2 --batch-size 1", "--rate 2"] {
+        let (measured, _) = measure(
+            Delays::SlowWrites,
+            1,
+            &format!("{flags} --cache --workload C"),
+        );
+        let reads = measured.latencies.of_kind(Kind::Read).unwrap();
+        assert_near(Duration::from_nanos(reads.min()), 4 * DELAY, flags);
+        assert!(measured.latencies.of_kind(Kind::Update).is_none());
     }
 }
 

@@ -40,6 +40,8 @@ impl Volume {
 pub(crate) struct Interval {
     pub(crate) counts: Counts,
     pub(crate) errors: u64,
+    /// Values that were damaged, stale or lost.
+    pub(crate) wrong_answers: u64,
     /// The retries on a cluster.
     pub(crate) trouble: Trouble,
     /// The number of operations by server, up to the last one that has answered.
@@ -57,6 +59,7 @@ impl Interval {
     pub(crate) fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.errors += other.errors;
+        self.wrong_answers += other.wrong_answers;
         self.trouble.add(&other.trouble);
         add_each(&mut self.server_ops, &other.server_ops);
         self.latencies.add(&other.latencies);

@@ -15,6 +15,7 @@
 mod checker;
 mod cluster_group;
 mod encoder;
+mod kind_shares;
 mod lazy_generation;
 mod timing;
 
@@ -130,6 +131,7 @@ impl Request {
             schedule_begin,
         );
         puts.checker.follow_up = follow_up;
+        puts.timing.completes_reads = follow_up == FollowUp::Fills;
         puts.wave = self.wave;
         submit(puts.inflight.link, puts);
     }
@@ -228,7 +230,7 @@ impl PipelinedRequest for Request {
             None if stage == Stage::Over => {}
             None => self
                 .timing
-                .take_closed(memory, now, operations, gain.counts.ops(), latencies),
+                .take_closed(memory, now, operations, &gain.counts, latencies),
         }
         drop(stats);
         if let Some(recorder) = self.worker.recorder() {

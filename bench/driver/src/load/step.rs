@@ -62,6 +62,21 @@ impl StepKind {
         }
     }
 
+    /// The kind of the workload's operation that the step belongs to.
+    #[inline]
+    pub(crate) fn part_of(self) -> Kind {
+        match self {
+            Self::Get | Self::CounterGet | Self::LeftoverGet | Self::SurveyGet => Kind::Read,
+            Self::Update | Self::Load => Kind::Update,
+            Self::Insert => Kind::Insert,
+            Self::ModifyGet | Self::ModifyPut => Kind::ReadModifyWrite,
+            Self::Delete => Kind::Delete,
+            Self::Scan => Kind::Scan,
+            Self::Increment => Kind::Increment,
+            Self::VersionedGet | Self::ConditionalPut => Kind::CompareAndSet,
+        }
+    }
+
     /// Whether it is a get whose value has no stamp of this run.
     #[inline]
     pub(crate) fn is_unstamped(self) -> bool {

@@ -509,12 +509,20 @@ impl Task {
         let Some((start, end)) = stats.span else {
             return;
         };
+        // Most of these operations were never drawn, so each kind gets its share of the mix.
+        let mix = self.worker.spec.mix();
+        let mut dropped = 0;
         let mut given_up = |intended: Instant, count: u64| {
             if start <= intended && intended < end {
                 let (arrivals, latencies) = stats.arrivals();
                 arrivals.dropped += count;
                 let waited = now.saturating_duration_since(intended);
                 latencies.record(LatencyPart::Total, waited, count);
+                for kind in Kind::ALL {
+                    let share = |all: u64| (mix.share(kind) * all as f64).round() as u64;
+                    latencies.record_kind(kind, waited, share(dropped + count) - share(dropped));
+                }
+                dropped += count;
             }
         };
         for buffer in &self.buffers {

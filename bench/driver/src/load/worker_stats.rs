@@ -200,6 +200,7 @@ impl WorkerStats {
         self.in_progress = self.in_progress.saturating_sub(ops + gain.checks.errors);
         self.open.counts.add(&gain.counts);
         self.open.errors += gain.checks.errors;
+        self.open.wrong_answers += gain.checks.damaged + gain.checks.stale + gain.checks.lost;
         if server >= self.open.server_ops.len() {
             self.open.server_ops.resize(server + 1, 0);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use batchkv_report::files::Results;
+use batchkv_report::files::extension::SummaryExtension;
 use batchkv_report::files::host::Host;
 use batchkv_report::files::nodes::{NodeSeries, Role};
 use batchkv_report::files::summary::{FORMAT_VERSION, Framing, Hottest, ServerFigures, Summary};
@@ -36,7 +37,7 @@ pub(crate) fn results(
     config: &Config,
     intervals: &IntervalAggregator,
     outcome: &RunOutcome,
-) -> anyhow::Result<Results> {
+) -> anyhow::Result<(Results, SummaryExtension)> {
     let (start, clock) = (outcome.start_unix_time, outcome.clock);
     let servers = outcome.roster.addresses();
     let (series, latency) = intervals.files(start, servers.len());
@@ -61,12 +62,8 @@ pub(crate) fn results(
     let part = |node: &NodeSeries| node.part(start, series.secs(), total.counts.ops());
     summary.nodes = nodes.iter().filter_map(part).collect();
     summary.clock = clock;
-    summary.set_busiest_threads(
-        outcome
-            .snapshots
-            .busiest_threads(config.member.client as usize),
-    );
-    summary.take_latencies(&latency.total());
+    let latencies = latency.total();
+    summary.take_latencies(&latencies);
     facts.stalls.gaps = gaps(&server_seconds(&summary, &series));
     facts.stalls.longest_secs = longest_wait_secs(&summary);
     facts.latency_us = summary.latency_us;
@@ -88,7 +85,7 @@ pub(crate) fn results(
         .reduce(IncrementAudit::plus)
         .filter(|it| it.counters > 0);
     summary.judge(not_judged());
-    Ok(Results {
+    let results = Results {
         history,
         audit,
         summary,
@@ -97,7 +94,11 @@ pub(crate) fn results(
         resources,
         nodes,
         facts: Some(facts),
-    })
+    };
+    let threads = outcome
+        .snapshots
+        .busiest_threads(config.member.client as usize);
+    Ok((results, SummaryExtension::new(threads, &latencies)))
 }
 
 /// The recorded histories by client 0's clock. `merge` checks those of all clients together.

@@ -29,7 +29,7 @@ impl Run {
         let workers = (0..config.threads).map(start).collect::<Result<_, _>>();
         self.workers = workers.context("a worker's thread cannot be started")?;
         self.reports = reports;
-        self.intervals = IntervalAggregator::new(config.threads);
+        self.intervals = IntervalAggregator::of(&config);
         self.exposition().connections = 0;
         self.done = 0;
         self.outcome.roster = roster;

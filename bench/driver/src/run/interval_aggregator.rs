@@ -2,13 +2,18 @@
 
 use std::mem;
 
-use batchkv_report::files::latency_log::LatencyLog;
+use batchkv_report::files::latency_log::{LatencyLog, encode_coarsely};
 use batchkv_report::files::series::{Row, Series};
-use batchkv_report::measurement::latency::{Latencies, PackedLatencies};
+use batchkv_report::measurement::latency::{Latencies, LatencyPart, PackedLatencies};
+use batchkv_report::text::millis_text;
 
+use crate::command::config::Config;
 use crate::load::interval::Interval;
 use crate::load::worker_stats::{FinishedSecond, Stage};
 use crate::terminal::grouped;
+
+/// The launcher sets this variable, to get each second's histogram. An older client would refuse a flag.
+const HISTOGRAMS_VARIABLE: &str = "BATCHKV_PRINT_HISTOGRAMS";
 
 /// The seconds of the current stage. Those of the measured window are kept for the results.
 #[derive(Debug)]
@@ -24,10 +29,17 @@ pub(crate) struct IntervalAggregator {
     rest: Interval,
     /// The window's length in a run by count, once that has ended.
     pub(crate) counted_secs: Option<f64>,
+    /// Whether a line ends with a tab and its histogram, from which the launcher computes the p99 of all clients.
+    has_histograms: bool,
 }
 
 impl IntervalAggregator {
-    pub(crate) fn new(workers: usize) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
+        let are_wanted = std::env::var_os(HISTOGRAMS_VARIABLE).is_some();
+        Self::new(config.threads, are_wanted && config.member.clients > 1)
+    }
+
+    fn new(workers: usize, has_histograms: bool) -> Self {
         Self {
             workers,
             stage: Stage::Over,
@@ -35,6 +47,7 @@ impl IntervalAggregator {
             packed: Vec::new(),
             rest: Interval::default(),
             counted_secs: None,
+            has_histograms,
         }
     }
 
@@ -63,7 +76,7 @@ impl IntervalAggregator {
             self.packed.push(latencies.pack());
         }
         let is_whole = closed.whole && self.counted_secs.is_none_or(|secs| second as f64 <= secs);
-        is_whole.then(|| self.line(second))
+        is_whole.then(|| self.line(second, &latencies))
     }
 
     /// Adds the part of the window after its last whole second to that second.
@@ -71,18 +84,30 @@ impl IntervalAggregator {
         self.rest.add(rest);
     }
 
-    fn line(&self, second: usize) -> String {
-        let interval = &self.seconds[second - 1].1;
-        let ops = grouped(interval.counts.ops());
-        match self.stage {
+    /// The launcher reads these lines.
+    fn line(&self, second: usize, latencies: &Latencies) -> String {
+        let stage = match self.stage {
             Stage::Load => {
                 let sum = |(_, interval): &(usize, Interval)| interval.counts.ops();
                 let loaded = self.seconds[..second].iter().map(sum).sum();
-                format!("load     {second:>4} s  {:>14} records", grouped(loaded))
+                return format!("load     {second:>4} s  {:>14} records", grouped(loaded));
             }
-            Stage::WarmUp => format!("warm-up  {second:>4} s  {ops:>14} ops/s"),
-            Stage::Measured | Stage::Over => format!("measured {second:>4} s  {ops:>14} ops/s"),
+            Stage::WarmUp => "warm-up",
+            Stage::Measured | Stage::Over => "measured",
+        };
+        let interval = &self.seconds[second - 1].1;
+        let ops = grouped(interval.counts.ops());
+        let p99 = latencies
+            .micros(LatencyPart::Total)
+            .map_or("-".into(), |it| millis_text(it.p99 / 1e3));
+        let errors = grouped(interval.errors + interval.wrong_answers + interval.trouble.unknown);
+        let line = format!(
+            "{stage:<8} {second:>4} s  {ops:>14} ops/s   p99 {p99:>7} ms   {errors} errors"
+        );
+        if self.has_histograms {
+            return format!("{line}\t{}", encode_coarsely(latencies));
         }
+        line
     }
 
     /// The measured window's seconds that every worker has delivered. Only in a run by count the last one may be a part.
@@ -148,7 +173,6 @@ impl IntervalAggregator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use batchkv_report::measurement::latency::LatencyPart;
 
     fn second(stage: Stage, second: u64, reads: u64) -> FinishedSecond {
         let mut interval = Interval::default();
@@ -164,12 +188,12 @@ mod tests {
 
     #[test]
     fn a_second_is_reported_once_all_workers_have_it() {
-        let mut intervals = IntervalAggregator::new(2);
+        let mut intervals = IntervalAggregator::new(2, false);
         assert_eq!(intervals.add(&second(Stage::Measured, 1, 1_000)), None);
         assert_eq!(intervals.add(&second(Stage::Measured, 2, 7)), None);
         let line = intervals.add(&second(Stage::Measured, 1, 234)).unwrap();
         assert!(
-            line.contains("1 s") && line.ends_with(" 1,234 ops/s"),
+            line.contains("1 s") && line.ends_with(" 1,234 ops/s   p99       - ms   0 errors"),
             "{line}"
         );
         // Only one worker has delivered the second second.
@@ -182,10 +206,28 @@ mod tests {
         assert_eq!((series.secs(), latency.intervals.len()), (1, 1));
     }
 
+    #[test]
+    fn a_line_has_the_p99_and_the_errors_of_its_second() {
+        let mut closed = second(Stage::WarmUp, 1, 100);
+        let interval = &mut closed.interval;
+        interval.errors = 1;
+        interval.wrong_answers = 2;
+        interval.trouble.unknown = 4;
+        for (millis, count) in [(1, 98), (20, 2)] {
+            interval.latencies.record(
+                LatencyPart::Total,
+                std::time::Duration::from_millis(millis),
+                count,
+            );
+        }
+        let line = IntervalAggregator::new(1, true).add(&closed).unwrap();
+        assert!(line.contains("p99    20.0 ms   7 errors\tHIST"), "{line}");
+    }
+
     /// A day may be measured.
     #[test]
     fn whole_seconds_keep_no_histograms() {
-        let mut intervals = IntervalAggregator::new(1);
+        let mut intervals = IntervalAggregator::new(1, false);
         for stage in [Stage::Load, Stage::Measured] {
             intervals.add(&second(stage, 1, 5));
             let kept = &intervals.seconds[0].1.latencies;
@@ -197,7 +239,7 @@ mod tests {
 
     #[test]
     fn only_the_window_counts() {
-        let mut intervals = IntervalAggregator::new(1);
+        let mut intervals = IntervalAggregator::new(1, false);
         intervals.add(&second(Stage::Load, 1, 5));
         let line = intervals.add(&second(Stage::Load, 2, 6)).unwrap();
         assert!(line.ends_with(" 11 records"), "{line}");

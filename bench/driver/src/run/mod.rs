@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use batchkv_report::files::Results;
 use batchkv_report::files::counted_window::end_client_after;
+use batchkv_report::files::extension::SummaryExtension;
 use batchkv_report::verdict::{MISSES_A_CLIENT, StoreFacts};
 use batchkv_targets::Target;
 use batchkv_telemetry::metrics;
@@ -59,6 +60,7 @@ const STOPPED_TIME: Duration = Duration::from_secs(1);
 /// A run that is over, and not judged yet.
 pub(crate) struct Measured {
     pub(crate) results: Results,
+    pub(crate) extension: SummaryExtension,
     pub(crate) store: StoreFacts,
     /// Whether a user ended it early.
     pub(crate) interrupted: bool,
@@ -153,7 +155,7 @@ impl Run {
             reports: unbounded_channel().1,
             signals,
             barrier,
-            intervals: IntervalAggregator::new(config.threads),
+            intervals: IntervalAggregator::of(&config),
             exposition: Arc::default(),
             done: 0,
             wrong_flag: None,
@@ -503,13 +505,14 @@ impl Run {
         outcome.store.leftover = found
             .min()
             .map(|record| leftovers::found(&self.config, record));
-        let mut results = results(&self.config, &self.intervals, &outcome)?;
+        let (mut results, extension) = results(&self.config, &self.intervals, &outcome)?;
         if let Some(secs) = self.intervals.counted_secs {
             let rate = self.config.offer.map(|offer| offer.ops_per_sec);
             end_client_after(&mut results, secs, rate);
         }
         Ok(Measured {
             results,
+            extension,
             store: outcome.store,
             interrupted: outcome.interrupted,
         })

@@ -350,10 +350,14 @@ fn reads_that_found_nothing_are_told_first() {
     assert_eq!(code, 0, "{text}{complaints}");
     // Other tests have servers in the same process, so the threads' load may be unknown.
     let mut reasons = { text.lines() }.map(str::trim_start);
-    let first = reasons.find(|line| line.starts_with("- ") && !line.starts_with("- Not checked"));
+    let first = reasons.find(|line| {
+        line.starts_with("- ") && !line.contains("Not checked") && !line.contains("Stalls of")
+    });
     let first = first.unwrap_or_default();
     assert!(
-        first.contains("- 100.0 % of the reads found nothing"),
+        first.contains(
+            "- doubt about the throughput and latency: 100.0 % of the reads found nothing"
+        ),
         "{text}"
     );
 }

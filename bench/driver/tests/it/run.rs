@@ -193,6 +193,13 @@ fn unchecked_or_unloaded_runs_are_qualified() {
     );
     let (code, text, _) = client(&format!("{hosts} --strict"));
     assert_eq!(code, 3, "{text}");
+    // A busy machine may cause a doubt, and reads that find nothing always do.
+    let (code, text, _) = client(&format!("{hosts} --fail-on-doubt"));
+    assert_eq!(code == 0, text.contains("the figures are sound"), "{text}");
+    let (code, text, _) = client(&format!(
+        "{hosts} --fail-on-doubt --no-load --workload C --key-prefix none"
+    ));
+    assert_eq!(code, 3, "{text}");
 }
 
 #[test]

@@ -3,10 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::nodes::Role;
-use super::summary::Summary;
-
-/// Users can build a [`Summary`], so it gets no new field. In memory the list is JSON under this key of its flags.
-pub(super) const FLAGS_KEY: &str = "busiest_threads";
 
 /// The thread of one program that has used the most CPU time in the window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -41,39 +37,26 @@ impl BusiestThread {
     }
 }
 
-impl Summary {
-    /// One for each program that names its threads, the busiest first.
-    pub fn busiest_threads(&self) -> Vec<BusiestThread> {
-        let json = self.flags.get(FLAGS_KEY).map_or("[]", String::as_str);
-        serde_json::from_str(json).unwrap_or_default()
-    }
-
-    /// Each client sees each server. Of several threads of one program the busiest counts.
-    pub fn set_busiest_threads(&mut self, mut threads: Vec<BusiestThread>) {
-        threads.sort_by(|one, other| other.busy.total_cmp(&one.busy));
-        let mut kept: Vec<BusiestThread> = Vec::new();
-        for thread in threads {
-            if !kept
-                .iter()
-                .any(|it| it.role == thread.role && it.program == thread.program)
-            {
-                kept.push(thread);
-            }
-        }
-        if kept.is_empty() {
-            self.flags.remove(FLAGS_KEY);
-        } else {
-            let json =
-                serde_json::to_string(&kept).expect("plain values have no encoding that fails");
-            self.flags.insert(FLAGS_KEY.into(), json);
+/// The busiest thread of each program, the busiest first. Each client sees each server, so programs may repeat.
+pub(super) fn one_per_program(mut threads: Vec<BusiestThread>) -> Vec<BusiestThread> {
+    threads.sort_by(|one, other| other.busy.total_cmp(&one.busy));
+    let mut kept: Vec<BusiestThread> = Vec::new();
+    for thread in threads {
+        if !kept
+            .iter()
+            .any(|it| it.role == thread.role && it.program == thread.program)
+        {
+            kept.push(thread);
         }
     }
+    kept
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::files::report::report;
+    use crate::files::summary::Summary;
     use crate::files::summary::tests::example;
 
     #[test]
@@ -89,7 +72,7 @@ mod tests {
         ]);
         let file: serde_json::Value = serde_json::from_str(&summary.to_json()).unwrap();
         assert_eq!(file["busiest_threads"].as_array().unwrap().len(), 3);
-        assert_eq!(file["flags"].get(FLAGS_KEY), None);
+        assert_eq!(file["flags"].get("busiest_threads"), None);
         assert_eq!(file["bottleneck"]["kind"], "server-cpu");
         let read = Summary::from_json(&summary.to_json()).unwrap();
         let text = report(&read, false);

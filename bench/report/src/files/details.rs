@@ -1,35 +1,33 @@
 //! All that a summary says, for people: `--details`. docs/results.md explains the terms.
 
 use crate::files::bottleneck::percent;
+use crate::files::extension::SummaryExtension;
+use crate::files::lines::Lines;
 use crate::files::nodes::Role;
-use crate::files::overview::{self, Lines};
+use crate::files::overview;
 use crate::files::summary::Summary;
+use crate::files::verdict_lines;
 use crate::text::{counted, grouped};
 use crate::verdict::CheckedRule;
 
 /// Writes all that is known of a run.
-pub(super) fn write(summary: &Summary, lines: &mut Lines) {
-    overview::verdict(summary, lines, summary.reasons.iter());
+pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+    verdict_lines::write_all(summary, lines);
     overview::operations(summary, lines);
-    let parts = [
-        latency,
-        overview::bottleneck,
-        overview::checks,
-        histories,
-        overview::deployment,
-        servers,
-        answers,
-        cluster,
-        nodes,
-        checked,
-        circumstances,
-    ];
-    for part in parts {
-        part(summary, lines);
-    }
+    latency(summary, extension, lines);
+    overview::bottleneck(summary, extension, lines);
+    overview::checks(summary, lines);
+    histories(summary, lines);
+    overview::deployment(summary, lines);
+    servers(summary, lines);
+    answers(summary, lines);
+    cluster(summary, lines);
+    nodes(summary, extension, lines);
+    checked(summary, lines);
+    circumstances(summary, lines);
 }
 
-fn latency(summary: &Summary, lines: &mut Lines) {
+fn latency(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     let (Some(total), Some(parts)) = (summary.latency_us, summary.latency_parts_us) else {
         return;
     };
@@ -44,10 +42,15 @@ fn latency(summary: &Summary, lines: &mut Lines) {
         ("    network", parts.network),
         ("  total", Some(total)),
     ];
-    for (name, part) in rows {
-        let Some(part) = part else { continue };
+    let known = rows
+        .into_iter()
+        .filter_map(|(name, part)| Some((name.to_owned(), part?)));
+    let kinds = extension
+        .kinds()
+        .map(|(kind, total)| (format!("    {kind}"), total));
+    for (name, part) in known.chain(kinds) {
         let cells = [part.mean, part.p50, part.p90, part.p99, part.p999, part.max];
-        lines.add(name, row(cells.map(|micros| format!("{micros:.0}"))));
+        lines.add(&name, row(cells.map(|micros| format!("{micros:.0}"))));
     }
     lines.add("", &summary.pacing);
     if let Some(offered) = summary.offered {
@@ -188,7 +191,7 @@ fn cluster(summary: &Summary, lines: &mut Lines) {
     }
 }
 
-fn nodes(summary: &Summary, lines: &mut Lines) {
+fn nodes(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     for node in &summary.nodes {
         let usage = &node.usage;
         let role = match node.role {
@@ -211,7 +214,7 @@ fn nodes(summary: &Summary, lines: &mut Lines) {
         .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
     let text = format!("busy for {clients} of the window on the clients, {servers} on the servers");
     lines.add("threads", text);
-    for thread in summary.busiest_threads() {
+    for thread in &extension.busiest_threads {
         lines.add(
             "",
             format!("{}, {}", thread.in_words(), percent(thread.busy)),

@@ -10,6 +10,7 @@ pub const SUMMARY_FILE: &str = "summary.json";
 pub const DEPLOYMENT_FILE: &str = "deployment.json";
 pub const SERIES_FILE: &str = "throughput.csv";
 pub const LATENCY_FILE: &str = "latency.hlog";
+pub(super) const PERCENTILES_FILE: &str = "latency.csv";
 pub const NODES_FILE: &str = "nodes.csv";
 /// A client's only: its samples as they were taken, but for the clock.
 pub const RESOURCES_FILE: &str = "resources.csv";
@@ -18,6 +19,7 @@ pub const HISTORY_FILE: &str = "history.csv";
 /// A client's only, with --audit.
 pub const AUDIT_FILE: &str = "audit.json";
 
+/// All but `latency.csv`: the length is a part of the released type.
 pub const ALL: [&str; 7] = [
     SUMMARY_FILE,
     SERIES_FILE,
@@ -48,7 +50,7 @@ pub fn prepare(dir: &Path) -> io::Result<()> {
     let written = fs::write(&probe, "?\n");
     remove(&probe)?;
     written.map_err(|error| named(dir, error))?;
-    for name in ALL {
+    for name in ALL.into_iter().chain([PERCENTILES_FILE]) {
         remove(&dir.join(name))?;
         remove(&aside(dir, name))?;
     }
@@ -110,7 +112,7 @@ mod tests {
     fn an_earlier_runs_files_go_and_others_stay() {
         let dir = std::env::temp_dir().join(format!("batchkv-files-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        for name in ALL.into_iter().chain(["mine.txt"]) {
+        for name in ALL.into_iter().chain([PERCENTILES_FILE, "mine.txt"]) {
             put(&dir, name, b"old").unwrap();
         }
         fs::write(aside(&dir, SUMMARY_FILE), "cut off").unwrap();

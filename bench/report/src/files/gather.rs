@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use batchkv_telemetry::{Series as Samples, csv_table};
 
 use crate::files::Results;
-use crate::files::directory::{ReadError, parse};
+use crate::files::directory::{ReadError, SUMMARY_FILE, parse};
+use crate::files::extension::SummaryExtension;
 use crate::files::nodes::{NodeSeries, Role};
 use crate::files::summary::Summary;
 use crate::measurement::counts::Kinds;
@@ -22,11 +23,24 @@ pub(super) struct Client {
     /// The directory's name, `client-node1`.
     pub(super) name: String,
     pub(super) results: Results,
+    pub(super) extension: SummaryExtension,
     /// A file that is of another run or client, in words.
     pub(super) foreign: Option<String>,
 }
 
 impl Client {
+    fn read(run_dir: &Path, name: &str) -> Result<Self, ReadError> {
+        let dir = run_dir.join(name);
+        let summary = parse(&dir, SUMMARY_FILE, Summary::parse)?;
+        let (results, foreign) = Results::read_beside(summary, &dir)?;
+        Ok(Self {
+            name: name.into(),
+            results,
+            extension: parse(&dir, SUMMARY_FILE, SummaryExtension::from_json)?,
+            foreign,
+        })
+    }
+
     /// The name of its node, `node1`.
     pub(super) fn node_name(&self) -> &str {
         self.name.trim_start_matches("client-")
@@ -109,12 +123,8 @@ pub(super) fn read_clients(
 ) -> Result<Vec<Client>, MergeError> {
     let mut clients = Vec::new();
     for name in entries(dir, "client-", "")? {
-        match Results::read(&dir.join(&name)) {
-            Ok((results, foreign)) => clients.push(Client {
-                name,
-                results,
-                foreign,
-            }),
+        match Client::read(dir, &name) {
+            Ok(client) => clients.push(client),
             Err(error) => faults.push(unreadable(&name, &error)),
         }
     }

@@ -1,5 +1,5 @@
-//! `latency.hlog`: an HDR V2 interval log with one interval for each second of the window, and three more
-//! with a tag each; five where the servers tell their time.
+//! `latency.hlog`: an HDR V2 interval log with one interval for each second of the window. Tagged intervals follow it: the parts,
+//! and the total of each kind of operation that the second has.
 //!
 //! ```text
 //! generated ---- fill ----> batch closed ---- queue ----> frame written ---- service ----> answer decoded
@@ -15,11 +15,12 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use batchkv_workload::Kind;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::interval_log::{
     IntervalLogIterator, IntervalLogWriterBuilder, LogEntry, Tag,
 };
-use hdrhistogram::serialization::{Deserializer, V2DeflateSerializer};
+use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer};
 
 use crate::measurement::latency::{Latencies, LatencyPart, PackedLatencies};
 
@@ -62,7 +63,7 @@ impl LatencyLog {
         let mut writer = IntervalLogWriterBuilder::new()
             .add_comment("[Histogram log format version 1.3]")
             .add_comment(
-                "[batchkv: latency of each operation, in nanoseconds; maxima in milliseconds; tagged: its parts]",
+                "[batchkv: latency of each operation, in nanoseconds; maxima in milliseconds; tagged: its parts and kinds]",
             )
             .add_comment(&format!("[batchkv run {stamp}]"))
             .with_start_time(start)
@@ -77,9 +78,13 @@ impl LatencyLog {
             .collect();
         for (second, interval) in (0..).zip(&self.intervals) {
             let (from, length) = (Duration::from_secs(second), Duration::from_secs(1));
-            for &part in &parts {
+            let parts = parts
+                .iter()
+                .map(|&part| (tag(part), interval.histogram(part)));
+            let of_kind = |kind: Kind| Some((Tag::new(kind.name()), interval.of_kind(kind)?));
+            for (tag, histogram) in parts.chain(Kind::ALL.into_iter().filter_map(of_kind)) {
                 writer
-                    .write_histogram(&interval.histogram(part), from, length, tag(part))
+                    .write_histogram(&histogram, from, length, tag)
                     .expect("counts of operations fit the format, and a vector takes everything");
             }
         }
@@ -106,17 +111,24 @@ impl LatencyLog {
                 LogEntry::StartTime(start) => log.start_unix_time = start.as_secs_f64(),
                 LogEntry::BaseTime(_) => {}
                 LogEntry::Interval(interval) => {
-                    let part = tagged(interval.tag());
+                    let is_tag = |kind: &Kind| interval.tag().as_deref() == Some(kind.name());
+                    let kind = Kind::ALL.into_iter().find(is_tag);
+                    let part = kind
+                        .map(|_| LatencyPart::Total)
+                        .or_else(|| tagged(interval.tag()));
                     let part = part.ok_or_else(|| format!("its entry {number} has another tag"))?;
                     let histogram = decode(interval.encoded_histogram(), part, &mut deserializer);
                     let histogram =
                         histogram.ok_or_else(|| format!("its entry {number} is no histogram"))?;
-                    if part == LatencyPart::Total {
+                    if part == LatencyPart::Total && kind.is_none() {
                         let whole = second.replace(Latencies::default());
                         log.intervals.extend(whole.map(|second| second.pack()));
                     }
                     let second = second.as_mut().ok_or("it begins with a part")?;
-                    second.set(part, histogram);
+                    match kind {
+                        Some(kind) => second.add_kind(kind, &histogram),
+                        None => second.set(part, histogram),
+                    }
                 }
             }
         }
@@ -132,6 +144,16 @@ impl LatencyLog {
         }
         total
     }
+}
+
+/// The totals as the log encodes a histogram, but only as exact as a part is, which keeps the text short.
+pub fn encode_coarsely(latencies: &Latencies) -> String {
+    let coarse = LatencyPart::Service.of_our_bounds(latencies.of(LatencyPart::Total));
+    let mut bytes = Vec::new();
+    V2DeflateSerializer::new()
+        .serialize(&coarse, &mut bytes)
+        .expect("counts of operations fit the format, and a vector takes everything");
+    BASE64_STANDARD.encode(bytes)
 }
 
 fn decode(
@@ -156,6 +178,8 @@ mod tests {
         let nanos = Duration::from_nanos;
         intervals[0].record(LatencyPart::Total, nanos(1_500), 100);
         intervals[0].record(LatencyPart::Total, nanos(7_654_321), 3);
+        intervals[0].record_kind(Kind::Read, nanos(1_500), 100);
+        intervals[0].record_kind(Kind::Update, nanos(7_654_321), 3);
         intervals[0].record(LatencyPart::Queue, nanos(7_000_000), 3);
         intervals[2].record(LatencyPart::Total, nanos(90_000_000_000), 1);
         intervals[2].record(LatencyPart::Service, nanos(1_000), 1);
@@ -177,6 +201,7 @@ mod tests {
         assert!(text.starts_with("#[Histogram log format version 1.3]\n"));
         assert!(text.contains("nanoseconds") && text.contains("#[MaxValueDivisor: 1000000.000]"));
         assert!(text.contains("\n0.000,1.000,7.6"), "{text}");
+        assert!(text.contains("\nTag=update,0.000,1.000,7.6"), "{text}");
         assert!(text.contains("\nTag=queue,0.000,1.000,7.0"), "{text}");
     }
 

@@ -36,7 +36,12 @@ pub(super) fn machines(clients: &[Client], summary: &Summary) -> Vec<Machine> {
     seen.chain(unseen).collect()
 }
 
+/// Another store does not report its machine. On loopback its CPU time must not count as that of other programs.
 fn is_here(server: &ServerFigures) -> Option<bool> {
+    let loopback = ["://127.", "://localhost:", "://[::1]"];
+    if loopback.iter().any(|it| server.address.contains(it)) {
+        return Some(true);
+    }
     server.told?.on_client_machine
 }
 

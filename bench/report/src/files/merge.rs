@@ -15,6 +15,7 @@ use crate::files::cluster::ClusterFigures;
 use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
 use crate::files::deployment::Deployment;
 use crate::files::directory::{DEPLOYMENT_FILE, SUMMARY_FILE, parse};
+use crate::files::extension::SummaryExtension;
 use crate::files::gather::{
     Client, MergeError, ServerTotals, read_clients, read_nodes, read_servers,
 };
@@ -25,20 +26,33 @@ use crate::files::sums::{merge_latency, merge_series, merge_summaries};
 use crate::history::audit::{Audit, CheckedClient};
 use crate::history::linearizability::{ClientHistory, Linearizability};
 use crate::measurement::counts::Account;
+use crate::measurement::latency::{Latencies, LatencyPart};
 use crate::verdict::{
-    Judgement, RunFacts, ServedFacts, StoreFacts, UNCHECKED_OF_STORES, Window, counts_do_not_fit,
-    is_of_a_client, judge, judge_run,
+    Judgement, LatencyFacts, RunFacts, ServedFacts, StoreFacts, UNCHECKED_OF_STORES, Window,
+    counts_do_not_fit, is_of_a_client, judge, judge_latencies, judge_run,
 };
 
 /// On a busy machine a server is asked for its counts up to so late. In shorter windows that hides every difference.
 const ASKED_LATE_SECS: f64 = 0.5;
 const COUNTED_SECS_MIN: f64 = 10.0;
 
+/// As [`merge_extended`], for the released functions that take no extension.
+///
+/// # Errors
+/// Those of [`merge_extended`].
+pub fn merge(dir: &Path) -> Result<Results, MergeError> {
+    let (mut results, extension) = merge_extended(dir)?;
+    results
+        .summary
+        .set_busiest_threads(extension.busiest_threads);
+    Ok(results)
+}
+
 /// Merges the files in `dir`; nothing is written.
 ///
 /// # Errors
 /// When the directory cannot be read, or no client's results can.
-pub fn merge(dir: &Path) -> Result<Results, MergeError> {
+pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeError> {
     let mut faults = Vec::new();
     let clients = read_clients(dir, &mut faults)?;
     let servers = read_servers(dir, &mut faults)?;
@@ -49,7 +63,10 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     let secs = common_secs(&clients, &mut faults);
     let series = merge_series(&clients, secs);
     let latency = merge_latency(&clients, secs);
-    let mut summary = merge_summaries(&clients, &series, &latency);
+    let latencies = latency.total();
+    let threads = clients.iter().flat_map(|it| &it.extension.busiest_threads);
+    let extension = SummaryExtension::new(threads.cloned().collect(), &latencies);
+    let mut summary = merge_summaries(&clients, &series, &latencies);
     let nodes = read_nodes(dir, &clients, &summary, &mut faults)?;
     let start = latency.start_unix_time;
     for (node, ops) in &nodes {
@@ -61,6 +78,7 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     summary.audit = audit(&clients, latency.start_nanos());
     summary.events = events(dir);
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
+    count_incoming_links(&mut summary);
     let mut judgement = of_the_clients(&clients);
     faults.extend(missing_servers(&summary, &servers));
     for fault in faults {
@@ -75,9 +93,10 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
         ..run_facts(&clients, &series, &summary)
     };
     judgement.add(judge_run(Some(&facts)));
+    judgement.add(judge_latencies(&latency_facts(&summary, &latencies)));
     excuse_short_window(&mut judgement, &summary);
     summary.judge(judgement);
-    Ok(Results {
+    let results = Results {
         summary,
         series,
         latency,
@@ -86,7 +105,27 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
         audit: None,
         facts: None,
         nodes: nodes.into_iter().map(|(node, _)| node).collect(),
-    })
+    };
+    Ok((results, extension))
+}
+
+/// A node sees only the qdisc that limits its sent bytes. A testbed limits the received ones too.
+fn count_incoming_links(summary: &mut Summary) {
+    let Some(link_bits_per_sec) = summary.testbed().map(|it| it.link_bits_per_sec) else {
+        return;
+    };
+    for usage in summary.nodes.iter_mut().map(|node| &mut node.usage) {
+        let bits_per_sec = 8.0 * usage.link_received_bytes / usage.secs;
+        usage.link_use = usage.link_use.max(bits_per_sec / link_bits_per_sec);
+    }
+}
+
+fn latency_facts<'a>(summary: &Summary, latencies: &'a Latencies) -> LatencyFacts<'a> {
+    LatencyFacts {
+        totals: latencies.of(LatencyPart::Total),
+        window_secs: summary.measured_secs,
+        is_open_loop: summary.offered.is_some(),
+    }
 }
 
 /// Judges a client's measurements after they are written, so that a faulty rule cannot lose them. [`merge`] judges what
@@ -100,6 +139,7 @@ pub fn judge_client_with(alone: bool, results: Results, store: &StoreFacts) -> R
     let clients = [Client {
         name: "the client".into(),
         results,
+        extension: SummaryExtension::default(),
         foreign: None,
     }];
     let results = &clients[0].results;
@@ -112,6 +152,10 @@ pub fn judge_client_with(alone: bool, results: Results, store: &StoreFacts) -> R
         run_facts(&clients, &results.series, &summary)
     });
     judgement.add(judge_run(facts.as_ref()));
+    judgement.add(judge_latencies(&latency_facts(
+        &summary,
+        &results.latency.total(),
+    )));
     excuse_short_window(&mut judgement, &summary);
     summary.judge(judgement);
     let [Client { results, .. }] = clients;
@@ -120,7 +164,7 @@ pub fn judge_client_with(alone: bool, results: Results, store: &StoreFacts) -> R
 
 /// The events that run-cluster.sh has added to an earlier summary of this run.
 fn events(dir: &Path) -> Option<serde_json::Value> {
-    parse(dir, SUMMARY_FILE, Summary::from_json).ok()?.events
+    parse(dir, SUMMARY_FILE, Summary::parse).ok()?.events
 }
 
 /// What the clients have found. What all of them say is said once.

@@ -7,18 +7,23 @@ pub mod counted_window;
 pub mod deployment;
 mod details;
 pub mod directory;
+pub mod extension;
 mod gather;
 pub mod host;
 pub mod latency_log;
+mod latency_table;
+mod lines;
 mod machines;
 pub mod merge;
 pub mod nodes;
 mod overview;
+mod released;
 pub mod report;
 pub mod series;
 pub mod server_report;
 pub mod summary;
 pub mod sums;
+mod verdict_lines;
 
 use std::fs;
 use std::io;
@@ -31,9 +36,10 @@ use crate::history::history_row::{self as history, HistoryRow};
 use crate::verdict::Facts;
 
 use directory::{
-    AUDIT_FILE, HISTORY_FILE, LATENCY_FILE, NODES_FILE, RESOURCES_FILE, ReadError, SERIES_FILE,
-    SUMMARY_FILE, parse,
+    AUDIT_FILE, HISTORY_FILE, LATENCY_FILE, NODES_FILE, PERCENTILES_FILE, RESOURCES_FILE,
+    ReadError, SERIES_FILE, SUMMARY_FILE, parse,
 };
+use extension::SummaryExtension;
 use latency_log::LatencyLog;
 use nodes::NodeSeries;
 use series::Series;
@@ -66,7 +72,7 @@ impl Results {
     ///
     /// # Errors
     /// When a file cannot be written; the error names the first.
-    pub fn write(&self, dir: &Path) -> io::Result<()> {
+    pub fn write_with(&self, extension: &SummaryExtension, dir: &Path) -> io::Result<()> {
         fs::create_dir_all(dir).map_err(|error| directory::named(dir, error))?;
         directory::remove(&dir.join(SUMMARY_FILE))?;
         let stamp = &self.summary.stamp();
@@ -79,6 +85,10 @@ impl Results {
         };
         put(SERIES_FILE, self.series.to_csv(stamp).as_bytes());
         put(LATENCY_FILE, &self.latency.to_bytes(stamp));
+        put(
+            PERCENTILES_FILE,
+            latency_table::to_csv(&self.latency, stamp).as_bytes(),
+        );
         let start = self.latency.start_unix_time;
         let nodes = nodes::to_csv(&self.nodes, start, self.series.secs(), stamp);
         put(NODES_FILE, nodes.as_bytes());
@@ -93,24 +103,24 @@ impl Results {
         if let Some(audit) = &self.audit {
             put(AUDIT_FILE, audit.to_json().as_bytes());
         }
-        written.and(self.write_summary(dir))
+        written.and(self.write_summary_with(extension, dir))
     }
 
     /// Writes the summary alone, once it says more than before.
     ///
     /// # Errors
     /// When it cannot be written; the error names it.
-    pub fn write_summary(&self, dir: &Path) -> io::Result<()> {
-        directory::put(dir, SUMMARY_FILE, self.summary.to_json().as_bytes())
+    pub fn write_summary_with(&self, extension: &SummaryExtension, dir: &Path) -> io::Result<()> {
+        directory::put(
+            dir,
+            SUMMARY_FILE,
+            self.summary.to_json_with(extension).as_bytes(),
+        )
     }
 
-    /// Reads what [`write`](Self::write) wrote, and names a file that is of another run or client. A client on a machine that
-    /// does not count leaves no samples.
-    ///
-    /// # Errors
-    /// When another file is missing, or one is damaged or cut off.
-    pub fn read(dir: &Path) -> Result<(Self, Option<String>), ReadError> {
-        let summary = parse(dir, SUMMARY_FILE, Summary::from_json)?;
+    /// Reads the other files of a summary, and names one that is of another run or client. A client on a machine that does not
+    /// count leaves no samples.
+    fn read_beside(summary: Summary, dir: &Path) -> Result<(Self, Option<String>), ReadError> {
         let mut files = StampedFiles {
             dir,
             // The first programs had no ids.

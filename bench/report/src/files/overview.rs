@@ -1,56 +1,47 @@
 //! What a run came to, for people, on the lines of a screen.
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
 
 use crate::files::bottleneck::percent;
 use crate::files::deployment::{Placement, Testbed};
+use crate::files::extension::SummaryExtension;
+use crate::files::lines::Lines;
 use crate::files::nodes::Role;
 use crate::files::summary::Summary;
-use crate::text::{counted, grouped};
-use crate::verdict::{CheckOutcome, Verdict, causes, verdict_of};
+use crate::files::verdict_lines;
+use crate::measurement::latency::LatencyMicros;
+use crate::text::{grouped, millis_text};
+use crate::verdict::{CheckOutcome, Verdict, verdict_of};
 
-/// Most reasons that are shown; the gravest come first.
-const REASONS_MAX: usize = 6;
+/// Kinds of operations get their own lines if their p50 or p99 differ by this factor.
+const KINDS_DIFFER: f64 = 1.2;
 /// If operations spend more than this part of their latency in the client, the latency says little about the servers.
 const QUEUED_MAX: f64 = 0.8;
 /// A client with more operations in progress has far more than keep the servers busy.
 const QUEUE_LONG: f64 = 200_000.0;
 
-/// Text in two columns. A line without a label continues the one before.
-pub(super) struct Lines(pub(super) String);
-
-impl Lines {
-    pub(super) fn add(&mut self, label: &str, text: impl Display) {
-        // Writing to a string cannot fail.
-        let _ = writeln!(self.0, "{label:<11} {text}");
-    }
-}
-
 /// Writes what a run came to in short. An INVALID run begins with its cause.
-pub(super) fn write(summary: &Summary, lines: &mut Lines) {
+pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     if summary.verdict != Verdict::Invalid {
-        figures(summary, lines);
-        short_verdict(summary, lines);
+        figures(summary, extension, lines);
+        verdict_lines::write_short(summary, lines);
         return;
     }
-    short_verdict(summary, lines);
+    verdict_lines::write_short(summary, lines);
     if summary.ops_per_sec > 0.0 {
-        figures(summary, lines);
+        figures(summary, extension, lines);
     }
 }
 
-fn figures(summary: &Summary, lines: &mut Lines) {
+fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     operations(summary, lines);
     if let Some(latency) = &summary.latency_us {
-        let micros = [latency.p50, latency.p99, latency.p999, latency.max];
-        let [p50, p99, p999, max] = micros.map(|us| shown(us / 1e3));
-        let text = format!("p50 {p50} ms, p99 {p99} ms, p99.9 {p999} ms, max {max} ms");
-        lines.add("latency", text);
+        lines.add("latency", percentiles(latency));
         own_queue(summary, lines);
+        differing_kinds(extension, lines);
     }
-    bottleneck(summary, lines);
-    threads(summary, lines);
+    bottleneck(summary, extension, lines);
+    threads(summary, extension, lines);
     deployment(summary, lines);
     checks(summary, lines);
     let cluster = summary.cluster.iter();
@@ -59,16 +50,36 @@ fn figures(summary: &Summary, lines: &mut Lines) {
     }
 }
 
+fn percentiles(latency: &LatencyMicros) -> String {
+    let micros = [latency.p50, latency.p99, latency.p999, latency.max];
+    let [p50, p99, p999, max] = micros.map(|us| millis_text(us / 1e3));
+    format!("p50 {p50} ms, p99 {p99} ms, p99.9 {p999} ms, max {max} ms")
+}
+
+fn differing_kinds(extension: &SummaryExtension, lines: &mut Lines) {
+    let is_slower = |one: LatencyMicros| {
+        let mut others = extension.kinds();
+        others.any(|(_, other)| {
+            one.p50 > KINDS_DIFFER * other.p50 || one.p99 > KINDS_DIFFER * other.p99
+        })
+    };
+    if extension.kinds().any(|(_, latency)| is_slower(latency)) {
+        for (kind, latency) in extension.kinds() {
+            lines.add(&format!("  {kind}"), percentiles(&latency));
+        }
+    }
+}
+
 /// The figures of an INVALID run do not show its limit.
-pub(super) fn bottleneck(summary: &Summary, lines: &mut Lines) {
+pub(super) fn bottleneck(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     if summary.verdict != Verdict::Invalid {
-        lines.add("limited by", summary.bottleneck().text);
+        lines.add("limited by", summary.bottleneck(extension).text);
     }
 }
 
 /// The busiest thread of the servers, and that of the clients.
-fn threads(summary: &Summary, lines: &mut Lines) {
-    let threads = summary.busiest_threads();
+fn threads(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+    let threads = &extension.busiest_threads;
     let mut texts: Vec<String> = [Role::Server, Role::Client]
         .into_iter()
         .filter_map(|role| threads.iter().find(|it| it.role == role))
@@ -246,45 +257,4 @@ fn rules_in(summary: &Summary, wanted: &str) -> usize {
     }
     gravest.retain(|rule, outcome| state(rule, *outcome) == wanted);
     gravest.len()
-}
-
-/// The verdict and these reasons.
-pub(super) fn verdict<'a>(
-    summary: &Summary,
-    lines: &mut Lines,
-    reasons: impl Iterator<Item = &'a String>,
-) {
-    let meaning = match summary.verdict {
-        Verdict::Valid => "the checks that ran found no fault in the figures",
-        Verdict::Qualified => "the figures are correct, but keep in mind:",
-        Verdict::Invalid => "the figures are wrong, or not proven:",
-    };
-    lines.add("verdict", format!("{}: {meaning}", summary.verdict));
-    for reason in reasons {
-        lines.add("", format!("- {reason}"));
-    }
-}
-
-/// The verdict and its causes.
-fn short_verdict(summary: &Summary, lines: &mut Lines) {
-    let mut findings = summary.findings.clone();
-    // The line "limited by" has it.
-    findings.retain(|finding| finding.rule != "link-full");
-    let mut shown = causes(&findings);
-    shown.truncate(REASONS_MAX);
-    verdict(summary, lines, shown.iter().map(|finding| &finding.reason));
-    let more = findings.len() - shown.len();
-    if more > 0 {
-        let more = counted(more, "more finding");
-        lines.add("", format!("and {more}: see --details, or summary.json"));
-    }
-}
-
-/// Milliseconds with as many digits as tell something.
-pub(super) fn shown(millis: f64) -> String {
-    match millis {
-        ..1.0 => format!("{millis:.3}"),
-        ..100.0 => format!("{millis:.1}"),
-        _ => grouped(millis.round() as u64),
-    }
 }

@@ -1,30 +1,43 @@
 //! The summary for people: in short, or with all that is known.
 
 use crate::files::details;
-use crate::files::overview::{self, Lines};
+use crate::files::extension::SummaryExtension;
+use crate::files::lines::Lines;
+use crate::files::overview;
 use crate::files::summary::Summary;
 
 /// Most lines of the summary without `--details`, so that the figure stays on the screen.
 #[cfg(test)]
 const LINES_MAX: usize = 18;
 
-/// The readable summary, whole or in short; its last line is `throughput N.NN ops/s`.
+/// As [`report_with`], for the released functions that take no extension.
 pub fn report(summary: &Summary, with_details: bool) -> String {
+    report_with(summary, &summary.carried_extension(), with_details)
+}
+
+/// The readable summary, whole or in short; its last line is `throughput N.NN ops/s`.
+pub fn report_with(summary: &Summary, extension: &SummaryExtension, with_details: bool) -> String {
     let mut lines = Lines("\n".into());
-    match with_details {
-        true => details::write(summary, &mut lines),
-        false => overview::write(summary, &mut lines),
+    if with_details {
+        details::write(summary, extension, &mut lines);
+    } else {
+        overview::write(summary, extension, &mut lines);
     }
     format!("{}throughput {:.2} ops/s", lines.0, summary.ops_per_sec)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use batchkv_workload::Kind;
+
     use super::*;
     use crate::files::cluster::ClusterFigures;
-    use crate::files::overview::shown;
     use crate::files::summary::tests::example;
     use crate::history::audit::Audit;
+    use crate::measurement::latency::Latencies;
+    use crate::text::millis_text;
     use crate::verdict::{Judgement, Verdict, good, judge};
 
     fn with_findings(findings: &[(&str, &str)]) -> Summary {
@@ -56,6 +69,48 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_is_no_doubt_and_a_doubt_names_its_figure() {
+        let local = ("shared-machine", "Advice.");
+        let setting = "(setting: client and server share a machine)";
+        let sound = report(&with_findings(&[local]), false);
+        assert!(
+            sound.contains(&format!(
+                "QUALIFIED: the figures are sound {setting}\nthroughput"
+            )),
+            "{sound}"
+        );
+        let summary = with_findings(&[local, ("latency-does-not-fit", "Cause.")]);
+        let text = report(&summary, false);
+        let expected = format!(
+            "in doubt {setting}\n            - doubt about the latency: Cause.\nthroughput"
+        );
+        assert!(text.contains(&expected), "{text}");
+        assert!(report(&summary, true).contains("- setting: Advice."));
+        let file: serde_json::Value = serde_json::from_str(&summary.to_json()).unwrap();
+        assert_eq!(file["findings"][0]["kind"], "doubt");
+        assert_eq!(file["findings"][0]["figure"], "latency");
+        assert_eq!(file["findings"][1]["kind"], "setting");
+    }
+
+    #[test]
+    fn kinds_of_operations_have_lines_where_they_differ() {
+        let summary = example(1, 3).summary;
+        for (read_millis, differ) in [(5, true), (19, false)] {
+            let mut latencies = Latencies::default();
+            latencies.record_kind(Kind::Read, Duration::from_millis(read_millis), 95);
+            latencies.record_kind(Kind::Update, Duration::from_millis(20), 5);
+            let extension = SummaryExtension::new(Vec::new(), &latencies);
+            let text = report_with(&summary, &extension, false);
+            assert_eq!(text.contains("\n  update    p50 20.0 ms"), differ, "{text}");
+            assert!(report_with(&summary, &extension, true).contains("\n    update "));
+            assert_eq!(
+                SummaryExtension::from_json(&summary.to_json_with(&extension)),
+                Ok(extension)
+            );
+        }
+    }
+
+    #[test]
     fn a_single_miss_shows_the_hit_rate() {
         let mut summary = example(1, 3).summary;
         summary.hit_rate = Some(0.999_999);
@@ -64,7 +119,8 @@ mod tests {
 
     #[test]
     fn the_short_summary_fits_on_a_screen() {
-        let rules = "crowded cpu-quota stalled clock-set conflicts few-hits unsteady client-late";
+        let rules =
+            "crowded cpu-quota stalled hidden-stalls rate-missed few-hits unsteady client-late";
         let findings: Vec<_> = rules.split(' ').map(|rule| (rule, rule)).collect();
         let mut summary = with_findings(&findings);
         summary.audit = Some(Audit::default());
@@ -75,7 +131,7 @@ mod tests {
         let text = report(&summary, false);
         assert!(text.lines().count() <= LINES_MAX, "{text}");
         assert!(
-            text.contains("- few-hits\n            and 2 more findings: see --details"),
+            text.contains("- note: few-hits\n            and 2 more findings: see --details"),
             "{text}"
         );
         assert_eq!(text.lines().last(), Some("throughput 1000.00 ops/s"));
@@ -149,7 +205,7 @@ mod tests {
     #[test]
     fn latencies_have_the_digits_that_count() {
         assert_eq!(
-            [0.0424, 1.0, 41.26, 1234.5].map(shown),
+            [0.0424, 1.0, 41.26, 1234.5].map(millis_text),
             ["0.042", "1.0", "41.3", "1,235"]
         );
     }

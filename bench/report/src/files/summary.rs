@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::bottleneck::{Bottleneck, ResourceUse};
-use super::busiest_threads::{self, BusiestThread};
 use super::cluster::ClusterFigures;
 use super::deployment::{Deployment, Testbed};
+use super::extension::SummaryExtension;
 use super::nodes::NodeUsage;
 use crate::files::host::Host;
 use crate::files::server_report::ServerReport;
@@ -253,7 +253,7 @@ impl Summary {
     }
 
     /// The resource that limited the run.
-    pub(super) fn bottleneck(&self) -> Bottleneck {
+    pub(super) fn bottleneck(&self, extension: &SummaryExtension) -> Bottleneck {
         let mut reports = self.per_server.iter().filter_map(|server| server.told);
         let has_missed_rate = self.findings.iter().any(|it| it.rule == "rate-missed");
         let used = ResourceUse {
@@ -262,51 +262,41 @@ impl Summary {
             nodes: &self.nodes,
             busiest_server_thread: self.busiest_server_thread(),
             busiest_worker: self.busiest_worker,
-            busiest_named_thread: self.busiest_threads().into_iter().next(),
+            busiest_named_thread: extension.busiest_threads.first().cloned(),
         };
         used.bottleneck()
     }
 
-    /// The file's text: the fields, the key `bottleneck`, which follows from them, and `busiest_threads`.
-    pub fn to_json(&self) -> String {
+    /// The file's text: the fields, the key `bottleneck`, which follows from them, and the extension.
+    pub(super) fn to_json_with(&self, extension: &SummaryExtension) -> String {
         #[derive(Serialize)]
         struct SummaryFile<'a> {
             #[serde(flatten)]
-            summary: &'a Summary,
+            summary: Summary,
             bottleneck: Bottleneck,
-            #[serde(skip_serializing_if = "Vec::is_empty")]
-            busiest_threads: Vec<BusiestThread>,
+            #[serde(flatten)]
+            extension: &'a SummaryExtension,
         }
-        let mut summary = self.clone();
-        summary.flags.remove(busiest_threads::FLAGS_KEY);
-        let file = SummaryFile {
-            summary: &summary,
-            busiest_threads: self.busiest_threads(),
-            bottleneck: self.bottleneck(),
+        let mut file = SummaryFile {
+            summary: self.clone(),
+            bottleneck: self.bottleneck(extension),
+            extension,
         };
+        // Released functions may have left the list among the flags.
+        file.summary.set_busiest_threads(Vec::new());
         let json = serde_json::to_string_pretty(&file);
         json.expect("maps with text keys and plain values have no encoding that fails") + "\n"
     }
 
-    /// Reads [`to_json`](Self::to_json)'s text.
-    ///
-    /// # Errors
-    /// When the text is no summary of this version.
-    pub fn from_json(text: &str) -> Result<Self, String> {
-        #[derive(Deserialize)]
-        struct FurtherKeys {
-            #[serde(default)]
-            busiest_threads: Vec<BusiestThread>,
-        }
-        let mut summary: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    /// Reads the fields from the file's text.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let summary: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if summary.format_version != FORMAT_VERSION {
             let version = summary.format_version;
             return Err(format!(
                 "its format_version is {version} instead of {FORMAT_VERSION}"
             ));
         }
-        let further: FurtherKeys = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        summary.set_busiest_threads(further.busiest_threads);
         Ok(summary)
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn merge_latency(clients: &[Client], secs: usize) -> LatencyLog {
 pub(super) fn merge_summaries(
     clients: &[Client],
     series: &Series,
-    latency: &LatencyLog,
+    latencies: &Latencies,
 ) -> Summary {
     let summaries: Vec<&Summary> = clients.iter().map(|c| &c.results.summary).collect();
     let sum = |field: fn(&Summary) -> u64| summaries.iter().map(|s| field(s)).sum::<u64>();
@@ -108,9 +108,7 @@ pub(super) fn merge_summaries(
         flags,
         ..summaries[0].clone()
     };
-    let threads = summaries.iter().flat_map(|s| s.busiest_threads());
-    merged.set_busiest_threads(threads.collect());
-    merged.take_latencies(&latency.total());
+    merged.take_latencies(latencies);
     let longest_secs = most(|s| s.measured_secs);
     if longest_secs < merged.measured_secs && longest_secs > 0.0 {
         end_after(&mut merged, series, longest_secs);

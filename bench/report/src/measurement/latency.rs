@@ -1,4 +1,4 @@
-//! Latencies of operations, in total and in parts.
+//! Latencies of operations: in total, in parts, and by kind of operation.
 //!
 //! ```text
 //! generated ---- fill ----> batch ready ---- queue ----> frame written ---- service ----> answer decoded
@@ -17,6 +17,7 @@
 
 use std::time::{Duration, Instant};
 
+use batchkv_workload::Kind;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer, V2Serializer};
 use serde::{Deserialize, Serialize};
@@ -115,42 +116,67 @@ impl FrameTimes {
 
 /// Latencies of operations and their parts, in nanoseconds.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Latencies([Histogram<u64>; LatencyPart::ALL.len()]);
+pub struct Latencies {
+    parts: [Histogram<u64>; LatencyPart::ALL.len()],
+    /// The total of each kind. A histogram here is never empty.
+    kinds: [Option<Histogram<u64>>; Kind::ALL.len()],
+}
 
-/// Packed latencies, which take a few kilobytes instead of 428 kB. They are stored for each second.
+/// Packed latencies, which take a few kilobytes instead of a megabyte. They are stored for each second.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct PackedLatencies([Vec<u8>; LatencyPart::ALL.len()]);
+pub struct PackedLatencies {
+    parts: [Vec<u8>; LatencyPart::ALL.len()],
+    kinds: [Vec<u8>; Kind::ALL.len()],
+}
 
 impl PackedLatencies {
     /// Whether the part has no values.
     pub fn is_empty(&self, part: LatencyPart) -> bool {
-        self.0[part as usize].is_empty()
+        self.parts[part as usize].is_empty()
     }
 
     /// The size in bytes.
     #[cfg(test)]
     pub fn bytes(&self) -> usize {
-        self.0.iter().map(Vec::len).sum()
+        self.parts.iter().chain(&self.kinds).map(Vec::len).sum()
     }
 
     /// The original histogram of a part.
     pub fn histogram(&self, part: LatencyPart) -> Histogram<u64> {
-        let mut bytes = self.0[part as usize].as_slice();
-        if bytes.is_empty() {
-            return part.histogram();
-        }
-        let read = Deserializer::new().deserialize(&mut bytes);
-        part.of_our_bounds(&read.expect("what was packed can be unpacked"))
+        unpacked(&self.parts[part as usize], part).unwrap_or_else(|| part.histogram())
+    }
+
+    pub(crate) fn has_kind(&self, kind: Kind) -> bool {
+        !self.kinds[kind as usize].is_empty()
+    }
+
+    /// See [`Latencies::of_kind`].
+    pub(crate) fn of_kind(&self, kind: Kind) -> Option<Histogram<u64>> {
+        unpacked(&self.kinds[kind as usize], LatencyPart::Total)
     }
 
     pub fn unpack(&self) -> Latencies {
-        Latencies(LatencyPart::ALL.map(|part| self.histogram(part)))
+        Latencies {
+            parts: LatencyPart::ALL.map(|part| self.histogram(part)),
+            kinds: Kind::ALL.map(|kind| self.of_kind(kind)),
+        }
     }
+}
+
+fn unpacked(mut bytes: &[u8], part: LatencyPart) -> Option<Histogram<u64>> {
+    if bytes.is_empty() {
+        return None;
+    }
+    let read = Deserializer::new().deserialize(&mut bytes);
+    Some(part.of_our_bounds(&read.expect("what was packed can be unpacked")))
 }
 
 impl Default for Latencies {
     fn default() -> Self {
-        Self(LatencyPart::ALL.map(LatencyPart::histogram))
+        Self {
+            parts: LatencyPart::ALL.map(LatencyPart::histogram),
+            kinds: Default::default(),
+        }
     }
 }
 
@@ -158,28 +184,55 @@ impl Latencies {
     /// A placeholder without latencies, which takes hardly any memory.
     pub fn nothing() -> Self {
         let smallest = || Histogram::new_with_bounds(1, 2, 1);
-        Self([(); LatencyPart::ALL.len()].map(|()| smallest().expect("these are the least bounds")))
+        Self {
+            parts: LatencyPart::ALL.map(|_| smallest().expect("these are the least bounds")),
+            kinds: Default::default(),
+        }
     }
 
     pub fn of(&self, part: LatencyPart) -> &Histogram<u64> {
-        &self.0[part as usize]
+        &self.parts[part as usize]
     }
 
     /// Replaces the histogram of a part.
     pub fn set(&mut self, part: LatencyPart, histogram: Histogram<u64>) {
-        self.0[part as usize] = histogram;
+        self.parts[part as usize] = histogram;
     }
 
     /// Records the duration of a part for a number of operations.
     #[inline]
     pub fn record(&mut self, part: LatencyPart, took: Duration, operations: u64) {
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        self.0[part as usize].saturating_record_n(nanos, operations);
+        self.parts[part as usize].saturating_record_n(nanos(took), operations);
+    }
+
+    /// Records the total of operations under their kind. The caller also records it as [`LatencyPart::Total`].
+    #[inline]
+    pub fn record_kind(&mut self, kind: Kind, total: Duration, operations: u64) {
+        if operations > 0 {
+            self.of_kind_mut(kind)
+                .saturating_record_n(nanos(total), operations);
+        }
+    }
+
+    /// The totals of a kind; `None` if it has no operation.
+    pub fn of_kind(&self, kind: Kind) -> Option<&Histogram<u64>> {
+        self.kinds[kind as usize].as_ref()
+    }
+
+    #[inline]
+    fn of_kind_mut(&mut self, kind: Kind) -> &mut Histogram<u64> {
+        self.kinds[kind as usize].get_or_insert_with(|| LatencyPart::Total.histogram())
+    }
+
+    pub(crate) fn add_kind(&mut self, kind: Kind, totals: &Histogram<u64>) {
+        if !totals.is_empty() {
+            *self.of_kind_mut(kind) += totals;
+        }
     }
 
     pub fn pack(&self) -> PackedLatencies {
         let mut serializer = V2Serializer::new();
-        let pack = |histogram: &Histogram<u64>| {
+        let mut pack = |histogram: &Histogram<u64>| {
             let mut bytes = Vec::new();
             if !histogram.is_empty() {
                 let written = serializer.serialize(histogram, &mut bytes);
@@ -188,30 +241,33 @@ impl Latencies {
             }
             bytes
         };
-        PackedLatencies(self.0.each_ref().map(pack))
+        PackedLatencies {
+            parts: self.parts.each_ref().map(&mut pack),
+            kinds: Kind::ALL.map(|kind| self.of_kind(kind).map(&mut pack).unwrap_or_default()),
+        }
     }
 
     /// Adds the other histograms, bucket by bucket.
     pub fn add(&mut self, other: &Self) {
-        for (sum, other) in self.0.iter_mut().zip(&other.0) {
+        for (sum, other) in self.parts.iter_mut().zip(&other.parts) {
             *sum += other;
+        }
+        for kind in Kind::ALL {
+            if let Some(totals) = other.of_kind(kind) {
+                self.add_kind(kind, totals);
+            }
         }
     }
 
     /// The mean and the percentiles of a part in microseconds; `None` when it has no values.
     pub fn micros(&self, part: LatencyPart) -> Option<LatencyMicros> {
-        let histogram = self.of(part);
-        let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
-        (!histogram.is_empty()).then(|| LatencyMicros {
-            mean: histogram.mean() / 1e3,
-            p50: at(0.5),
-            p90: at(0.9),
-            p95: at(0.95),
-            p99: at(0.99),
-            p999: at(0.999),
-            max: histogram.max() as f64 / 1e3,
-        })
+        LatencyMicros::of(self.of(part))
     }
+}
+
+#[inline]
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Latencies in microseconds.
@@ -224,6 +280,22 @@ pub struct LatencyMicros {
     pub p99: f64,
     pub p999: f64,
     pub max: f64,
+}
+
+impl LatencyMicros {
+    /// `None` for an empty histogram.
+    pub(crate) fn of(histogram: &Histogram<u64>) -> Option<Self> {
+        let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
+        (!histogram.is_empty()).then(|| Self {
+            mean: histogram.mean() / 1e3,
+            p50: at(0.5),
+            p90: at(0.9),
+            p95: at(0.95),
+            p99: at(0.99),
+            p999: at(0.999),
+            max: histogram.max() as f64 / 1e3,
+        })
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use batchkv_telemetry::Usage;
 use batchkv_workload::{Mix, SkewSample};
+use hdrhistogram::Histogram;
 
 use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
@@ -97,6 +98,14 @@ pub struct RunFacts {
     pub has_emulated_links: bool,
     /// The servers that told how much they served in the window.
     pub served: Vec<ServedFacts>,
+}
+
+/// The latencies of a window.
+pub(crate) struct LatencyFacts<'a> {
+    /// In nanoseconds.
+    pub(crate) totals: &'a Histogram<u64>,
+    pub(crate) window_secs: f64,
+    pub(crate) is_open_loop: bool,
 }
 
 /// A server's operations a second in the window.

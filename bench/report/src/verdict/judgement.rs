@@ -25,6 +25,28 @@ impl fmt::Display for Verdict {
     }
 }
 
+/// The meaning of a finding for the figures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Concern {
+    /// They are wrong, or not proven.
+    Fault,
+    /// The named figure may mislead.
+    Doubt(&'static str),
+    /// They are sound for the setting that the words describe.
+    Setting(&'static str),
+    Note,
+}
+
+impl Concern {
+    pub(super) fn verdict(self) -> Verdict {
+        match self {
+            Self::Fault => Verdict::Invalid,
+            Self::Doubt(_) | Self::Setting(_) => Verdict::Qualified,
+            Self::Note => Verdict::Valid,
+        }
+    }
+}
+
 /// The outcome of a check, by its name in `summary.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -70,7 +92,7 @@ impl Serialize for CheckedRule {
 }
 
 /// A rule's finding.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Finding {
     pub rule: String,
     /// A sentence: what was expected, what was seen, what to do.

@@ -1,7 +1,7 @@
 //! The verdict on a run: the `rules` look for problems in its facts. All checks are pure functions.
 //!
 //! - INVALID: the figures are wrong, or not proven.
-//! - QUALIFIED: the figures are correct, with a reservation.
+//! - QUALIFIED: the figures hold only for the run's setting, or one of them is in doubt.
 //! - VALID: neither. Some rules have this verdict; their findings are notes.
 //!
 //! Missing data are a finding of their own, `not-checked`, unless the check was not asked for.
@@ -13,8 +13,10 @@
 //! workload   checks of mix, skew, misses, settings, offered rate
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
 //! stutter    checks of programs that stop again and again
+//! hidden_stalls  the check of a closed loop's percentiles
 //! resources  checks of threads, machines, links, replicas
 //! store      what sharpens rules afterwards: records of earlier runs, evictions that are not counted
+//! concern    whether a finding is a doubt or a setting
 //! causes     the findings that a user should read first
 //! facts      what the checks look at: of one client, or of the whole run
 //! judgement  what a check comes to: its outcome, and the finding
@@ -22,7 +24,9 @@
 
 mod answers;
 mod causes;
+mod concern;
 mod facts;
+mod hidden_stalls;
 mod judgement;
 mod resources;
 mod rules;
@@ -46,10 +50,12 @@ pub use client_tests::good;
 pub use answers::counts_do_not_fit;
 pub use causes::MISSES_A_CLIENT;
 pub(crate) use causes::causes;
+pub(crate) use facts::LatencyFacts;
 pub use facts::{
     ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,
     Window,
 };
+pub(crate) use judgement::Concern;
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};
 pub(crate) use resources::LINK_FULL;
@@ -109,7 +115,7 @@ pub fn is_of_a_client(rule: &str) -> bool {
 pub fn judge(facts: &Facts) -> Judgement {
     apply(|check| match check {
         Check::Client(check) => Some(check(facts)),
-        Check::Run(_) | Check::Missing => None,
+        Check::Run(_) | Check::Latency(_) | Check::Missing => None,
     })
 }
 
@@ -118,7 +124,14 @@ pub fn judge_run(facts: Option<&RunFacts>) -> Judgement {
     let later = || not_asked("checked when the run's files are merged");
     apply(|check| match check {
         Check::Run(check) => Some(facts.map_or_else(later, check)),
-        Check::Client(_) | Check::Missing => None,
+        Check::Client(_) | Check::Latency(_) | Check::Missing => None,
+    })
+}
+
+pub(crate) fn judge_latencies(facts: &LatencyFacts<'_>) -> Judgement {
+    apply(|check| match check {
+        Check::Latency(check) => Some(check(facts)),
+        Check::Client(_) | Check::Run(_) | Check::Missing => None,
     })
 }
 

@@ -118,12 +118,11 @@ pub(super) fn missing_replicas(facts: &Facts) -> Checked {
     )
 }
 
-/// Applies a check to each machine; the machines without samples are named.
-fn of_machines(facts: &RunFacts, problem: fn(&Machine) -> Option<String>) -> Checked {
+pub(super) fn crowded(facts: &RunFacts) -> Checked {
     if facts.machines.is_empty() {
         return not_asked("the launcher collects the samples of all machines");
     }
-    let problems: Vec<String> = facts.machines.iter().filter_map(problem).collect();
+    let problems: Vec<String> = facts.machines.iter().filter_map(cores_of_others).collect();
     let unseen = { facts.machines.iter() }.find(|machine| machine.usage.is_none());
     if let (true, Some(machine)) = (problems.is_empty(), unseen) {
         return not_made(format!(
@@ -132,7 +131,9 @@ fn of_machines(facts: &RunFacts, problem: fn(&Machine) -> Option<String>) -> Che
             machine.name
         ));
     }
-    let problem = (!problems.is_empty()).then(|| problems.join(" "));
+    let problem = (!problems.is_empty()).then(|| {
+        format!("Other programs or virtual machines used {}, and hardly any core was idle. Stop them, or use another machine.", problems.join(", "))
+    });
     checked(
         format!(
             "the samples of {}",
@@ -143,21 +144,14 @@ fn of_machines(facts: &RunFacts, problem: fn(&Machine) -> Option<String>) -> Che
 }
 
 /// Only programs that the run did not start take cores from it. A busy run alone leaves no core idle.
-pub(super) fn crowded(facts: &RunFacts) -> Checked {
-    of_machines(facts, |machine| {
-        let usage = machine.usage.as_ref()?;
-        let cores = usage.cores.max(1) as f64;
-        let busy = usage.user_cores + usage.system_cores + usage.steal_cores;
-        let others = busy - machine.own_cores;
-        let idle = 1.0 - (usage.busy_cores() + usage.steal_cores) / cores;
-        (others > OTHERS_MAX * cores && idle < IDLE_MIN).then(|| {
-            format!(
-                "On {} other programs or virtual machines used {others:.1} of {cores} cores, and hardly any was idle. Stop \
-                 them, or use another machine.",
-                machine.name,
-            )
-        })
-    })
+fn cores_of_others(machine: &Machine) -> Option<String> {
+    let usage = machine.usage.as_ref()?;
+    let cores = usage.cores.max(1) as f64;
+    let busy = usage.user_cores + usage.system_cores + usage.steal_cores;
+    let others = busy - machine.own_cores;
+    let idle = 1.0 - (usage.busy_cores() + usage.steal_cores) / cores;
+    (others > OTHERS_MAX * cores && idle < IDLE_MIN)
+        .then(|| format!("{others:.1} of {cores} cores on {}", machine.name))
 }
 
 pub(super) fn link_full(facts: &RunFacts) -> Checked {

@@ -2,16 +2,16 @@
 
 use std::fmt::Write;
 
-use super::facts::{Facts, RunFacts};
-use super::judgement::Verdict::{Invalid, Qualified, Valid};
-use super::judgement::{Checked, Verdict};
-use super::{answers, resources, stutter, timing, updates, workload};
+use super::facts::{Facts, LatencyFacts, RunFacts};
+use super::judgement::Concern::{Doubt, Fault, Note, Setting};
+use super::judgement::{Checked, Concern, Verdict};
+use super::{answers, hidden_stalls, resources, stutter, timing, updates, workload};
 
-/// A rule: a problem that a check looks for, and the verdict on a run that has it.
+/// A rule: a problem that a check looks for, and its meaning for the figures.
 pub(super) struct Rule {
     /// The name in `summary.json`.
     pub(super) name: &'static str,
-    pub(super) verdict: Verdict,
+    pub(super) concern: Concern,
     pub(super) check: Check,
     /// When there is a finding.
     when: &'static str,
@@ -22,15 +22,19 @@ pub(super) enum Check {
     Client(fn(&Facts) -> Checked),
     /// Looks at all clients together.
     Run(fn(&RunFacts) -> Checked),
+    /// Looks at the latencies of a client, and again at those of all.
+    Latency(fn(&LatencyFacts<'_>) -> Checked),
     /// For the findings about checks that had no data.
     Missing,
 }
-use Check::{Client, Missing, Run};
+use Check::{Client, Latency, Missing, Run};
 
-const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static str) -> Rule {
+pub(super) const BOTH: &str = "throughput and latency";
+
+const fn rule(name: &'static str, concern: Concern, check: Check, when: &'static str) -> Rule {
     Rule {
         name,
-        verdict,
+        concern,
         check,
         when,
     }
@@ -38,89 +42,91 @@ const fn rule(name: &'static str, verdict: Verdict, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 41] = [
-    rule("failed", Invalid, Client(answers::failed),
+pub(super) const RULES: [Rule; 42] = [
+    rule("failed", Fault, Client(answers::failed),
         "a client or server failed, or its results are missing"),
-    rule("files-do-not-fit", Invalid, Run(answers::files_do_not_fit),
+    rule("files-do-not-fit", Fault, Run(answers::files_do_not_fit),
         "the files belong to several runs"),
-    rule("nothing-measured", Invalid, Client(answers::nothing_measured),
+    rule("nothing-measured", Fault, Client(answers::nothing_measured),
         "no operation was answered in a full second"),
-    rule("wrong-values", Invalid, Client(answers::wrong_values),
+    rule("wrong-values", Fault, Client(answers::wrong_values),
         "a value is damaged, belongs to another key or run, or is older than an acknowledged write"),
-    rule("stale-reads", Invalid, Client(answers::stale_reads),
+    rule("stale-reads", Fault, Client(answers::stale_reads),
         "a sampled get returned a value that an acknowledged write of any worker of the same client had replaced"),
-    rule("not-linearizable", Invalid, Run(answers::not_linearizable),
+    rule("not-linearizable", Fault, Run(answers::not_linearizable),
         "`--check-linearizability`: a recorded history has no valid order"),
-    rule("lost-writes", Invalid, Run(answers::lost_writes),
+    rule("lost-writes", Fault, Run(answers::lost_writes),
         "`--audit`: a record holds neither its last acknowledged write nor a later one; with `--ack leader` no fault"),
-    rule("wrong-counters", Invalid, Run(updates::wrong_counters),
+    rule("wrong-counters", Fault, Run(updates::wrong_counters),
         "`incr`: an acknowledged increment did not count exactly once; with `--ack leader` a loss is no fault"),
-    rule("not-atomic", Invalid, Client(updates::not_atomic),
+    rule("not-atomic", Fault, Client(updates::not_atomic),
         "`cas`: two conditional puts of a worker replaced the same version of a record"),
-    rule("refused", Invalid, Client(answers::refused),
+    rule("refused", Fault, Client(answers::refused),
         "an operation was refused"),
-    rule("unknown", Invalid, Client(answers::unknown),
+    rule("unknown", Fault, Client(answers::unknown),
         "it is unknown whether an operation took effect"),
-    rule("counts-do-not-fit", Invalid, Client(answers::counts_of_both_sides),
+    rule("counts-do-not-fit", Fault, Client(answers::counts_of_both_sides),
         "the counts of client and server violate answered <= served <= answered + unknown"),
-    rule("counts-not-told", Invalid, Client(answers::counts_not_told),
+    rule("counts-not-told", Fault, Client(answers::counts_not_told),
         "a server does not report its counts for a connection that was not lost"),
-    rule("served-otherwise", Invalid, Run(answers::served_otherwise),
+    rule("served-otherwise", Fault, Run(answers::served_otherwise),
         "in the window a server itself counted over 5 % more or fewer operations than the clients"),
-    rule("clock-rates", Invalid, Client(timing::clock_rates),
+    rule("clock-rates", Fault, Client(timing::clock_rates),
         "the steady clock of a server or another client gains or loses more than 0.1 %"),
-    rule("windows-apart", Invalid, Run(timing::windows_apart),
+    rule("windows-apart", Fault, Run(timing::windows_apart),
         "the clients' windows start more than 10 ms apart, beyond the error of their clocks"),
-    rule("wrong-mix", Invalid, Client(workload::wrong_mix),
+    rule("wrong-mix", Fault, Client(workload::wrong_mix),
         "the share of a kind of operation is off by more than 0.1 percentage points and 6 sigma"),
-    rule("wrong-skew", Invalid, Client(workload::wrong_skew),
+    rule("wrong-skew", Fault, Client(workload::wrong_skew),
         "the ranks do not follow the distribution: 6 sigma, and a share is off by more than 1 % of itself"),
-    rule("misses", Invalid, Client(workload::misses),
+    rule("misses", Fault, Client(workload::misses),
         "a get found no value for a record that was loaded or written, and neither deleted nor possibly expired since"),
-    rule("crowded", Qualified, Run(resources::crowded),
+    rule("crowded", Doubt(BOTH), Run(resources::crowded),
         "other programs or virtual machines took over 10 % of a machine's cores, and under 5 % were idle"),
-    rule("cpu-quota", Qualified, Client(resources::cpu_quota),
+    rule("cpu-quota", Doubt(BOTH), Client(resources::cpu_quota),
         "the client used over 90 % of the CPU time that its container allows"),
-    rule("client-stutters", Qualified, Client(stutter::client_stutters),
+    rule("client-stutters", Doubt(BOTH), Client(stutter::client_stutters),
         "the client's timer was over 20 ms late in more than a quarter of its probes"),
-    rule("server-stutters", Qualified, Client(stutter::server_stutters),
+    rule("server-stutters", Doubt(BOTH), Client(stutter::server_stutters),
         "a server answered more than a quarter of the probes over 20 ms later than its fastest, and its load does not explain it"),
-    rule("missing-replicas", Qualified, Client(resources::missing_replicas),
+    rule("missing-replicas", Doubt(BOTH), Client(resources::missing_replicas),
         "a cluster has fewer live replicas than `--replicas` at the start or end of the window"),
-    rule("not-checked", Qualified, Missing,
-        "data for a rule are missing; the rule and the data are named"),
-    rule("not-loaded", Qualified, Client(workload::not_loaded),
-        "`--no-load`; or the store already has the records that the run inserts, or a quarter more records than it loads"),
-    rule("not-verified", Qualified, Client(workload::not_verified),
-        "`--no-verify`, or no value was read"),
-    rule("stalled", Qualified, Client(timing::stalled),
+    rule("stalled", Doubt(BOTH), Client(timing::stalled),
         "a server answered less than a tenth of the usual for 1 s and 3 median latencies, or operations waited for 1 s and 10"),
-    rule("latency-does-not-fit", Qualified, Run(timing::latency_does_not_fit),
-        "the operations in progress differ by more than 5 % from throughput x mean latency; 20 % on a testbed"),
-    rule("rate-missed", Qualified, Client(workload::rate_missed),
+    rule("hidden-stalls", Doubt("latency percentiles"), Latency(hidden_stalls::hidden_stalls),
+        "a closed loop's long waits imply three times its p99 or p99.9 for an open loop, and over 10 ms"),
+    rule("rate-missed", Doubt("offered rate and latency"), Client(workload::rate_missed),
         "`--rate`: over 1 % of the operations were not answered in the window; the longest wait is named"),
-    rule("dropped-arrivals", Qualified, Client(workload::dropped_arrivals),
+    rule("latency-does-not-fit", Doubt("latency"), Run(timing::latency_does_not_fit),
+        "the operations in progress differ by more than 5 % from throughput x mean latency; 20 % on a testbed"),
+    rule("dropped-arrivals", Doubt("latency"), Client(workload::dropped_arrivals),
         "`--rate`: operations were not sent or not answered, even seconds after the window"),
-    rule("clock-set", Qualified, Client(timing::clock_set),
+    rule("not-checked", Setting("some checks lack their data, see --details"), Missing,
+        "data for a rule are missing; the rule and the data are named"),
+    rule("not-loaded", Setting("--no-load"), Client(workload::not_loaded),
+        "`--no-load`; or the store already has the records that the run inserts, or a quarter more records than it loads"),
+    rule("not-verified", Setting("--no-verify, or no value was read"), Client(workload::not_verified),
+        "`--no-verify`, or no value was read"),
+    rule("clock-set", Setting("the system clock was set"), Client(timing::clock_set),
         "a client's system clock was set by more than 0.5 s; the figures come from its steady clock"),
-    rule("clients-limit", Qualified, Client(resources::clients_limit),
+    rule("clients-limit", Setting("the client is the bottleneck"), Client(resources::clients_limit),
         "a worker thread is busy for more than 90 % of the time, and no server thread for more than 80 %"),
-    rule("shared-machine", Qualified, Client(resources::shared_machine),
+    rule("shared-machine", Setting("client and server share a machine"), Client(resources::shared_machine),
         "a server runs on the client's machine, without `--colocate` or `--testbed`"),
-    rule("conflicts", Qualified, Client(updates::conflicts),
+    rule("conflicts", Setting("many compare-and-sets conflict"), Client(updates::conflicts),
         "`cas`: over 5 % of the compare-and-sets met a conflict and wrote nothing"),
-    rule("repeated-answers", Qualified, Client(workload::repeated_answers),
+    rule("repeated-answers", Setting("--dedup-answers"), Client(workload::repeated_answers),
         "`--dedup-answers`"),
-    rule("ended-by-hand", Valid, Client(workload::ended_by_hand),
+    rule("ended-by-hand", Note, Client(workload::ended_by_hand),
         "Ctrl-C"),
-    rule("link-full", Valid, Run(resources::link_full),
+    rule("link-full", Note, Run(resources::link_full),
         "an interface carried more than 90 % of its speed, or of the rate of its qdisc"),
-    rule("few-hits", Valid, Client(workload::few_hits),
+    rule("few-hits", Note, Client(workload::few_hits),
         "fewer than half of the gets found a value"),
-    rule("unsteady", Valid, Run(timing::unsteady),
+    rule("unsteady", Note, Run(timing::unsteady),
         "the medians of the window's halves differ by more than 5 % and 3 standard errors, or it has under 10 s"),
-    rule("client-late", Valid, Client(workload::client_late),
-        "`--rate`: more than a tenth of the mean latency is the client's own lateness"),
+    rule("client-late", Note, Client(workload::client_late),
+        "`--rate`: more than a tenth of the mean latency, and over 0.1 ms, is the client's own lateness"),
 ];
 
 /// A rule's place in the table. A rule that an older program had comes last.
@@ -131,19 +137,23 @@ pub(super) fn place(rule: &str) -> usize {
 
 /// The verdict on a run with a finding of this rule; `None` for a rule that an older program had.
 pub(crate) fn verdict_of(rule: &str) -> Option<Verdict> {
-    RULES.get(place(rule)).map(|rule| rule.verdict)
+    RULES.get(place(rule)).map(|rule| rule.concern.verdict())
 }
 
 /// The table in Markdown.
 pub fn markdown() -> String {
     let mut text = String::from("| rule | reported when |\n|---|---|\n");
-    let mut group = None;
+    let mut group = String::new();
     for rule in &RULES {
-        if group.replace(rule.verdict) != Some(rule.verdict) {
-            let _ = match rule.verdict {
-                Valid => writeln!(text, "| **notes** | |"),
-                verdict => writeln!(text, "| **{verdict}** | |"),
-            };
+        let title = match rule.concern {
+            Fault => "**INVALID** |".into(),
+            Doubt(figure) => format!("**QUALIFIED** | **a doubt about the {figure}**"),
+            Setting(_) => "**QUALIFIED** | **the setting**".into(),
+            Note => "**notes** |".into(),
+        };
+        if title != group {
+            let _ = writeln!(text, "| {title} |");
+            group = title;
         }
         let _ = writeln!(text, "| `{}` | {} |", rule.name, rule.when);
     }
@@ -156,7 +166,7 @@ mod tests {
 
     #[test]
     fn the_gravest_rules_come_first_and_names_are_unique() {
-        assert!(RULES.is_sorted_by_key(|rule| std::cmp::Reverse(rule.verdict)));
+        assert!(RULES.is_sorted_by_key(|rule| std::cmp::Reverse(rule.concern.verdict())));
         let mut names = RULES.map(|rule| rule.name);
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] != pair[1]));

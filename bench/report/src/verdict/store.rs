@@ -5,10 +5,11 @@ use crate::text::grouped;
 
 const UNTOLD_EVICTIONS: &str = "Not checked: evictions. The store does not count evicted records, so the run notices only \
                                            those that a get misses; give the store room for all records.";
-const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during the run, and the latencies include the redirects; \
+pub(super) const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during the run, and the latencies include the redirects; \
                           measure again for the figures of a cluster at rest.";
 /// The findings of `not-checked` that follow from no rule's outcome.
 pub(crate) const UNCHECKED_OF_STORES: [&str; 2] = [UNTOLD_EVICTIONS, MOVED_KEYS];
+pub(super) const LEFTOVER: &str = "The store should have only this run's records";
 const RULE: &str = "not-loaded";
 
 /// See the module.
@@ -53,7 +54,7 @@ impl StoreFacts {
             ),
         };
         let reason = format!(
-            "The store should have only this run's records, but an earlier run has left record {}, {effect}; empty the store, \
+            "{LEFTOVER}, but an earlier run has left record {}, {effect}; empty the store, \
              or use another --data-dir or --key-prefix.",
             grouped(record)
         );

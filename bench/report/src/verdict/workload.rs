@@ -15,8 +15,11 @@ const SKEW_SIGMAS_MAX: f64 = 6.0;
 const SKEW_OFF_MAX: f64 = 0.01;
 /// If fewer of the gets find a value, the figures are not those of reads.
 const HITS_MIN: f64 = 0.5;
+pub(super) const MOSTLY_MISSES: &str = "of the reads found nothing";
 /// At most this part of the mean latency may be the client's own lateness.
 const TARDY_MAX: f64 = 0.1;
+/// An idle thread needs up to this long to wake, which no flag cures.
+const WAKE_UP_US: f64 = 100.0;
 /// With fewer operations chance hides a mix or a rate that is off by a tenth.
 const OPERATIONS_MIN: u64 = 1_000;
 /// What a check of a flag looks at.
@@ -125,7 +128,7 @@ pub(super) fn misses(facts: &Facts) -> Checked {
 fn mostly_misses(facts: &Facts) -> Option<String> {
     let hits = facts.counts.hit_rate().filter(|hits| *hits < HITS_MIN)?;
     Some(format!(
-        "{:.1} % of the reads found nothing, which is much cheaper for a server than a value: the figures are those \
+        "{:.1} % {MOSTLY_MISSES}, which is much cheaper for a server than a value: the figures are those \
          of reads without values",
         100.0 * (1.0 - hits)
     ))
@@ -266,7 +269,7 @@ pub(super) fn client_late(facts: &Facts) -> Checked {
     of_arrivals(facts, 1, |offered| {
         let (_, tardy_us) = offered.waits_us();
         let mean_us = facts.latency_us?.mean;
-        (tardy_us > TARDY_MAX * mean_us).then(|| {
+        (tardy_us > WAKE_UP_US.max(TARDY_MAX * mean_us)).then(|| {
             format!(
                 "The client adds latency: batches that were ready waited {tardy_us:.0} us for the client itself, of a mean \
                  latency of {mean_us:.0} us; use more worker threads (--threads) or clients, or machines with idle cores."

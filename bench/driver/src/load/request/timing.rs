@@ -3,10 +3,14 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
+use batchkv_report::measurement::counts::Counts;
 use batchkv_report::measurement::latency::{FrameTimes, Latencies, LatencyPart};
+use batchkv_workload::Kind;
 
+use super::kind_shares::KindShares;
 use crate::clock;
 use crate::load::memory::{Frame, RequestMemory, TAKEN};
+use crate::load::step::Step;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::WorkerStats;
 
@@ -22,6 +26,8 @@ pub(super) struct Timing {
     pub(super) schedule_begin: Option<Instant>,
     /// How long the server took for the last frame of answers, where it tells.
     pub(super) server_time: Option<Duration>,
+    /// Whether its puts follow the misses of a cache, and so count as reads.
+    pub(super) completes_reads: bool,
     answered_steps: usize,
 }
 
@@ -31,6 +37,7 @@ impl Timing {
             ready,
             schedule_begin,
             server_time: None,
+            completes_reads: false,
             answered_steps: 0,
         }
     }
@@ -41,7 +48,7 @@ impl Timing {
         self.schedule_begin.is_some()
     }
 
-    /// Notes the latencies of a closed loop's `operations` that `steps` answers at `now` completed. The
+    /// Notes the latencies of a closed loop's operations, the `counts` that `steps` answers at `now` completed. The
     /// answers are taken to come in send order: where groups overtake each other inside a batch, its
     /// frames' queue and service times change places, and their sums stay.
     pub(super) fn take_closed(
@@ -49,17 +56,22 @@ impl Timing {
         memory: &mut RequestMemory,
         now: Instant,
         steps: usize,
-        operations: u64,
+        counts: &Counts,
         latencies: &mut Latencies,
     ) {
         let ready = self.ready;
         let starts = &mut memory.starts;
+        let operations = counts.ops();
         starts.take(operations);
         starts.groups(ready, GROUPS_IN_FILL, |fill, count| {
             latencies.record(LatencyPart::Fill, fill, count);
         });
+        let mut kinds = KindShares::new(counts);
         starts.groups(now, GROUPS_IN_TOTAL, |total, count| {
             latencies.record(LatencyPart::Total, total, count);
+            kinds.take(count, |kind, count| {
+                latencies.record_kind(kind, total, count)
+            });
         });
         let (mut begin, end) = (self.answered_steps, self.answered_steps + steps);
         self.answered_steps = end;
@@ -108,7 +120,11 @@ impl Timing {
             latencies.record(LatencyPart::Fill, fill, 1);
             latencies.record(LatencyPart::Queue, queue, 1);
             self.take_service(service, 1, latencies);
-            latencies.record(LatencyPart::Total, now.saturating_duration_since(start), 1);
+            self.take_total(
+                memory.steps[index],
+                now.saturating_duration_since(start),
+                latencies,
+            );
             arrivals.late += u64::from(span.is_some_and(|(_, end)| now >= end));
         }
         memory.fresh = fresh;
@@ -121,6 +137,17 @@ impl Timing {
             written: frame.written,
             answered: now,
         }
+    }
+
+    #[inline]
+    fn take_total(&self, step: Step, total: Duration, latencies: &mut Latencies) {
+        let kind = if self.completes_reads {
+            Kind::Read
+        } else {
+            step.kind().part_of()
+        };
+        latencies.record(LatencyPart::Total, total, 1);
+        latencies.record_kind(kind, total, 1);
     }
 
     fn take_service(&self, service: Duration, count: u64, latencies: &mut Latencies) {
@@ -147,7 +174,7 @@ impl Timing {
             if nanos == TAKEN || !step.is_operation() || !is_measured(start, span) {
                 continue;
             }
-            latencies.record(LatencyPart::Total, now.saturating_duration_since(start), 1);
+            self.take_total(*step, now.saturating_duration_since(start), latencies);
             if index < sent {
                 arrivals.unanswered += 1;
             } else {

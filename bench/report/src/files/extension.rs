@@ -1,0 +1,63 @@
+//! The keys of `summary.json` for which [`Summary`](super::summary::Summary) has no field. Users can build that struct, so it gets none.
+
+use std::collections::BTreeMap;
+
+use batchkv_workload::Kind;
+use serde::{Deserialize, Serialize};
+
+use super::busiest_threads::{BusiestThread, one_per_program};
+use crate::measurement::latency::{Latencies, LatencyMicros};
+
+/// See the module. Files of older programs lack some of the fields.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SummaryExtension {
+    /// One for each program that names its threads, the busiest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub busiest_threads: Vec<BusiestThread>,
+    /// The total latency of each kind of operation, by its name in a mix.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub latency_by_kind_us: BTreeMap<String, KindLatency>,
+}
+
+/// The operations of one kind in the measured window.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KindLatency {
+    pub ops: u64,
+    #[serde(flatten)]
+    pub micros: LatencyMicros,
+}
+
+impl SummaryExtension {
+    /// `latencies` are those of the whole window.
+    pub fn new(threads: Vec<BusiestThread>, latencies: &Latencies) -> Self {
+        let of_kind = |kind: Kind| {
+            let totals = latencies.of_kind(kind)?;
+            let latency = KindLatency {
+                ops: totals.len(),
+                micros: LatencyMicros::of(totals)?,
+            };
+            Some((kind.name().to_owned(), latency))
+        };
+        Self {
+            busiest_threads: one_per_program(threads),
+            latency_by_kind_us: Kind::ALL.into_iter().filter_map(of_kind).collect(),
+        }
+    }
+
+    /// Reads its keys from the text of `summary.json`.
+    ///
+    /// # Errors
+    /// When the text is no JSON, or a key has another type.
+    pub fn from_json(text: &str) -> Result<Self, String> {
+        serde_json::from_str(text).map_err(|error| error.to_string())
+    }
+
+    /// In the order of a mix.
+    pub(super) fn kinds(&self) -> impl Iterator<Item = (&'static str, LatencyMicros)> {
+        let known = |name: &'static str| Some((name, self.latency_by_kind_us.get(name)?.micros));
+        Kind::ALL.map(Kind::name).into_iter().filter_map(known)
+    }
+}

@@ -1,0 +1,88 @@
+//! Tells doubts from settings. A finding's rule decides that, but two rules have findings of both kinds.
+
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+use super::judgement::{Concern, Finding};
+use super::rules::{BOTH, RULES, place};
+use super::store::{LEFTOVER, MOVED_KEYS};
+use super::workload::MOSTLY_MISSES;
+
+/// A user asks for these checks, so a run that lacks their data has not done its job.
+const REQUESTED_CHECKS: [&str; 3] = ["not-linearizable", "lost-writes", "wrong-counters"];
+
+impl Finding {
+    /// Whether it questions a figure of a run that is not INVALID.
+    pub fn is_doubt(&self) -> bool {
+        matches!(self.concern(), Concern::Doubt(_))
+    }
+
+    pub(crate) fn concern(&self) -> Concern {
+        let says = |words| self.reason.contains(words);
+        match self.rule.as_str() {
+            "not-loaded" if says(LEFTOVER) || says(MOSTLY_MISSES) => Concern::Doubt(BOTH),
+            "not-checked" if says(MOVED_KEYS) => Concern::Doubt(BOTH),
+            "not-checked" if REQUESTED_CHECKS.into_iter().any(says) => {
+                Concern::Doubt("consistency")
+            }
+            rule => RULES
+                .get(place(rule))
+                .map_or(Concern::Note, |rule| rule.concern),
+        }
+    }
+}
+
+/// Adds the key `kind`, and to a doubt `figure`.
+impl Serialize for Finding {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let concern = self.concern();
+        let kind = match concern {
+            Concern::Fault => "fault",
+            Concern::Doubt(_) => "doubt",
+            Concern::Setting(_) => "setting",
+            Concern::Note => "note",
+        };
+        let mut keys = serializer.serialize_map(None)?;
+        keys.serialize_entry("rule", &self.rule)?;
+        keys.serialize_entry("reason", &self.reason)?;
+        keys.serialize_entry("kind", kind)?;
+        if let Concern::Doubt(figure) = concern {
+            keys.serialize_entry("figure", figure)?;
+        }
+        keys.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::verdict::{CheckOutcome, CheckedRule, Judgement, Leftover, StoreFacts};
+
+    #[test]
+    fn missing_data_are_a_doubt_only_for_a_requested_check() {
+        for (rule, is_doubt) in [("lost-writes", true), ("clock-rates", false)] {
+            let checked = vec![CheckedRule {
+                rule: rule.into(),
+                outcome: CheckOutcome::NotMade,
+                on: String::new(),
+            }];
+            let judgement = Judgement {
+                findings: Vec::new(),
+                checked,
+            };
+            assert_eq!(judgement.finished().findings[0].is_doubt(), is_doubt);
+        }
+    }
+
+    #[test]
+    fn moved_keys_and_leftovers_are_doubts() {
+        let store = StoreFacts {
+            hides_evictions: true,
+            has_moved_keys: true,
+            leftover: Some(Leftover::Surplus(7)),
+        };
+        let mut judgement = Judgement::default();
+        store.sharpen(&mut judgement);
+        let doubts = Vec::from_iter(judgement.findings.iter().map(|it| it.is_doubt()));
+        assert_eq!(doubts, [false, true, true]);
+    }
+}
