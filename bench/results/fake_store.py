@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import itertools
 import queue
+import socket
 import socketserver
+import struct
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from io import BufferedIOBase
+from io import BufferedIOBase, BufferedReader, RawIOBase
+from typing import Any
+
+# Linux's option for the time at which a packet arrived, and the format of that time.
+SO_TIMESTAMP = 29
+TIMEVAL = struct.Struct("ll")
 
 
 @dataclass(frozen=True)
@@ -45,6 +52,7 @@ class FakeStore(socketserver.ThreadingTCPServer):
 
     def __init__(self, delays: Delays) -> None:
         super().__init__(("127.0.0.1", 0), _Connection)
+        self.socket.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMP, 1)
         self.port: int = self.socket.getsockname()[1]
         # The Unix times of each operation's arrival and reply.
         self.operations: list[tuple[float, float]] = []
@@ -52,8 +60,7 @@ class FakeStore(socketserver.ThreadingTCPServer):
         self._numbers = itertools.count(1)
         self._records: dict[bytes, bytes] = {}
 
-    def execute(self, command: list[bytes]) -> _Reply:
-        arrival = time.time()
+    def execute(self, command: list[bytes], arrival: float) -> _Reply:
         match command:
             case [b"GET", key]:
                 content = self._records.get(key, b"$-1\r\n")
@@ -67,6 +74,25 @@ class FakeStore(socketserver.ThreadingTCPServer):
         return _Reply(content, arrival, self._delays.of(next(self._numbers), command[0] == b"SET", arrival))
 
 
+class _TimedReader(RawIOBase):
+    """Notes when the kernel received the last bytes. The time until this store's thread wakes is a part of the store's delay."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._connection = connection
+        self.arrival = 0.0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:  # noqa: ANN401 (Python 3.10 has no name for a buffer)
+        count, notes, _, _ = self._connection.recvmsg_into([buffer], socket.CMSG_SPACE(TIMEVAL.size))
+        self.arrival = time.time()
+        for _, _, note in notes:
+            secs, micros = TIMEVAL.unpack(note)
+            self.arrival = secs + micros / 1e6
+        return count
+
+
 class _Connection(socketserver.StreamRequestHandler):
     server: FakeStore
     disable_nagle_algorithm = True
@@ -75,10 +101,11 @@ class _Connection(socketserver.StreamRequestHandler):
         replies: queue.SimpleQueue[_Reply | None] = queue.SimpleQueue()
         sender = threading.Thread(target=self._send, args=(replies,), daemon=True)
         sender.start()
+        reader = _TimedReader(self.connection)
         # A client may leave without its replies.
         with suppress(ConnectionError):
-            for command in _commands(self.rfile):
-                replies.put(self.server.execute(command))
+            for command in _commands(BufferedReader(reader)):
+                replies.put(self.server.execute(command, reader.arrival))
         replies.put(None)
         sender.join()
 
