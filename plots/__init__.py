@@ -20,7 +20,7 @@ Start reading at `report`, which chooses one of the pages:
 
 These need only the standard library, so that the launcher can import them:
 
-    deployment     nodes, testbed and projection        caveats        findings as captions
+    deployment     nodes, testbed and projection        caveats        setting and doubts
     workload       the workload in one line             units          figures as text
     record_steps   the record's steps in words
 

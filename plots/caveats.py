@@ -1,4 +1,4 @@
-"""Pure: the weight of a run's findings, and the caveats that the caption of a chart carries."""
+"""Pure: the weight of a run's findings, and the sentences on setting and doubts that a page has once."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from plots import deployment
 from plots.units import hit_rate_text
 
 INVALID, CAVEAT, NOTE = "INVALID", "CAVEAT", "NOTE"
-# The rules that make a run QUALIFIED, as clauses for a caption. A finding's own reason is longer, and gives advice.
+# The two kinds of a caveat.
+DOUBT, SETTING = "DOUBT", "SETTING"
+# The rules that make a run QUALIFIED, as clauses. A finding's own reason is longer, and gives advice.
 CLAUSES = {
     "crowded": "other programs competed for the CPUs",
     "cpu-quota": "the client reached its container's CPU quota",
@@ -17,9 +19,10 @@ CLAUSES = {
     "server-stutters": "a server paused repeatedly",
     "missing-replicas": "replicas were missing",
     "not-checked": "some checks lacked their data",
-    "not-loaded": "the run did not load the store's records itself",
+    "not-loaded": "the store had records that the run did not load",
     "not-verified": "values were not verified",
     "stalled": "a server stalled",
+    "hidden-stalls": "a closed loop omitted stalls",
     "latency-does-not-fit": "latency and throughput disagree with Little's law",
     "rate-missed": "the offered rate was not reached",
     "dropped-arrivals": "some offered operations were never answered",
@@ -28,6 +31,14 @@ CLAUSES = {
     "shared-machine": "clients and servers shared a machine",
     "conflicts": "over 5 % of the compare-and-sets met a conflict",
     "repeated-answers": "each answer sent a repeated value only once",
+}
+BOTH = "throughput and latency"
+# The figure that each of these rules puts in doubt, for the files of older programs. The other rules of CLAUSES are the setting.
+DOUBTS = {
+    **dict.fromkeys(("crowded", "cpu-quota", "client-stutters", "server-stutters", "missing-replicas", "stalled"), BOTH),
+    **dict.fromkeys(("latency-does-not-fit", "dropped-arrivals"), "latency"),
+    "hidden-stalls": "latency percentiles",
+    "rate-missed": "offered rate and latency",
 }
 # The rules that leave a run VALID.
 NOTES = ("ended-by-hand", "few-hits", "unsteady", "client-late", "link-full")
@@ -40,27 +51,48 @@ def level(rule: str, verdict: str) -> str:
     return CAVEAT if rule in CLAUSES or verdict == "QUALIFIED" else INVALID
 
 
+def figure_of(finding: dict) -> str:
+    """The figure that a finding puts in doubt; empty if it is no doubt."""
+    return finding.get("figure") or DOUBTS.get(finding["rule"], "")
+
+
+def kind(finding: dict, verdict: str) -> str:
+    """As `level`, but a caveat is a DOUBT or a SETTING. The oldest files do not say which."""
+    weight = level(finding["rule"], verdict)
+    if weight != CAVEAT or finding["rule"] not in CLAUSES:
+        return weight
+    return DOUBT if figure_of(finding) else SETTING
+
+
 def reasons(summary: dict) -> list[tuple[str, str]]:
-    """The level and the sentence of each finding, the most serious first."""
+    """The kind and the sentence of each finding, the most serious first."""
     found = summary.get("findings") or [{"rule": "", "reason": reason} for reason in summary["reasons"]]
-    return [(level(each["rule"], summary["verdict"]), each["reason"]) for each in found]
+    return [(kind(each, summary["verdict"]), each["reason"]) for each in found]
+
+
+def doubted(summaries: Sequence[dict]) -> str:
+    """The figures that are in doubt in any of these runs: `throughput, latency`."""
+    figures = dict.fromkeys(name for summary in summaries for figure, _ in _caveats(summary) for name in figure.split(" and "))
+    if "latency" in figures:
+        figures.pop("latency percentiles", None)
+    return ", ".join(filter(None, figures))
 
 
 def caption(summaries: Sequence[dict]) -> str:
-    """The sentences that must accompany a chart of these runs; empty if they need none."""
-    counts = Counter(rule for summary in summaries for rule in _caveat_rules(summary))
-    clauses = [
-        CLAUSES.get(rule, rule) + (f" ({count} of {len(summaries)} runs)" if count < len(summaries) else "")
-        for rule, count in counts.most_common()
-    ]
-    said = list(dict.fromkeys(filter(None, map(deployment.emulation, summaries))))
+    """The doubts about these runs, then their setting; empty if they have neither."""
+    counts = Counter(caveat for summary in summaries for caveat in _caveats(summary))
+    clauses: dict[str, list[str]] = {}
+    for (figure, rule), count in counts.most_common():
+        runs = f" ({count} of {len(summaries)} runs)" if count < len(summaries) else ""
+        clauses.setdefault(figure, []).append(CLAUSES.get(rule, rule) + runs)
+    setting = clauses.pop("", None)
+    said = [f"Doubt about the {figure}: {'; '.join(causes)}." for figure, causes in clauses.items()]
+    if setting:
+        said.append(f"Setting: {'; '.join(setting)}.")
+    said += dict.fromkeys(filter(None, map(deployment.emulation, summaries)))
     if lacking := sum(deployment.lacks_projection([summary]) for summary in summaries):
         which = "" if lacking == len(summaries) else f" of {lacking} of {len(summaries)} runs"
         said.append(f"The figures{which} do not carry over to real nodes.")
-    if clauses:
-        said.append(f"{'Caveat' if len(clauses) == 1 else 'Caveats'}: {'; '.join(clauses)}.")
-    if "crowded" in counts and any(map(_has_other_store_beside_client, summaries)):
-        said.append("Another store's own CPU time counts as that of other programs.")
     lowest = min((summary["hit_rate"] for summary in summaries if summary.get("hit_rate") is not None), default=1)
     if lowest < 1:
         said.append(f"{'Hit rate' if len(summaries) == 1 else 'Lowest hit rate'}: {hit_rate_text(lowest)}.")
@@ -71,8 +103,10 @@ def _has_other_store_beside_client(summary: dict) -> bool:
     return "target-options" in summary.get("flags", {}) and deployment.on_loopback(summary)
 
 
-def _caveat_rules(summary: dict) -> list[str]:
-    rules = [found["rule"] for found in summary.get("findings", ()) if level(found["rule"], summary["verdict"]) == CAVEAT]
+def _caveats(summary: dict) -> list[tuple[str, str]]:
+    """The figure in doubt and the rule of each caveat. A setting has no figure."""
+    findings = summary.get("findings", ())
+    found = [(figure_of(each), each["rule"]) for each in findings if level(each["rule"], summary["verdict"]) == CAVEAT]
     if _has_other_store_beside_client(summary):  # it does not report its machine, so the rule cannot tell
-        rules.append("shared-machine")
-    return list(dict.fromkeys(rules))
+        found.append(("", "shared-machine"))
+    return list(dict.fromkeys(found))

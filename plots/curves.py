@@ -1,8 +1,10 @@
-"""The elements of a study's charts: curves over an axis, marks with their intervals, scales and legends."""
+"""The elements of a study's charts: curves over an axis, marks with their runs, scales and legends."""
 
 from __future__ import annotations
 
 import math
+import textwrap
+from collections.abc import Sequence
 from typing import Any
 
 from matplotlib import pyplot
@@ -10,24 +12,28 @@ from matplotlib.axes import Axes
 from matplotlib.axis import Axis
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
-from matplotlib.ticker import FuncFormatter, NullLocator
+from matplotlib.ticker import FuncFormatter, LogLocator, MaxNLocator, NullLocator
 
 from plots import study
 from plots.study import PROJECTED, Point
-from plots.style import COLOURS, MARKERS, PAPER, STYLES
+from plots.style import CHARACTER_INCHES, COLOURS, FAINT, MARKERS, PAPER, SIZE_INCHES, STYLES, legend_below
 from plots.units import ms_text, ops_text
 
 US_TO_MS = 1e-3
 # The ratio of the largest to the smallest value from which an axis is logarithmic.
 LOG_RATIO = 8
-# The characters of all names along an axis that fit without slanting them.
-LEVEL_CHARACTERS_MAX = 30
-# The characters of the names that fit into one row of a legend.
+# The characters that fit along the horizontal axis.
+LEVEL_CHARACTERS_MAX = int(0.75 * SIZE_INCHES[0] / CHARACTER_INCHES)
+# A name that is slanted, because its words do not fit beside each other, has lines of this length.
+SLANTED_CHARACTERS_MAX = 22
+# Only for scripts that import it.
 LEGEND_CHARACTERS_MAX = 64
-# The id of hollow marks, by which a caption knows that it must explain them.
+# The id of hollow marks, by which a legend knows that it must explain them.
 HOLLOW = "hollow"
 # The share of the distance between two categories that their marks or bars take.
 CATEGORY_WIDTH = 0.7
+# The figures above more bars would collide.
+LABELLED_BARS_MAX = 7
 
 
 def series(points: list[Point], axis: str) -> dict[str, list[Point]]:
@@ -45,7 +51,7 @@ def series(points: list[Point], axis: str) -> dict[str, list[Point]]:
 def draw(
     axes: Axes, points: list[Point], axis: str, metric: str, factor: float, first: int = 0, line_count: int = 0
 ) -> None:
-    """A metric over an axis: a line for each setting of the other axes, with its intervals.
+    """A metric over an axis: a line for each setting of the other axes, with its runs.
 
     `first` is the position of its first line among all lines of the figure. `line_count` is their number, if other calls add some.
     """
@@ -59,12 +65,12 @@ def draw(
         x = [places[point.values[axis]] for point in drawn]
         y = [point.known(metric) * factor for point in drawn]
         if _is_numeric(points, axis):
-            axes.plot(x, y, color=colour, linestyle=_line(index), linewidth=1.3)
+            axes.plot(x, y, color=colour, linestyle=line_style(index))
         else:  # nothing lies between two categories
             x = [place + _offset(index, line_count or len(lines)) for place in x]
         for place, point in zip(x, drawn, strict=True):
             here = study.Interval(place, None, None, 1)
-            mark(axes, here, point.metrics[metric], (1, factor), colour, marker, is_hollow(point, points))
+            mark(axes, here, point.metrics[metric], (1, factor), colour, marker, is_in_doubt(point, metric))
 
 
 def _is_numeric(points: list[Point], axis: str) -> bool:
@@ -88,13 +94,18 @@ def add_category_bars(axes: Axes, points: list[Point], axis: str) -> None:
             rate = point.metrics["throughput"]
             place = categories.index(point.values[axis]) + _offset(index, len(lines))
             axes.bar(place, rate.median, 0.9 * CATEGORY_WIDTH / len(lines), color=look(index)[0], alpha=0.45)
-            if len(lines) == 1:
+            if len(lines) == 1 and len(categories) <= LABELLED_BARS_MAX:
                 top = (place, rate.high or rate.median)
-                axes.annotate(ops_text(rate.median), top, (0, 6), textcoords="offset points", ha="center", fontsize=9)
+                axes.annotate(ops_text(rate.median), top, (0, 4), textcoords="offset points", ha="center")
 
 
 def is_hollow(point: Point, points: list[Point]) -> bool:
+    """Only for scripts that import it. Charts ask `is_in_doubt`."""
     return point.qualified and not all(other.qualified for other in points)
+
+
+def is_in_doubt(point: Point, metric: str) -> bool:
+    return ("latency" if metric.endswith("_us") else "throughput") in point.doubted
 
 
 def _name_chosen(axes: Axes, points: list[Point], axis: str, places: dict[object, float]) -> None:
@@ -113,26 +124,17 @@ def mark(
     marker: str,
     hollow: bool,
 ) -> None:
-    axes.errorbar(
-        x.median * factors[0],
-        y.median * factors[1],
-        xerr=_bar(x, factors[0]),
-        yerr=_bar(y, factors[1]),
-        color=colour,
-        marker=marker,
-        markersize=5.5,
-        markerfacecolor=PAPER if hollow else colour,
-        gid=HOLLOW if hollow else None,
-        capsize=2.5,
-        elinewidth=1,
-    )
+    """The median, and a small dot for each run."""
+    if len(y.values) > 1:
+        across = x.values if len(x.values) == len(y.values) else [x.median] * len(y.values)
+        add_runs(axes, [(each_x * factors[0], each_y * factors[1]) for each_x, each_y in zip(across, y.values)], colour)
+    face = PAPER if hollow else colour
+    place = (x.median * factors[0], y.median * factors[1])
+    axes.plot(*place, color=colour, marker=marker, markerfacecolor=face, gid=HOLLOW if hollow else None, clip_on=False, in_layout=False)
 
 
-def _bar(interval: study.Interval, factor: float) -> list[list[float]] | None:
-    if interval.low is None or interval.high is None:
-        return None
-    below, above = interval.median - interval.low, interval.high - interval.median
-    return [[max(below, 0) * factor], [max(above, 0) * factor]]
+def add_runs(axes: Axes, places: Sequence[tuple[float, float]], colour: str) -> None:
+    axes.scatter([x for x, _ in places], [y for _, y in places], s=4, color=colour, alpha=0.6, linewidths=0, zorder=1.5)
 
 
 def look(index: int) -> tuple[str, str]:
@@ -140,7 +142,7 @@ def look(index: int) -> tuple[str, str]:
     return COLOURS[index % len(COLOURS)], MARKERS[index % len(MARKERS)]
 
 
-def _line(index: int) -> object:
+def line_style(index: int) -> Any:  # noqa: ANN401 (matplotlib has no public name for it)
     return ("-", *STYLES)[index // len(COLOURS) % (len(STYLES) + 1)]
 
 
@@ -148,54 +150,87 @@ def _place_axis(axes: Axes, axis: str, values: list) -> dict[object, float]:
     """Scales the horizontal axis for these values, and returns the position of each."""
     axes.set_xlabel(study.axis_title(axis))
     if not all(study.is_number(value) for value in values):
-        axes.set_xticks(range(len(values)), [study.value_text(value) for value in values])
-        axes.set_xlim(-0.5, len(values) - 0.5)
-        if len(values) * max(len(study.value_text(value)) for value in values) > LEVEL_CHARACTERS_MAX:
-            axes.tick_params(axis="x", rotation=20)
-            pyplot.setp(axes.get_xticklabels(), ha="right", rotation_mode="anchor")
+        _name_categories(axes, [study.value_text(value) for value in values])
         return {value: place for place, value in enumerate(values)}
-    if values[0] > 0 and values[-1] / values[0] >= LOG_RATIO:
+    is_logarithmic = values[0] > 0 and values[-1] / values[0] >= LOG_RATIO and not _is_even(values)
+    if is_logarithmic:
         axes.set_xscale("log", base=2)
-    axes.set_xticks(values, [study.value_text(value) for value in values])
+    labels = [ops_text(value) if value >= 1e4 and value % 100 == 0 else study.value_text(value) for value in values]
+    axes.set_xticks(values, thinned(labels, list(map(math.log, values)) if is_logarithmic else values))
     axes.xaxis.set_minor_locator(NullLocator())
-    if len(values) > 8:
-        axes.tick_params(axis="x", rotation=45)
     return {value: value for value in values}
 
 
-def scale_milliseconds(axis: Axis, values: list[float | None]) -> None:
-    """A scale for response times, logarithmic if they differ widely."""
+def _is_even(values: list[float]) -> bool:
+    return len(values) > 2 and math.isclose(values[1] - values[0], values[-1] - values[-2])
+
+
+def thinned(labels: list[str], places: list[float]) -> list[str]:
+    """Blanks each label that would touch the next one that stays. `places` rise."""
+    kept = [""] * len(labels)
+    free_until = math.inf
+    for index in reversed(range(len(labels))):
+        middle = LEVEL_CHARACTERS_MAX * (places[index] - places[0]) / (places[-1] - places[0] or 1)
+        half = (len(labels[index]) + 1.5) / 2
+        if middle + half <= free_until:
+            kept[index] = labels[index]
+            free_until = middle - half
+    return kept
+
+
+def _name_categories(axes: Axes, names: list[str]) -> None:
+    width = LEVEL_CHARACTERS_MAX // len(names)
+    is_level = all(len(word) <= width for name in names for word in name.split())
+    labels = [textwrap.fill(name, width if is_level else SLANTED_CHARACTERS_MAX, break_on_hyphens=False) for name in names]
+    axes.set_xticks(range(len(names)), labels)
+    axes.set_xlim(-0.5, len(names) - 0.5)
+    if not is_level:
+        axes.tick_params(axis="x", rotation=35)
+        pyplot.setp(axes.get_xticklabels(), ha="right", rotation_mode="anchor")
+
+
+def scale_milliseconds(axis: Axis, values: Sequence[float | None]) -> None:
+    """A scale for these microseconds, logarithmic if they differ widely."""
     known = [value * US_TO_MS for value in values if value]
-    if max(known) / min(known) < LOG_RATIO:
+    if not known or max(known) / min(known) < LOG_RATIO:
         axis.axes.set_ylim(0, 1.06 * axis.axes.get_ylim()[1])
     else:
         axis.axes.set_yscale("log")
+        has_room = max(known) / min(known) < 100 and len(axis.axes.figure.axes) == 1
+        axis.set_major_locator(LogLocator(subs=(1, 2, 5) if has_room else (1,), numticks=8))
         axis.set_minor_formatter("")
-        axis.axes.set_ylim(10 ** math.floor(math.log10(min(known))), None)
+        axis.axes.set_ylim(min(axis.axes.get_ylim()[0], 0.7 * min(known)), None)
     axis.set_major_formatter(FuncFormatter(lambda value, _: ms_text(value)))
 
 
+def scale_latency_over_throughput(axes: Axes, percentile: str, micros: Sequence[float | None]) -> None:
+    axes.set_xlabel("throughput (ops/s)")
+    axes.set_ylabel(f"{percentile} latency (ms)")
+    axes.set_xlim(0, 1.02 * axes.get_xlim()[1])
+    axes.xaxis.set_major_locator(MaxNLocator(6, steps=[1, 2, 2.5, 5, 10]))
+    axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
+    scale_milliseconds(axes.yaxis, micros)
+
+
 def add_legend(figure: Figure, points: list[Point], axis: str) -> None:
-    """The legend below the figure: the lines' names, if there are several."""
+    """The legend below the figure: the lines' names if there are several, other labelled lines, and the hollow mark."""
     handles = []
     lines = series(points, axis)
     for index, name in enumerate(lines if len(lines) > 1 else ()):
         colour, marker = look(index)
-        style: dict[str, Any] = {"marker": marker, "linestyle": _line(index) if _is_numeric(points, axis) else "", "markersize": 5}
-        handles.append(Line2D([], [], color=colour, label=name, **style))
+        style: Any = line_style(index) if axis and _is_numeric(points, axis) else ""
+        handles.append(Line2D([], [], color=colour, label=name, marker=marker, linestyle=style))
     if len(figure.axes) == 1:
         handles += [line for line in figure.axes[0].get_lines() if not str(line.get_label()).startswith("_")]
-    if not handles:
-        return
-    longest = max(len(str(handle.get_label())) for handle in handles)
-    columns = max(2, min(4, LEGEND_CHARACTERS_MAX // longest))
-    figure.legend(handles=handles, loc="outside lower center", ncols=columns, frameon=False)
+    if any(line.get_gid() == HOLLOW for axes in figure.axes for line in axes.get_lines()):
+        handles.append(Line2D([], [], color=FAINT, label="hollow: in doubt", marker="o", markerfacecolor=PAPER, linestyle=""))
+    legend_below(figure, handles)
 
 
 def scale_rates(axes: Axes, points: list[Point], scale: float | None) -> None:
     """A vertical axis for throughput, and a second one if every point has a projection."""
     axes.set_ylim(0, 1.06 * axes.get_ylim()[1])
-    axes.set_ylabel("measured on emulated links (ops/s)" if scale else "throughput (ops/s)")
+    axes.set_ylabel("throughput on\nemulated links (ops/s)" if scale else "throughput (ops/s)")
     axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
     if scale and all(PROJECTED in point.metrics for point in points):
         projected = axes.secondary_yaxis("right", functions=(lambda ops: ops * scale, lambda ops: ops / scale))  # type: ignore[operator]

@@ -138,6 +138,21 @@ def _node_use(programs: list[dict], summary: dict) -> NodeUse:
     )
 
 
+def hardware(summary: dict) -> str:
+    """The nodes' memory and link speed, with equal nodes named together; empty in results of older programs."""
+    emulated = (of(summary).get("testbed") or {}).get("link_bits_per_sec")
+    names: dict[str, list[str]] = {}
+    for name, node in summary.get("hardware", {}).items():
+        memory = f"{node['memory_bytes'] / 2**30:,.1f} GiB of memory" if node["memory_bytes"] else "unknown memory"
+        link = "loopback" if on_loopback(summary) else "a link of unknown speed"
+        if bits_per_sec := emulated or node["link_bits_per_sec"]:
+            link = f"a link of {bits_per_sec / 1e9:g} Gbit/s"
+        names.setdefault(f"{memory} and {link}", []).append(name)
+    if len(names) == 1:
+        return ("one machine with " if emulated or on_loopback(summary) else "each node has ") + next(iter(names))
+    return "; ".join(f"{', '.join(same)} with {text}" for text, same in names.items())
+
+
 def nodes_note(summary: dict) -> str:
     """Says which figures of `nodes` are a node's own."""
     if scale(summary):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from matplotlib.axes import Axes
 
-from plots.style import FAINT, INK, PAPER
+from plots.style import FAINT
 from plots.units import ops_text, percent
 
 # Shorter effects are drawn as a moment.
@@ -61,25 +61,14 @@ def _event(row: dict[str, str]) -> RunEvent:
 
 
 def mark(rows: Iterable[Axes], events: Sequence[RunEvent]) -> None:
-    """Draws a line at each event in every pair of axes, with its name in the first."""
+    """Draws a line at each event in every pair of axes, with its number above the first. The legend of those axes names it."""
     for index, axes in enumerate(rows):
-        for event in events:
-            axes.axvline(event.begin, color=FAINT, linestyle=":", linewidth=1)
+        for number, event in enumerate(events, start=1):
+            axes.axvline(event.begin, color=FAINT, linestyle=":", label=f"{number}: {event.name}")
             if event.end - event.begin > MOMENT_SECS:
                 axes.axvspan(event.begin, event.end, color=FAINT, alpha=0.15, linewidth=0)
             if index == 0:
-                axes.annotate(
-                    event.name,
-                    (event.begin, 0.02),
-                    (2, 0),
-                    xycoords=("data", "axes fraction"),
-                    textcoords="offset points",
-                    rotation=90,
-                    va="bottom",
-                    fontsize=7,
-                    color=INK,
-                    bbox={"facecolor": PAPER, "edgecolor": "none", "alpha": 0.8, "pad": 0.5},
-                )
+                axes.annotate(str(number), (event.begin, 1), xycoords=("data", "axes fraction"), ha="center", va="bottom")
 
 
 def sentence(event: RunEvent) -> str:

@@ -6,11 +6,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from plots import study
+from plots import bars, study
 from plots.page import Figure
 from plots.study import Point, Study
 from plots.study_figures import Picture, finish
-from plots.style import COLOURS, SIZE_INCHES, new_axes
+from plots.style import COLOURS, LINE_INCHES, legend_below, new_axes
 
 # The kinds of studies that are about the cost of events.
 KINDS = ("faults", "kubernetes")
@@ -85,20 +85,21 @@ def figures(data: Study) -> list[Figure]:
 def draw(data: Study, directory: Path) -> Picture:
     """Two bars for each point: the longest pause of an operation, and the time until the throughput had recovered."""
     figure, axes = new_axes()
-    figure.set_size_inches(SIZE_INCHES[0], 1.2 + 0.42 * len(data.points))
     varied = [axis for axis in study.swept(data.points) if axis != "event"]
     for index, (metric, name) in enumerate(BARS):
         places = [place + (index - 0.5) * 0.38 for place in range(len(data.points))]
         lengths = [point.median(metric) or 0 for point in data.points]
         drawn = axes.barh(places, lengths, height=0.36, color=COLOURS[index], label=name)
-        axes.bar_label(drawn, [_secs_text(point, metric) for point in data.points], padding=3, fontsize=8)
-    labels = [", ".join(filter(None, (_fault(p), study.label(p.values, varied)))) for p in data.points]
+        axes.bar_label(drawn, [_secs_text(point, metric) for point in data.points], padding=3)
+    labels = [bars.wrapped(", ".join(filter(None, (_fault(p), study.label(p.values, varied))))) for p in data.points]
+    lines = max(2, *(label.count("\n") + 1 for label in labels))
+    figure.set_figheight(bars.AXIS_INCHES + (lines + 0.6) * LINE_INCHES * len(labels))
     axes.set_yticks(range(len(data.points)), labels)
     axes.invert_yaxis()
     axes.grid(False, axis="y")
-    axes.margins(x=0.1)
+    axes.margins(x=0.2, y=0.01)
     axes.set_xlabel("seconds")
-    figure.legend(loc="outside lower center", ncols=2, frameon=False)
+    legend_below(figure)
     caption = "Medians of each point's runs. A recovery of 0 means that the throughput never fell below 95 %."
     return finish(data, Picture("faults", "Cost of each fault", caption, data.points, counts_invalid=True), figure, directory)
 

@@ -12,14 +12,19 @@ from matplotlib import pyplot
 from matplotlib.axes import Axes
 from matplotlib.ticker import FuncFormatter, MaxNLocator, NullLocator
 
+from plots.curves import scale_milliseconds
 from plots.events import RunEvent, mark
-from plots.hdr_log import Interval
-from plots.style import COLOURS, FAINT, INK, MARKERS, PAPER, SIZE_INCHES, STYLES, new_axes, plain, save
+from plots.hdr_log import Interval, value_at
+from plots.style import COLOURS, FAINT, INK, MARKERS, PAPER, SIZE_INCHES, STYLES, legend_below, new_axes, plain, save
 from plots.units import ms_text, ops_text
 
 OVER_TIME = ((0.5, "p50"), (0.95, "p95"), (0.99, "p99"), (1.0, "max"))
 LABELLED_PERCENTILES = (50, 90, 99, 99.9, 99.99)
 PART_PERCENTILES = ("p50", "p95", "p99")
+# The bars of more servers are too narrow for a level label.
+LEVEL_SHARES_MAX = 4
+# The labels of more percentiles would collide.
+PERCENTILE_TICKS_MAX = 6
 # Only for scripts that import it: the width of a label, as a factor on the axis of percentiles.
 LABEL_WIDTH = 20
 
@@ -51,7 +56,7 @@ def draw_throughput(
     """The operations a second in total and of each server. `note` is a warning above the chart."""
     figure, axes = new_axes()
     alone = "o" if len(data.seconds) == 1 else None  # a line of one point would be invisible
-    axes.plot(data.seconds, data.total, color=INK, marker=alone, linewidth=1.8, label="total")
+    axes.plot(data.seconds, data.total, color=INK, marker=alone, label="total")
     # With a single server, its line would hide the total.
     for index, ops in enumerate(data.servers if len(data.servers) > 1 else []):
         axes.plot(
@@ -61,8 +66,6 @@ def draw_throughput(
             linestyle=STYLES[index % len(STYLES)],
             marker=MARKERS[index % len(MARKERS)],
             markevery=max(1, len(data.seconds) // 12),
-            markersize=4,
-            linewidth=1.2,
             label=f"server {index}",
         )
     axes.set_xlabel("time in the measured window (s)")
@@ -72,31 +75,56 @@ def draw_throughput(
     axes.xaxis.set_major_locator(MaxNLocator(integer=True, steps=[1, 2, 5, 10]))
     axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
     mark([axes], events)
-    if len(data.servers) > 1:
-        axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False)
+    if len(data.servers) > 1 or events:
+        legend_below(figure)
     save(figure, path, note)
 
 
 def draw_latency(counts: Counter[int], note: str, path: Path) -> None:
     """The percentile curve. `counts` maps the highest value of a slot in nanoseconds to its operations."""
     figure, axes = new_axes()
+    end = _add_percentile_curve(axes, counts, color=INK)
+    _mark_percentiles(axes, counts, end, max(counts) / 1e6)
+    _scale_percentiles(axes, end, [counts])
+    axes.set_xlabel(f"percentile of {ops_text(sum(counts.values()))} operations (%)")
+    legend_below(figure)
+    save(figure, path, note)
+
+
+def draw_latency_by_kind(kinds: dict[str, Counter[int]], note: str, path: Path) -> None:
+    """A percentile curve for each kind of operation."""
+    figure, axes = new_axes()
+    ends = [
+        _add_percentile_curve(axes, counts, label=kind, color=colour, linestyle=line)
+        for (kind, counts), colour, line in zip(kinds.items(), COLOURS, ("-", *STYLES))
+    ]
+    _scale_percentiles(axes, max(ends), list(kinds.values()))
+    axes.set_xlabel("percentile (%)")
+    legend_below(figure)
+    save(figure, path, note)
+
+
+def _add_percentile_curve(axes: Axes, counts: Counter[int], **look: Any) -> float:  # noqa: ANN401 (those of a line)
+    """Returns the position of the maximum."""
     shares, values = percentile_curve(counts)
     # A share's position is the number of operations of which one takes longer: 99 % is at 100. A slot's step begins
     # at the share below it, so the maximum has a place on the axis too.
     positions = [1 / (1 - share) for share in shares[:-1]]
-    end = positions[-1] * 1.5
-    axes.step([*positions, end], [*values[1:], values[-1]], where="post", color=INK)
-    _mark_percentiles(axes, counts, positions[-1], values[-1])
+    axes.step([*positions, 1.5 * positions[-1]], [*values[1:], values[-1]], where="post", **look)
+    return positions[-1]
+
+
+def _scale_percentiles(axes: Axes, last_position: float, curves: list[Counter[int]]) -> None:
+    end = max(1.5 * last_position, 10)
     axes.set_xscale("log")
     ticks = percentile_ticks(end)
+    if len(ticks) > PERCENTILE_TICKS_MAX:
+        ticks = ticks[::2]
     axes.set_xticks([1 / (1 - tick / 100) for tick in ticks], [f"{tick:.10g}" for tick in ticks])
     axes.xaxis.set_minor_locator(NullLocator())
-    axes.set_xlim(1, max(end, 10))
-    axes.set_ylim(0, values[-1] * 1.12)
-    total = sum(counts.values())
-    axes.set_xlabel(f"percentile of {ops_text(total)} operations (%)")
-    axes.set_ylabel("response time (ms)")
-    save(figure, path, note)
+    axes.set_xlim(1, end)
+    axes.set_ylabel("latency (ms)")
+    scale_milliseconds(axes.yaxis, [value_at(counts, share) / 1e3 for counts in curves for share in (0.5, 1)])
 
 
 def draw_latency_over_time(
@@ -112,18 +140,15 @@ def draw_latency_over_time(
             color=COLOURS[index],
             marker=MARKERS[index],
             markevery=max(1, len(seconds) // 12),
-            markersize=4,
-            linewidth=1.4,
             label=name,
         )
     axes.set_xlabel("time in the measured window (s)")
-    axes.set_ylabel("response time (ms)")
+    axes.set_ylabel("latency (ms)")
     axes.set_xlim(0, max(seconds) + 0.5)
-    axes.set_ylim(0, max(value_at(part.counts, 1) for part in intervals if part.counts) * 1.08e-6)
+    scale_milliseconds(axes.yaxis, [value_at(part.counts, share) / 1e3 for part in intervals if part.counts for share in (0.5, 1)])
     axes.xaxis.set_major_locator(MaxNLocator(integer=True, steps=[1, 2, 5, 10]))
     mark([axes], events)
-    # The legend lists the highest line first, in the order of the lines.
-    axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False, reverse=True)
+    legend_below(figure)
     save(figure, path, note)
 
 
@@ -135,7 +160,7 @@ def draw_latency_parts(latencies: dict[str, dict[str, float]], note: str, path: 
     """
     width, height = SIZE_INCHES
     rows: dict[str, Any] = {"height_ratios": (1, 5), "sharex": True, "layout": "constrained"}
-    figure, (means, percentiles) = pyplot.subplots(2, 1, figsize=(width, 1.2 * height), **rows)
+    figure, (means, percentiles) = pyplot.subplots(2, 1, figsize=(width, 1.35 * height), **rows)
     looks = dict(zip(latencies, (*COLOURS[:3], FAINT), strict=True))
     for axes in (means, percentiles):
         plain(axes)
@@ -147,15 +172,13 @@ def draw_latency_parts(latencies: dict[str, dict[str, float]], note: str, path: 
         values = [latencies[part][name] / 1e3 for name in PART_PERCENTILES]
         places = [row + (place - (len(looks) - 1) / 2) * bar for row in range(len(values))]
         drawn = percentiles.barh(places, values, bar * 0.9, color=colour, label=part)
-        percentiles.bar_label(drawn, [ms_text(value) for value in values], padding=3, fontsize=8)
+        percentiles.bar_label(drawn, [ms_text(value) for value in values], padding=3)
     percentiles.set_yticks(range(len(PART_PERCENTILES)), PART_PERCENTILES)
     percentiles.invert_yaxis()
-    percentiles.margins(x=0.12)
-    percentiles.set_title("percentiles of each: they do not add up", loc="left", fontsize=9)
-    percentiles.set_xlabel("milliseconds")
-    figure.legend(
-        *percentiles.get_legend_handles_labels(), loc="outside lower center", ncols=4, frameon=False
-    )
+    percentiles.set_xlim(0, 1.2 * percentiles.get_xlim()[1])
+    percentiles.set_title("percentiles of each: they do not add up", loc="left")
+    percentiles.set_xlabel("latency (ms)")
+    legend_below(figure, percentiles.get_legend_handles_labels()[0])
     save(figure, path, note)
 
 
@@ -168,14 +191,14 @@ def _stack_means(
         mean = latencies[part]["mean"] / 1e3
         if part != "total":
             axes.barh("mean", mean, left=end, color=colour, height=0.6)
-            if mean > total / 12:
+            if mean > latencies["total"]["p99"] / 1e3 / 6:
                 where = (end + mean / 2, 0)
-                axes.text(*where, ms_text(mean), ha="center", va="center", color=PAPER, fontsize=8)
+                axes.text(*where, ms_text(mean), ha="center", va="center", color=PAPER)
             end += mean
     axes.annotate(
         f"total {ms_text(total)}", (end, 0), (4, 0), textcoords="offset points", va="center", fontsize=8
     )
-    axes.set_title("means: they add up to the total", loc="left", fontsize=9)
+    axes.set_title("means: they add up to the total", loc="left")
 
 
 def draw_shares(shares: list[float], expected: list[float], note: str, path: Path) -> None:
@@ -191,16 +214,17 @@ def draw_shares(shares: list[float], expected: list[float], note: str, path: Pat
             textcoords="offset points",
             ha="center",
             color=PAPER,
+            rotation=0 if len(shares) <= LEVEL_SHARES_MAX else 90,
         )
     even = 100 / len(shares)
-    axes.axhline(even, color=INK, linestyle="--", linewidth=1.2, label=f"even, {even:.3g} %")
+    axes.axhline(even, color=INK, linestyle="--", label=f"even, {even:.3g} %")
     if expected:
         axes.hlines(
             [share * 100 for share in expected],
             [place - 0.38 for place in places],
             [place + 0.38 for place in places],
             color=COLOURS[1],
-            linewidth=2.2,
+            linewidth=1.5,
             label="in theory",
         )
     axes.set_xlabel("server")
@@ -208,7 +232,7 @@ def draw_shares(shares: list[float], expected: list[float], note: str, path: Pat
     axes.set_xticks(list(places))
     axes.set_xlim(-0.6, len(shares) - 0.4)
     axes.set_ylim(0, max([*shares, *expected]) * 115)
-    axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False)
+    legend_below(figure)
     save(figure, path, note)
 
 
@@ -218,7 +242,7 @@ def draw_nodes(
     """CPU, memory and network of every node, one above the other."""
     width, height = SIZE_INCHES
     figure, rows = pyplot.subplots(
-        3, 1, figsize=(width, 1.4 * height), sharex=True, layout="constrained"
+        3, 1, figsize=(width, 1.6 * height), sharex=True, layout="constrained"
     )
     for axes in rows:
         plain(axes)
@@ -228,8 +252,6 @@ def draw_nodes(
             "linestyle": "--" if node.role == "client" else "-",
             "marker": MARKERS[index % len(MARKERS)],
             "markevery": max(1, len(node.seconds) // 12),
-            "markersize": 4,
-            "linewidth": 1.2,
             "label": f"{node.name} ({node.role})",
         }
         mebibytes = [count / 2**20 for count in node.memory]
@@ -240,16 +262,15 @@ def draw_nodes(
     cpu, memory, network = rows
     cpu.set_ylabel("machine CPU\n(% of all cores)")
     cpu.set_ylim(0, 105)
-    memory.set_ylabel("program memory\n(MiB)")
-    network.set_ylabel("network, busier\ndirection (Gbit/s)")
+    memory.set_ylabel("programs'\nmemory (MiB)")
+    network.set_ylabel("network\n(Gbit/s)")
     network.set_xlabel("time in the measured window (s)")
     network.xaxis.set_major_locator(MaxNLocator(integer=True, steps=[1, 2, 5, 10]))
     network.set_xlim(0, max(node.seconds[-1] for node in nodes) + 0.5)
     for axes in (memory, network):
         axes.set_ylim(0, 1.1 * axes.get_ylim()[1])
     figure.align_ylabels()
-    columns = 2 if any(" and " in node.role for node in nodes) else 3  # colocated nodes have long labels
-    figure.legend(*cpu.get_legend_handles_labels(), loc="outside lower center", ncols=columns, frameon=False)
+    legend_below(figure)
     save(figure, path, note)
 
 
@@ -258,8 +279,7 @@ def _mark_percentiles(axes: Axes, counts: Counter[int], end: float, maximum: flo
     marks = [(f"p{each:g}", 1 / (1 - each / 100), value_at(counts, each / 100) / 1e6) for each in LABELLED_PERCENTILES]
     for (name, position, value), colour, marker in zip([*marks, ("max", end, maximum)], COLOURS, MARKERS):
         if position <= end:
-            axes.plot(position, value, marker, color=colour, markersize=5, label=f"{name}  {ms_text(value)} ms")
-    axes.legend(loc="center left", bbox_to_anchor=(1.01, 0.5), frameon=False, reverse=True, handletextpad=0.1)
+            axes.plot(position, value, marker, color=colour, label=f"{name}  {ms_text(value)} ms")
 
 
 def percentile_curve(counts: Counter[int]) -> tuple[list[float], list[float]]:
@@ -272,17 +292,6 @@ def percentile_curve(counts: Counter[int]) -> tuple[list[float], list[float]]:
         shares.append(seen / total)
         values.append(value / 1e6)
     return shares, values
-
-
-def value_at(counts: Counter[int], share: float) -> int:
-    """The lowest value that at least `share` of the operations do not exceed."""
-    wanted = share * sum(counts.values())
-    seen = 0
-    for value in sorted(counts):
-        seen += counts[value]
-        if seen >= wanted:
-            return value
-    return max(counts)
 
 
 def percentile_ticks(end: float) -> list[float]:

@@ -147,7 +147,7 @@ def _rival_sentences(top: Point, points: list[Point]) -> list[str]:
     if low is None:
         return []
     rivals = sum(point is not top and (point.metrics["throughput"].high or -math.inf) >= low for point in points)
-    overlap = "point's interval overlaps" if rivals == 1 else "points' intervals overlap"
+    overlap = "point's range overlaps" if rivals == 1 else "points' ranges overlap"
     return [f"{rivals} other {overlap} with that of the peak, so the order is uncertain."] if rivals else []
 
 

@@ -2,7 +2,7 @@
 
 A log line is `[Tag=T,]start,length,max,histogram`. Lines that start with `#`, and the line of column names in quotes,
 are not intervals. A line without a tag contains the whole latency. The tagged lines after it contain its parts (fill,
-queue, service): adding them up would count every operation again. A histogram is base64 of
+queue, service) and its kinds: adding them up would count every operation again. A histogram is base64 of
 
     compressed := cookie 0x1c849314 | length: u32 | zlib of plain, of that length
     plain      := cookie 0x1c849313 | payload length: u32 | normalizing offset: u32
@@ -81,6 +81,17 @@ def read_log(path: Path, tag: str = "") -> Log:
         intervals.append(interval)
         counts.update(interval.counts)
     return Log(counts, tuple(intervals), tuple(broken))
+
+
+def value_at(counts: Counter[int], share: float) -> int:
+    """The lowest value that at least `share` of the operations do not exceed."""
+    wanted = share * sum(counts.values())
+    seen = 0
+    for value in sorted(counts):
+        seen += counts[value]
+        if seen >= wanted:
+            return value
+    return max(counts)
 
 
 def decode_histogram(text: str) -> dict[int, int]:

@@ -14,7 +14,7 @@ from matplotlib.figure import Figure
 from plots.bars import Bar, Panel, chart
 from plots.style import COLOURS, FAINT, save
 
-WIDTH_INCHES = 8.0
+WIDTH_INCHES = 5.6
 
 
 def draw(loads: dict[str, dict[str, list[float]]]) -> Figure:

@@ -72,7 +72,7 @@ class Page:
     badges: list[tuple[str, int]]  # verdict, runs
     notices: list[str]  # warnings that are never folded away
     sentences: list[str]  # the result comes first
-    reasons: list[tuple[str, str]]  # FAILED or a level of `caveats`, sentence
+    reasons: list[tuple[str, str]]  # FAILED or a kind of `caveats`, sentence
     figures: list[Figure]
     images: list[Image]  # the main chart comes first
     tables: list[Table]
@@ -82,6 +82,7 @@ class Page:
     workload: str = ""
     folded_images: list[Image] = field(default_factory=list)
     folded_tables: list[Table] = field(default_factory=list)
+    caveats: str = ""  # the doubts and the setting, which hold for all charts
 
     @property
     def first_fault(self) -> tuple[str, str] | None:

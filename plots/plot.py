@@ -21,7 +21,7 @@ try:
     if __name__ == "__main__":
         interrupt.end_quietly()  # before the slow imports
         gc.set_threshold(100_000)  # matplotlib's many objects live long, so frequent collections find little
-    from plots import deployment, events, figures, hdr_log
+    from plots import deployment, events, figures, hdr_log, workload
 except ModuleNotFoundError as error:
     sys.exit(
         f"plot.py: the Python package {error.name} is missing. run-cluster.sh sets it up; by hand: "
@@ -131,7 +131,7 @@ def _read_json(path: Path) -> dict:
 
 
 def verdict_note(summary: dict) -> str:
-    """The warning in the charts of an INVALID run, which must survive copying them. Caveats are in the captions."""
+    """The warning in the charts of an INVALID run, which must survive copying them."""
     return " (INVALID run)" if summary.get("verdict") == "INVALID" else ""
 
 
@@ -147,6 +147,10 @@ def draw_latency(directory: Path, summary: dict) -> None:
     figures.draw_latency(log.counts, note, directory / "latency.png")
     marks = events.read(directory)
     figures.draw_latency_over_time(log.intervals, note, directory / "latency-over-time.png", marks)
+    names = [kind for kind in workload.KINDS if kind in summary.get("latency_by_kind_us", ())]
+    kinds = {kind: counts for kind in names if (counts := hdr_log.read_log(directory / "latency.hlog", kind).counts)}
+    if len(kinds) > 1:
+        figures.draw_latency_by_kind(kinds, note, directory / "latency-by-kind.png")
 
 
 def draw_latency_parts(directory: Path, summary: dict) -> None:

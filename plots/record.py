@@ -8,11 +8,11 @@ from plots import bars, record_steps, study
 from plots.bars import Bar, Panel
 from plots.study import PROJECTED, Point, Study
 from plots.study_figures import Picture, finish
-from plots.style import COLOURS, FAINT, INK
+from plots.style import COLOURS, FAINT, INK, SIZE_INCHES
 from plots.units import ops_text
 
 KIND = "record"
-WIDTH_INCHES = 7.6
+WIDTH_INCHES = SIZE_INCHES[0]
 
 
 def _name(data: Study, point: Point) -> str:
@@ -70,13 +70,13 @@ def draw(data: Study, directory: Path) -> Picture:
     compared = list(titles)[-1]
     names = [_name(data, point).replace(", ", ",\n", 2) for point in points]
     columns = {metric: [_bar(point, metric, metric == compared) for point in points] for metric in titles}
-    caption = "Median of each step's runs, with its 95 % confidence interval if it has several."
+    caption = "Median of each step's runs, with the lowest and the highest if it has several."
     if PROJECTED in titles:
         caption += " The projections assume that the CPUs of real nodes keep up."
     if record := _record(data):
         names.append("course record, published:\n4 servers + 4 clients on m510")
         for metric, column in columns.items():
-            column.append(Bar(record, remark=" on real nodes", colour=FAINT) if metric == compared else Bar(None))
+            column.append(Bar(record, remark="\non real nodes", colour=FAINT) if metric == compared else Bar(None))
         caption += " The record was not measured here."
     figure = bars.chart(names, [Panel(titles[metric], column) for metric, column in columns.items()], WIDTH_INCHES)
     if record:

@@ -15,17 +15,18 @@ from plots.units import hit_rate_text, many, ms_text, ops_text, percent
 PICTURES = {
     "throughput": ("Throughput", "Operations answered in each second of the measured window."),
     "latency": (
-        "Response time by percentile",
-        "From an operation's generation, or in an open loop its intended start, to its answer's "
+        "Latency by percentile",
+        "From an operation's start, or in an open loop its intended start, to its answer's "
         "decoding.",
     ),
+    "latency-by-kind": ("Latency by kind of operation", "Operations that share a frame are answered together."),
     "latency-parts": (
-        "Response time in parts",
+        "Latency in parts",
         "Fill: until the operation's batch was closed. Queue: until its frame was written. "
         "Service: network and server, until its answer was decoded. Total: all of it.",
     ),
-    "latency-over-time": ("Response time over time", "Each second's own percentiles."),
-    "nodes": ("Resource usage of the nodes", "CPU and network of each node's machine, and the resident memory of its programs."),
+    "latency-over-time": ("Latency over time", "Each second's own percentiles."),
+    "nodes": ("Resource usage of the nodes", "Each machine's CPU and its network in the busier direction, and the resident memory of its programs."),
     "shares": (
         "Share of the servers",
         "Measured shares, and those expected from the key distribution and placement.",
@@ -70,6 +71,7 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
             folded_tables=run_tables.details(summary),
             facts=_facts(directory, summary),
             command=_command(directory),
+            caveats=caveats.caption([summary]),
         ),
         problems,
     )
@@ -100,8 +102,9 @@ def _replicas(directory: Path, summary: dict) -> int:
 def _result(summary: dict) -> str:
     if summary["verdict"] == "INVALID":
         return "The figures below are wrong, or not proven. Do not quote them."
-    remark = "; the captions have the caveats" if summary["verdict"] == "QUALIFIED" else ""
-    return " ".join([*findings.limits(summary), f"The checks found no fault in {summary['measured_secs']:g} measured seconds{remark}."])
+    doubted = caveats.doubted([summary])
+    sound = f"The figures are sound: the checks found no fault in {summary['measured_secs']:g} measured seconds."
+    return " ".join([*findings.limits(summary), f"In doubt: {doubted}." if doubted else sound])
 
 
 def _sentences(summary: dict) -> list[str]:
@@ -246,7 +249,7 @@ def images(base: Path, folder: str = "", last: Iterable[study_figures.Picture] =
     """All charts of a run in a subdirectory of the page's directory, the known ones first."""
     directory = base / folder
     summary = summary or plot.read_summary(directory)
-    remarks = "The run is INVALID." if summary.get("verdict") == "INVALID" else caveats.caption([summary])
+    remarks = "The run is INVALID." if summary.get("verdict") == "INVALID" else ""
     words = {name: (title, f"{caption} {remarks}") for name, (title, caption) in PICTURES.items()}
     title, caption = words["nodes"]
     words["nodes"] = (title, f"{caption} {deployment.nodes_note(summary)}")
@@ -275,6 +278,7 @@ def _facts(directory: Path, summary: dict) -> list[tuple[str, str]]:
     workload = summary.get("workload", {})
     facts = [
         ("machine", host_text(summary)),
+        ("nodes", deployment.hardware(summary)),
         ("commit", summary["commit"]),
         ("workload", workload.get("line")),
         ("fingerprint", workload.get("fingerprint")),

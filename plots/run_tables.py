@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from plots import caveats, deployment, page
+from plots import caveats, deployment, page, workload
 from plots.page import Cell, Column, Table
 from plots.units import ms_text, ops_text
 
@@ -20,17 +20,20 @@ def details(summary: dict) -> list[Table]:
 
 
 def _latency_table(summary: dict) -> Table:
-    """The latency of operations and its parts; without rows if nothing was measured."""
+    """The latency of operations, its parts, and that of each kind; without rows if nothing was measured."""
     meanings = {
         "fill": "until its batch was closed",
         "queue": "until its frame was written",
         "service": "network and server, until its answer was decoded",
         "server": "of the service: from reading a frame to finishing its answers",
         "network": "of the service: the rest, waiting in sockets included",
-        "total": "from its generation to its answer",
+        "total": "from its start to its answer",
     }
     total = summary.get("latency_us")
     parts = {**(summary.get("latency_parts_us") or {}), "total": total} if total else {}
+    kinds = summary.get("latency_by_kind_us", {})
+    meanings |= {kind: f"the total of these {kinds[kind]['ops']:,} operations" for kind in workload.KINDS if kind in kinds}
+    parts |= kinds
 
     def row(name: str, micros: dict) -> list[Cell]:
         figures = [page.number(ms_text(micros[key] / 1e3), micros[key]) for key in LATENCIES]
@@ -38,7 +41,7 @@ def _latency_table(summary: dict) -> Table:
 
     return Table(
         key="latency",
-        title="Response time",
+        title="Latency",
         note=f"{summary.get('pacing', '')}. The means of fill, queue and service add up to the "
         "total's; percentiles do not.",
         columns=[
@@ -127,17 +130,21 @@ def _servers_table(summary: dict) -> Table:
 
 
 # The words for a check: by the level of its finding, or else by its outcome in summary.json. The most serious come first.
-OUTCOMES = {caveats.INVALID: "failed", caveats.CAVEAT: "caveat", caveats.NOTE: "note", "not-made": "no data", "fine": "passed"}
+OUTCOMES = {
+    caveats.INVALID: "failed", caveats.DOUBT: "doubt", caveats.SETTING: "setting", caveats.CAVEAT: "caveat",
+    caveats.NOTE: "note", "not-made": "no data", "fine": "passed",
+}  # fmt: skip
 
 
 def _checks_table(summary: dict) -> Table:
     """The checks that apply to the run; without rows in results of older programs."""
-    reasons = {found["rule"]: found["reason"] for found in reversed(summary.get("findings", ()))}
+    findings = {found["rule"]: found for found in reversed(summary.get("findings", ()))}
 
     def row(check: dict) -> list[Cell]:
         rule = check["rule"]
-        outcome = caveats.level(rule, summary["verdict"]) if check["outcome"] == "spoke" else check["outcome"]
-        detail = reasons.get(rule, check["on"])
+        found = findings.get(rule, {"rule": rule, "reason": check["on"]})
+        outcome = caveats.kind(found, summary["verdict"]) if check["outcome"] == "spoke" else check["outcome"]
+        detail = found["reason"]
         return [Cell(rule, rule, "word"), Cell(OUTCOMES[outcome], list(OUTCOMES).index(outcome), "word"), Cell(detail, detail)]
 
     rows = [row(check) for check in summary.get("checked", ()) if check["outcome"] != "not-asked"]

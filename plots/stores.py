@@ -20,15 +20,14 @@ RATE_UNIT = "ops/s"
 COMMANDS = {"flags": "first member", "client": "client", "reason": "reason for the flags"}
 # Columns that the page shows below another one.
 DETAILS = {"store": "version", "ops/s": "lowest, highest", "in flight": "runs", "form": "unequal"}
-SHARED_MACHINE = (
-    "The stores and the client shared one machine, so the client's CPU time also limits each store. "
-    "The check for a busy machine counts another store's own CPU time as that of other programs."
-)
-FIGURES_NOTE = "Medians, with the lowest and highest rate. Each configuration is followed by the differences that no flag removes."
+DETAILS |= {"p50, ms": "service p50, ms", "p99, ms": "service p99, ms"}
+SHARED_MACHINE = "The stores and the client shared one machine, so the client's CPU time also limits each store."
+FIGURES_NOTE = "Medians, with the lowest and highest rate. Below a latency stands its time on the wire and in the store. Each configuration is followed by the differences that no flag removes."
 METHOD = [
     "Each run starts its store anew, with all files in memory, and loads the records first. The stores take turns. "
     "Figures are medians. Trials choose a store's configuration, and are not among its runs.",
-    "An operation's latency runs from its generation to its answer, so it includes the wait for its batch. "
+    "An operation's latency runs from its start to its answer, so it includes the wait for its batch. "
+    "Service is its time on the wire and in the store. "
     "In flight is the measured mean of operations that were generated and not yet answered.",
     "Store CPU is the user and kernel time of all members and sentinels. "
     "For other protocols than batchkv's own, client CPU includes the translation of each batch.",
@@ -77,8 +76,15 @@ def make(directory: Path) -> Page:
             ("client's commit", summary["commit"]),
         ],
         notes=METHOD,
+        caveats=_caveats(data.get("caveats", {})),
         command=data["command"],
     )
+
+
+def _caveats(by_group: dict[str, str]) -> str:
+    if len(set(by_group.values())) == 1:
+        return next(iter(by_group.values()))
+    return " ".join(f"{TITLES[group]}. {text}" for group, text in by_group.items() if text)
 
 
 def figures_of(row: dict[str, str]) -> dict[str, str]:
@@ -121,7 +127,6 @@ def charts(data: dict, spans: list[Span], group: str, path: Path) -> list[Image]
     caption = "Medians, with the lowest and highest run. "
     if for_disks:
         caption += "Stores that are built for disks wrote their files to memory. "
-    caption += data.get("caveats", {}).get(group, "")
 
     def column(of: list[Span]) -> list[Bar]:
         found = {name: Bar(middle, low, high, colour=FAINT if name in for_disks else COLOURS[0]) for name, middle, low, high in of}

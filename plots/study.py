@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from plots import deployment
+from plots import caveats, deployment
 
 FORMAT_VERSION = 1
 VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
@@ -34,7 +34,7 @@ AXES = {
     "theta": ("theta", "0: uniform, larger: more skew"),
     "value-bytes": ("value size", "bytes"),
     "ttl": ("time to live", "s"),
-    "rate": ("offered rate", "ops/s"),
+    "rate": ("offered rate", "ops/s of each client"),
     "mix": ("mix", ""),
     "engine": ("engine", ""),
 }
@@ -46,12 +46,13 @@ class StudyError(Exception):
 
 @dataclass(frozen=True)
 class Interval:
-    """The median of a point's runs and its confidence interval, which is missing if there were too few runs."""
+    """The median of a point's runs, and the lowest and the highest. A single run has no range."""
 
     median: float
     low: float | None
     high: float | None
     n: int
+    values: tuple[float, ...] = ()  # of each run
 
 
 @dataclass(frozen=True)
@@ -65,6 +66,7 @@ class Point:
     metrics: dict[str, Interval]
     # The servers and clients that ran, where no axis sets them: the launcher gives the other role all remaining nodes.
     chosen: dict[str, int] = field(default_factory=dict)
+    doubted: str = ""  # the figures that are in doubt in any of its runs
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -271,22 +273,35 @@ def _point(point: dict, axes: list[str], runs: list[Run]) -> Point:
     part, values = point.get("part") or "", _in_order(point["point"], axes)
     own = [run for run in runs if run.values == values and run.part in ("", part)]
     ran = (deployment.counts(run.summary) for run in own)
-    withheld = (PROJECTED, "record_ratio") if deployment.lacks_projection([run.summary for run in own if run.counts]) else ()
+    counted = [run.summary for run in own if run.counts]
+    withheld = (PROJECTED, "record_ratio") if deployment.lacks_projection(counted) else ()
     counts = {} if "split" in values else next(filter(None, ran), {})
     return Point(
         part=part,
         values=values,
         chosen={role: count for role, count in counts.items() if role not in values},
         command=point["command"],
+        doubted=caveats.doubted(counted),
         runs={verdict: point.get(verdict.lower(), 0) for verdict in VERDICTS},
         metrics={
-            name: Interval(
-                metric["median"], metric.get("low"), metric.get("high"), metric.get("n", 0)
-            )
+            name: _interval(metric, metric.get("values") or _values(name, counted))
             for name, metric in point["metrics"].items()
             if metric and metric.get("median") is not None and name not in withheld
         },
     )
+
+
+def _interval(metric: dict, values: list[float]) -> Interval:
+    """The file's own `low` and `high` are those of the mean, and may lie beyond anything that a run can reach."""
+    low, high = (min(values), max(values)) if len(values) > 1 else (None, None)
+    return Interval(metric["median"], low, high, metric.get("n", 0), tuple(values))
+
+
+def _values(metric: str, summaries: list[dict]) -> list[float]:
+    """The runs' main figures, which the study.json of older programs lacks."""
+    if latency := re.fullmatch(r"latency_(\w+)_us", metric):
+        return [run["latency_us"][latency[1]] for run in summaries if latency[1] in (run.get("latency_us") or ())]
+    return [run["ops_per_sec"] for run in summaries if metric == "throughput" and "ops_per_sec" in run]
 
 
 def _runs(path: Path, axes: list[str]) -> tuple[list[Run], int]:

@@ -1,13 +1,11 @@
 """A study's figures: each is a function that takes the study and returns its drawings, or none without data.
 
-Error bars are confidence intervals; a mark of a curve without one had too few runs. If only some points have QUALIFIED runs, their marks
-are hollow.
+A mark is a median, and a small dot is a run. A mark is hollow if a run puts its figure in doubt.
 """
 
 from __future__ import annotations
 
 import json
-import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -16,13 +14,12 @@ from typing import Any
 from matplotlib import pyplot
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
-from matplotlib.ticker import FuncFormatter
 
-from plots import caveats, curves, deployment, findings, study
-from plots.curves import HOLLOW, US_TO_MS
+from plots import bars, curves, deployment, findings, study
+from plots.curves import US_TO_MS
 from plots.study import Point, Run, Study
-from plots.style import COLOURS, FAINT, INK, PAPER, SIZE_INCHES, new_axes, plain, save
-from plots.units import many, ops_text
+from plots.style import COLOURS, FAINT, INK, PAPER, SIZE_INCHES, legend_below, new_axes, plain, save
+from plots.units import many
 
 # Metric, its name in a legend, and its factor to the drawn unit.
 LATENCIES = (
@@ -33,7 +30,10 @@ LATENCIES = (
 )
 CEILING = "skew's ceiling"
 THEORY = "in theory"
-# The labels that fit beside the chart of the frontier, and the length of their lines.
+# A line of latency over throughput follows the first of these axes that its grid sweeps.
+LOAD_AXES = ("rate", "tasks", "window", "batch-size", "clients", "connections")
+FRONTIER = "frontier"
+# Only for scripts that import them.
 FRONTIER_LABELS_MAX = 6
 LABEL_CHARACTERS_MAX = 24
 # An alias for scripts that import it from this module.
@@ -47,7 +47,7 @@ class Picture:
     name: str
     title: str
     caption: str
-    points: Sequence[Point] = ()  # those of its grids, whose caveats it carries
+    points: Sequence[Point] = ()  # those of its grids, whose load its caption names
     counts_invalid: bool = False  # whether its metric includes INVALID runs
 
 
@@ -63,23 +63,21 @@ def picture(draw: Callable[[Study], Drawn]) -> Callable[[Study], Drawn]:
 
 def draw_all(data: Study, directory: Path) -> list[Picture]:
     """Draws every figure that the study has data for."""
-    pictures = []
-    for draw in _DRAWERS:
-        for drawn, figure in draw(data):
-            hollow = " Hollow marks have runs with a caveat." if figure.findobj(lambda artist: artist.get_gid() == HOLLOW) else ""
-            pictures.append(finish(data, replace(drawn, caption=drawn.caption + hollow), figure, directory))
+    pictures = [finish(data, drawn, figure, directory) for draw in _DRAWERS for drawn, figure in draw(data)]
+    if "rate" in study.swept(data.points):  # throughput over the offered rate is only a diagonal
+        pictures.sort(key=lambda drawn: not drawn.name.startswith(FRONTIER))
     return pictures
 
 
 def finish(data: Study, drawn: Picture, figure: Figure, directory: Path) -> Picture:
-    """Saves the figure, with a remark if its grids have INVALID runs. Returns the picture with load and caveats in its caption."""
+    """Saves the figure, with a remark if its grids have INVALID runs. Returns the picture with the load in its caption."""
     parts = {point.part for point in drawn.points}
     remark = ""
     if invalid := sum(point.runs.get("INVALID", 0) for point in data.points if point.part in parts):
         remark = f"{many(invalid, 'INVALID run')} {'included' if drawn.counts_invalid else 'left out'}"
     save(figure, directory / drawn.name, remark)
     runs = [run.summary for point in drawn.points for run in data.runs_of(point) if run.counts or drawn.counts_invalid]
-    sentences = (drawn.caption, deployment.load(runs), caveats.caption(runs))
+    sentences = (drawn.caption, deployment.load(runs))
     return replace(drawn, caption=" ".join(filter(None, sentences)))
 
 
@@ -97,24 +95,21 @@ def throughput(data: Study) -> Drawn:
 
 @picture
 def latency(data: Study) -> Drawn:
-    """The mean and the percentiles over each swept axis; one panel per line if there are several."""
+    """The mean and the percentiles over each swept axis; a panel for each if there are several lines."""
     for part, points, axis in _axes_of(data, "latency_p99_us"):
         if len(curves.series(points, axis)) == 1:
-            yield _named("latency", "Response time", part, axis, points), _percentiles(points, axis)
+            yield _named("latency", "Latency", part, axis, points), _percentiles(points, axis)
             continue
         panels: dict[str, Any] = {"sharex": True, "sharey": True, "layout": "constrained"}
-        figure, grid = pyplot.subplots(2, 2, figsize=(SIZE_INCHES[0], 5.0), **panels)
+        figure, grid = pyplot.subplots(len(LATENCIES), 1, figsize=(SIZE_INCHES[0], 2 * SIZE_INCHES[1]), **panels)
         for axes, (metric, name) in zip(grid.flat, LATENCIES, strict=True):
             plain(axes)
             curves.draw(axes, points, axis, metric, US_TO_MS)
-            axes.set_title(name, loc="left")
-        for axes in grid[0]:
-            axes.set_xlabel("")
-        for axes in grid[:, 0]:
-            axes.set_ylabel("response time (ms)")
-        curves.scale_milliseconds(grid[0, 0].yaxis, [p.median(m) for p in points for m, _ in LATENCIES])
+            axes.set_ylabel(f"{name}\nlatency (ms)")
+            axes.label_outer()
+        curves.scale_milliseconds(grid[0].yaxis, [p.median(m) for p in points for m, _ in LATENCIES])
         curves.add_legend(figure, points, axis)
-        yield _named("latency", "Response time", part, axis, points), figure
+        yield _named("latency", "Latency", part, axis, points), figure
 
 
 def _percentiles(points: list[Point], axis: str) -> Figure:
@@ -123,8 +118,8 @@ def _percentiles(points: list[Point], axis: str) -> Figure:
     for index, (metric, name) in enumerate(LATENCIES):
         curves.draw(axes, points, axis, metric, US_TO_MS, index, len(LATENCIES))
         colour, marker = curves.look(index)
-        axes.plot([], [], color=colour, marker=marker, markersize=5, linestyle="", label=name)
-    axes.set_ylabel("response time (ms)")
+        axes.plot([], [], color=colour, marker=marker, linestyle="", label=name)
+    axes.set_ylabel("latency (ms)")
     curves.scale_milliseconds(axes.yaxis, [p.median(m) for p in points for m, _ in LATENCIES])
     curves.add_legend(figure, points, axis)
     return figure
@@ -145,74 +140,39 @@ def failures(data: Study) -> Drawn:
 
 @picture
 def throughput_latency(data: Study) -> Drawn:
-    """The throughput of every point against its p99, with the frontier and its knee."""
-    points = [point for point in data.measured if point.median("latency_p99_us")]
-    if len(points) < 3:
-        return
+    """The p99 and the p50 over throughput, for each grid that varies the load. If none does, the points stand alone."""
+    grids = [(part, [point for point in points if point.median("latency_p99_us")]) for part, points in data.parts]
+    loaded = [(part, points) for part, points in grids if _load_axis(points)]
+    for index, (part, points) in enumerate(loaded or [(part, points) for part, points in grids if len(points) >= 3]):
+        axis = _load_axis(points)
+        lines = f"A line joins its points by rising {study.axis_name(axis)}. " if axis else ""
+        for percentile, name in (("p99", FRONTIER), ("p50", f"{FRONTIER}-p50")):
+            if all(point.median(f"latency_{percentile}_us") for point in points):
+                title = titled(f"{percentile} latency over throughput", part)
+                drawn = Picture(file_name(name, part if index else ""), title, lines + _marks(points), points)
+                yield drawn, _latency_over_throughput(points, axis, percentile)
+
+
+def _load_axis(points: list[Point]) -> str:
+    """Empty if the points do not vary the load."""
+    return next((axis for axis in LOAD_AXES if axis in study.swept(points)), "")
+
+
+def _latency_over_throughput(points: list[Point], axis: str, percentile: str) -> Figure:
     figure, axes = new_axes()
-    kinds = findings.by_work(points)
-    groups = kinds if len(kinds) > 1 else dict(data.parts)
-    for index, (name, group) in enumerate(groups.items()):
+    metric = f"latency_{percentile}_us"
+    for index, line in enumerate(curves.series(points, axis).values()):
         colour, marker = curves.look(index)
-        for point in group:
-            if point.median("latency_p99_us"):
-                # Intervals in both directions would hide the marks.
-                x, y = (study.Interval(value, None, None, 1) for value in _place(point))
-                curves.mark(axes, x, y, (1, 1), colour, marker, curves.is_hollow(point, points))
-        axes.plot([], [], marker, color=colour, label=name or "points")
-    _frontiers(axes, kinds)
-    _label_points(axes, _notable_points(kinds))
-    axes.set_xlabel("throughput (ops/s)")
-    axes.set_ylabel("p99 response time (ms)")
-    axes.set_xlim(0, None)
-    axes.locator_params(axis="x", nbins=5)
-    axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
-    curves.scale_milliseconds(axes.yaxis, [point.median("latency_p99_us") for point in points])
-    figure.legend(loc="outside lower center", ncols=2, frameon=False)
-    caption = (
-        "Medians, without their intervals. Lower right is better. The frontier joins the points that no other beats in both; the "
-        "saturation point is where more throughput begins to cost much more latency."
-    )
-    yield Picture("frontier", "Throughput against response time", caption, points), figure
-
-
-def _place(point: Point) -> tuple[float, float]:
-    return point.known("throughput"), point.known("latency_p99_us") * US_TO_MS
-
-
-def _notable_points(kinds: dict[str, list[Point]]) -> list[Point]:
-    """The points of the frontiers that get a label. If not all fit, saturation points and peaks come first."""
-    edges = [findings.frontier(same) for same in kinds.values()]
-    bends = [bend for edge in edges if (bend := findings.saturation(edge))]
-    peaks = [edge[-1] for edge in edges]
-    others = [point for edge in edges for point in edge[:-1] if point not in bends]
-    return [*bends, *peaks, *others][:FRONTIER_LABELS_MAX]
-
-
-def _label_points(axes: Axes, points: list[Point]) -> None:
-    """Names the points in a column beside the chart, with a line to each. Labels at the marks would collide."""
-    line = {"arrowstyle": "-", "color": FAINT, "linewidth": 0.5, "relpos": (0, 0.5), "shrinkB": 4}
-    # The labels are packed at the bottom, so that their lines run below the frontier, where no mark is.
-    bottom = 0
-    for point in sorted(points, key=lambda point: point.known("latency_p99_us")):
-        text = textwrap.fill(point.name, LABEL_CHARACTERS_MAX, break_on_hyphens=False)
-        height = 3 + 10 * len(text.splitlines())
-        position = (1.04, bottom + height / 2)
-        axes.annotate(text, _place(point), position, textcoords=("axes fraction", "axes points"), va="center", fontsize=8, arrowprops=line)
-        bottom += height
-
-
-def _frontiers(axes: Axes, kinds: dict[str, list[Point]]) -> None:
-    """One line for each kind of work, with a ring around its knee."""
-    ring: dict[str, Any] = {"marker": "o", "linestyle": "", "markersize": 15, "markerfacecolor": "none"}
-    names = ["frontier", "saturation point"]
-    for same in kinds.values():
-        edge = findings.frontier(same)
-        axes.plot(*zip(*map(_place, edge), strict=True), "-", color=INK, zorder=1, label=names[0])
-        if bend := findings.saturation(edge):
-            axes.plot(*_place(bend), color=INK, label=names[1], **ring)
-            names[1] = "_"
-        names[0] = "_"  # one entry in the legend is enough
+        if axis:
+            line.sort(key=lambda point: study.swept(points)[axis].index(point.values[axis]))
+        latencies = [point.known(metric) * US_TO_MS for point in line]
+        axes.plot([point.known("throughput") for point in line], latencies, color=colour, linestyle=curves.line_style(index))
+        for point in line:
+            is_hollow = curves.is_in_doubt(point, metric)
+            curves.mark(axes, point.metrics["throughput"], point.metrics[metric], (1, US_TO_MS), colour, marker, is_hollow)
+    curves.scale_latency_over_throughput(axes, percentile, [point.median(metric) for point in points])
+    curves.add_legend(figure, points, axis)
+    return figure
 
 
 @picture
@@ -227,7 +187,7 @@ def scaling(data: Study) -> Drawn:
         reference = findings.largest(rows).reference
         tops = [row for row in rows if row.reference is reference]
         ideal = sorted((row.servers, row.ideal) for row in tops)
-        axes.plot(*zip(*ideal, strict=True), "--", color=INK, linewidth=1.2, label="ideal")
+        axes.plot(*zip(*ideal, strict=True), "--", color=INK, label="ideal")
         ceiling = sorted((row.servers, row.ceiling) for row in tops if row.ceiling)
         axes.plot([x for x, _ in ceiling], [y for _, y in ceiling], ":", color=INK, label=CEILING)
         curves.scale_rates(axes, points, data.scale)
@@ -254,7 +214,7 @@ def hottest_share(data: Study) -> Drawn:
             for point in points
             if "hottest_server_expected_share" in point.metrics
         }
-        look: dict[str, Any] = {"marker": "_", "linestyle": "", "markersize": 22, "markeredgewidth": 1.6}
+        look: dict[str, Any] = {"marker": "_", "linestyle": "", "markersize": 10}
         places, expected = zip(*theory, strict=True) if theory else ((), ())
         axes.plot(places, [100 * share for share in expected], color=INK, label=THEORY, **look)
         axes.set_ylim(0, None)
@@ -272,7 +232,7 @@ def every_share(data: Study) -> Drawn:
         counts = _by_servers(data, part)
         if "theta" not in study.swept(part) or not counts:
             continue
-        size = (SIZE_INCHES[0], 0.8 + 2.6 * len(counts))
+        size = (SIZE_INCHES[0], 0.4 + 1.4 * len(counts))
         figure, rows = pyplot.subplots(
             len(counts), 1, figsize=size, sharex=True, sharey=True, squeeze=False, layout="constrained"
         )
@@ -283,8 +243,7 @@ def every_share(data: Study) -> Drawn:
             axes.set_ylabel("share (%)")
         rows[-1, 0].set_ylim(0, 1.05 * rows[-1, 0].get_ylim()[1])
         rows[-1, 0].set_xlabel(study.axis_title("theta"))
-        most = rows[-1, 0].get_legend_handles_labels()
-        figure.legend(*most, loc="outside lower center", ncols=4, frameon=False)
+        legend_below(figure, rows[-1, 0].get_legend_handles_labels()[0])
         caption = (
             "A mark is a run. Lines: each server's expected share, from the key distribution and "
             "placement. Short runs deviate from it by the operations in progress at "
@@ -310,15 +269,15 @@ def _shares_of_runs(axes: Axes, servers: int, runs: list[Run]) -> None:
         colour, marker = curves.look(server)
         parts = [run.summary["per_server"][server] for run in ordered]
         shares = [part["share"] * 100 for part in parts]
-        style: dict[str, Any] = {"marker": marker, "linestyle": "", "markersize": 5, "markerfacecolor": PAPER}
+        style: dict[str, Any] = {"marker": marker, "linestyle": "", "markerfacecolor": PAPER}
         axes.plot(thetas, shares, color=colour, label=f"server {server}", **style)
         expected = [part.get("expected_share") for part in parts]
         if None not in expected:
             line = [share * 100 for share in expected]
             axes.plot(thetas, line, color=colour, linewidth=1, zorder=1)
-    axes.axhline(100 / servers, color=FAINT, linestyle=":", linewidth=1.2, label="even")
+    axes.axhline(100 / servers, color=FAINT, linestyle=":", label="even")
     ticks = sorted(set(thetas))
-    axes.set_xticks(ticks, [study.value_text(theta) for theta in ticks])
+    axes.set_xticks(ticks, curves.thinned([study.value_text(theta) for theta in ticks], ticks))
 
 
 @picture
@@ -326,9 +285,10 @@ def cpu(data: Study) -> Drawn:
     """CPU time per operation over each swept axis."""
     for part, points, axis in _axes_of(data, "cpu_ns_per_op"):
         figure, axes = new_axes()
-        curves.draw(axes, points, axis, "cpu_ns_per_op", 1)
-        axes.set_ylim(0, None)
-        axes.set_ylabel("CPU time of all nodes (ns per operation)")
+        # Nanoseconds become microseconds by the same factor and on the same scale.
+        curves.draw(axes, points, axis, "cpu_ns_per_op", US_TO_MS)
+        curves.scale_milliseconds(axes.yaxis, [point.median("cpu_ns_per_op") for point in points])
+        axes.set_ylabel("CPU time of all nodes\n(µs per operation)")
         curves.add_legend(figure, points, axis)
         yield _named("cpu", "CPU time per operation", part, axis, points), figure
 
@@ -336,20 +296,11 @@ def cpu(data: Study) -> Drawn:
 def draw_layers(ceilings: Path, directory: Path) -> Picture:
     """The cost per operation by layer, as `batchkv-bench ceilings` measured it."""
     rows = json.loads(ceilings.read_text(encoding="utf-8").strip().splitlines()[-1])
-    figure, axes = new_axes()
-    costs = [row["cpu_ns_per_op"] for row in rows]
-    medians = [cost["median"] for cost in costs]
-    spans = zip(*((c["median"] - c["low"], c["high"] - c["median"]) for c in costs), strict=True)
-    colours = [FAINT if row["layer"].startswith("mover") else COLOURS[0] for row in rows]
-    axes.barh(range(len(rows)), medians, color=colours, height=0.65)
-    axes.errorbar(medians, range(len(rows)), xerr=list(spans), fmt="none", ecolor=INK, capsize=3)
-    for place, cost in enumerate(costs):
-        text = f"{cost['median']:.3g} ns"
-        axes.annotate(text, (cost["high"], place), (5, 0), textcoords="offset points", va="center")
-    axes.set_yticks(range(len(rows)), [row["layer"] for row in rows])
-    axes.set_xlim(0, max(cost["high"] for cost in costs) * 1.15)
-    axes.invert_yaxis()
-    axes.set_xlabel("CPU time (ns per operation)")
+    costs = []
+    for row in rows:
+        cost = row["cpu_ns_per_op"]
+        costs.append(bars.Bar(cost["median"], cost["low"], cost["high"], colour=FAINT if row["layer"].startswith("mover") else COLOURS[0]))
+    figure = bars.chart([row["layer"] for row in rows], [bars.Panel("CPU time (ns per operation)", costs, "{:.3g}".format)])
     save(figure, directory / "layers")
     caption = (
         f"Each layer of the standard job alone, with the same bytes, from {ceilings.name}. Grey: "
@@ -371,9 +322,13 @@ def _axes_of(data: Study, metric: str = "throughput") -> Iterator[tuple[str, lis
             yield name, points, axis
 
 
-def _named(kind: str, what: str, part: str, axis: str, points: list[Point]) -> Picture:
+def _marks(points: list[Point]) -> str:
     is_repeated = any(metric.n > 1 for point in points for metric in point.metrics.values())
-    caption = "Median of each point's runs, with its 95 % confidence interval." if is_repeated else "One run for each point."
+    return "A mark is a median, and a small dot is a run." if is_repeated else "One run for each point."
+
+
+def _named(kind: str, what: str, part: str, axis: str, points: list[Point]) -> Picture:
+    caption = _marks(points)
     title = titled(f"{what} over {study.axis_name(axis).replace('+', ' and ')}", part)
     return Picture(file_name(f"{kind}-{axis}", part), title, caption, points)
 

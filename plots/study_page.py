@@ -30,6 +30,10 @@ from plots.units import many, ms_text, ops_text
 
 FAULTS_SHOWN = 6
 FACTS_SHOWN = 8
+METHOD = (
+    "A figure is the median of a point's VALID and QUALIFIED runs, and a range goes from the lowest run to the highest. INVALID runs "
+    "count only in failures and the costs of faults. Each run's percentile comes from its whole histogram."
+)
 
 # Aliases for scripts that import them from this module.
 METRICS = study_tables.METRICS
@@ -66,7 +70,8 @@ def make(directory: Path, ceilings: Path | None) -> Page:
         tables=tables,
         folded_tables=folded_tables,
         facts=_facts(data),
-        notes=[f"Intervals: {data.interval}"] if data.interval else [],
+        notes=[METHOD],
+        caveats=caveats.caption([run.summary for run in data.runs if run.counts]),
     )
 
 
@@ -80,7 +85,9 @@ def _draw(data: Study, directory: Path, ceilings: Path | None) -> tuple[list[Pic
     pictures += study_figures.draw_all(steady, directory)
     if data.kind != course.KIND:
         return pictures, layers
-    main = course.main_charts(pictures + course.draw_utilisation(data, directory))
+    for draw in (course.draw_climb, course.draw_peak_seconds, course.draw_utilisation):
+        pictures += draw(data, directory)
+    main = course.main_charts(pictures)
     return main, [picture for picture in pictures if picture not in main] + layers
 
 
@@ -135,7 +142,7 @@ def _notices(data: Study) -> list[str]:
     thin = [point for point in data.measured if point.metrics["throughput"].low is None]
     if thin:
         said.append(
-            f"{len(thin)} of {len(data.points)} points have too few runs for an interval, and so no error bar."
+            f"{len(thin)} of {len(data.points)} points have a single run, so their spread is unknown."
         )
     empty = len(data.points) - len(data.measured)
     if empty:
@@ -164,10 +171,15 @@ def _reasons(data: Study) -> list[tuple[str, str]]:
         for rule in run.findings if run.counts else ():
             runs.setdefault(rule, []).append(run)
     found = [
-        (caveats.level(rule, same[0].verdict), f"{many(len(same), 'run')}, {rule}. {same[0].findings[rule]}")
+        (_kind(rule, same[0]), f"{many(len(same), 'run')}, {rule}. {same[0].findings[rule]}")
         for rule, same in runs.items()
     ]
-    return _faults(data) + sorted(found, key=lambda reason: reason[0] == caveats.NOTE)
+    return _faults(data) + sorted(found, key=lambda reason: (reason[0] == caveats.NOTE, reason[0] == caveats.SETTING))
+
+
+def _kind(rule: str, run: Run) -> str:
+    findings_by_rule = {found["rule"]: found for found in run.summary["findings"]}
+    return caveats.kind(findings_by_rule[rule], run.verdict)
 
 
 def _faults(data: Study) -> list[tuple[str, str]]:
@@ -189,7 +201,7 @@ def _figures(data: Study) -> list[Figure]:
     interval = top.metrics["throughput"]
     run = data.typical_run(top)
     summary = run.summary if run else {}
-    detail = ("" if interval.low is None else "95 % interval: ") + study_tables.interval_text(interval, ops_text)
+    detail = ("" if interval.low is None else f"{interval.n} runs: ") + study_tables.interval_text(interval, ops_text)
     made = [Figure("Peak throughput", f"{ops_text(interval.median)} ops/s", detail)]
     if (projected := top.median(PROJECTED)) and summary:
         made.append(run_page.projection_figure(projected, summary))
@@ -213,6 +225,7 @@ def _facts(data: Study) -> list[tuple[str, str]]:
     for name, values in (
         ("hosts", [run.host for run in data.runs]),
         ("machine", map(host_text, summaries)),
+        ("nodes", map(deployment.hardware, summaries)),
         ("servers+clients", map(deployment.split, summaries)),
         ("placement", map(deployment.placement, summaries)),
         ("commit", [run.commit for run in data.runs]),

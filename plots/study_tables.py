@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from plots import findings, page, record, study, study_figures
+from plots import findings, page, record, study, study_figures, workload
 from plots.page import Cell, Column, Table
 from plots.run_page import network
 from plots.study import PROJECTED, VERDICTS, Interval, Point, Run, Study
@@ -47,7 +47,7 @@ UNBROKEN_CHARACTERS_MAX = 28
 
 def interval_text(interval: Interval, write: Callable[[float], str]) -> str:
     if interval.low is None or interval.high is None:
-        return f"{interval.n} run{'s' * (interval.n != 1)}: no interval"
+        return f"{interval.n} run{'s' * (interval.n != 1)}"
     return f"{write(interval.low)} to {write(interval.high)}"
 
 
@@ -60,6 +60,7 @@ def tables(data: Study) -> tuple[list[Table], list[Table]]:
         *(_faults_table(name, points) for name, points in grids),
         *(_scaling_table(name, rows) for name, rows in scaling if rows),
         *(_points_table(name, points) for name, points in grids),
+        _latency_table(data.measured),
     ]
     details = [_use_table(data), _runs_table(data)]
     if data.tables:
@@ -162,7 +163,7 @@ def _points_table(part: str, points: list[Point]) -> Table:
     return Table(
         key=_key("Points", part),
         title=_titled("Points", part),
-        note="Medians of the runs that count; under the throughput its confidence interval. Sorted "
+        note="Medians of the runs that count; under the throughput its lowest and highest run. Sorted "
         "by runs, the worst verdict comes last.",
         columns=[
             *_axis_columns(axes, points),
@@ -171,6 +172,25 @@ def _points_table(part: str, points: list[Point]) -> Table:
             Column("command"),
         ],
         rows=[row(point) for point in points],
+    )
+
+
+def _latency_table(points: list[Point]) -> Table:
+    """The total beside the service time, and each kind of operation; without rows in results of older programs."""
+    parts = {"latency": "total"} | {name: name for name in ("service", "server", *workload.KINDS)}
+    names = {f"{part}_{each}_us": f"{name} {each}" for part, name in parts.items() for each in ("p50", "p99")}
+
+    def row(point: Point) -> list[Cell]:
+        figures = [page.number(ms_text((micros or 0) / 1e3), micros) for micros in map(point.median, names)]
+        return [Cell(point.name, point.name), *figures, Cell(point.doubted, point.doubted)]
+
+    return Table(
+        key="latency",
+        title="Latency",
+        note="Medians. Service is the time on the wire and in the server; the rest of the total passes in the client. "
+        "Each kind of operation has its total.",
+        columns=[Column("point"), *(Column(name, "ms", "number") for name in names.values()), Column("in doubt")],
+        rows=[row(point) for point in points if "service_p50_us" in point.metrics],
     )
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import textwrap
+from collections.abc import Sequence
 from pathlib import Path
 
 import matplotlib
@@ -10,6 +12,7 @@ import matplotlib
 matplotlib.use("Agg")  # no display
 
 from matplotlib import pyplot
+from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
@@ -20,8 +23,15 @@ percent = units.percent
 ms_text = units.ms_text
 ops_text = units.ops_text
 
-DPI = 200
-SIZE_INCHES = (6.4, 3.8)
+DPI = 400
+# A column of a two-column paper, so that a chart needs no scaling. A legend adds to the height.
+SIZE_INCHES = (3.3, 2.1)
+# The size of the smallest text, the mean width of its characters, and the height of its lines.
+FONT_POINTS = 7
+CHARACTER_INCHES = 0.058
+LINE_INCHES = 0.12
+LEGEND_COLUMNS_MAX = 4
+LEGEND_LINE_CHARACTERS = 48
 # Safe for colour-blind readers (Okabe and Ito), and dark enough for a white page in print.
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9")
 STYLES = ("--", "-.", ":", (0, (5, 1, 1, 1, 1, 1)))
@@ -43,9 +53,20 @@ DARK = {
 
 matplotlib.rcParams.update(
     {
-        "font.size": 10,
-        "axes.titlesize": 11,
-        "legend.fontsize": 9,
+        "font.size": FONT_POINTS,
+        "axes.labelsize": FONT_POINTS + 1,
+        "axes.titlesize": FONT_POINTS + 1,
+        "axes.titlepad": 3,
+        "axes.labelpad": 2,
+        "lines.linewidth": 1,
+        "lines.markersize": 3.5,
+        "lines.markeredgewidth": 0.8,
+        "legend.borderaxespad": 0,
+        "legend.columnspacing": 1,
+        "legend.handletextpad": 0.4,
+        "legend.labelspacing": 0.3,
+        **dict.fromkeys(("axes.linewidth", "xtick.major.width", "ytick.major.width"), 0.6),
+        **dict.fromkeys(("xtick.major.size", "ytick.major.size", "xtick.major.pad", "ytick.major.pad"), 2.5),
         "text.parse_math": False,  # labels hold users' flags, where $ is a letter
         "pdf.fonttype": 42,  # TrueType: publishers refuse the default, Type 3
         "svg.hashsalt": "batchkv",  # the same data gives the same file
@@ -70,8 +91,24 @@ def new_axes() -> tuple[Figure, Axes]:
 def plain(axes: Axes) -> None:
     """Removes the frame around the data, except for two lines and a faint grid."""
     axes.spines[["top", "right"]].set_visible(False)
-    axes.grid(True, linewidth=0.6)
+    axes.grid(True, linewidth=0.4)
     axes.set_axisbelow(True)
+
+
+def legend_below(figure: Figure, handles: Sequence[Artist] | None = None) -> None:
+    """A legend with as many columns as fit, by default of the first axes. The figure grows by its height."""
+    if handles is None:
+        handles = figure.axes[0].get_legend_handles_labels()[0]
+    if not handles:
+        return
+    labels = [textwrap.fill(str(handle.get_label()), LEGEND_LINE_CHARACTERS, break_on_hyphens=False) for handle in handles]
+    for columns in range(min(LEGEND_COLUMNS_MAX, len(handles)), 0, -1):
+        legend = figure.legend(handles, labels, loc="outside lower center", ncols=columns, frameon=False)
+        box = legend.get_window_extent()
+        if box.width <= figure.bbox.width or columns == 1:
+            figure.set_figheight(figure.get_figheight() + box.height / figure.dpi)
+            return
+        legend.remove()
 
 
 def save(figure: Figure, path: Path, warning: str = "") -> None:
@@ -80,7 +117,7 @@ def save(figure: Figure, path: Path, warning: str = "") -> None:
     A chart has no title, because a paper gives it a caption. Only a warning stands above it, so that every copy has it.
     """
     if warning:
-        figure.suptitle(warning, x=0.99, ha="right", fontsize=10, fontweight="bold", color=COLOURS[1])
+        figure.suptitle(warning, x=0.99, ha="right", fontsize=FONT_POINTS + 1, fontweight="bold", color=COLOURS[1])
     if engine := figure.get_layout_engine():
         engine.execute(figure)
     # All files get this layout. With "none", savefig would still draw each of them twice.

@@ -12,15 +12,13 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import geometric_mean
 
-from matplotlib.ticker import FuncFormatter
-
-from plots import bars, caveats, page, workload
+from plots import bars, caveats, curves, page, workload
 from plots.bars import Bar, Panel
-from plots.curves import US_TO_MS, scale_milliseconds
+from plots.curves import US_TO_MS
 from plots.page import Image, Page
 from plots.run_page import host_text
 from plots.study_tables import printed_table
-from plots.style import COLOURS, FAINT, INK, new_axes, save
+from plots.style import COLOURS, FAINT, INK, PAPER, legend_below, new_axes, save
 from plots.units import many, ms_text, ops_text
 
 FILE = "page.json"
@@ -30,7 +28,7 @@ def make(directory: Path) -> Page:
     data = json.loads((directory / FILE).read_text(encoding="utf-8"))
     runs = data["runs"]
     reasons = {
-        found["rule"]: (caveats.level(found["rule"], run["verdict"]), found["reason"])
+        found["rule"]: (caveats.kind(found, run["verdict"]), found["reason"])
         for run in runs
         for found in run.get("findings", ())
     }
@@ -55,7 +53,17 @@ def make(directory: Path) -> Page:
         folded_tables=others,
         facts=[("machine", host_text(runs[0]))],
         command=data["command"],
+        caveats=caveats.caption(_deciding_runs(data)),
     )
+
+
+def _deciding_runs(data: dict) -> list[dict]:
+    """The runs that the result rests on. `knee` overloads the store on purpose in others."""
+    runs = data["runs"]
+    best = data.get("search", {}).get("best_run")
+    if best is None:
+        return runs
+    return [run for run in runs if run["flags"].get("rate") == runs[best]["flags"].get("rate")]
 
 
 def _draw_sides(sides: list[str], runs: list[dict], directory: Path, is_interleaved: bool) -> Image:
@@ -69,37 +77,39 @@ def _draw_sides(sides: list[str], runs: list[dict], directory: Path, is_interlea
     rates = column(lambda run: run["ops_per_sec"])
     if is_interleaved:
         title = "Throughput of A and B"
-        panels = [Panel("throughput with half of the time (ops/s)", rates)]
+        panels = [Panel("throughput with half\nof the time (ops/s)", rates)]
     else:
         title = "Throughput and latency of A and B"
         latencies = column(lambda run: run["latency_us"]["p99"] * US_TO_MS)
         panels = [Panel("throughput (ops/s)", rates), Panel("p99 latency (ms)", latencies, ms_text)]
-    labels = [textwrap.fill(name, 26, max_lines=4, break_on_hyphens=False) for name in names]
+        if all(run.get("latency_parts_us") for run in runs):
+            services = column(lambda run: run["latency_parts_us"]["service"]["p99"] * US_TO_MS)
+            panels.append(Panel("p99 of wire and server (ms)", services, ms_text))
+    labels = [textwrap.fill(name, 25, max_lines=4, break_on_hyphens=False) for name in names]
     save(bars.chart(labels, panels), directory / "compare")
-    caption = f"Geometric mean of each side's {len(runs) // len(names)} runs, with the lowest and the highest. {caveats.caption(runs)}"
+    caption = f"Geometric mean of each side's {len(runs) // len(names)} runs, with the lowest and the highest."
     return page.image(directory, "compare", title, caption)
 
 
 def _draw_search(search: dict, runs: list[dict], directory: Path) -> Image:
-    """Latency over throughput, with the limit. The first run is the closed loop."""
+    """Latency over throughput, with the limit. The first run is the closed loop, which proves no latency."""
     figure, axes = new_axes()
-    name = search["percentile"].replace("p999", "p99.9")
     micros = [run["latency_us"][search["percentile"]] for run in runs]
     places = [(run["ops_per_sec"], latency * US_TO_MS) for run, latency in zip(runs, micros, strict=True)]
-    if offered := sorted(places[1:]):
-        axes.plot(*zip(*offered, strict=True), "o-", color=COLOURS[0], label="at an offered rate")
-    axes.plot(*places[0], "s", color=COLOURS[1], label="closed loop")
+    # Older files have one run for each rate.
+    medians = search.get("median_runs") or sorted(range(1, len(runs)), key=lambda run: places[run])
+    missed = [run for run in medians if any(found["rule"] == "rate-missed" for found in runs[run].get("findings", ()))]
+    curves.add_runs(axes, places[1:], COLOURS[0])
+    axes.plot(*zip(*(places[run] for run in medians)), marker="o", color=COLOURS[0], label="open loop")
+    if missed:
+        axes.plot(*zip(*(places[run] for run in missed)), "o", color=COLOURS[0], markerfacecolor=PAPER, label="offered rate missed")
     limit_ms = search["limit_us"] * US_TO_MS
     axes.axhline(limit_ms, color=FAINT, linestyle="--", label=f"limit, {ms_text(limit_ms)} ms")
     if search["best_run"] is not None:
         rate, latency = places[search["best_run"]]
-        label = f"highest within the limit, {ops_text(rate)} ops/s"
-        axes.plot(rate, latency, "o", color=INK, markersize=14, markerfacecolor="none", label=label)
-    axes.set_xlabel("throughput (ops/s)")
-    axes.set_ylabel(f"{name} latency (ms)")
-    axes.set_xlim(0, 1.08 * max(rate for rate, _ in places))
-    axes.xaxis.set_major_formatter(FuncFormatter(lambda value, _: ops_text(value)))
-    scale_milliseconds(axes.yaxis, [*micros, search["limit_us"]])
-    figure.legend(loc="outside lower center", ncols=2, frameon=False)
+        label = f"within the limit, {ops_text(rate)} ops/s"
+        axes.plot(rate, latency, "o", color=INK, markersize=8, markerfacecolor="none", label=label)
+    curves.scale_latency_over_throughput(axes, search["percentile"].replace("p999", "p99.9"), [*micros[1:], search["limit_us"]])
+    legend_below(figure)
     save(figure, directory / "knee")
-    return page.image(directory, "knee", "Latency over throughput", f"Each mark is one run. {caveats.caption(runs)}")
+    return page.image(directory, "knee", "Latency over throughput", "A mark is the median run of an offered rate, and a small dot is another run.")

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+# The kinds of operations, in the order of a mix.
+KINDS = ("read", "update", "insert", "rmw", "delete", "scan", "incr", "cas")
+
 
 def line(summaries: Iterable[dict]) -> str:
     """The properties that all these runs share. A study's axes name the others."""

@@ -110,7 +110,7 @@ def test_the_page_leads_from_the_profile_to_a_report_on_the_laptop(cloud: Experi
     login.read_until(ANNOUNCED)
     login.disconnect()
     await_no_process(cloud)
-    assert verdicts(cloud, "course") == ["VALID"] * 9
+    assert verdicts(cloud, "course") == ["VALID"] * 12
     assert "report: " in cloud.laptop.run(f"{ssh} {tail}")
     assert "<html" in cloud.laptop.run(f"cd; {copy}; cat course/report.html")
 
@@ -122,7 +122,7 @@ def test_the_page_leads_from_the_profile_to_a_report_on_the_laptop(cloud: Experi
         # tcsh's nohup leaves the output on the terminal.
         (f"nohup ./run-study.sh compare '--theta 0' '--theta 0.5' --rounds 2 -- {TIMES} {SMALL} &", "compare/report.html"),
         (f"./run-study.sh stores batchkv --rounds 1 --no-trials --hosts-file nodes -- {TIMES} {SMALL} &", "stores/report.html"),
-        (f"./run-study.sh knee --p99 100s -- {TIMES} {SMALL}", "knee/report.html"),
+        (f"./run-study.sh knee --p99 100s --repetitions 1 -- {TIMES} {SMALL}", "knee/report.html"),
     ],
     ids=["sweep", "compare", "stores", "knee"],
 )
@@ -143,6 +143,8 @@ def test_a_study_outlives_the_terminal_and_the_forwarded_agent(cloud: Experiment
     await_no_process(cloud)
     node.run(f"ls {REPOSITORY}/studies/{result}")
     assert not node.succeeds(f"grep -r --include=summary.json '\"verdict\": \"INVALID\"' {REPOSITORY}/studies")
+    if "knee" in line:
+        assert "over ssh" in node.run(f"cat {REPOSITORY}/studies/knee/1/output.log")
     if line == SWEEP:
         assert verdicts(cloud, "sweep") == ["VALID", "VALID"]
     assert "batchkv" not in node.run("ls /tmp")

@@ -17,6 +17,7 @@
     ssh_masters connections that outlive a logout
     causes      pure: the failures of several nodes -> each cause once
     preflight   asks every node for the facts that the plan needs, and copies the programs there
+    hardware    a node's memory and link speed
     supervisor  the started programs: their output as events, their logs, their end
     cluster     a replicated cluster: waits until it is complete, and keeps its status
     events      pure: the faults and changes that a run applies to its servers, their targets and outcomes
@@ -32,6 +33,9 @@
     sudo_user   builds as the user who called sudo, and gives that user the results
     passwords   pure: hides the passwords of URLs
     terminal    output for people
+    status_line the progress and the time left, on a terminal
+    live_view   the clients' lines and the events, as they happen
+    seconds     pure: each second of all clients together
     launch      one run, from Config to exit code
     kubernetes  one run on the servers of deploy/kubernetes, which are the pods of stateful_set
     command     a command line, from its words to its exit code

@@ -21,7 +21,7 @@ VALUE_FLAGS = (
     "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image", "--placement", "--assignment", "--testbed",
 )  # fmt: skip
 REPEATABLE = ("--ssh-option", "--event")
-SWITCHES = ("--local", "--tls", "--isolate", "--colocate", "--no-plots", "--details", "--strict", "--list-nodes", "--help")
+SWITCHES = ("--local", "--tls", "--isolate", "--colocate", "--no-plots", "--details", "--strict", "--fail-on-doubt", "--list-nodes", "--help")
 PLACEMENTS = ("load", "modulo")
 # Pairs of flags that exclude each other.
 EXCLUSIVE = (
@@ -35,7 +35,7 @@ RESERVED_SERVER_FLAGS = (
     "--server-index", "--servers", "--stats-file", "--resources-file",
     "--cluster", "--bootstrap", "--join", "--replicas", "--peer-listen",
 )  # fmt: skip
-RESERVED_CLIENT_FLAGS = ("--hosts", "--target", "--client", "--barrier", "--output", "--strict")
+RESERVED_CLIENT_FLAGS = ("--hosts", "--target", "--client", "--barrier", "--output", "--strict", "--fail-on-doubt")
 RESERVED_FLAGS = (*RESERVED_SERVER_FLAGS, *RESERVED_CLIENT_FLAGS, "--listen", "--port")
 
 
@@ -71,6 +71,7 @@ class Config:
     list_nodes: bool = False
     help: bool = False
     has_testbed_tasks: bool = False  # the testbed chose the tasks in `client_args`, not the user
+    fail_on_doubt: bool = False
 
     @property
     def has_namespaces(self) -> bool:
@@ -125,6 +126,7 @@ def parse(argv: list[str]) -> Config:
         plots="--no-plots" not in switches,
         details="--details" in switches,
         strict="--strict" in switches,
+        fail_on_doubt="--fail-on-doubt" in switches,
         list_nodes="--list-nodes" in switches,
     )
 

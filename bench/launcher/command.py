@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from bench.launcher import installation, kubernetes, launch, properties, usage
+from bench.launcher import installation, kubernetes, launch, live_view, properties, status_line, usage
 from bench.launcher.arguments import USAGE, Config, parse
 from bench.launcher.errors import LaunchError, reason
 from bench.launcher.passwords import hidden
@@ -30,7 +30,8 @@ def execute(argv: list[str]) -> int:
                 say(host.login_and_port)
             return 0
         run = kubernetes.run if config.kubernetes else launch.run
-        return run(config, repeatable(argv, config))
+        with status_line.shown(live_view.expected_secs(config)):
+            return run(config, repeatable(argv, config))
     except LaunchError as error:
         warn(hidden(str(error)))
         return error.exit_code

@@ -118,6 +118,10 @@ class EventRunner:
         for thread in self._threads:
             thread.start()
 
+    def outcomes_so_far(self) -> list[Outcome]:
+        """With the restarts of replaced servers. Other threads still fill them in."""
+        return [*self.outcomes, *(outcome for _, outcome in self._replaced)]
+
     def finish(self, give_up: bool = False) -> None:
         """Cancels events that have not begun, and ends pauses. Afterwards the outcomes are complete.
 
@@ -128,7 +132,7 @@ class EventRunner:
             self._given_up.set()
         for thread in (*self._threads, *(starting for starting, _ in self._replaced)):
             thread.join()
-        self.outcomes += [outcome for _, outcome in self._replaced]
+        self.outcomes = self.outcomes_so_far()
         self._replaced.clear()
         self.outcomes.sort(key=lambda outcome: outcome.event.at_secs)
         for outcome in self.outcomes:

@@ -9,7 +9,8 @@ from bench.launcher.arguments import Config
 from bench.launcher.plan import flag_value, founding_flags
 from bench.launcher.testbeds import Testbed
 
-# The client's default value.
+# The client's default values.
+WARMUP_SECS_DEFAULT = 5
 WINDOW_SECS_DEFAULT = 30.0
 SEED_DEFAULT = 1
 # Older clients lack this flag.
@@ -76,6 +77,18 @@ def window_secs(config: Config) -> float:
         return WINDOW_SECS_DEFAULT if given is None else float(given.removesuffix("s"))
     except ValueError:
         return float("inf")
+
+
+def warmup_secs(config: Config) -> float:
+    """An estimate: only the clients read all units."""
+    given = (_value(config, "--warmup-secs") or "").removesuffix("s")
+    return int(given) if given.isdecimal() else WARMUP_SECS_DEFAULT
+
+
+def summary_flags(config: Config) -> list[str]:
+    """The flags of the client that prints the run's summary and decides its exit code."""
+    switches = {"--strict": config.strict, "--fail-on-doubt": config.fail_on_doubt, "--details": config.details}
+    return [flag for flag, is_given in switches.items() if is_given]
 
 
 def _value(config: Config, name: str) -> str | None:

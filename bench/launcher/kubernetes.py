@@ -21,10 +21,11 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any
 
-from bench.launcher import flags, launch, results, signals
+from bench.launcher import flags, launch, results, signals, status_line
 from bench.launcher.arguments import Config
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.events import Event, Outcome, find_target
+from bench.launcher.live_view import ClientSteps
 from bench.launcher.plan import CLIENT_BINARY
 from bench.launcher.run_record import Record
 from bench.launcher.session import MEASURING
@@ -91,13 +92,12 @@ def check_events(config: Config, servers: int) -> None:
 
 def measure(config: Config, pods: StatefulSet, args: tuple[str, ...], record: Record) -> int:
     """Executes the load and the events, and copies the results back. Returns the run's exit code."""
-    strict = ("--strict",) if config.strict else ()
-    details = ("--details",) if config.details else ()
+    status_line.enter(status_line.Step.SERVERS)
     with resized(pods, config.servers):
         say(f"{pods.size()} pods; files: {record.run_dir}")
         # The service's address leads each connection to another pod, and the results would count those pods as one server.
         hosts = ",".join(addresses(pods.status()))
-        with load(pods, (*args, "--hosts", hosts, *strict, *details), config.tools_image) as pod:
+        with load(pods, (*args, "--hosts", hosts, *flags.summary_flags(config)), config.tools_image) as pod:
             events = Events(pods, config, record)
             try:
                 watch(pods, pod, record, events)
@@ -173,11 +173,13 @@ def log_of(record: Record) -> str:
 def watch(pods: StatefulSet, pod: str, record: Record, events: Events) -> None:
     """Shows the client's output until it ends, and begins the events with the measured window."""
     command = pods.command("logs", "--follow", pod, "--container", "client")
+    steps = ClientSteps()
     with open(log_of(record), "w", buffering=1, encoding="utf-8") as log:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
         try:
             for line in signals.interruptible(process.stdout or ()):
                 log.write(line)
+                steps.follow(line)
                 say(line.rstrip("\n"))
                 if line.startswith(MEASURING):
                     events.begin()
@@ -215,10 +217,12 @@ class Events:
         for outcome in self._outcomes:
             if self._over.wait(max(0.0, self._start + outcome.event.at_secs - time.monotonic())):
                 return
+            say(f"starting    {outcome.event.text}")
             try:
                 self._perform(outcome)
                 outcome.took = True
                 outcome.end_secs = self._now()
+                say(f"event       {outcome.event.text}")
             except LaunchError as error:
                 outcome.detail = str(error)
 

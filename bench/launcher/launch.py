@@ -10,7 +10,7 @@ import shutil
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 
@@ -28,6 +28,7 @@ from bench.launcher import (
     preflight,
     results,
     scripts,
+    status_line,
     sudo_user,
     tools,
     unknown_flags,
@@ -53,6 +54,7 @@ from bench.launcher.preflight import NodeCheck, Programs
 from bench.launcher.run_record import Record, write_whole
 from bench.launcher.session import Session
 from bench.launcher.shell import Shell, attempt_on_all, on_all, shell_for
+from bench.launcher.status_line import Step
 from bench.launcher.supervisor import NodeFailed
 from bench.launcher.terminal import say, warn
 
@@ -93,12 +95,14 @@ def run(config: Config, command: str) -> int:
     is_local = nodes[0].host is None
     minimal = is_local and config.replicas is None and not config.tls
     config, programs = prepare_programs(config, founders, minimal)
+    status_line.enter(Step.NODES)
     shells = [shell_for(node, config.ssh_options) for node in nodes]
     checks = preflight.check_all(shells, programs)
     if changes_nodes(config):
         node_links.check(shells[: linked(config, servers)])
     run_dir = results.make_run_dir(config.logs, datetime.now())
     record = Record(run_dir, command, nodes)
+    record.hardware = {check.shell.node.name: asdict(check.hardware) for check in checks}
     if config.replicas is not None:
         record.cluster = {"replicas": config.replicas, "server_args": shlex.join(config.server_args)}
     return recorded(record, lambda: measure_and_conclude(config, checks, programs, record))
@@ -153,6 +157,7 @@ def measure_and_conclude(
         except KeyboardInterrupt as signal:
             progress.interrupt = signal
             record.interrupted = True
+        status_line.enter(Step.COLLECT)
         record.failures += gather_all(shells, scratch, run_dir, progress)
         for message in causes.of_run(without_consequences(record), record.nodes):
             warn(f"FAILED: {message}")
@@ -307,6 +312,7 @@ def start_and_watch(
             changeable = node_links.changeable(shells[: linked(config, servers)], connections, config.events)
             links = undone_at_the_end.enter_context(changeable)
         announce(config, plan, record.run_dir)
+        status_line.enter(Step.SERVERS)
         return Session(config, shells, sites, plan, record, links).run()
 
 
@@ -362,7 +368,7 @@ def announce(config: Config, plan: Plan, run_dir: Path) -> None:
     counts = f"{plan.founders} server(s){as_cluster} and {len(plan.clients)} client(s)"
     say(f"{counts} {where}; files: {run_dir}")
     if len(plan.clients) > 1:
-        say(f"lines of {plan.clients[0].node.name}, one of {len(plan.clients)} clients:")
+        say(f"each second adds up all {len(plan.clients)} clients; the other lines are those of {plan.clients[0].node.name}")
 
 
 def gather_all(
@@ -413,9 +419,14 @@ def keep_events(record: Record) -> None:
 def conclude(config: Config, client: Path, record: Record) -> int:
     """Merges the results and presents them. Returns the run's exit code."""
     run_dir = record.run_dir
-    flags = {"--strict": config.strict, "--details": config.details}
-    code = results.merge(client, run_dir, *(flag for flag, is_given in flags.items() if is_given))
+    with status_line.hidden():
+        code = results.merge(client, run_dir, *flags.summary_flags(config))
+    try:
+        results.add_to_summary(run_dir, "hardware", record.hardware)
+    except LaunchError as error:
+        warn(str(error))
     if config.testbed and not record.interrupted and (run_dir / "summary.json").exists():
+        status_line.enter(Step.CALIBRATE)
         calibration.add_projection(config, config.testbed, client.parent, run_dir)
     present(config, record)
     return code
@@ -426,6 +437,7 @@ def present(config: Config, record: Record) -> None:
     keep_events(record)
     run_dir = record.run_dir
     summary = run_dir / "summary.json"
+    status_line.enter(Step.DRAW)
     # The figures are final before the packages that draw them are installed.
     if summary.exists() and (python := find_python(config)):
         if results.draw(python, installation.SOURCES, run_dir):

@@ -7,11 +7,12 @@ import ipaddress
 import os
 import random
 import socket
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.launcher import scripts
+from bench.launcher import hardware, scripts
 from bench.launcher.errors import LaunchError
+from bench.launcher.hardware import Hardware
 from bench.launcher.nodes import Node
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, Site
 from bench.launcher.shell import COPY_SECS, Shell, on_all
@@ -49,6 +50,7 @@ class NodeCheck:
     shell: Shell
     address: str
     has_programs: bool  # has the same files at the same paths, as in a shared directory
+    hardware: Hardware = field(default_factory=Hardware)
 
 
 def check_all(shells: list[Shell], programs: Programs) -> list[NodeCheck]:
@@ -61,7 +63,7 @@ def check_all(shells: list[Shell], programs: Programs) -> list[NodeCheck]:
 def _check(shell: Shell, programs: Programs) -> NodeCheck:
     host = shell.node.host
     if host is None:
-        return NodeCheck(shell, "127.0.0.1", has_programs=True)
+        return NodeCheck(shell, "127.0.0.1", has_programs=True, hardware=hardware.here())
     binaries = programs.paths(shell.node)
     name = host.data_address or host.name
     output = shell.run(scripts.preflight(name, [str(binary) for binary in binaries]))
@@ -75,7 +77,7 @@ def _check(shell: Shell, programs: Programs) -> NodeCheck:
     if not said.get("address"):
         raise LaunchError(f"{shell.node.label}: the name {name!r} does not resolve there: give its data address in a hosts file")
     own = [hashlib.sha256(binary.read_bytes()).hexdigest() for binary in binaries]
-    return NodeCheck(shell, said["address"], said.get("sha256") == " ".join(own))
+    return NodeCheck(shell, said["address"], said.get("sha256") == " ".join(own), hardware.of_answers(said))
 
 
 def _check_reachable(checks: list[NodeCheck]) -> None:

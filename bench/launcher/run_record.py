@@ -57,6 +57,8 @@ class Record:
     cluster: dict[str, object] | None = None
     # The outcome of each --event.
     outcomes: list[Outcome] = field(default_factory=list)
+    # By the name of each node, for the summary.
+    hardware: dict[str, object] = field(default_factory=dict)
 
     def write(self, exit_code: int | None = None) -> None:
         """Replaces the file; an exit code means that the run has ended."""

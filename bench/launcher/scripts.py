@@ -10,6 +10,8 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 
+from bench.launcher.seconds import HISTOGRAMS_VARIABLE
+
 # Output before this line comes from login scripts, which may not end their last line.
 BEGIN = "batchkv-begins"
 # Empty lines for login scripts that ask the user for input.
@@ -43,7 +45,7 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
     return _script(f"""\
   exec 3<&0
   cd {shlex.quote(directory)} || exit 1
-  {shlex.join(command)} </dev/null 3<&- &
+  {HISTOGRAMS_VARIABLE}=1 {shlex.join(command)} </dev/null 3<&- &
   program=$!
   (
     while read -r signal <&3; do
@@ -105,13 +107,17 @@ def check_network() -> str:
 
 
 def preflight(address_name: str, binaries: list[str]) -> str:
-    """Answers with the node's system, data address, and the hashes of the files at `binaries`."""
+    """Answers with the node's system, data address, hardware, and the hashes of the files at `binaries`."""
     name, paths = shlex.quote(address_name), shlex.join(binaries)
     return _script(f"""\
   answer() {{ printf '\\n{ANSWER} %s %s\\n' "$1" "$2"; }}
   answer system "$(uname -sm)"
   found=$(getent ahostsv4 {name} || getent ahosts {name})
   answer address "${{found%%[[:space:]]*}}"
+  answer memory "$(grep MemTotal /proc/meminfo)"
+  read -r _ link _ < <(PATH=$PATH:/usr/sbin:/sbin ip -o address show to "${{found%%[[:space:]]*}}" 2>/dev/null)
+  answer megabits "$(cd "/sys/class/net/$link" 2>/dev/null && [ -n "$(ls -d device lower_*/device 2>/dev/null)" ] && cat speed 2>/dev/null)"
+  answer shaping "$(for kind in qdisc class; do PATH=$PATH:/usr/sbin:/sbin tc $kind show dev "$link"; done 2>/dev/null | tr '\\n' ' ')"
   sums=
   for path in {paths}; do
     sum=$(sha256sum "$path" 2>/dev/null)

@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
 
 from bench.launcher.arguments import Config
 from bench.launcher.cluster import Cluster
 from bench.launcher.errors import LaunchError
-from bench.launcher.event_runner import ENDS, EventRunner, Links
+from bench.launcher.event_runner import EventRunner, Links
 from bench.launcher.flags import client_seed
+from bench.launcher.live_view import ClientLines, EventLines
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Plan, Program, Site, restarted
 from bench.launcher.run_record import Record
 from bench.launcher.shell import Shell
-from bench.launcher.supervisor import CLIENT_ERROR, READY, Exit, Line, NodeFailed, Supervisor
+from bench.launcher.supervisor import READY, Exit, Line, NodeFailed, Supervisor
 from bench.launcher.terminal import say, warn
 
 READY_SECS = 30
 # The time limit for the other clients to write their results after a program has failed.
 GRACE_SECS = 10
+# An event is shown at most this late.
+SHOW_EVENTS_SECS = 0.1
 # The start of the line by which a client announces its measured window.
 MEASURING = "measuring for "
 # The exit code of a server that the cluster has declared dead; it can join again as a new one.
@@ -51,6 +55,7 @@ class Session:
         self._cluster: Cluster | None = None
         if config.replicas is not None:
             self._cluster = Cluster.of(config.replicas, plan, sites[0], shells[0])
+        self._event_lines = EventLines(is_replicated=self._cluster is not None)
         self._runner = EventRunner(
             config.events,
             client_seed(config),
@@ -126,43 +131,42 @@ class Session:
 
     def _keep_events(self) -> None:
         self._record.outcomes = self._runner.outcomes
+        self._event_lines.show(self._runner.outcomes)
         for outcome in self._runner.outcomes:
-            if outcome.took:
-                is_fatal = outcome.event.action in ENDS and self._cluster is None
-                remark = ": no other server has these records; use --replicas 3" if is_fatal else ""
-                say(f"event       {outcome.event.text}{remark}")
-                if delay := outcome.delay():
-                    warn(delay)
-            else:
+            if not outcome.took:
                 warn(f"the event {outcome.event.text!r} did not take effect: {outcome.detail}")
+            elif delay := outcome.delay():
+                warn(delay)
+
+    def _next_event(self, deadline: float) -> Line | Exit | None:
+        """As the supervisor's. Meanwhile it shows the effects of --event."""
+        while True:
+            event = self._supervisor.next_event(min(deadline, time.monotonic() + SHOW_EVENTS_SECS))
+            self._event_lines.show(self._runner.outcomes_so_far())
+            if event or time.monotonic() >= deadline:
+                return event
 
     def _watch(self) -> list[NodeFailed]:
-        """Shows the first client's progress until all clients have ended. Returns the nodes that failed.
-
-        A blank line ends the progress. The first client's own summary follows it; it is not shown, because the merged
-        summary contains more. An error ends the progress, too: the report of the failure has it.
-        """
-        first: Node = self._plan.clients[0].node
-        shown: Node | None = first
-        waiting = {program.node for program in self._plan.clients}
+        """Shows the progress until all clients have ended. Returns the nodes that failed."""
+        clients = [program.node for program in self._plan.clients]
+        lines = ClientLines(clients)
+        waiting = set(clients)
         failures: list[NodeFailed] = []
-        deadline: float | None = None
-        while waiting and (event := self._supervisor.next_event(deadline)):
+        deadline = math.inf
+        while waiting and (event := self._next_event(deadline)):
             if isinstance(event, Line):
-                if event.node == first and event.text.startswith(MEASURING):
+                if event.node == clients[0] and event.text.startswith(MEASURING):
                     self._runner.begin()
-                if event.node == shown and event.text and not event.text.startswith(CLIENT_ERROR):
-                    say(event.text)
-                elif event.node == shown:
-                    shown = None
+                lines.show(event.node, event.text)
                 continue
             if event.node.role == "server" and self._is_replaced_by_event(event.code):
                 self._runner.start_again(event.node.index)
                 continue
             waiting.discard(event.node)
+            lines.end(event.node)
             if not event.as_told and (event.node.role == "server" or event.code != 0):
                 failures.append(self._ended_badly(event.node, event.code))
-                deadline = deadline or time.monotonic() + GRACE_SECS
+                deadline = min(deadline, time.monotonic() + GRACE_SECS)
         silent = f"did not end within {GRACE_SECS} s after another program failed"
         failures += [self._supervisor.failure(node, silent) for node in waiting]
         # A client that outlived the servers would blame them.

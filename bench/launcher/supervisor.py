@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from bench.launcher import scripts
+from bench.launcher import scripts, seconds
 from bench.launcher.errors import SSH_FAILURE, LaunchError, reason
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Program, again
@@ -134,9 +134,10 @@ class _Running:
                     # The signal may have stopped the program within a line.
                     self.log.write(raw.removesuffix(SUSPENDED))
                     continue
-                self.log.write(raw)
+                readable = seconds.without_histogram(raw)
+                self.log.write(readable)
+                self.tail.append(_text(readable))
                 text = _text(raw)
-                self.tail.append(text)
                 self.is_ready = self.is_ready or text.startswith(READY)
                 self._events.put(Line(self.node, text))
         finally:

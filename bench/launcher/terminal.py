@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,7 +16,13 @@ from bench.launcher import installation
 
 NAME = installation.RUN_NAME
 
+# Back to the start of the line, which is deleted.
+CLEAR = "\r\x1b[K"
+
 _log: Path | None = None
+# The line that stays below all others on a terminal. The lock guards it, and keeps other lines out of it.
+_status = ""
+_writing = threading.RLock()
 
 
 def say(text: str) -> None:
@@ -39,6 +46,15 @@ def draw(text: str) -> None:
         _write(text, sys.stdout)
 
 
+def set_status(text: str) -> None:
+    """Replaces the last line of a terminal. An empty text removes it."""
+    global _status
+    with _writing:
+        if text != _status:
+            draw(CLEAR + text)
+        _status = text
+
+
 @contextmanager
 def copied_to(log: Path | None) -> Iterator[None]:
     """Also appends the lines that the block prints to a file; with None to no file."""
@@ -55,8 +71,9 @@ def run_shown(command: list[str], stream: TextIO, **options: Any) -> int:  # noq
     """Runs a program whose output is for people, and returns its exit code.
 
     Programs fail when they write to a closed terminal. So a process that outlives its terminal relays their output to `stream`.
+    So does one with a status line, which that output would run into.
     """
-    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN and not _status:
         return subprocess.run(command, check=False, **options).returncode
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace", **options) as program:
         try:
@@ -70,7 +87,11 @@ def run_shown(command: list[str], stream: TextIO, **options: Any) -> int:  # noq
 
 def _print(text: str, stream: TextIO) -> None:
     global _log
-    _write(f"{text}\n", stream)
+    with _writing:
+        status = _status
+        set_status("")
+        _write(f"{text}\n", stream)
+        set_status(status)
     if _log is None:
         return
     try:

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from bench.launcher import installation
+from bench.launcher import installation, status_line
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.plan import SERVER_BINARY
 from bench.launcher.sudo_user import as_owner_of
@@ -118,7 +118,9 @@ def build(programs: Iterable[str], minimal: bool = False) -> Path:
     is_whole = _is_whole(directory / SERVER_BINARY)
     minimal = minimal and not is_whole
     if not (minimal or is_whole) or not all((directory / program).exists() for program in programs):
-        note(first_build_text(len(os.sched_getaffinity(0)), minimal))
+        cores = len(os.sched_getaffinity(0))
+        note(first_build_text(cores, minimal))
+        status_line.enter(status_line.Step.BUILD, _first_build_secs(cores, minimal))
     flags = [word for program in programs for word in ("--package", PACKAGES.get(program, program))]
     if minimal:
         flags.append("--no-default-features")
@@ -137,9 +139,13 @@ def _is_whole(server: Path) -> bool:
 
 def first_build_text(cores: int, minimal: bool) -> str:
     """A message for users who wait for the first build."""
-    # More cores than this do not make the build faster.
-    minutes = FIRST_BUILD_CPU_SECS[minimal] / min(cores, 6) / 60
+    minutes = _first_build_secs(cores, minimal) / 60
     return f"compiling batchkv, once; with {cores} core(s) this takes about {math.ceil(minutes)} min"
+
+
+def _first_build_secs(cores: int, minimal: bool) -> float:
+    # More cores than this do not make the build faster.
+    return FIRST_BUILD_CPU_SECS[minimal] / min(cores, 6)
 
 
 def _target_directory() -> Path:

@@ -82,6 +82,7 @@ Input and output:
   --no-plots           skip the plots and the report
   --details            print the whole summary: latency in parts, servers, nodes, every check
   --strict             exit with 3 when the run is only QUALIFIED
+  --fail-on-doubt      exit with 3 when a figure is in doubt; a shared machine is no doubt
   --list-nodes         print the machines that would be used, one per line, and do nothing else;
                        prints nothing if all programs would run on this machine
   -h, --help           a summary, or this text
@@ -92,5 +93,5 @@ Examples:
   {RUN} --replicas 3 --event '10s kill leader' --event '15s restart'
 
 Exit codes: 0 the run's verdict is VALID or QUALIFIED, 1 INVALID or failed, 2 wrong usage,
-3 QUALIFIED with --strict.
+3 QUALIFIED with --strict, or a doubt with --fail-on-doubt.
 """

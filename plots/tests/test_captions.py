@@ -21,21 +21,23 @@ def point(qualified: int = 0, invalid: int = 0, **values: object) -> Point:
 
 
 def test_every_rule_has_the_weight_that_the_documents_give_it() -> None:
-    """Summaries do not report a rule's weight. Another test compares the documents' table with the client's."""
-    table = (CHECKOUT / "docs/results.md").read_text().split("| **QUALIFIED** | |")[1].split("\n\n")[0]
-    qualifying, notes = (set(re.findall(r"^\| `([\w-]+)`", rows, re.MULTILINE)) for rows in table.split("| **notes** | |"))
-    assert (qualifying, notes) == (set(caveats.CLAUSES), set(caveats.NOTES))
+    """Older summaries do not report a rule's weight. Another test compares the documents' table with the client's."""
+    table = (CHECKOUT / "docs/results.md").read_text().split("| **INVALID** | |")[1].split("\n\n")[0]
+    groups = [group.split("\n", 1) for group in table.split("\n| **")[1:]]
+    titles = {rule: title for title, rows in groups for rule in re.findall(r"^\| `([\w-]+)`", rows, re.MULTILINE)}
+    expected = dict.fromkeys(caveats.CLAUSES, "QUALIFIED** | **the setting** |") | dict.fromkeys(caveats.NOTES, "notes** | |")
+    assert titles == expected | {rule: f"QUALIFIED** | **a doubt about the {figure}** |" for rule, figure in caveats.DOUBTS.items()}
 
 
 def test_a_caption_counts_the_runs_of_a_caveat_that_not_all_have() -> None:
     rules = (["shared-machine", "unsteady"], ["stalled", "stalled", "shared-machine"])
     runs = [{"verdict": "QUALIFIED", "findings": [{"rule": rule} for rule in each]} for each in rules]
-    assert caveats.caption(runs) == "Caveats: clients and servers shared a machine; a server stalled (1 of 2 runs)."
+    assert caveats.caption(runs) == "Doubt about the throughput and latency: a server stalled (1 of 2 runs). Setting: clients and servers shared a machine."
 
 
 def test_a_caption_names_misses_and_another_store_on_the_clients_machine() -> None:
     run = {"verdict": "QUALIFIED", "hit_rate": 0.5, "flags": {"target-options": ""}, "per_server": [{"address": "redis://127.0.0.1:1"}]}
-    assert caveats.caption([run]) == "Caveat: clients and servers shared a machine. Hit rate: 50 %."
+    assert caveats.caption([run]) == "Setting: clients and servers shared a machine. Hit rate: 50 %."
     assert caveats.caption([run | {"verdict": "VALID"}]) == caveats.caption([run])
 
 
@@ -72,7 +74,7 @@ def test_a_chart_of_a_study_names_invalid_runs_but_no_other_verdict(tmp_path: Pa
     data = Study("s", "S", "sweep", True, 3, 3, "", [point(qualified=1, tasks=1), point(invalid=1, tasks=2)], [], 0)
     (picture,) = study_figures.draw_all(data, tmp_path)
     chart = (tmp_path / f"{picture.name}.svg").read_text()
-    assert "1 INVALID run left out" in chart and "QUALIFIED" not in chart and "Hollow marks" in picture.caption
+    assert "1 INVALID run left out" in chart and "QUALIFIED" not in chart and "in doubt" not in chart
 
 
 def timed_study() -> Study:
@@ -88,13 +90,6 @@ def test_the_percentiles_of_a_category_stand_side_by_side() -> None:
     ((_, figure),) = study_figures.latency(timed_study())
     pyplot.close(figure)
     assert len({x for line in figure.axes[0].get_lines() for x in line.get_xdata()}) == 3 * 4
-
-
-def test_the_points_of_the_frontier_have_labels() -> None:
-    data = timed_study()
-    ((_, figure),) = study_figures.throughput_latency(data)
-    pyplot.close(figure)
-    assert [text.get_text() for text in figure.axes[0].texts] == [each.name for each in data.points]
 
 
 def test_no_line_breaks_between_a_number_and_its_unit(tmp_path: Path) -> None:

@@ -146,13 +146,13 @@ def test_a_course_report_has_the_peak_its_nodes_and_a_curve_for_each_split(tmp_p
         return summary(flags["servers"], flags["clients"], ops_per_sec=1000 * flags["servers"] + 10 * flags.get("tasks", 0))
 
     page = studied("course --quick", 4, tmp_path, run)
-    assert "do not fit the nodes and were left out: 8" in page.notices[0]
-    assert column(page, "Peak throughput", "point") == ["split 2+2, tasks 4"]
+    assert "do not fit the nodes and were left out: 10" in page.notices[0]
+    assert column(page, "Peak throughput", "point") == ["split 2+2, tasks 128, batch-size 1"]
     assert column(page, "Nodes at the peak", "machine CPU %") == ["25"] * 4
     assert column(page, "Nodes at the peak", "Gbit/s out") == ["0.04"] * 4
     assert column(page, "Throughput by servers and clients", "ops/s") == ["1,000", "2,000"]
-    assert column(page, "Throughput by tasks", "1+1") == ["1,010", "1,040"]
-    charts = ["throughput-split-servers-and-clients", "utilisation", "throughput-batch-size", "throughput-tasks"]
+    assert column(page, "Throughput by tasks", "1+1") == ["1,010", "1,080", "2,280"]
+    charts = ["climb", "throughput-split-servers-and-clients", "throughput-batch-size", "throughput-tasks", "utilisation"]
     assert [image.name for image in page.images] == charts and page.folded_images
     assert len(page.tables) == 5 and "100 % of linear scaling" in page.sentences[1]
     for name in ("throughput-batch-size", "throughput-tasks"):
@@ -189,20 +189,20 @@ def test_a_point_needs_a_projection_in_most_of_its_runs() -> None:
 
 
 @pytest.mark.parametrize("verdict", ["QUALIFIED", "INVALID"])
-def test_caveats_are_in_captions_and_invalid_is_in_the_chart(verdict: str, tmp_path: Path) -> None:
+def test_caveats_stand_once_and_invalid_is_in_the_chart(verdict: str, tmp_path: Path) -> None:
     rules = ["refused"] * (verdict == "INVALID") + ["shared-machine", "link-full"]
     checked = [{"rule": rule, "outcome": "spoke", "on": ""} for rule in rules] + [{"rule": "lost-writes", "outcome": "not-asked", "on": ""}]
     run = summary(1, 1) | {"verdict": verdict, "findings": [{"rule": rule, "reason": rule} for rule in rules], "checked": checked}
     (tmp_path / "summary.json").write_text(json.dumps(run))
     (tmp_path / "throughput.csv").write_text("second,ops\n1,100\n")
     page, _ = run_page.make(tmp_path, None)
-    assert column(page, "Checks", "outcome") == ["failed", "caveat", "note"][-len(rules) :]
+    assert column(page, "Checks", "outcome") == ["failed", "setting", "note"][-len(rules) :]
     chart = (tmp_path / "throughput.svg").read_text()
     if verdict == "INVALID":
         assert verdict in chart and page.first_fault == (verdict, "refused")
     else:
         assert verdict not in chart and page.first_fault is None
-        assert page.images[0].caption.endswith("Caveat: clients and servers shared a machine.")
+        assert page.caveats == "Setting: clients and servers shared a machine." and "shared" not in page.images[0].caption
 
 
 def test_a_caption_names_the_load_that_no_axis_shows(tmp_path: Path) -> None:

@@ -82,7 +82,7 @@ def test_the_best_point_names_its_rivals() -> None:
     assert text[0].startswith(
         "The highest measured throughput is 10 M ops/s (9.9 M to 10.1 M), with tasks 1."
     )
-    assert "1 other point's interval overlaps" in text[1]
+    assert "1 other point's range overlaps" in text[1]
 
 
 def test_failures_are_said_or_their_absence() -> None:

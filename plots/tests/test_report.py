@@ -71,23 +71,22 @@ def test_the_page_says_what_is_not_in_the_curves(made: Path) -> None:
     assert "batch size 1,024, tasks 1, repetition 2: " in page and "--no-such-flag" in page
     assert "The study is not complete: 10 of 11 runs are done." in page
     assert "9 runs, unsteady. The check for steady throughput needs ten seconds" in page
-    assert "points have too few runs for an interval" in page
+    assert "points have a single run" in page
 
 
-def test_a_qualified_point_has_its_own_mark(small: Path) -> None:
+def test_a_point_in_doubt_has_its_own_mark(small: Path) -> None:
     """The mark is hollow: it is filled with the paper's colour."""
 
-    def marks(qualified: int) -> str:
-        content = json.loads((small / "study.json").read_text())
-        for point in content["points"]:
-            point |= {"valid": 1, "qualified": 0}
-        content["points"][0]["qualified"] = qualified
-        (small / "study.json").write_text(json.dumps(content))
+    def marks(rule: str) -> str:
+        rows = [json.loads(line) for line in (small / "results.jsonl").read_text().splitlines()]
+        for summary in filter(None, (row["summary"] for row in rows)):
+            summary |= {"verdict": "QUALIFIED", "findings": [{"rule": rule, "reason": ""}]}
+        (small / "results.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
         assert report(small).returncode == 0
         return (small / "throughput-tasks.svg").read_text()
 
     hollow = f"fill: {style.PAPER}; stroke: {style.COLOURS[0]}"
-    assert hollow in marks(qualified=1) and hollow not in marks(qualified=0)
+    assert hollow in marks("crowded") and hollow not in marks("shared-machine")
 
 
 def test_a_cut_off_line_is_reported(small: Path) -> None:

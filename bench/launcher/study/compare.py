@@ -23,6 +23,7 @@ import subprocess
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
+from itertools import cycle
 from pathlib import Path
 from statistics import median
 
@@ -33,8 +34,12 @@ from bench.launcher.study import default_load, description, interleaved, measure
 from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate, of_ratios
 from bench.launcher.study.description import Labelled, Mislabelled
 from bench.launcher.study.measurement import Summary
+from bench.launcher.study.metrics import METRICS
+from bench.launcher.study.tables import median_of
 from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.terminal import say
+from plots import caveats
+from plots.units import ms_text
 
 # As many as a summary has.
 COMMIT_DIGITS = 12
@@ -221,9 +226,14 @@ def measure(sides: dict[str, Side], common: list[str], probes: dict[str, Summary
             check_unchanged(name, probes[name], run, summary)
             say(
                 f"round {number} of {count}  {name} {summary['ops_per_sec']:>14,.0f} ops/s  {summary['verdict']}  "
-                f"p99 {summary['latency_us']['p99'] / 1e3:.3f} ms  {summary['in_progress_mean']:,.0f} in flight"
+                f"p99 {summary['latency_us']['p99'] / 1e3:.3f} ms  {summary['in_progress_mean']:,.0f} in flight{_doubts(summary)}"
             )
     return runs
+
+
+def _doubts(summary: Summary) -> str:
+    doubted = caveats.doubted([summary])
+    return f"  in doubt: {doubted}" if doubted else ""
 
 
 def measure_interleaved(
@@ -260,6 +270,8 @@ def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
     labelled = {*description.differing(sides["A"].label, sides["B"].label)} - {"target"}
     if names := sorted(labelled - {"bin-dir", *a, *b}):
         said.append(f"the summaries do not report {', '.join(names)}, so they do not confirm that difference")
+    if len({"latency_by_kind_us" in summary for summary in first.values()}) > 1:
+        said.append("one side's client is of 0.1.1 or older and overstates the total latency: compare the service times")
     loads = [median(summary["in_progress_mean"] for summary in summaries) for summaries in own.values()]
     if max(loads) > LOAD_RATIO_MAX * min(loads) and not load_is_labelled(sides, first):
         said.append(f"the load is unequal: A had {loads[0]:,.0f} operations in flight and B {loads[1]:,.0f}; try a lower --in-flight")
@@ -276,6 +288,7 @@ def conclude(runs: list[Summary], allowed: float | None, latency_allowed: float 
         f"B's {name} latency is {found.inverse.ratio:.3f} times A's ({found.inverse.interval_text}): {found.verdict}"
         for name, found in latencies.items()
     ]
+    said += _service_sentences(runs)
     gated = [] if allowed is None else [(throughput, allowed)]
     if latency_allowed is None and allowed is not None:
         latency_allowed = max(allowed, LATENCY_ALLOWED)
@@ -283,6 +296,18 @@ def conclude(runs: list[Summary], allowed: float | None, latency_allowed: float 
         gated += [(found, 1 - 1 / (1 + latency_allowed)) for found in latencies.values()]
     code = gate(gated)
     return [*said, *([GATE_TEXTS[code]] if gated else []), str(throughput)], code
+
+
+def _service_sentences(runs: list[Summary]) -> list[str]:
+    """Each side's total beside its time on the wire and in the server."""
+    if not all(run.get("latency_parts_us") for run in runs):
+        return []
+
+    def millis(name: str, part: str) -> str:
+        own = [run for run, side_name in zip(runs, cycle(ORDER)) if side_name == name]
+        return ", ".join(f"{each} {ms_text(median_of(METRICS[f'{part}_{each}_us'], own) / 1e3)} ms" for each in PERCENTILES)
+
+    return [f"{name}'s latency: {millis(name, 'latency')}; on the wire and in the server: {millis(name, 'service')}" for name in "AB"]
 
 
 def conclude_interleaved(runs: list[Summary], allowed: float | None) -> tuple[list[str], int]:

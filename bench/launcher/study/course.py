@@ -1,4 +1,7 @@
-"""Pure: the tables of the studies `record` and `course`. They are printed, and study.json passes them to the report."""
+"""Pure: the tables of the studies `record` and `course`. They are printed, and study.json passes them to the report.
+
+A study without tables of its own prints `points`.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,13 @@ from bench.launcher.study.plan import Definition
 from bench.launcher.study.progress import describe
 from bench.launcher.study.study_dir import Row
 from bench.launcher.study.tables import THROUGHPUT, median_of
-from plots import deployment, record_steps
+from plots import caveats, deployment, record_steps
 from plots.units import hit_rate_text, ms_text, ops_text
 
 UNKNOWN = "–"
 # The grids of `course`.
 SPLITS, BATCH_SIZE, TASKS = "servers and clients", "batch size", "tasks"
+STANDARD_JOB = "tasks and batch size"
 
 
 @dataclass(frozen=True)
@@ -107,7 +111,8 @@ class Result:
 
     @property
     def shown_latencies(self) -> dict[str, str]:
-        return {f"{name} ms": self._median_text(f"latency_{name}_us", lambda micros: ms_text(micros / 1e3)) for name in ("p50", "p99")}
+        metrics = {"p50": "latency_p50_us", "p99": "latency_p99_us", "service p50": "service_p50_us", "service p99": "service_p99_us"}
+        return {f"{name} ms": self._median_text(metric, lambda micros: ms_text(micros / 1e3)) for name, metric in metrics.items()}
 
     @property
     def checks(self) -> dict[str, str]:
@@ -125,6 +130,14 @@ def _results(definition: Definition, rows: list[Row]) -> Iterator[Result]:
 
 def _without(point: Point, *axes: str) -> str:
     return describe({name: value for name, value in point.items() if name not in axes})
+
+
+def points(definition: Definition, rows: list[Row]) -> Table:
+    shown = []
+    for result in _results(definition, rows):
+        checks = result.checks | {"hottest / mean": "", "in doubt": caveats.doubted(result.runs)}
+        shown.append({"point": describe(result.point)} | result.shown_rates | result.shown_latencies | checks)
+    return Table("Points", "Medians. Service is the time on the wire and in the server.", shown)
 
 
 def record(definition: Definition, rows: list[Row]) -> list[Table]:
@@ -147,12 +160,12 @@ def record(definition: Definition, rows: list[Row]) -> list[Table]:
 
 
 def course(definition: Definition, rows: list[Row]) -> list[Table]:
-    """The peak with its nodes, the splits, and the two sweeps."""
+    """The peak with its nodes, the splits, and the sweeps."""
     results = list(_results(definition, rows))
     tables = [
         *_peak([result for result in results if result.runs]),
         _splits([result for result in results if result.part == SPLITS]),
-        *(_sweep(part, [result for result in results if result.part == part]) for part in (BATCH_SIZE, TASKS)),
+        *(_sweep(part, [result for result in results if result.part == part]) for part in (BATCH_SIZE, TASKS, STANDARD_JOB)),
     ]
     return [table for table in tables if table.rows]
 
@@ -175,11 +188,14 @@ def _peak(results: list[Result]) -> list[Table]:
     point = {"point": describe(top.point)}
     peak = point | top.rates | top.latencies | top.checks
     shown_peak = point | top.shown_rates | top.shown_latencies | top.checks | {"limited by": deployment.bottleneck(run)}
+    # No page is wide enough for these too. The table of splits has them.
+    shown_peak |= {"service p50 ms": "", "hottest / mean": ""}
     nodes = [_node(node, run) for node in deployment.nodes(run)]
     shown_nodes = [node | {"scaled in": "", "scaled out": ""} for node in nodes]
+    hardware = f" Hardware: {text}." if (text := deployment.hardware(run)) else ""
     return [
         Table("Peak throughput", "The point with the highest median.", [peak], [shown_peak]),
-        Table("Nodes at the peak", f"Of the peak's median run. {deployment.nodes_note(run)}", nodes, shown_nodes),
+        Table("Nodes at the peak", f"Of the peak's median run. {deployment.nodes_note(run)}{hardware}", nodes, shown_nodes),
     ]
 
 

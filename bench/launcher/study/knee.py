@@ -1,76 +1,54 @@
-"""Finds the highest rate that keeps a percentile of the latency below a limit, within 3 % of the highest throughput.
+"""Finds the highest rate that keeps a percentile of the latency below a limit, and draws latency over throughput.
 
-The first run has no rate and finds the highest throughput. Each further one halves the range of possible rates. Words after -- are
-flags of batchkv-client, for example --hosts HOST:PORT or --target redis://HOST:PORT; without them a server is started.
+A closed loop finds the highest throughput. Open loops then measure the curve, narrow the limit's rate to 3 % of that throughput,
+and repeat the rates on both sides. Words after -- are flags of each run, which uses the same nodes as any other. With
+--hosts HOST:PORT or --target redis://HOST:PORT among them, one client on this machine measures that store.
 """
 
 from __future__ import annotations
 
 import argparse
 import re
-from contextlib import ExitStack
-from dataclasses import dataclass, field
+import shlex
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
-from bench.launcher import properties
+from bench.launcher import installation, properties, sudo_user
+from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import UsageError
 from bench.launcher.study import (
-    default_load,
+    arguments,
     description,
+    knee_search,
     logout,
     measurement,
     progress,
-    servers,
     time_estimate,
     turns_page,
 )
 from bench.launcher.study.description import Labelled
-from bench.launcher.terminal import say
-from plots.units import ms_text, ops_text
+from bench.launcher.study.knee_search import Point, Search
+from bench.launcher.study.measurement import InvalidRun, Summary
+from bench.launcher.study.presets import QUICK_RECORDS, TESTBED_WARMUP_SECS_MIN
+from bench.launcher.study.study_dir import LOG
+from bench.launcher.terminal import copied_to, say
+from plots import caveats
+from plots.units import many, ms_text, ops_text
 
 PERCENTILES = ("p50", "p90", "p95", "p99", "p999")
 MICROS = {"us": 1.0, "ms": 1e3, "s": 1e6}
-# The end of the search, as a share of the highest throughput, and the share of a rate that must be reached.
-STEP = 0.03
-REACHED = 0.99
-# The first run, and halvings of the range until it is below STEP.
-RUNS_MAX = 7
+# A closed loop refuses these flags.
+OPEN_LOOP_FLAGS = ("linger", "arrivals")
+# A store that cannot keep up may break these rules. Such a run is INVALID, and only ends the curve.
+OVERLOAD_RULES = {"failed", "nothing-measured", "refused", "unknown", "counts-not-told", "served-otherwise", "wrong-mix"}
+# The usual number of runs without repetitions.
+RUNS_USUAL = 11
+# Aliases for scripts that import them from this module.
+STEP, REACHED, RUNS_MAX = knee_search.STEP, knee_search.REACHED, knee_search.RUNS_MAX
 
-
-@dataclass(frozen=True)
-class Point:
-    """A run: the offered rate (0: as fast as possible), the throughput, and the percentile."""
-
-    rate: float
-    throughput: float
-    latency_us: float
-
-
-@dataclass
-class Search:
-    """Pure: the measured points, and the rate to measure next."""
-
-    limit_us: float
-    points: list[Point] = field(default_factory=list)
-
-    def is_good(self, point: Point) -> bool:
-        return point.latency_us <= self.limit_us and point.throughput >= REACHED * point.rate
-
-    @property
-    def best(self) -> Point | None:
-        """The fastest run below the limit."""
-        return max(filter(self.is_good, self.points), key=lambda point: point.throughput, default=None)
-
-    def next_rate(self) -> float | None:
-        """None: the search is over."""
-        if not self.points:
-            return 0.0
-        highest = self.points[0].throughput
-        low = self.best.throughput if self.best else 0.0
-        # Noise may make a lower rate fail than one that was good.
-        failed = [point.rate for point in self.points[1:] if not self.is_good(point) and point.rate > low]
-        high = min([highest, *failed])
-        return (low + high) / 2 if high - low > STEP * highest else None
+# Executes a run with these flags and the directory for its files.
+Start = Callable[[list[str], Path], Summary]
 
 
 def duration(text: str) -> float:
@@ -81,51 +59,155 @@ def duration(text: str) -> float:
     return float(found[1]) * MICROS[found[2]]
 
 
-def main(argv: list[str]) -> int:
-    own, flags = measurement.split(argv)
+def _parse(own: list[str]) -> argparse.Namespace:
     parser = measurement.parser("knee", __doc__ or "")
     limits = parser.add_mutually_exclusive_group(required=True)
     for name in PERCENTILES:
         limits.add_argument(f"--{name}", type=duration, metavar="TIME", help="the limit, like 5ms")
-    typed = parser.parse_args(own)
+    parser.add_argument("--quick", action="store_true", help="short runs with few records")
+    for flag, text in (
+        ("--repetitions", f"runs of each rate next to the limit ({knee_search.REPETITIONS})"),
+        ("--secs", "seconds that each run measures (10, with --quick 2)"),
+        ("--warmup-secs", "seconds before the measured ones (2, with --quick 1)"),
+        ("--name", "the study's name, below --studies (knee)"),
+        ("--server-args", "flags for every batchkv-server, in one quoted string"),
+        ("--client-args", "flags for every batchkv-client, in one quoted string"),
+    ):
+        parser.add_argument(flag, type=partial(arguments.convert, flag), help=text)
+    return parser.parse_args(own)
+
+
+def _run_flags(typed: argparse.Namespace, given: list[str]) -> list[str]:
+    """The flags after --, with those of the study that they leave open."""
+    given = [*given, *description.split(typed.client_args or "")]
+    own = description.label_of(measurement.SHORT)
+    if typed.quick:
+        own |= {"secs": "2", "warmup-secs": "1", "records": str(QUICK_RECORDS)}
+    label = description.label_of(given)
+    if "testbed" in label:
+        own["warmup-secs"] = str(TESTBED_WARMUP_SECS_MIN)
+    chosen = {"secs": typed.secs, "warmup-secs": typed.warmup_secs, "server-args": typed.server_args}
+    own |= {name: str(value) for name, value in chosen.items() if value is not None}
+    return [*given, *(word for name, value in own.items() if name not in label for word in (f"--{name}", value))]
+
+
+def main(argv: list[str]) -> int:
+    own, flags = measurement.split(argv)
+    typed = _parse(own)
+    flags = _run_flags(typed, flags[len(measurement.SHORT) :])
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
     property_files, pairs, others = properties.split(flags)
     given = properties.read(property_files, pairs, Path)
     if "rate" in description.label_of(flags) or given.get("target", "0").strip() != "0":
         raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
-    has_server = bool({"hosts", "target"} & description.label_of(others).keys())
-    if not has_server:
+    has_store = bool({"hosts", "target"} & description.label_of(others).keys())
+    if not has_store:
         properties.refuse_stores([f"{key}={value}" for key, value in given.items()])
-    logout.announce(progress.duration(RUNS_MAX * time_estimate.of_run(flags)))
-    programs, files = measurement.programs(typed), turns_page.new_directory(typed.studies.absolute(), "knee")
-    runs: dict[str, measurement.Summary] = {}
-    search = Search(getattr(typed, percentile))
-    with ExitStack() as stack:
-        if not has_server:
-            server = stack.enter_context(servers.running("batchkv", programs))
-            flags = [*server.words, *flags]
-        while (rate := search.next_rate()) is not None:
-            offered = ["--rate", f"{rate:.2f}"] if rate else []
-            summary = measurement.run_client(programs, [*flags, *offered], files / str(len(search.points)))
-            runs[f"{len(runs)}: {' '.join(offered) or 'closed loop'}"] = summary
-            check(runs, offered)
-            flags = [*flags, *default_load.pinned(flags, summary)]
-            point = Point(rate, summary["ops_per_sec"], summary["latency_us"][percentile])
-            search.points.append(point)
-            say(f"{point.throughput:>14,.0f} ops/s  {percentile} {point.latency_us / 1e3:>9.3f} ms  {summary['in_progress_mean']:>9,.0f} in flight  {'good' if search.is_good(point) else ''}")
-    write_page(files, argv, search, percentile, runs)
-    drawn(search, percentile)
-    say(conclusion(search, percentile))
+    search = Search(getattr(typed, percentile), repetitions=typed.repetitions or knee_search.REPETITIONS)
+    runs: dict[str, Summary] = {}
+    with logout.connected([] if has_store else [parse_launcher_args(flags)]):
+        logout.announce(progress.duration((RUNS_USUAL + 2 * (search.repetitions - 1)) * time_estimate.of_run(flags)))
+        start = _starter(typed, flags, has_store)
+        files = turns_page.new_directory(typed.studies.absolute(), typed.name or "knee")
+        with copied_to(files / LOG):
+            try:
+                _measure(search, percentile, flags, start, files, runs)
+            finally:
+                if search.curve:
+                    write_page(files, argv, search, percentile, runs)
+                sudo_user.hand_over(files)
+            drawn(search, percentile)
+            say(conclusion(search, percentile))
     return int(search.best is None)
 
 
-def check(runs: dict[str, measurement.Summary], offered: list[str]) -> None:
+def _measure(search: Search, percentile: str, flags: list[str], start: Start, files: Path, runs: dict[str, Summary]) -> None:
+    """Adds each run to `search` and `runs`, so that they outlast an error."""
+    clients = 1
+    while (rate := search.next_rate()) is not None:
+        # --rate is that of each client.
+        offered = ["--rate", f"{rate / clients:.2f}"] if rate else []
+        words = [*flags, *offered] if rate else without_open_loop_flags(flags)
+        summary = _run(start, words, files / str(len(runs)))
+        name = f"{len(runs)}: {' '.join(offered) or 'closed loop'}"
+        check(runs | {name: summary}, offered)
+        runs[name] = summary
+        clients = max(clients, summary["clients"])
+        search.points.append(_point(rate, summary, percentile))
+        say(_run_line(search, percentile, summary))
+
+
+def _starter(typed: argparse.Namespace, flags: list[str], has_store: bool) -> Start:
+    if has_store:
+        return partial(measurement.run_client, measurement.programs(typed))
+    has_programs = {"bin-dir", "kubernetes"} & description.label_of(flags).keys()
+    programs = [] if has_programs else ["--bin-dir", str(measurement.programs(typed))]
+    return lambda words, files: measurement.run_cluster(installation.LAUNCHER, [*words, *programs], files)
+
+
+def without_open_loop_flags(flags: list[str]) -> list[str]:
+    """Also removes them from a quoted string of flags."""
+    kept = []
+    words = iter(flags)
+    for word in words:
+        name, equals, value = word.partition("=")
+        if name.lstrip("-") == "client-args":
+            kept += [name, _without_in_text(value if equals else next(words, ""))]
+        elif word.startswith("-") and " " in word and any(f"-{flag}" in word for flag in OPEN_LOOP_FLAGS):
+            kept.append(_without_in_text(word))
+        elif not word.startswith("-") or name.lstrip("-") not in OPEN_LOOP_FLAGS:
+            kept.append(word)
+        elif not equals:
+            next(words, "")
+    return kept
+
+
+def _without_in_text(text: str) -> str:
+    return shlex.join(without_open_loop_flags(description.split(text)))
+
+
+def _run(start: Start, words: list[str], files: Path) -> Summary:
+    """Raises a LaunchError for an INVALID run, unless its rate was too high."""
+    try:
+        return start(words, files)
+    except InvalidRun as invalid:
+        rules = _rules(invalid.summary)
+        faults = {rule for rule in rules if caveats.level(rule, "INVALID") == caveats.INVALID}
+        if "rate-missed" in rules and faults <= OVERLOAD_RULES and invalid.summary["latency_us"]:
+            return invalid.summary
+        raise
+
+
+def _rules(summary: Summary) -> set[str]:
+    return {found["rule"] for found in summary.get("findings", ())}
+
+
+def _point(rate: float, summary: Summary, percentile: str) -> Point:
+    has_kept_up = not {"rate-missed", "dropped-arrivals"} & _rules(summary)
+    return Point(rate, summary["ops_per_sec"], summary["latency_us"][percentile], has_kept_up)
+
+
+def _run_line(search: Search, percentile: str, summary: Summary) -> str:
+    point = search.points[-1]
+    if not point.rate:
+        remark = "closed loop, no proof of a latency"
+    elif not point.has_kept_up:
+        remark = f"missed {point.rate:,.0f} ops/s" + (", INVALID" if summary["verdict"] == "INVALID" else "")
+    else:
+        remark = "good" if search.is_good(point) else "over the limit"
+    latency = f"{percentile} {point.latency_us / 1e3:>9.3f} ms"
+    return f"{point.throughput:>14,.0f} ops/s  {latency}  {summary['in_progress_mean']:>9,.0f} in flight  {remark}"
+
+
+def check(runs: dict[str, Summary], offered: list[str]) -> None:
     """Raises Mislabelled unless the last run differs from the first one only by the offered rate."""
-    described = [description.describe(run) for run in runs.values()]
-    last = Labelled("the last run", description.label_of(offered) or {"rate": "none"}, described[-1])
+    summaries = list(runs.values())
+    if summaries[-1]["verdict"] == "INVALID":  # its summary may be incomplete
+        return
+    last = Labelled("the last run", description.label_of(offered) or {"rate": "none"}, description.describe(summaries[-1]))
     description.check_label(last)
     # -numClients and -batchSize bound the operations in flight only in a closed loop.
-    description.check_no_more(Labelled("the first run", {}, described[0]), last, ["in-flight"])
+    description.check_no_more(Labelled("the first run", {}, description.describe(summaries[0])), last, ["in-flight"])
 
 
 def conclusion(search: Search, percentile: str) -> str:
@@ -134,27 +216,36 @@ def conclusion(search: Search, percentile: str) -> str:
     return f"knee {search.best.throughput:.2f} ops/s with {percentile} of {search.best.latency_us / 1e3:.3f} ms"
 
 
-def write_page(files: Path, argv: list[str], search: Search, percentile: str, runs: dict[str, measurement.Summary]) -> None:
+def write_page(files: Path, argv: list[str], search: Search, percentile: str, runs: dict[str, Summary]) -> None:
     name = percentile.replace("p999", "p99.9")
     limit = f"{name} latency below {ms_text(search.limit_us / 1e3)} ms"
-
-    def figures(point: Point) -> str:
-        return f"{ops_text(point.throughput)} ops/s, with a {name} of {ms_text(point.latency_us / 1e3)} ms"
-
     best = search.best
-    sentences = [
-        f"The highest throughput within the limit is {figures(best)}." if best else f"No rate keeps the {limit}.",
-        f"The closed loop reached {figures(search.points[0])}.",
-    ]
-    chart = {"percentile": percentile, "limit_us": search.limit_us, "best_run": search.points.index(best) if best else None}
-    settings = turns_page.settings_table({"first run": next(iter(runs.values()))})
+    result = f"No rate keeps the {limit}."
+    if best:
+        repeated = search.runs_at(best.rate)
+        result = (
+            f"The highest throughput within the limit is {ops_text(best.throughput)} ops/s, with a {name} of "
+            f"{ms_text(best.latency_us / 1e3)} ms. At that rate {sum(map(search.is_good, repeated))} of "
+            f"{many(len(repeated), 'run')} kept the limit."
+        )
+    closed_loop = f"The closed loop reached {ops_text(search.points[0].throughput)} ops/s. Its latency omits stalls, so it is not drawn."
+    notices = [] if search.next_rate() is None else ["The search ended early, so this result is not final."]
+    chart = {
+        "percentile": percentile,
+        "limit_us": search.limit_us,
+        "best_run": search.points.index(best) if best else None,
+        "median_runs": list(map(search.points.index, search.curve)),
+    }
+    settings = turns_page.settings_table(dict(zip(("first run", "first open loop"), runs.values())))
     title = f"Highest throughput with a {limit}"
-    turns_page.write(files, ["knee", *argv], sentences, [], runs, settings, title=title, chart={"search": chart})
+    turns_page.write(files, ["knee", *argv], [result, closed_loop], notices, runs, settings, title=title, chart={"search": chart})
 
 
 def drawn(search: Search, percentile: str) -> None:
-    """Draws latency over throughput, as bars."""
-    longest = max(point.latency_us for point in search.points)
+    """Draws latency over throughput, as bars. They end at twice the limit, unless the whole curve lies beyond that."""
+    latencies = [point.latency_us for point in search.curve]
+    longest = min(max(latencies, default=0), 2 * max(search.limit_us, min(latencies, default=0)))
     say(f"\n{'ops/s':>14}  {percentile}")
-    for point in sorted(search.points, key=lambda point: point.throughput):
-        say(f"{point.throughput:>14,.0f}  {'#' * max(1, round(50 * point.latency_us / longest))} {point.latency_us / 1e3:.3f} ms")
+    for point in search.curve:
+        bar = "#" * 49 + ">" if point.latency_us > longest else "#" * max(1, round(50 * point.latency_us / longest))
+        say(f"{point.throughput:>14,.0f}  {bar} {point.latency_us / 1e3:.3f} ms")

@@ -19,6 +19,7 @@ from bench.launcher.passwords import hidden
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.study import (
     arguments,
+    course,
     labels,
     logout,
     presets,
@@ -158,6 +159,8 @@ def conclude(typed: Arguments, folder: StudyDir, ended: str | None) -> int:
     definition = folder.definition
     lines = [*preset.table(definition, folder.rows)] if preset.table else []
     lines += [line for table in preset.report_tables(definition, folder.rows) for line in table.lines()]
+    if not lines and folder.rows:
+        lines += course.points(definition, folder.rows).lines()
     if lines:
         say("\n".join(("", tables.heading(folder.rows), *lines)))
     counts = Counter(row["verdict"] for row in folder.rows)

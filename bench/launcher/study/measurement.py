@@ -23,13 +23,22 @@ from bench.launcher.study.programs import digests
 from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.study.turns_parser import TurnsParser
 from bench.launcher.terminal import say, warn
+from plots import caveats
 
 OVERWRITE_WARNING = re.compile(r"^warning: .* that no benchmark wrote.*", re.MULTILINE)
 OVERWRITE_DECLINED = "the benchmark did not start, and wrote no record"
+# The exit code of a run that --strict or --fail-on-doubt rejects.
+NOT_VALID = 3
 Summary = dict[str, Any]
 # Gets the line by which the client announces its measured window.
 WindowHook = Callable[[str], None]
 SHORT = ("--secs", "10", "--warmup-secs", "2")
+
+
+class InvalidRun(LaunchError):
+    def __init__(self, summary: Summary, files: Path) -> None:
+        super().__init__(f"a run is INVALID, see {files}: {summary['reasons'][0]}")
+        self.summary = summary
 
 
 def parser(name: str, text: str, *aliases: str) -> argparse.ArgumentParser:
@@ -96,7 +105,7 @@ def run_cluster(launcher: Path, words: list[str], files: Path, on_start: Process
 
 def require_valid(summary: Summary, files: Path) -> Summary:
     if summary["verdict"] == "INVALID":
-        raise LaunchError(f"a run is INVALID, see {files}: {summary['reasons'][0]}")
+        raise InvalidRun(summary, files)
     return summary
 
 
@@ -143,6 +152,8 @@ def run(
     if not summary.is_file():
         raise LaunchError(f"{' '.join(map(hidden, command))} failed: {complaint(complaints)}")
     found: Summary = json.loads(summary.read_text(encoding="utf-8"))
+    if running.returncode == NOT_VALID and "--fail-on-doubt" in command and (doubted := caveats.doubted([found])):
+        raise LaunchError(f"--fail-on-doubt: a run's {doubted} cannot be trusted, see {files / 'output.log'}")
     return found
 
 

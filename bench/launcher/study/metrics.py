@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from plots import deployment
+from plots.workload import KINDS
 
 Summary = dict[str, Any]
 # The course record as published: its rate, its nodes (m510), and its workload in the words of a summary.
@@ -43,6 +44,11 @@ class Metric:
 
 def _latency(name: str) -> Metric:
     return Metric(lambda run: run["latency_us"][name])
+
+
+def _percentiles(key: str, name: str) -> dict[str, Metric]:
+    """Of a part of the latency, or of a kind of operation."""
+    return {f"{name}_p50_us": Metric(lambda run: run[key][name]["p50"]), f"{name}_p99_us": Metric(lambda run: run[key][name]["p99"])}
 
 
 def _with_events(read: Callable[[Summary], Any]) -> Metric:
@@ -116,4 +122,9 @@ METRICS = {
     "clients_used": Metric(lambda run: deployment.counts(run)["clients"], of_invalid=True),
     # Operations in flight, as measured.
     "in_progress_mean": Metric(lambda run: run["in_progress_mean"]),
+    "latency_p90_us": _latency("p90"),
+    # The time on the wire and in the server, and with --server-time the server's part of it.
+    **_percentiles("latency_parts_us", "service"),
+    **_percentiles("latency_parts_us", "server"),
+    **{name: metric for kind in KINDS for name, metric in _percentiles("latency_by_kind_us", kind).items()},
 }

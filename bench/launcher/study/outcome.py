@@ -68,6 +68,8 @@ class Outcome:
             return (verdict, None) if verdict in VERDICTS else ("FAILED", "it left no summary.json with a verdict")
         if verdict == "INVALID" and not server_failed:
             return verdict, None
+        if verdict == "QUALIFIED" and self.summary and not self.reason:  # --strict or --fail-on-doubt
+            return "FAILED", " ".join([f"exit code {self.exit_code}:", *self.summary.get("reasons", [])[:1]]).rstrip(":")
         return "FAILED", self.reason or f"exit code {self.exit_code}"
 
 

@@ -146,6 +146,8 @@ def parts(kind: str, quick: bool, room: Room, given: Axes, secs: int) -> dict[st
             axes["tasks"] = _testbed_tasks(axes, room.testbed_tasks)
     for name, values in given.items():
         having = [axes for axes in grids.values() if name in axes]
+        if kind == "course" and len(values) > 1:  # its other grids hold this axis still
+            having = [axes for axes in having if len(axes[name]) > 1]
         for axes in having or grids.values():
             axes[name] = values
     return grids
@@ -173,11 +175,13 @@ def course_report(quick: bool, room: Room) -> Grids:
     every_node = f",{room.nodes}+{room.nodes}" if room.colocated and room.nodes else ""
     splits = f"split=1+1,2+2,2+4,2+6,4+2,4+4{every_node}"
     curves = "split=1+1,2+2,4+4" if quick else splits
-    return {
+    # Both sweeps start at one unbatched task. With more load, a full link would make them flat.
+    grids: Grids = {
         course.SPLITS: (splits,),
-        course.BATCH_SIZE: (curves, "batch-size=64,4096" if quick else "batch-size=64..16384*4"),
-        course.TASKS: (curves, "tasks=1,4" if quick else "tasks=1,4,16,64,128,256"),
+        course.BATCH_SIZE: (curves, "batch-size=1,64,8192" if quick else "batch-size=1,8,64,512,2048,8192", "tasks=1"),
+        course.TASKS: (curves, "tasks=1,8,128" if quick else "tasks=1,4,16,64,128,256", "batch-size=1"),
     }
+    return grids if quick else grids | {course.STANDARD_JOB: (splits, "tasks=128", "batch-size=8192")}
 
 
 def scaling(quick: bool, room: Room) -> Grids:

@@ -11,12 +11,10 @@ from bench.launcher.study.axes import Point, text_of
 from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.outcome import COUNTED
 from bench.launcher.study.plan import Run
-from bench.launcher.terminal import draw, say
-from plots import deployment
+from bench.launcher.terminal import CLEAR, draw, say
+from plots import caveats, deployment
 
 BAR_LETTERS = 30
-# Back to the begin of the line, which is deleted.
-CLEAR = "\r\x1b[K"
 
 
 class Progress:
@@ -72,6 +70,8 @@ def result(row: dict[str, Any]) -> str:
     figure = "" if ops is None else f" {ops / 1e6:.3f} M ops/s"
     if figure and (projected := METRICS["scaled_throughput"].of(row["summary"])):
         figure += f", projected {projected / 1e6:.1f} M"
+    if figure and (doubted := caveats.doubted([row["summary"]])):
+        figure += f", in doubt: {doubted}"
     failure = f": {row['failure']}" if row["failure"] else ""
     if row["verdict"] == "INVALID" and row["reasons"]:
         failure = f": {row['reasons'][0]}"

@@ -50,6 +50,10 @@ class Run:
     def latency_ms(self, name: str) -> float:
         return float(self.summary["latency_us"][name]) / 1e3
 
+    def service_ms(self, name: str) -> float | None:
+        parts = self.summary.get("latency_parts_us")
+        return parts["service"][name] / 1e3 if parts else None
+
     def store_micros(self) -> float | None:
         return None if self.store_cores is None else 1e6 * self.store_cores / self.ops_per_sec
 
@@ -124,6 +128,8 @@ def speed_of(row: Row, first: Row) -> dict[str, str]:
         f"of {first.name}": f"{median(row.rates) / median(first.rates):.3f}",
         "p50, ms": row.median_text(lambda run: run.latency_ms("p50")),
         "p99, ms": row.median_text(lambda run: run.latency_ms("p99")),
+        "service p50, ms": row.median_text(lambda run: run.service_ms("p50")),
+        "service p99, ms": row.median_text(lambda run: run.service_ms("p99")),
         "store CPU, µs/op": row.median_text(Run.store_micros),
         "client CPU, µs/op": row.median_text(Run.client_micros),
     }
@@ -178,7 +184,7 @@ def reasons(rows: list[Row]) -> list[tuple[str, str]]:
     listed = [("FAILED", f"{row.name}: {failure}") for row in rows for failure in dict.fromkeys(row.failures)]
     for rule, stores in found.items():
         name, (verdict, reason) = min(stores.items(), key=lambda item: VERDICTS.index(item[1][0]))
-        listed.append((caveats.level(rule, verdict), f"{rule}, for {', '.join(stores)}. In a run of {name}: {reason}"))
+        listed.append((caveats.kind({"rule": rule}, verdict), f"{rule}, for {', '.join(stores)}. In a run of {name}: {reason}"))
     return listed
 
 

@@ -234,7 +234,7 @@ def _statistics(rows: list[Row]) -> dict[str, Any]:
         del known["scaled_throughput"], known["record_ratio"]
     return {
         **{verdict.lower(): verdicts.count(verdict) for verdict in VERDICTS},
-        "metrics": {name: estimate(values) for name, values in known.items() if values},
+        "metrics": {name: estimate(values) | {"values": values} for name, values in known.items() if values},
     }
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+import io
 import json
 import shlex
 import tempfile
@@ -14,7 +16,9 @@ from bench.launcher.run_record import write_whole
 from bench.launcher.study.course import Table
 from bench.launcher.study.description import describe, differing
 from bench.launcher.study.measurement import Summary
+from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.report import report
+from plots import caveats
 
 
 def new_directory(studies: Path, name: str) -> Path:
@@ -51,12 +55,13 @@ def write(
     title: str = "",
     chart: dict[str, object] | None = None,
 ) -> None:
-    """Writes page.json and report.html. `argv` are the words after run-study.sh; `chart` has the keys that `plots.turns` draws."""
+    """Writes page.json, results.csv and report.html. `argv` are the words after run-study.sh; `chart` has the keys that `plots.turns` draws."""
     has_latencies = not (chart or {}).get("interleaved")
     rows = [
         {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
         | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in run["latency_us"] if has_latencies}
-        | {"verdict": run["verdict"]}
+        | (_service(run) if has_latencies else {})
+        | {"verdict": run["verdict"], "in doubt": caveats.doubted([run]) if has_latencies else ""}
         for name, run in runs.items()
     ]
     content = {
@@ -65,8 +70,24 @@ def write(
         "sentences": sentences,
         "notices": notices,
         **(chart or {}),
-        "tables": [Table("Runs", "In the order in which they ran.", rows).to_json(), settings.to_json()],
+        "tables": [Table("Runs", "In the order in which they ran. Service is the time on the wire and in the server.", rows).to_json(), settings.to_json()],
         "runs": list(runs.values()),
     }
     write_whole(directory / "page.json", json.dumps(content, indent=1) + "\n")
+    write_whole(directory / "results.csv", _csv(runs))
     report(directory)
+
+
+def _service(run: Summary) -> dict[str, str]:
+    micros = {each: METRICS[f"service_{each}_us"].of(run) for each in ("p50", "p99")}
+    return {f"service {each} ms": f"{value / 1e3:,.3f}" for each, value in micros.items() if value is not None}
+
+
+def _csv(runs: dict[str, Summary]) -> str:
+    """A row for each run, with the figures that the results.csv of any study has. `rate` is that of each client."""
+    written = io.StringIO()
+    lines = csv.writer(written, lineterminator="\n")
+    lines.writerow(["run", "verdict", "rate", *METRICS])
+    for name, run in runs.items():
+        lines.writerow([name, run["verdict"], run.get("flags", {}).get("rate"), *(metric.of(run) for metric in METRICS.values())])
+    return written.getvalue()

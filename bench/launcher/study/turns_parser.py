@@ -17,7 +17,7 @@ COLUMNS = 80
 EXAMPLES = {
     "compare": ("main HEAD --fail-on-regression 3%", "'--engine partitioned' '--engine dashmap'", "main HEAD --interleaved"),
     "stores": ("", "batchkv redis -- --secs 5"),
-    "knee": ("--p99 5ms",),
+    "knee": ("--p99 5ms", "--p99 20ms -- --replicas 3 --arrivals poisson", "--p99 5ms -- --target redis://127.0.0.1:6379"),
     "replication-cost": ("",),
     "idle": ("",),
 }

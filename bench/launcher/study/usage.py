@@ -35,8 +35,8 @@ Runs the benchmark over a grid of flags with repetitions, and writes studies/NAM
 A study goes on if you log out. To resume an interrupted study, type the same command again.
 
 Studies for a course report:
-  course                 peak throughput; each node's CPU, memory and network; throughput by
-                         servers and clients, batch size and tasks
+  course                 the climb from one unbatched task to the peak; each node's CPU, memory
+                         and network; throughput by servers and clients, batch size and tasks
   record                 four deployments of eight nodes, and the course record;
                          without nodes it uses --testbed m510, which needs root
 

@@ -33,7 +33,7 @@ def test_a_pod_is_deleted_and_the_results_come_home(kubectl: Path) -> None:
     with start(kubectl, "--servers", "4", "--event", "0s stop leader", "--tasks", "8") as run:
         output, errors = run.communicate(timeout=PATIENCE_SECS)
     assert (run.returncode, errors) == (0, "")
-    assert output.endswith("measuring for 30 s\nnode0 median 5 op/s\n\ntotal 5 op/s\n")
+    assert output.endswith("event       0s stop leader\nnode0 median 5 op/s\n\ntotal 5 op/s\n")
     summary = json.loads((kubectl.parent / "logs" / "latest" / "summary.json").read_text())
     (event,) = summary["events"]
     assert (event["took"], event["server"]) == (True, 1)

@@ -123,7 +123,7 @@ def test_a_wrong_study_file_is_refused(tmp_path: Path, text: str, named: str) ->
 @pytest.mark.parametrize(
     ("study", "quick", "whole"),
     [("scaling", 12, 28), ("load", 9, 27), ("skew", 10, 28), ("replication", 15, 75), ("faults", 9, 36), ("elastic", 9, 13),
-        ("kubernetes", 7, 7), ("record", 4, 4), ("course", 18, 72)],
+        ("kubernetes", 7, 7), ("record", 4, 4), ("course", 24, 84)],
 )
 def test_quick_studies_are_small_and_whole_ones_cover_a_course_report(study: str, quick: int, whole: int) -> None:
     assert len(define(f"{study} --quick").points) == quick
@@ -180,9 +180,14 @@ def test_the_steps_to_the_record_run_the_standard_job() -> None:
     assert define("record").flags == {"secs": 30, "warmup-secs": 5} and "records" not in study.flags
 
 
+def test_other_values_of_a_sweep_of_course_leave_its_other_grids_alone() -> None:
+    parts = define("course tasks=2,4").parts
+    assert [axes.get("tasks") for axes in parts.values()] == [None, [1], [2, 4], [128]]
+
+
 def test_a_testbed_gets_fewer_tasks_unless_they_are_typed() -> None:
     testbed = replace(LAPTOP, nodes=8, testbed_tasks=2)
-    assert define("course", testbed).parts["tasks"]["tasks"] == [1, 2, 4, 8]
+    assert define("course", testbed).parts["tasks and batch size"]["tasks"] == [8]
     assert define("knobs", testbed).parts["tasks"]["tasks"] == [2, 1, 4, 8]
     assert define("load", testbed).parts["load"]["tasks"] == [1, 2, 4, 8, 16, 32, 64]
     assert define("course tasks=128", testbed).parts["tasks"]["tasks"] == [128]

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import csv
 import math
 import random
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -77,6 +79,33 @@ def test_the_knee_of_a_queue_is_found(capacity: float, share: float) -> None:
     assert share - 0.035 <= search.best.throughput / capacity <= share
 
 
+def searched(measure: Callable[[float, Search], Point]) -> Search:
+    """The closed loop reaches 1 M ops/s, far below the limit of 50 ms."""
+    search = Search(50e3, [Point(0, 1e6, 6e3)])
+    while (rate := search.next_rate()) is not None:
+        search.points.append(measure(rate, search))
+    return search
+
+
+def test_a_closed_loop_proves_nothing_and_the_curve_is_whole() -> None:
+    search = searched(lambda rate, _: Point(rate, rate, 781e3))
+    assert search.best is None and search.curve[0].rate < 2e3 and search.curve[-1].rate == 1e6
+
+
+def test_open_loops_may_beat_the_closed_one() -> None:
+    assert searched(lambda rate, _: Point(rate, min(rate, 4e6), 1)).best.rate == pytest.approx(4e6, rel=0.03)
+
+
+@pytest.mark.parametrize("odd_rate", [400e3, 850e3])
+def test_one_odd_run_decides_no_rate(odd_rate: float) -> None:
+    def measure(rate: float, search: Search) -> Point:
+        is_odd = rate == odd_rate and not search.runs_at(rate)
+        return Point(rate, rate, 1 if (rate <= 5e5) != is_odd else 1e6)
+
+    search = searched(measure)
+    assert 470e3 <= search.best.rate <= 500e3 and len(search.runs_at(search.best.rate)) == 3
+
+
 def test_a_limit_that_no_rate_keeps_ends_the_search() -> None:
     search = Search(limit_us=1)
     while (rate := search.next_rate()) is not None:
@@ -122,9 +151,15 @@ def loads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         tasks = "128" if given.keys() & {"rate", "in-flight"} else {"4": "16"}.get(given.get("threads"), "8")
         flags = {"tasks": tasks, "batch-size": "2048", "window": "1"} | given
         seen.append(flags["tasks"])
-        rate = float(flags.get("rate", 1e6))
+        clients = int(flags.get("clients", 1))
+        rate = 1e6
+        if "rate" in flags:
+            rate = clients * float(flags["rate"])
+            flags["rate-load"] = "true"
+        else:
+            assert not flags.keys() & {"linger", "arrivals"}
         latency = {"p50": 100, "p99": rate / 100}
-        nodes = {"clients": 1, "per_server": [{}]}
+        nodes = {"clients": clients, "per_server": [{}]}
         return nodes | {"flags": flags, "ops_per_sec": rate, "latency_us": latency, "in_progress_mean": 1, "verdict": "VALID"}
 
     monkeypatch.setattr(measurement, "programs", lambda _: Path())
@@ -141,7 +176,26 @@ def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, loa
     assert turns.make(tmp_path / "compare").images and f"B: {b}".replace("--", "- -") in (tmp_path / "compare/compare.svg").read_text()
 
 
-def test_knee_keeps_the_load_of_its_first_run_and_has_a_chart(loads: list[str], tmp_path: Path) -> None:
-    assert knee.main(["--p99", "5ms", "--studies", str(tmp_path), "--", "--hosts", "mock:1"]) == 0
-    assert set(loads) == {"8"}
-    assert turns.make(tmp_path / "knee").images and "within the limit, 500 k ops/s" in (tmp_path / "knee/knee.svg").read_text()
+def test_knee_offers_each_client_its_share_and_has_a_chart_and_a_table(loads: list[str], tmp_path: Path) -> None:
+    flags = ["--local", "--clients", "2", "--linger", "0", "--client-args", "--arrivals poisson --seed 3"]
+    assert knee.main(["--p99", "5.5ms", "--studies", str(tmp_path), "--", *flags]) == 0
+    assert turns.make(tmp_path / "knee").images and "within the limit, 550 k ops/s" in (tmp_path / "knee/knee.svg").read_text()
+    rows = list(csv.DictReader((tmp_path / "knee/results.csv").read_text().splitlines()))
+    assert len(rows) == len(loads) and [row["rate"] for row in rows].count("275000.00") == 3
+
+
+@pytest.mark.parametrize(("rule", "goes_on"), [("unknown", True), ("wrong-values", False)])
+@pytest.mark.usefixtures("loads")
+def test_knee_outlasts_an_overload_but_no_other_fault(rule: str, goes_on: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    sound_run = measurement.run_client
+
+    def run(programs: Path, words: list[str], files: Path) -> dict:
+        summary = sound_run(programs, words, files)
+        if "--rate" in words and summary["ops_per_sec"] > 8e5:
+            summary |= {"verdict": "INVALID", "reasons": [rule], "findings": [{"rule": rule}, {"rule": "rate-missed"}]}
+        return measurement.require_valid(summary, files)
+
+    monkeypatch.setattr(measurement, "run_client", run)
+    with nullcontext() if goes_on else pytest.raises(measurement.InvalidRun):
+        assert knee.main(["--p99", "1s", "--studies", str(tmp_path), "--", "--hosts", "mock:1"]) == 0
+    assert ("ended early" in (tmp_path / "knee/page.json").read_text()) != goes_on
