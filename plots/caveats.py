@@ -25,6 +25,7 @@ CLAUSES = {
     "hidden-stalls": "a closed loop omitted stalls",
     "latency-does-not-fit": "latency and throughput disagree with Little's law",
     "rate-missed": "the offered rate was not reached",
+    "client-dominates": "most of it was the client's own lateness",
     "dropped-arrivals": "some offered operations were never answered",
     "clock-set": "a client's system clock was changed",
     "clients-limit": "the client limited the throughput",
@@ -36,7 +37,7 @@ BOTH = "throughput and latency"
 # The figure that each of these rules puts in doubt, for the files of older programs. The other rules of CLAUSES are the setting.
 DOUBTS = {
     **dict.fromkeys(("crowded", "cpu-quota", "client-stutters", "server-stutters", "missing-replicas", "stalled"), BOTH),
-    **dict.fromkeys(("latency-does-not-fit", "dropped-arrivals"), "latency"),
+    **dict.fromkeys(("latency-does-not-fit", "client-dominates", "dropped-arrivals"), "latency"),
     "hidden-stalls": "latency percentiles",
     "rate-missed": "offered rate and latency",
 }

@@ -64,8 +64,9 @@ def mark(rows: Iterable[Axes], events: Sequence[RunEvent]) -> None:
     """Draws a line at each event in every pair of axes, with its number above the first. The legend of those axes names it."""
     for index, axes in enumerate(rows):
         for number, event in enumerate(events, start=1):
-            axes.axvline(event.begin, color=FAINT, linestyle=":", label=f"{number}: {event.name}")
-            if event.end - event.begin > MOMENT_SECS:
+            lasts = event.end - event.begin > MOMENT_SECS
+            axes.axvline(event.begin, color=FAINT, linestyle=":", label=f"{number}: {event.name}" + (", shaded" if lasts else ""))
+            if lasts:
                 axes.axvspan(event.begin, event.end, color=FAINT, alpha=0.15, linewidth=0)
             if index == 0:
                 axes.annotate(str(number), (event.begin, 1), xycoords=("data", "axes fraction"), ha="center", va="bottom")

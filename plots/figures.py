@@ -92,7 +92,7 @@ def draw_latency(counts: Counter[int], note: str, path: Path) -> None:
 
 
 def draw_latency_by_kind(kinds: dict[str, Counter[int]], note: str, path: Path) -> None:
-    """A percentile curve for each kind of operation."""
+    """A percentile curve for each kind of operation. A mix has at most five."""
     figure, axes = new_axes()
     ends = [
         _add_percentile_curve(axes, counts, label=kind, color=colour, linestyle=line)

@@ -13,8 +13,9 @@ from plots.units import ms_text, ops_text, percent
 WORK_AXES = (
     "theta", "mix", "ttl", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
 )  # fmt: skip
-# Axes along which the offered load can grow.
-LOAD_AXES = {"tasks", "batch-size", "window", "rate", "clients", "client-args"}
+# Axes along which the offered load can grow. A line of latency over throughput follows the first that its grid sweeps.
+LOAD_AXES_IN_ORDER = ("rate", "tasks", "window", "batch-size", "clients", "connections", "client-args")
+LOAD_AXES = set(LOAD_AXES_IN_ORDER)
 
 # Only for scripts that import them. Reports take the bottleneck and the crowding from a run's verdict.
 HOT = 1.1  # a hot server's share over the mean

@@ -18,7 +18,7 @@ from matplotlib.figure import Figure
 from plots import bars, curves, deployment, findings, study
 from plots.curves import US_TO_MS
 from plots.study import Point, Run, Study
-from plots.style import COLOURS, FAINT, INK, PAPER, SIZE_INCHES, legend_below, new_axes, plain, save
+from plots.style import COLOURS, FAINT, INK, SIZE_INCHES, legend_below, new_axes, plain, save
 from plots.units import many
 
 # Metric, its name in a legend, and its factor to the drawn unit.
@@ -30,8 +30,6 @@ LATENCIES = (
 )
 CEILING = "skew's ceiling"
 THEORY = "in theory"
-# A line of latency over throughput follows the first of these axes that its grid sweeps.
-LOAD_AXES = ("rate", "tasks", "window", "batch-size", "clients", "connections")
 FRONTIER = "frontier"
 # Only for scripts that import them.
 FRONTIER_LABELS_MAX = 6
@@ -145,8 +143,9 @@ def throughput_latency(data: Study) -> Drawn:
     loaded = [(part, points) for part, points in grids if _load_axis(points)]
     for index, (part, points) in enumerate(loaded or [(part, points) for part, points in grids if len(points) >= 3]):
         axis = _load_axis(points)
-        lines = f"A line joins its points by rising {study.axis_name(axis)}. " if axis else ""
-        for percentile, name in (("p99", FRONTIER), ("p50", f"{FRONTIER}-p50")):
+        lines = f"A line joins its points in the order of {study.axis_name(axis)}. " if axis else ""
+        names = {"p99": FRONTIER, "p50": f"{FRONTIER}-p50"} if axis else {"p99": FRONTIER}
+        for percentile, name in names.items():
             if all(point.median(f"latency_{percentile}_us") for point in points):
                 title = titled(f"{percentile} latency over throughput", part)
                 drawn = Picture(file_name(name, part if index else ""), title, lines + _marks(points), points)
@@ -155,7 +154,7 @@ def throughput_latency(data: Study) -> Drawn:
 
 def _load_axis(points: list[Point]) -> str:
     """Empty if the points do not vary the load."""
-    return next((axis for axis in LOAD_AXES if axis in study.swept(points)), "")
+    return next((axis for axis in findings.LOAD_AXES_IN_ORDER if axis in study.swept(points)), "")
 
 
 def _latency_over_throughput(points: list[Point], axis: str, percentile: str) -> Figure:
@@ -269,7 +268,7 @@ def _shares_of_runs(axes: Axes, servers: int, runs: list[Run]) -> None:
         colour, marker = curves.look(server)
         parts = [run.summary["per_server"][server] for run in ordered]
         shares = [part["share"] * 100 for part in parts]
-        style: dict[str, Any] = {"marker": marker, "linestyle": "", "markerfacecolor": PAPER}
+        style: dict[str, Any] = {"marker": marker, "linestyle": ""}
         axes.plot(thetas, shares, color=colour, label=f"server {server}", **style)
         expected = [part.get("expected_share") for part in parts]
         if None not in expected:

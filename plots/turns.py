@@ -110,6 +110,14 @@ def _draw_search(search: dict, runs: list[dict], directory: Path) -> Image:
         label = f"within the limit, {ops_text(rate)} ops/s"
         axes.plot(rate, latency, "o", color=INK, markersize=8, markerfacecolor="none", label=label)
     curves.scale_latency_over_throughput(axes, search["percentile"].replace("p999", "p99.9"), [*micros[1:], search["limit_us"]])
+    best = search["best_run"]
+    if best is not None and curves.LOG_RATIO * places[best][0] < axes.get_xlim()[1]:  # else the search is one blot at the axis
+        rates = [rate for rate, _ in places[1:] if rate]
+        as_text = axes.xaxis.get_major_formatter()
+        axes.set_xlim(0.7 * min(rates), 1.3 * max(rates))
+        axes.set_xscale("log")
+        axes.xaxis.set_major_formatter(as_text)
+        axes.xaxis.set_minor_formatter("")
     legend_below(figure)
     save(figure, directory / "knee")
-    return page.image(directory, "knee", "Latency over throughput", "A mark is the median run of an offered rate, and a small dot is another run.")
+    return page.image(directory, "knee", "Latency over throughput", "A mark is the median run of an offered rate, and a small dot is a run.")

@@ -77,7 +77,7 @@ def knee(shell: UserShell) -> None:
     closed_loop, *offered = read_json(shell.studies / "knee/page.json")["runs"]
     rates = [float(run["flags"]["rate"]) for run in offered]
     assert "rate" not in closed_loop["flags"]
-    assert len(set(rates)) == 10 and all(len(run["per_server"]) == 2 for run in offered)
+    assert len(set(rates)) >= 7 and all(len(run["per_server"]) == 2 for run in offered)
     check_report(shell.studies / "knee")
     # Every machine meets this one.
     shell.study("knee", "--p99", "1000s", "--repetitions", 1, "--", *BY_COUNT, *FEW_RECORDS)

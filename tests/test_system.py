@@ -202,3 +202,10 @@ def test_a_killed_server_is_named_once_beside_its_event(real: Launcher) -> None:
     done = real.run("2", "1", "--local", "--no-plots", "--records", "1000", "--warmup-secs", "0", "--event", "1s kill 1")
     assert done.returncode == 1 and "event       1s kill 1: no other server" in done.stdout, done.stdout + done.stderr
     assert done.stdout.count("Server 1 must answer") == 1, done.stdout
+
+
+@pytest.mark.full
+def test_an_open_loop_has_a_task_for_each_thread_of_the_server(real: Launcher) -> None:
+    load = "--threads 1 --rate 1000 --records 1000 --secs 1 --warmup-secs 0"
+    done = real.run("--local", "--no-plots", "--server-args", "--threads 4", "--client-args", load)
+    assert done.returncode == 0 and "4 connections" in done.stdout and "load: 4 tasks" in done.stdout, done.stdout + done.stderr

@@ -155,7 +155,7 @@ def _take_properties(
         more_files, more_pairs, rest = properties.split(words, are_given)
         files, pairs = files + more_files, pairs + more_pairs
         left += [tuple(rest)] if rest else []
-    return properties.expand(files, pairs, lambda name: _located(Path(name).expanduser())), tuple(others), left
+    return properties.expand(files, pairs, lambda name: located(Path(name).expanduser())), tuple(others), left
 
 
 def _name(word: str) -> str:
@@ -249,10 +249,10 @@ def _path(flag: str, values: dict[str, list[str]]) -> Path | None:
 
 def _input_path(flag: str, values: dict[str, list[str]]) -> Path | None:
     path = _path(flag, values)
-    return None if path is None else _located(path)
+    return None if path is None else located(path)
 
 
-def _located(path: Path) -> Path:
+def located(path: Path) -> Path:
     """A path in the directory from which the user called the script, unless only the checkout has it. The launcher runs in the checkout."""
     typed = os.environ.get("BATCHKV_CALLED_FROM", "") / path
     return path if os.path.exists(path) and not os.path.exists(typed) else typed

@@ -72,7 +72,7 @@ _lock = threading.RLock()
 
 @contextmanager
 def shown(expected_secs: dict[Step, float]) -> Iterator[None]:
-    if not sys.stdout.isatty() or os.environ.get("TERM") == "dumb":
+    if not sys.stdout or not sys.stdout.isatty() or os.environ.get("TERM") == "dumb":
         yield
         return
     over = threading.Event()

@@ -29,7 +29,8 @@ Other commands measure a few programs, mostly in turns, instead of a grid:
     stores      all stores that are installed; store_catalog has their flags, store_forms finds the best, store_run measures one,
                 store_tables presents them; store_nodes has the machines, servers starts a store, members finds its leader,
                 faults kills and pauses members
-    knee        the highest rate that keeps a percentile of the latency below a limit; knee_search chooses its rates
+    knee        the highest rate that keeps a percentile of the latency below a limit; knee_search chooses its rates,
+                closed_loop has the flags of its first run
     replication_cost  batchkv with and without replicas, and replicated Redis and etcd
     idle        a cluster without load
 

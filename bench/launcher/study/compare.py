@@ -25,7 +25,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import cycle
 from pathlib import Path
-from statistics import median
+from statistics import geometric_mean, median
 
 from bench.launcher import installation, properties, tools
 from bench.launcher.errors import LaunchError, UsageError
@@ -34,8 +34,6 @@ from bench.launcher.study import default_load, description, interleaved, measure
 from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate, of_ratios
 from bench.launcher.study.description import Labelled, Mislabelled
 from bench.launcher.study.measurement import Summary
-from bench.launcher.study.metrics import METRICS
-from bench.launcher.study.tables import median_of
 from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.terminal import say
 from plots import caveats
@@ -299,15 +297,16 @@ def conclude(runs: list[Summary], allowed: float | None, latency_allowed: float 
 
 
 def _service_sentences(runs: list[Summary]) -> list[str]:
-    """Each side's total beside its time on the wire and in the server."""
+    """Each side's total beside its time on the wire and in the server. Geometric means have the printed ratios."""
     if not all(run.get("latency_parts_us") for run in runs):
         return []
 
     def millis(name: str, part: str) -> str:
         own = [run for run, side_name in zip(runs, cycle(ORDER)) if side_name == name]
-        return ", ".join(f"{each} {ms_text(median_of(METRICS[f'{part}_{each}_us'], own) / 1e3)} ms" for each in PERCENTILES)
+        micros = [run["latency_us"] if part == "total" else run["latency_parts_us"][part] for run in own]
+        return ", ".join(f"{each} {ms_text(geometric_mean(run[each] for run in micros) / 1e3)} ms" for each in PERCENTILES)
 
-    return [f"{name}'s latency: {millis(name, 'latency')}; on the wire and in the server: {millis(name, 'service')}" for name in "AB"]
+    return [f"{name}'s latency: {millis(name, 'total')}; on the wire and in the server: {millis(name, 'service')}" for name in "AB"]
 
 
 def conclude_interleaved(runs: list[Summary], allowed: float | None) -> tuple[list[str], int]:
@@ -364,7 +363,7 @@ def main(argv: list[str]) -> int:
         said, code = conclude(list(runs.values()), typed.fail_on_regression, typed.fail_on_latency)
     settings = turns_page.settings_table(dict(zip("AB", runs.values())))
     chart = {"sides": [named["AB".index(run[-1])] for run in runs], "interleaved": typed.interleaved}
-    sentences = [*named, *(f"{sentence}." for sentence in reversed(said))]
+    sentences = [*named, *(f"{sentence}." for sentence in (said[-1], *said[:-1]))]
     turns_page.write(files, ["compare", *argv], sentences, noticed, runs, settings, title="Comparison of A and B", chart=chart)
     say("\n".join((*noticed, *said)))
     return code

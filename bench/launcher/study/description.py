@@ -190,7 +190,9 @@ def check_no_more(first: Labelled, second: Labelled, allowed: Iterable[str] = ()
     fitted_runs = sum(bool({"cluster-load", "rate-load"} & run.description.keys()) for run in (first, second))
     # Two clients that fit the same load must agree.
     may_differ = fitted_runs == 1 or (fitted_runs == 2 and is_other_point)
-    fitted = CLUSTER_SETTINGS if may_differ else ()
+    fitted: tuple[str, ...] = CLUSTER_SETTINGS if may_differ else ()
+    if is_other_point and any(run.description.get("rate", "none") != "none" for run in (first, second)):
+        fitted += ("window",)  # an open loop fits it to its tasks
     for name in differing(first.description, second.description):
         if name in fitted:
             continue

@@ -9,16 +9,19 @@ from __future__ import annotations
 
 import argparse
 import re
-import shlex
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from bench.launcher import installation, properties, sudo_user
+from bench.launcher import config_file, installation, properties, sudo_user
+from bench.launcher.arguments import located
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import UsageError
+from bench.launcher.plan import flag_value
 from bench.launcher.study import (
     arguments,
+    closed_loop,
     description,
     knee_search,
     logout,
@@ -30,18 +33,20 @@ from bench.launcher.study import (
 from bench.launcher.study.description import Labelled
 from bench.launcher.study.knee_search import Point, Search
 from bench.launcher.study.measurement import InvalidRun, Summary
+from bench.launcher.study.plan import flag_names
 from bench.launcher.study.presets import QUICK_RECORDS, TESTBED_WARMUP_SECS_MIN
 from bench.launcher.study.study_dir import LOG
-from bench.launcher.terminal import copied_to, say
+from bench.launcher.terminal import copied_to, say, set_status
 from plots import caveats
 from plots.units import many, ms_text, ops_text
 
 PERCENTILES = ("p50", "p90", "p95", "p99", "p999")
 MICROS = {"us": 1.0, "ms": 1e3, "s": 1e6}
-# A closed loop refuses these flags.
-OPEN_LOOP_FLAGS = ("linger", "arrivals")
 # A store that cannot keep up may break these rules. Such a run is INVALID, and only ends the curve.
 OVERLOAD_RULES = {"failed", "nothing-measured", "refused", "unknown", "counts-not-told", "served-otherwise", "wrong-mix"}
+# A run must have this many operations beyond the percentile.
+TAIL_OPERATIONS_MIN = 3
+FAIL_ON_DOUBT = "--fail-on-doubt"
 # The usual number of runs without repetitions.
 RUNS_USUAL = 11
 # Aliases for scripts that import them from this module.
@@ -74,7 +79,9 @@ def _parse(own: list[str]) -> argparse.Namespace:
         ("--client-args", "flags for every batchkv-client, in one quoted string"),
     ):
         parser.add_argument(flag, type=partial(arguments.convert, flag), help=text)
-    return parser.parse_args(own)
+    # argparse would take a quoted string of a single flag for a flag.
+    words = iter(own)
+    return parser.parse_args([f"{word}={next(words, '')}" if word in ("--server-args", "--client-args") else word for word in words])
 
 
 def _run_flags(typed: argparse.Namespace, given: list[str]) -> list[str]:
@@ -83,9 +90,12 @@ def _run_flags(typed: argparse.Namespace, given: list[str]) -> list[str]:
     own = description.label_of(measurement.SHORT)
     if typed.quick:
         own |= {"secs": "2", "warmup-secs": "1", "records": str(QUICK_RECORDS)}
-    label = description.label_of(given)
-    if "testbed" in label:
+    label = flag_names(given)
+    config = flag_value(given, "--config")
+    filed = config_file.load("--config", located(Path(config).expanduser())) if config else {}
+    if "testbed" in label | filed.keys():
         own["warmup-secs"] = str(TESTBED_WARMUP_SECS_MIN)
+    own = {name: value for name, value in own.items() if name not in filed}
     chosen = {"secs": typed.secs, "warmup-secs": typed.warmup_secs, "server-args": typed.server_args}
     own |= {name: str(value) for name, value in chosen.items() if value is not None}
     return [*given, *(word for name, value in own.items() if name not in label for word in (f"--{name}", value))]
@@ -95,6 +105,9 @@ def main(argv: list[str]) -> int:
     own, flags = measurement.split(argv)
     typed = _parse(own)
     flags = _run_flags(typed, flags[len(measurement.SHORT) :])
+    # Other runs than the best overload the store on purpose.
+    fails_on_doubt = FAIL_ON_DOUBT in flags
+    flags = [word for word in flags if word != FAIL_ON_DOUBT]
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
     property_files, pairs, others = properties.split(flags)
     given = properties.read(property_files, pairs, Path)
@@ -106,35 +119,67 @@ def main(argv: list[str]) -> int:
     search = Search(getattr(typed, percentile), repetitions=typed.repetitions or knee_search.REPETITIONS)
     runs: dict[str, Summary] = {}
     with logout.connected([] if has_store else [parse_launcher_args(flags)]):
-        logout.announce(progress.duration((RUNS_USUAL + 2 * (search.repetitions - 1)) * time_estimate.of_run(flags)))
+        logout.announce(progress.duration(_runs_expected(search) * time_estimate.of_run([*measurement.SHORT, *flags])))
         start = _starter(typed, flags, has_store)
         files = turns_page.new_directory(typed.studies.absolute(), typed.name or "knee")
         with copied_to(files / LOG):
             try:
                 _measure(search, percentile, flags, start, files, runs)
             finally:
+                set_status("")
                 if search.curve:
                     write_page(files, argv, search, percentile, runs)
                 sudo_user.hand_over(files)
-            drawn(search, percentile)
-            say(conclusion(search, percentile))
-    return int(search.best is None)
+            return _conclude(search, percentile, list(runs.values()), fails_on_doubt)
 
 
 def _measure(search: Search, percentile: str, flags: list[str], start: Start, files: Path, runs: dict[str, Summary]) -> None:
     """Adds each run to `search` and `runs`, so that they outlast an error."""
     clients = 1
+    began = time.monotonic()
     while (rate := search.next_rate()) is not None:
         # --rate is that of each client.
         offered = ["--rate", f"{rate / clients:.2f}"] if rate else []
-        words = [*flags, *offered] if rate else without_open_loop_flags(flags)
+        words = [*flags, *offered] if rate else closed_loop.flags_of(flags, files)
+        if runs:  # the first client may ask a question
+            left = max(1, _runs_expected(search) - len(runs))
+            run_secs = (time.monotonic() - began) / len(runs)
+            set_status(f"run {len(runs) + 1} of about {len(runs) + left}; about {progress.duration(left * run_secs)} left")
         summary = _run(start, words, files / str(len(runs)))
         name = f"{len(runs)}: {' '.join(offered) or 'closed loop'}"
         check(runs | {name: summary}, offered)
         runs[name] = summary
-        clients = max(clients, summary["clients"])
+        if not rate:
+            clients = summary["clients"]
+            search.rate_min = _rate_min(percentile, summary)
         search.points.append(_point(rate, summary, percentile))
         say(_run_line(search, percentile, summary))
+
+
+def _runs_expected(search: Search) -> int:
+    return RUNS_USUAL + 2 * (search.repetitions - 1)
+
+
+def _rate_min(percentile: str, summary: Summary) -> float:
+    if "operations" in summary["flags"]:  # each rate then has as many
+        return 0
+    tail_share = 1 - float(f"0.{percentile.removeprefix('p')}")
+    return TAIL_OPERATIONS_MIN / tail_share / float(summary["flags"]["secs"])
+
+
+def _conclude(search: Search, percentile: str, runs: list[Summary], fails_on_doubt: bool) -> int:
+    """Prints the result, and returns the exit code."""
+    drawn(search, percentile)
+    best = search.best
+    doubted = caveats.doubted([runs[search.points.index(best)]]) if best else ""
+    if doubted:
+        say(f"in doubt at the knee: {doubted}")
+    if not best:
+        say(f"the lowest rate was {ops_text(search.curve[0].rate)} ops/s; a lower one may need more --secs for its {percentile}")
+    say(conclusion(search, percentile))
+    if not best:
+        return 1
+    return measurement.NOT_VALID if doubted and fails_on_doubt else 0
 
 
 def _starter(typed: argparse.Namespace, flags: list[str], has_store: bool) -> Start:
@@ -143,27 +188,6 @@ def _starter(typed: argparse.Namespace, flags: list[str], has_store: bool) -> St
     has_programs = {"bin-dir", "kubernetes"} & description.label_of(flags).keys()
     programs = [] if has_programs else ["--bin-dir", str(measurement.programs(typed))]
     return lambda words, files: measurement.run_cluster(installation.LAUNCHER, [*words, *programs], files)
-
-
-def without_open_loop_flags(flags: list[str]) -> list[str]:
-    """Also removes them from a quoted string of flags."""
-    kept = []
-    words = iter(flags)
-    for word in words:
-        name, equals, value = word.partition("=")
-        if name.lstrip("-") == "client-args":
-            kept += [name, _without_in_text(value if equals else next(words, ""))]
-        elif word.startswith("-") and " " in word and any(f"-{flag}" in word for flag in OPEN_LOOP_FLAGS):
-            kept.append(_without_in_text(word))
-        elif not word.startswith("-") or name.lstrip("-") not in OPEN_LOOP_FLAGS:
-            kept.append(word)
-        elif not equals:
-            next(words, "")
-    return kept
-
-
-def _without_in_text(text: str) -> str:
-    return shlex.join(without_open_loop_flags(description.split(text)))
 
 
 def _run(start: Start, words: list[str], files: Path) -> Summary:
@@ -228,7 +252,7 @@ def write_page(files: Path, argv: list[str], search: Search, percentile: str, ru
             f"{ms_text(best.latency_us / 1e3)} ms. At that rate {sum(map(search.is_good, repeated))} of "
             f"{many(len(repeated), 'run')} kept the limit."
         )
-    closed_loop = f"The closed loop reached {ops_text(search.points[0].throughput)} ops/s. Its latency omits stalls, so it is not drawn."
+    peak = f"The closed loop reached {ops_text(search.points[0].throughput)} ops/s. Its latency omits stalls, so it is not drawn."
     notices = [] if search.next_rate() is None else ["The search ended early, so this result is not final."]
     chart = {
         "percentile": percentile,
@@ -238,7 +262,7 @@ def write_page(files: Path, argv: list[str], search: Search, percentile: str, ru
     }
     settings = turns_page.settings_table(dict(zip(("first run", "first open loop"), runs.values())))
     title = f"Highest throughput with a {limit}"
-    turns_page.write(files, ["knee", *argv], [result, closed_loop], notices, runs, settings, title=title, chart={"search": chart})
+    turns_page.write(files, ["knee", *argv], [result, peak], notices, runs, settings, title=title, chart={"search": chart})
 
 
 def drawn(search: Search, percentile: str) -> None:

@@ -42,6 +42,7 @@ class Search:
     limit_us: float
     points: list[Point] = field(default_factory=list)
     repetitions: int = REPETITIONS
+    rate_min: float = 0  # a slower run has too few operations for the percentile
 
     def is_good(self, point: Point) -> bool:
         has_kept_up = point.throughput >= REACHED * point.rate if point.has_kept_up is None else point.has_kept_up
@@ -68,7 +69,7 @@ class Search:
         """None: the search is over."""
         if not self.points:
             return 0.0
-        peak = self.points[0].throughput
+        peak = max(self.points[0].throughput, self.rate_min / CURVE[0])
         if len(self.points) <= len(CURVE):
             return CURVE[len(self.points) - 1] * peak
         last = self.points[-1].rate
@@ -80,8 +81,8 @@ class Search:
             return self._unrepeated(low)
         if not high:
             return UP * low
-        if not low and high > LOWEST * peak:
-            return DOWN * high
+        if not low and high > max(LOWEST * peak, (1 + OWN_STEP) * self.rate_min):
+            return max(DOWN * high, self.rate_min)
         if low and high - low > min(STEP * max(peak, high), OWN_STEP * high):
             return (low + high) / 2
         return self._unrepeated(low) or self._unrepeated(high)

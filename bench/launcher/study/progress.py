@@ -72,6 +72,8 @@ def result(row: dict[str, Any]) -> str:
         figure += f", projected {projected / 1e6:.1f} M"
     if figure and (doubted := caveats.doubted([row["summary"]])):
         figure += f", in doubt: {doubted}"
+    elif figure and row["verdict"] == "QUALIFIED":
+        figure += ", sound"
     failure = f": {row['failure']}" if row["failure"] else ""
     if row["verdict"] == "INVALID" and row["reasons"]:
         failure = f": {row['reasons'][0]}"

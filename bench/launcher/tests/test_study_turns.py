@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bench.launcher.errors import UsageError
-from bench.launcher.study import compare, knee, measurement, turns_page
+from bench.launcher.study import closed_loop, compare, knee, measurement, turns_page
 from bench.launcher.study.comparison import NOT_SIGNIFICANT, ORDER, Comparison, compared
 from bench.launcher.study.description import label_of
 from bench.launcher.study.faults import parse_event
@@ -90,6 +90,13 @@ def searched(measure: Callable[[float, Search], Point]) -> Search:
 def test_a_closed_loop_proves_nothing_and_the_curve_is_whole() -> None:
     search = searched(lambda rate, _: Point(rate, rate, 781e3))
     assert search.best is None and search.curve[0].rate < 2e3 and search.curve[-1].rate == 1e6
+
+
+def test_no_rate_is_too_low_for_its_percentile() -> None:
+    search = Search(50e3, [Point(0, 140, 6e3)], rate_min=30)
+    while (rate := search.next_rate()) is not None:
+        search.points.append(Point(rate, rate, 781e3 if rate > 5 else 6e3))
+    assert search.best is None and search.curve[0].rate == pytest.approx(30)
 
 
 def test_open_loops_may_beat_the_closed_one() -> None:
@@ -199,3 +206,11 @@ def test_knee_outlasts_an_overload_but_no_other_fault(rule: str, goes_on: bool, 
     with nullcontext() if goes_on else pytest.raises(measurement.InvalidRun):
         assert knee.main(["--p99", "1s", "--studies", str(tmp_path), "--", "--hosts", "mock:1"]) == 0
     assert ("ended early" in (tmp_path / "knee/page.json").read_text()) != goes_on
+
+
+def test_the_closed_loop_gets_no_flag_of_an_open_one_from_anywhere(tmp_path: Path) -> None:
+    config = tmp_path / "run.toml"
+    config.write_text('replicas = 3\narrivals = "poisson"\n')
+    flags = ["2", "2", "", "-linger 1 -secs 3", "--linger=0", "--local", f"--config={config}"]
+    *words, copy = closed_loop.flags_of(flags, tmp_path)
+    assert words == ["2", "2", "", "-secs 3", "--local", "--config"] and Path(copy).read_text().strip() == "replicas = 3"

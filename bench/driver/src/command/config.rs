@@ -160,8 +160,8 @@ impl Config {
             batch_size: load.batch_size,
             window,
             partial_window: window,
-            loading_tasks: load.tasks,
-            loading_window: window,
+            loading_tasks: load.loading_tasks(),
+            loading_window: args.window.unwrap_or(1),
             has_waves: false,
             cluster_load: ClusterLoad::new(args, load.tasks, threads),
             has_cluster_load: false,
@@ -370,9 +370,11 @@ impl Config {
     /// The settings that all clients of a run must share, as text that can be compared.
     pub(crate) fn agreement(&self) -> String {
         let mut own = vec!["connections", "threads", "client", "shares-machine"];
-        if matches!(self.load_origin, LoadOrigin::Default | LoadOrigin::Rate) {
-            // They follow from the threads.
-            own.extend(["tasks", "window"]);
+        // These follow from the threads.
+        match self.load_origin {
+            LoadOrigin::Default => own.push("tasks"),
+            LoadOrigin::Rate => own.extend(["tasks", "window"]),
+            LoadOrigin::Course | LoadOrigin::Flags => {}
         }
         let flags = self.flags();
         let shared = flags.iter().filter(|(name, _)| !own.contains(name));

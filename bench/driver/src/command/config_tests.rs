@@ -83,6 +83,14 @@ fn an_open_loop_on_a_cluster_keeps_half_of_its_window_for_full_batches() {
     assert!(named.for_cluster().is_none());
 }
 
+/// The batches of the check for stale reads must follow each other's answers.
+#[test]
+fn only_the_workload_of_an_open_loop_has_a_wide_window() {
+    let config = config("--rate 1000 --threads 2").unwrap();
+    assert_eq!((config.tasks, config.window), (2, 64));
+    assert_eq!((config.loading_tasks, config.loading_window), (128, 1));
+}
+
 #[test]
 fn an_open_loop_with_many_tasks_is_the_same_on_a_cluster() {
     for flags in ["--tasks 128", "--tasks 500", "--threads 200 --linger 1"] {
@@ -110,6 +118,10 @@ fn clients_with_different_cores_agree_on_the_default_load() {
     assert_eq!(
         agreement("--threads 2 --rate 5"),
         agreement("--threads 16 --rate 5")
+    );
+    assert!(
+        agreement("").contains(" window=1 "),
+        "as in released clients"
     );
     assert_ne!(agreement("--tasks 8"), agreement("--tasks 16"));
 }

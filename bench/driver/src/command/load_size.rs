@@ -59,11 +59,14 @@ impl LoadSize {
             window: args.window.unwrap_or(1),
             in_flight: args.in_flight,
         };
-        if args.rate.is_some() && tasks.is_none() && args.window.is_none() && args.linger.is_none()
-        {
-            load.origin = LoadOrigin::Rate;
-            load.tasks = threads.max(args.connections.unwrap_or(1)) as u32;
-            load.window = STANDARD_TASKS.div_ceil(load.tasks).max(SPACED_WINDOW_MIN) as usize;
+        if args.rate.is_some() && args.window.is_none() {
+            let mut window_min = 1;
+            if tasks.is_none() && args.linger.is_none() {
+                load.origin = LoadOrigin::Rate;
+                load.tasks = threads.max(args.connections.unwrap_or(1)) as u32;
+                window_min = SPACED_WINDOW_MIN;
+            }
+            load.window = STANDARD_TASKS.div_ceil(load.tasks).max(window_min) as usize;
         }
         if let Some(operations) = args.in_flight {
             load.tasks = load.tasks.min(operations as u32);
@@ -74,6 +77,14 @@ impl LoadSize {
             load.in_flight = Some(load.batch_size.saturating_mul(load.tasks as usize));
         }
         load
+    }
+
+    /// The tasks of the steps around the workload. They are closed loops without the open loop's wide window.
+    pub(super) fn loading_tasks(&self) -> u32 {
+        if self.origin == LoadOrigin::Rate {
+            return self.tasks.max(STANDARD_TASKS);
+        }
+        self.tasks
     }
 
     fn by_default(args: &RunArgs, threads: usize) -> Self {

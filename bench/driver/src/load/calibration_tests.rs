@@ -223,6 +223,7 @@ fn percentiles_are_those_that_the_store_measures() {
             (1, "--in-flight 1"),
             (1, "--rate 20"),
             (1, "--rate 1000"),
+            (1, "--rate 1000 --tasks 1"),
             (1, "--rate 1000 --connections 4"),
             (2, "--rate 200 --arrivals poisson"),
         ] {
@@ -272,6 +273,7 @@ fn a_read_of_a_cache_ends_with_its_fill() {
         );
         let reads = measured.latencies.of_kind(Kind::Read).unwrap();
         assert_near(Duration::from_nanos(reads.min()), 4 * DELAY, flags);
+        assert_near(Duration::from_nanos(reads.max()), 4 * DELAY, flags);
         assert!(measured.latencies.of_kind(Kind::Update).is_none());
     }
 }

@@ -19,6 +19,8 @@ use crate::clock::unix_secs;
 
 /// The time limit for all answers of one server.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
+/// A slow store gets fewer readings of its clock, so that a run does not wait long for them.
+const READINGS_TIME: Duration = Duration::from_secs(1);
 
 /// A connection for status requests to one server.
 pub(crate) type StatusLine = Connection<NoRequest>;
@@ -104,7 +106,8 @@ pub(crate) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
     let readings = async {
         let mut offsets = Vec::with_capacity(READINGS);
         let mut last = ServerStatus::default();
-        for _ in 0..READINGS {
+        let began = Instant::now();
+        while offsets.is_empty() || (offsets.len() < READINGS && began.elapsed() < READINGS_TIME) {
             last.asked_secs = unix_secs(Instant::now());
             last.told = lines.quick.detailed_status().await.ok()??;
             let said_secs = last.told.full.status.unix_nanos as f64 / 1e9;

@@ -51,16 +51,14 @@ impl Run {
         Ok(())
     }
 
-    /// Only the servers tell whether they are a cluster. If its load differs, new workers connect again.
+    /// Only the servers tell their threads, and whether they are a cluster. If the load then differs, new workers connect again.
     pub(super) async fn connect(&mut self) -> anyhow::Result<()> {
         self.start_workers(Arc::clone(&self.config))?;
         let connected = self.wait_for_connections().await;
         // Servers of two clusters may also be the cause of a failure.
         one_cluster::check(&self.config.hosts, &self.config.credentials()).await?;
         connected?;
-        if self.outcome.roster.is_of_cluster()
-            && let Some(config) = self.config.for_cluster()
-        {
+        if let Some(config) = self.fitted_config() {
             self.start_workers(Arc::new(config))?;
             self.wait_for_connections().await?;
         }
@@ -87,6 +85,22 @@ impl Run {
             Some(reason) => bail!("{reason}"),
             None => Ok(()),
         }
+    }
+
+    /// `None` if the load already suits the servers.
+    fn fitted_config(&self) -> Option<Config> {
+        if self.outcome.roster.is_of_cluster() {
+            return self.config.for_cluster();
+        }
+        // A task uses one connection to each server, so fewer tasks would leave threads of a server idle.
+        let connections = self.exposition().connections as usize / self.config.hosts.len();
+        let tasks = connections.min(self.config.in_flight.unwrap_or(usize::MAX)) as u32;
+        if self.config.load_origin != LoadOrigin::Rate || tasks <= self.config.tasks {
+            return None;
+        }
+        let mut config = Config::clone(&self.config);
+        config.tasks = tasks;
+        Some(config)
     }
 
     /// Deepens the default load if the servers have turned out to write a log.

@@ -146,9 +146,9 @@ impl LatencyLog {
     }
 }
 
-/// The totals as the log encodes a histogram, but only as exact as a part is, which keeps the text short.
+/// The totals as the log encodes a histogram, but only exact to 1 %, which keeps the text short.
 pub fn encode_coarsely(latencies: &Latencies) -> String {
-    let coarse = LatencyPart::Service.of_our_bounds(latencies.of(LatencyPart::Total));
+    let coarse = LatencyPart::Fill.of_our_bounds(latencies.of(LatencyPart::Total));
     let mut bytes = Vec::new();
     V2DeflateSerializer::new()
         .serialize(&coarse, &mut bytes)

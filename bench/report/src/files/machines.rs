@@ -3,7 +3,7 @@
 use crate::files::gather::Client;
 use crate::files::nodes::{NodeUsage, Role};
 use crate::files::summary::{ServerFigures, Summary};
-use crate::verdict::Machine;
+use crate::verdict::{Machine, is_store_on_loopback};
 
 /// The machines of a run. A client and the servers that it has found on its own machine have one entry, if the samples of both
 /// are there.
@@ -38,8 +38,7 @@ pub(super) fn machines(clients: &[Client], summary: &Summary) -> Vec<Machine> {
 
 /// Another store does not report its machine. On loopback its CPU time must not count as that of other programs.
 fn is_here(server: &ServerFigures) -> Option<bool> {
-    let loopback = ["://127.", "://localhost:", "://[::1]"];
-    if loopback.iter().any(|it| server.address.contains(it)) {
+    if is_store_on_loopback(&server.address) {
         return Some(true);
     }
     server.told?.on_client_machine

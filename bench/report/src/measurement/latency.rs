@@ -68,10 +68,11 @@ impl LatencyPart {
         }
     }
 
-    /// The total is exact to 0.1 %. Its parts are exact to 1 %, which takes an eighth of the memory.
+    /// The total and the service, which stand side by side, are exact to 0.1 %.
+    /// The other parts are exact to 1 %, which takes an eighth of the memory.
     fn significant_digits(self) -> u8 {
         match self {
-            Self::Total => 3,
+            Self::Total | Self::Service => 3,
             _ => 2,
         }
     }

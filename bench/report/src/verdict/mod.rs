@@ -58,7 +58,7 @@ pub use facts::{
 pub(crate) use judgement::Concern;
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};
-pub(crate) use resources::LINK_FULL;
+pub(crate) use resources::{LINK_FULL, is_store_on_loopback};
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;
 use rules::{Check, RULES, place};

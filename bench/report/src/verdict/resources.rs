@@ -66,11 +66,20 @@ pub(super) fn cpu_quota(facts: &Facts) -> Checked {
     )
 }
 
+/// Whether this is the URL of another store on the client's machine.
+pub(crate) fn is_store_on_loopback(address: &str) -> bool {
+    ["://127.", "://localhost:", "://[::1]"]
+        .iter()
+        .any(|host| address.contains(host))
+}
+
 pub(super) fn shared_machine(facts: &Facts) -> Checked {
     if facts.shares_machine {
         return not_asked("servers and clients share machines on purpose");
     }
-    let here = { facts.servers.iter() }.filter(|server| server.on_client_machine == Some(true));
+    let here = { facts.servers.iter() }.filter(|server| {
+        server.on_client_machine == Some(true) || is_store_on_loopback(&server.address)
+    });
     let here: Vec<&str> = here.map(|server| server.address.as_str()).collect();
     let silent = |server: &&ServerFacts| server.on_client_machine.is_none();
     if let (true, Some(server)) = (here.is_empty(), facts.servers.iter().find(silent)) {

@@ -42,7 +42,7 @@ const fn rule(name: &'static str, concern: Concern, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 42] = [
+pub(super) const RULES: [Rule; 43] = [
     rule("failed", Fault, Client(answers::failed),
         "a client or server failed, or its results are missing"),
     rule("files-do-not-fit", Fault, Run(answers::files_do_not_fit),
@@ -99,6 +99,8 @@ pub(super) const RULES: [Rule; 42] = [
         "`--rate`: over 1 % of the operations were not answered in the window; the longest wait is named"),
     rule("latency-does-not-fit", Doubt("latency"), Run(timing::latency_does_not_fit),
         "the operations in progress differ by more than 5 % from throughput x mean latency; 20 % on a testbed"),
+    rule("client-dominates", Doubt("latency"), Client(workload::client_dominates),
+        "`--rate`: more than half of the mean latency, and over 1 ms, is the client's own lateness"),
     rule("dropped-arrivals", Doubt("latency"), Client(workload::dropped_arrivals),
         "`--rate`: operations were not sent or not answered, even seconds after the window"),
     rule("not-checked", Setting("some checks lack their data, see --details"), Missing,

@@ -159,6 +159,25 @@ fn a_client_that_is_itself_late_qualifies() {
 }
 
 #[test]
+fn a_latency_that_is_mostly_the_clients_own_is_in_doubt() {
+    provoke("client-dominates", &["waited 4000 us"], |facts| {
+        facts.latency_us.as_mut().unwrap().mean = 5000.0;
+        facts.offered = Some(Offered {
+            tardy_micros: 4_000_000_000,
+            ..offered(1_000_000)
+        });
+    });
+}
+
+#[test]
+fn another_store_on_loopback_shares_the_machine() {
+    provoke("shared-machine", &["redis://127.0.0.1:1"], |facts| {
+        facts.servers[0].address = "redis://127.0.0.1:1".into();
+        facts.servers[0].on_client_machine = None;
+    });
+}
+
+#[test]
 fn clocks_that_do_not_go_alike_invalidate() {
     // A client whose clock runs at half speed reports twice the throughput.
     provoke("clock-rates", &["a:1", "advances 2.0000 s"], |facts| {

@@ -20,6 +20,8 @@ pub(super) const MOSTLY_MISSES: &str = "of the reads found nothing";
 const TARDY_MAX: f64 = 0.1;
 /// An idle thread needs up to this long to wake, which no flag cures.
 const WAKE_UP_US: f64 = 100.0;
+/// A shorter lateness is usual on shared cores, and only gets a note.
+const DOMINATING_US_MIN: f64 = 1000.0;
 /// With fewer operations chance hides a mix or a rate that is off by a tenth.
 const OPERATIONS_MIN: u64 = 1_000;
 /// What a check of a flag looks at.
@@ -266,10 +268,25 @@ pub(super) fn dropped_arrivals(facts: &Facts) -> Checked {
 }
 
 pub(super) fn client_late(facts: &Facts) -> Checked {
+    lateness(facts, |tardy_us, mean_us| {
+        tardy_us > WAKE_UP_US.max(TARDY_MAX * mean_us) && !dominates(tardy_us, mean_us)
+    })
+}
+
+pub(super) fn client_dominates(facts: &Facts) -> Checked {
+    lateness(facts, dominates)
+}
+
+fn dominates(tardy_us: f64, mean_us: f64) -> bool {
+    tardy_us > DOMINATING_US_MIN.max(mean_us / 2.0)
+}
+
+/// `is_too_late` gets the client's own lateness and the mean latency.
+fn lateness(facts: &Facts, is_too_late: fn(f64, f64) -> bool) -> Checked {
     of_arrivals(facts, 1, |offered| {
         let (_, tardy_us) = offered.waits_us();
         let mean_us = facts.latency_us?.mean;
-        (tardy_us > WAKE_UP_US.max(TARDY_MAX * mean_us)).then(|| {
+        is_too_late(tardy_us, mean_us).then(|| {
             format!(
                 "The client adds latency: batches that were ready waited {tardy_us:.0} us for the client itself, of a mean \
                  latency of {mean_us:.0} us; use more worker threads (--threads) or clients, or machines with idle cores."
