@@ -11,7 +11,8 @@ from bench.launcher.arguments import located
 from bench.launcher.study import description
 
 OPEN_LOOP_FLAGS = ("linger", "arrivals")
-OPEN_LOOP_KEY = re.compile(r"""^\s*["']?(linger|arrivals)["']?\s*=.*""", re.MULTILINE)
+# In a TOML file: a key, or a flag in a string.
+OPEN_LOOP_KEY = re.compile(r"""^\s*["']?(linger|arrivals)["']?\s*=.*|(?<=["' ])--?(linger|arrivals)[ =]+[\w.]+""", re.MULTILINE)
 
 
 def flags_of(flags: list[str], directory: Path) -> list[str]:
@@ -25,10 +26,12 @@ def flags_of(flags: list[str], directory: Path) -> list[str]:
     for word in words:
         flag, equals, value = word.partition("=")
         name = flag.lstrip("-") if flag.startswith("-") else ""
-        if name in ("client-args", "config", *OPEN_LOOP_FLAGS) and not equals:
+        if name in ("client-args", "server-args", "config", *OPEN_LOOP_FLAGS) and not equals:
             value = next(words, "")
         if name == "client-args":
             kept += [flag, of_text(value)]
+        elif name == "server-args":
+            kept += [flag, value]
         elif name == "config":
             kept += [flag, _config(value, directory)]
         elif name and " " in word and any(f"-{each}" in word for each in OPEN_LOOP_FLAGS):

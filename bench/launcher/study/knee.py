@@ -33,7 +33,6 @@ from bench.launcher.study import (
 from bench.launcher.study.description import Labelled
 from bench.launcher.study.knee_search import Point, Search
 from bench.launcher.study.measurement import InvalidRun, Summary
-from bench.launcher.study.plan import flag_names
 from bench.launcher.study.presets import QUICK_RECORDS, TESTBED_WARMUP_SECS_MIN
 from bench.launcher.study.study_dir import LOG
 from bench.launcher.terminal import copied_to, say, set_status
@@ -46,7 +45,7 @@ MICROS = {"us": 1.0, "ms": 1e3, "s": 1e6}
 OVERLOAD_RULES = {"failed", "nothing-measured", "refused", "unknown", "counts-not-told", "served-otherwise", "wrong-mix"}
 # A run must have this many operations beyond the percentile.
 TAIL_OPERATIONS_MIN = 3
-FAIL_ON_DOUBT = "--fail-on-doubt"
+QUOTING_FLAGS = ("--server-args", "--client-args")
 # The usual number of runs without repetitions.
 RUNS_USUAL = 11
 # Aliases for scripts that import them from this module.
@@ -81,39 +80,46 @@ def _parse(own: list[str]) -> argparse.Namespace:
         parser.add_argument(flag, type=partial(arguments.convert, flag), help=text)
     # argparse would take a quoted string of a single flag for a flag.
     words = iter(own)
-    return parser.parse_args([f"{word}={next(words, '')}" if word in ("--server-args", "--client-args") else word for word in words])
+    return parser.parse_args([f"{word}={next(words, '')}" if word in QUOTING_FLAGS else word for word in words])
+
+
+def _asked(flags: list[str]) -> description.Settings:
+    """The settings that the flags of a run ask for, with those in quoted strings and in its --config file."""
+    outer = [word for before, word in zip(["", *flags], flags) if before not in QUOTING_FLAGS]
+    config = flag_value(outer, "--config")
+    filed = config_file.read(located(Path(config).expanduser()), (), ()) if config else []
+    # The fourth positional argument is such a string, too.
+    quoted = [part for word in outer if re.match(r"--?[\w-]+ ", word) for part in description.split(word)]
+    return description.label_of(filed) | description.label_of(quoted) | description.label_of(flags)
 
 
 def _run_flags(typed: argparse.Namespace, given: list[str]) -> list[str]:
-    """The flags after --, with those of the study that they leave open."""
-    given = [*given, *description.split(typed.client_args or "")]
-    own = description.label_of(measurement.SHORT)
+    """The flags after --, with those of the study, and with its defaults where both leave them open."""
+    chosen = {"--secs": typed.secs, "--warmup-secs": typed.warmup_secs, "--server-args": typed.server_args}
+    flags = [*given, *description.split(typed.client_args or "")]
+    flags += [word for flag, value in chosen.items() if value is not None for word in (flag, str(value))]
+    asked = _asked(flags)
+    defaults = description.label_of(measurement.SHORT)
     if typed.quick:
-        own |= {"secs": "2", "warmup-secs": "1", "records": str(QUICK_RECORDS)}
-    label = flag_names(given)
-    config = flag_value(given, "--config")
-    filed = config_file.load("--config", located(Path(config).expanduser())) if config else {}
-    if "testbed" in label | filed.keys():
-        own["warmup-secs"] = str(TESTBED_WARMUP_SECS_MIN)
-    own = {name: value for name, value in own.items() if name not in filed}
-    chosen = {"secs": typed.secs, "warmup-secs": typed.warmup_secs, "server-args": typed.server_args}
-    own |= {name: str(value) for name, value in chosen.items() if value is not None}
-    return [*given, *(word for name, value in own.items() if name not in label for word in (f"--{name}", value))]
+        defaults |= {"secs": "2", "warmup-secs": "1", "records": str(QUICK_RECORDS)}
+    if "testbed" in asked:
+        defaults["warmup-secs"] = str(TESTBED_WARMUP_SECS_MIN)
+    return [*flags, *(word for name, value in defaults.items() if name not in asked for word in (f"--{name}", value))]
 
 
 def main(argv: list[str]) -> int:
     own, flags = measurement.split(argv)
     typed = _parse(own)
     flags = _run_flags(typed, flags[len(measurement.SHORT) :])
-    # Other runs than the best overload the store on purpose.
-    fails_on_doubt = FAIL_ON_DOUBT in flags
-    flags = [word for word in flags if word != FAIL_ON_DOUBT]
+    fails_on_doubt = _asked(flags).get("fail-on-doubt") == "true"
+    if fails_on_doubt:  # other runs than the best overload the store on purpose
+        flags.append("--no-fail-on-doubt")
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
     property_files, pairs, others = properties.split(flags)
     given = properties.read(property_files, pairs, Path)
-    if "rate" in description.label_of(flags) or given.get("target", "0").strip() != "0":
+    if "rate" in _asked(flags) or given.get("target", "0").strip() != "0":
         raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
-    has_store = bool({"hosts", "target"} & description.label_of(others).keys())
+    has_store = bool({"hosts", "target"} & _asked(others).keys())
     if not has_store:
         properties.refuse_stores([f"{key}={value}" for key, value in given.items()])
     search = Search(getattr(typed, percentile), repetitions=typed.repetitions or knee_search.REPETITIONS)
@@ -161,8 +167,6 @@ def _runs_expected(search: Search) -> int:
 
 
 def _rate_min(percentile: str, summary: Summary) -> float:
-    if "operations" in summary["flags"]:  # each rate then has as many
-        return 0
     tail_share = 1 - float(f"0.{percentile.removeprefix('p')}")
     return TAIL_OPERATIONS_MIN / tail_share / float(summary["flags"]["secs"])
 

@@ -69,9 +69,12 @@ class Search:
         """None: the search is over."""
         if not self.points:
             return 0.0
-        peak = max(self.points[0].throughput, self.rate_min / CURVE[0])
+        peak = max(self.points[0].throughput, UP * self.rate_min)
         if len(self.points) <= len(CURVE):
-            return CURVE[len(self.points) - 1] * peak
+            share = CURVE[len(self.points) - 1]
+            # The first point rises to `rate_min`, and the last one stays.
+            rise = max(0, self.rate_min - CURVE[0] * peak) / (1 - CURVE[0])
+            return share * peak + (1 - share) * rise
         last = self.points[-1].rate
         if 1 < len(self.runs_at(last)) < self.repetitions:
             return last

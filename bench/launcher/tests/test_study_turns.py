@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import json
 import math
 import random
 from collections.abc import Callable
@@ -96,7 +97,7 @@ def test_no_rate_is_too_low_for_its_percentile() -> None:
     search = Search(50e3, [Point(0, 140, 6e3)], rate_min=30)
     while (rate := search.next_rate()) is not None:
         search.points.append(Point(rate, rate, 781e3 if rate > 5 else 6e3))
-    assert search.best is None and search.curve[0].rate == pytest.approx(30)
+    assert search.best is None and search.curve[0].rate == pytest.approx(30) and search.curve[-1].rate == 140
 
 
 def test_open_loops_may_beat_the_closed_one() -> None:
@@ -157,6 +158,7 @@ def loads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         given = label_of(words)
         tasks = "128" if given.keys() & {"rate", "in-flight"} else {"4": "16"}.get(given.get("threads"), "8")
         flags = {"tasks": tasks, "batch-size": "2048", "window": "1"} | given
+        flags.pop("config", None)  # no summary reports it
         seen.append(flags["tasks"])
         clients = int(flags.get("clients", 1))
         rate = 1e6
@@ -214,3 +216,17 @@ def test_the_closed_loop_gets_no_flag_of_an_open_one_from_anywhere(tmp_path: Pat
     flags = ["2", "2", "", "-linger 1 -secs 3", "--linger=0", "--local", f"--config={config}"]
     *words, copy = closed_loop.flags_of(flags, tmp_path)
     assert words == ["2", "2", "", "-secs 3", "--local", "--config"] and Path(copy).read_text().strip() == "replicas = 3"
+
+
+@pytest.mark.usefixtures("loads")
+def test_knee_obeys_its_config_file(tmp_path: Path) -> None:
+    config = tmp_path / "run.toml"
+    config.write_text('client-args = "--arrivals poisson --warmup-secs 7"\nfail-on-doubt = true\nlocal = true\n')
+    words = ["--p99", "5ms", "--studies", str(tmp_path), "--", "--config", str(config)]
+    assert knee.main(words) == 0
+    first = json.loads((tmp_path / "knee/page.json").read_text())["runs"][0]["flags"]
+    assert "warmup-secs" not in first and first["fail-on-doubt"] == "false"
+    assert "poisson" not in (tmp_path / "knee/closed-loop-run.toml").read_text()
+    config.write_text("rate = 100\n")
+    with pytest.raises(UsageError, match="leave --rate out"):
+        knee.main(words)

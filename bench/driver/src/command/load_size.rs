@@ -60,13 +60,12 @@ impl LoadSize {
             in_flight: args.in_flight,
         };
         if args.rate.is_some() && args.window.is_none() {
-            let mut window_min = 1;
+            load.window = STANDARD_TASKS.div_ceil(load.tasks) as usize;
             if tasks.is_none() && args.linger.is_none() {
                 load.origin = LoadOrigin::Rate;
                 load.tasks = threads.max(args.connections.unwrap_or(1)) as u32;
-                window_min = SPACED_WINDOW_MIN;
+                load.window = spaced_window(load.tasks);
             }
-            load.window = STANDARD_TASKS.div_ceil(load.tasks).max(window_min) as usize;
         }
         if let Some(operations) = args.in_flight {
             load.tasks = load.tasks.min(operations as u32);
@@ -108,6 +107,11 @@ impl LoadSize {
             in_flight: None,
         }
     }
+}
+
+/// The window of each of an open loop's default tasks.
+pub(crate) fn spaced_window(tasks: u32) -> usize {
+    STANDARD_TASKS.div_ceil(tasks).max(SPACED_WINDOW_MIN) as usize
 }
 
 /// The tasks of the default load for servers that write a log: on disk, or as members of a cluster.

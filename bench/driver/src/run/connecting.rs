@@ -9,7 +9,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::interval_aggregator::IntervalAggregator;
 use super::{Run, memory_estimate};
 use crate::command::config::Config;
-use crate::command::load_size::{LoadOrigin, tasks_for_logging_servers};
+use crate::command::load_size::{LoadOrigin, spaced_window, tasks_for_logging_servers};
 use crate::command::one_cluster;
 use crate::load::control::{self, Command};
 use crate::load::server_registry::ServerRegistry;
@@ -100,6 +100,8 @@ impl Run {
         }
         let mut config = Config::clone(&self.config);
         config.tasks = tasks;
+        config.window = spaced_window(tasks);
+        config.partial_window = config.window;
         Some(config)
     }
 
