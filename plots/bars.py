@@ -50,7 +50,7 @@ def chart(names: Sequence[str], panels: Sequence[Panel], width_inches: float = S
     columns = len(panels) if free_inches / len(panels) >= PANEL_INCHES_MIN else 1
     rows = len(panels) // columns
     lines = max(name.count("\n") + 1 for name in names)
-    size = (width_inches, rows * (AXIS_INCHES + (lines + 0.4) * LINE_INCHES * len(names)))
+    size = (width_inches, rows * (AXIS_INCHES + (1.2 * lines + 0.3) * LINE_INCHES * len(names)))
     figure, grid = pyplot.subplots(rows, columns, figsize=size, sharey=True, squeeze=False, layout="constrained")
     for axes, panel in zip(grid.flat, panels, strict=True):
         _draw_panel(axes, panel, free_inches / columns)

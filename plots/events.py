@@ -96,7 +96,7 @@ def _throughput(event: RunEvent) -> str:
 
 def _trouble(event: RunEvent) -> str:
     """Describes the errors and retries that clients had; empty if they are unknown."""
-    if event.longest_pause_secs is None:
+    if not event.longest_pause_secs:  # only the clients of a cluster measure it
         return ""
     said = (
         f" The longest pause of an operation was {event.longest_pause_secs:.3g} s; {event.failed_ops:,.0f} operations "

@@ -25,6 +25,8 @@ PART_PERCENTILES = ("p50", "p95", "p99")
 LEVEL_SHARES_MAX = 4
 # The labels of more percentiles would collide.
 PERCENTILE_TICKS_MAX = 6
+# The characters that fit into the longest bar of the latency's parts.
+LONGEST_BAR_CHARACTERS = 32
 # Only for scripts that import it: the width of a label, as a factor on the axis of percentiles.
 LABEL_WIDTH = 20
 
@@ -187,11 +189,12 @@ def _stack_means(
 ) -> None:
     """One bar with the means of the parts; a part that is too narrow for its number has none."""
     total, end = latencies["total"]["mean"] / 1e3, 0.0
+    longest = max(total, latencies["total"]["p99"] / 1e3)
     for part, colour in looks.items():
         mean = latencies[part]["mean"] / 1e3
         if part != "total":
             axes.barh("mean", mean, left=end, color=colour, height=0.6)
-            if mean > latencies["total"]["p99"] / 1e3 / 6:
+            if mean / longest > len(ms_text(mean)) / LONGEST_BAR_CHARACTERS:
                 where = (end + mean / 2, 0)
                 axes.text(*where, ms_text(mean), ha="center", va="center", color=PAPER)
             end += mean
