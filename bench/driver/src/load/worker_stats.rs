@@ -5,6 +5,7 @@
 //! sums of a second go to the main thread whole, with their histogram.
 
 use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use batchkv_report::measurement::counts::{Checks, Counts, Offered};
@@ -35,6 +36,27 @@ pub(crate) struct StatsDelta {
     pub(crate) checks: Checks,
 }
 
+/// A worker's next second, which the main thread prepares. Zeroing its histograms would delay the worker's answers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SpareInterval(Arc<Mutex<Option<Interval>>>);
+
+impl SpareInterval {
+    pub(crate) fn refill(&self) {
+        let fresh = Interval::default();
+        *self.lock() = Some(fresh);
+    }
+
+    fn take(&self) -> Interval {
+        self.lock().take().unwrap_or_default()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Interval>> {
+        self.0
+            .lock()
+            .expect("nothing panics while it holds the lock")
+    }
+}
+
 /// One worker's counts.
 #[derive(Debug)]
 pub(crate) struct WorkerStats {
@@ -46,6 +68,7 @@ pub(crate) struct WorkerStats {
     pub(crate) span: Option<(Instant, Instant)>,
     /// The open second; behind the window what is left of it.
     open: Interval,
+    spare: SpareInterval,
     /// Moved before the open second.
     volume_before: Volume,
     /// Operations generated and not yet answered.
@@ -73,6 +96,7 @@ pub(crate) struct FinishedSecond {
     /// False for what was of the warm-up's last second when the window began.
     pub(crate) whole: bool,
     pub(crate) interval: Interval,
+    pub(crate) spare: SpareInterval,
 }
 
 impl WorkerStats {
@@ -83,6 +107,7 @@ impl WorkerStats {
             seconds: 0,
             span: None,
             open: Interval::default(),
+            spare: SpareInterval::default(),
             volume_before: Volume::default(),
             in_progress: 0,
             progress_end: now,
@@ -148,7 +173,7 @@ impl WorkerStats {
         if self.stage == Stage::Measured {
             self.late = self.late.max((now - boundary, now));
         }
-        let mut interval = mem::take(&mut self.open);
+        let mut interval = mem::replace(&mut self.open, self.spare.take());
         interval.volume = volume.since(&self.volume_before);
         self.volume_before = volume;
         let whole = boundary == self.second_end();
@@ -158,6 +183,7 @@ impl WorkerStats {
             second: self.seconds,
             whole,
             interval,
+            spare: self.spare.clone(),
         };
         match (self.stage, self.span) {
             (Stage::WarmUp, Some((start, _))) if boundary == start => {

@@ -183,6 +183,7 @@ mod tests {
             second,
             whole: true,
             interval,
+            spare: Default::default(),
         }
     }
 

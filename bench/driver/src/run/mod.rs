@@ -394,6 +394,7 @@ impl Run {
             Message::LastAnswer(at) => self.last_answer = self.last_answer.max(at),
             Message::Done => self.done += 1,
             Message::Second(closed) => {
+                closed.spare.refill();
                 self.exposition().sum.add(&closed.interval);
                 if let Some(line) = self.intervals.add(&closed) {
                     say(line);
