@@ -19,7 +19,7 @@ CLAUSES = {
     "server-stutters": "a server paused repeatedly",
     "missing-replicas": "replicas were missing",
     "not-checked": "some checks lacked their data",
-    "not-loaded": "the store had records that the run did not load",
+    "not-loaded": "the run did not load the store's records itself",
     "not-verified": "values were not verified",
     "stalled": "a server stalled",
     "hidden-stalls": "a closed loop omitted stalls",

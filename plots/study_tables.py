@@ -11,7 +11,7 @@ from plots import findings, page, record, study, study_figures, workload
 from plots.page import Cell, Column, Table
 from plots.run_page import network
 from plots.study import PROJECTED, VERDICTS, Interval, Point, Run, Study
-from plots.units import PREFIXES, ms_text, ops_text
+from plots.units import PREFIXES, many, ms_text, ops_text
 
 THROUGHPUT_COLUMN = Column("throughput", "ops/s", "number")
 IN_FLIGHT_COLUMN = Column("in flight", "ops", "number")
@@ -47,7 +47,7 @@ UNBROKEN_CHARACTERS_MAX = 28
 
 def interval_text(interval: Interval, write: Callable[[float], str]) -> str:
     if interval.low is None or interval.high is None:
-        return f"{interval.n} run{'s' * (interval.n != 1)}"
+        return many(interval.n, "run")
     return f"{write(interval.low)} to {write(interval.high)}"
 
 
