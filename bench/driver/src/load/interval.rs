@@ -36,7 +36,7 @@ impl Volume {
 }
 
 /// One second, or a part of one if its stage ended; or several added up.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Interval {
     pub(crate) counts: Counts,
     pub(crate) errors: u64,
@@ -55,7 +55,34 @@ pub(crate) struct Interval {
     pub(crate) volume: Volume,
 }
 
+impl Default for Interval {
+    fn default() -> Self {
+        Self::new(Latencies::default())
+    }
+}
+
 impl Interval {
+    fn new(latencies: Latencies) -> Self {
+        Self {
+            counts: Counts::default(),
+            errors: 0,
+            wrong_answers: 0,
+            trouble: Trouble::default(),
+            server_ops: Vec::new(),
+            latencies,
+            progress_nanos: 0,
+            arrivals: Offered::default(),
+            volume: Volume::default(),
+        }
+    }
+
+    /// An empty interval in the memory of used histograms. The page faults of new ones take a millisecond, which a worker on
+    /// the same core would add to a latency.
+    pub(crate) fn reusing(mut latencies: Latencies) -> Self {
+        latencies.clear();
+        Self::new(latencies)
+    }
+
     pub(crate) fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.errors += other.errors;

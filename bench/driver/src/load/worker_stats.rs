@@ -41,8 +41,8 @@ pub(crate) struct StatsDelta {
 pub(crate) struct SpareInterval(Arc<Mutex<Option<Interval>>>);
 
 impl SpareInterval {
-    pub(crate) fn refill(&self) {
-        let fresh = Interval::default();
+    pub(crate) fn refill(&self, used: Interval) {
+        let fresh = Interval::reusing(used.latencies);
         *self.lock() = Some(fresh);
     }
 

@@ -23,6 +23,8 @@ pub(crate) struct IntervalAggregator {
     /// The seconds of the stage, each with the number of workers that have delivered it. A complete second has no latencies
     /// here.
     seconds: Vec<(usize, Interval)>,
+    /// The next second's sum, in the memory of the last one.
+    spare: Option<Interval>,
     /// The latencies of the complete seconds, up to the first one that is incomplete.
     packed: Vec<PackedLatencies>,
     /// Arrivals of an open loop in the window that were answered after its end, or not at all.
@@ -44,6 +46,7 @@ impl IntervalAggregator {
             workers,
             stage: Stage::Over,
             seconds: Vec::new(),
+            spare: None,
             packed: Vec::new(),
             rest: Interval::default(),
             counted_secs: None,
@@ -63,7 +66,8 @@ impl IntervalAggregator {
         }
         let second = closed.second as usize;
         let known = self.seconds.len().max(second);
-        self.seconds.resize_with(known, Default::default);
+        self.seconds
+            .resize_with(known, || (0, self.spare.take().unwrap_or_default()));
         let (delivered, sum) = &mut self.seconds[second - 1];
         *delivered += 1;
         sum.add(&closed.interval);
@@ -76,7 +80,9 @@ impl IntervalAggregator {
             self.packed.push(latencies.pack());
         }
         let is_whole = closed.whole && self.counted_secs.is_none_or(|secs| second as f64 <= secs);
-        is_whole.then(|| self.line(second, &latencies))
+        let line = is_whole.then(|| self.line(second, &latencies));
+        self.spare = Some(Interval::reusing(latencies));
+        line
     }
 
     /// Adds the part of the window after its last whole second to that second.
@@ -97,9 +103,12 @@ impl IntervalAggregator {
         };
         let interval = &self.seconds[second - 1].1;
         let ops = grouped(interval.counts.ops());
-        let p99 = latencies
-            .micros(LatencyPart::Total)
-            .map_or("-".into(), |it| millis_text(it.p99 / 1e3));
+        let totals = latencies.of(LatencyPart::Total);
+        let p99 = if totals.is_empty() {
+            "-".into()
+        } else {
+            millis_text(totals.value_at_quantile(0.99) as f64 / 1e6)
+        };
         let errors = grouped(interval.errors + interval.wrong_answers + interval.trouble.unknown);
         let line = format!(
             "{stage:<8} {second:>4} s  {ops:>14} ops/s   p99 {p99:>7} ms   {errors} errors"
@@ -221,8 +230,11 @@ mod tests {
                 count,
             );
         }
-        let line = IntervalAggregator::new(1, true).add(&closed).unwrap();
+        let mut intervals = IntervalAggregator::new(1, true);
+        let line = intervals.add(&closed).unwrap();
         assert!(line.contains("p99    20.0 ms   7 errors\tHIST"), "{line}");
+        let next = intervals.add(&second(Stage::WarmUp, 2, 0)).unwrap();
+        assert!(next.contains("p99       - ms   0 errors"), "{next}");
     }
 
     /// A day may be measured.

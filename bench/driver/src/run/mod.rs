@@ -394,11 +394,13 @@ impl Run {
             Message::LastAnswer(at) => self.last_answer = self.last_answer.max(at),
             Message::Done => self.done += 1,
             Message::Second(closed) => {
-                closed.spare.refill();
-                self.exposition().sum.add(&closed.interval);
+                if self.config.metrics_listen.is_some() {
+                    self.exposition().sum.add(&closed.interval);
+                }
                 if let Some(line) = self.intervals.add(&closed) {
                     say(line);
                 }
+                closed.spare.refill(closed.interval);
             }
             Message::UserRecords(found) => self.user_records.merge(found),
             Message::WrongFlag(error) => {

@@ -116,11 +116,18 @@ impl FrameTimes {
 }
 
 /// Latencies of operations and their parts, in nanoseconds.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct Latencies {
     parts: [Histogram<u64>; LatencyPart::ALL.len()],
-    /// The total of each kind. A histogram here is never empty.
+    /// The total of each kind. An empty histogram counts as none.
     kinds: [Option<Histogram<u64>>; Kind::ALL.len()],
+}
+
+impl PartialEq for Latencies {
+    fn eq(&self, other: &Self) -> bool {
+        let is_equal = |kind| self.of_kind(kind) == other.of_kind(kind);
+        self.parts == other.parts && Kind::ALL.into_iter().all(is_equal)
+    }
 }
 
 /// Packed latencies, which take a few kilobytes instead of a megabyte. They are stored for each second.
@@ -191,6 +198,13 @@ impl Latencies {
         }
     }
 
+    /// Removes all values, and keeps the memory.
+    pub fn clear(&mut self) {
+        for histogram in self.parts.iter_mut().chain(self.kinds.iter_mut().flatten()) {
+            histogram.reset();
+        }
+    }
+
     pub fn of(&self, part: LatencyPart) -> &Histogram<u64> {
         &self.parts[part as usize]
     }
@@ -217,7 +231,8 @@ impl Latencies {
 
     /// The totals of a kind; `None` if it has no operation.
     pub fn of_kind(&self, kind: Kind) -> Option<&Histogram<u64>> {
-        self.kinds[kind as usize].as_ref()
+        let totals = self.kinds[kind as usize].as_ref();
+        totals.filter(|totals| !totals.is_empty())
     }
 
     #[inline]
@@ -317,6 +332,17 @@ mod tests {
         assert!(packed.is_empty(LatencyPart::Server));
         assert!(packed.bytes() < 16 << 10, "{}", packed.bytes());
         assert_eq!(Latencies::default().pack().bytes(), 0);
+    }
+
+    #[test]
+    fn cleared_latencies_equal_new_ones() {
+        let mut latencies = Latencies::default();
+        latencies.record(LatencyPart::Total, Duration::from_secs(1), 3);
+        latencies.record_kind(Kind::Delete, Duration::from_secs(1), 3);
+        latencies.clear();
+        assert_eq!(latencies, Latencies::default());
+        assert_eq!(latencies.of(LatencyPart::Total).max(), 0);
+        assert_eq!(latencies.pack().bytes(), 0);
     }
 
     /// Arrivals every millisecond, batches of four, linger 10 ms. The next batch can be sent after 6 ms.
