@@ -10,8 +10,7 @@ use batchkv_protocol::{
     Control, ErrorFrame, Hello, PartitionMap, ReceiveBuffer, Role, SendBuffer, ServerHello,
     ServerLimits,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::timeout;
 
 use crate::store::Fault;
@@ -19,18 +18,18 @@ use crate::store::Fault;
 /// Time for the driver to read the reason of a failure.
 const FAREWELL_TIME: Duration = Duration::from_secs(2);
 
-/// The socket to the driver, and its buffers.
+/// The pipe to the driver, and its buffers.
 #[derive(Debug)]
 pub(crate) struct DriverStream {
-    pub(crate) socket: TcpStream,
+    pub(crate) pipe: DuplexStream,
     pub(crate) requests: ReceiveBuffer,
     pub(crate) answers: SendBuffer,
 }
 
 impl DriverStream {
-    pub(crate) fn new(socket: TcpStream) -> Self {
+    pub(crate) fn new(pipe: DuplexStream) -> Self {
         Self {
-            socket,
+            pipe,
             requests: ReceiveBuffer::default(),
             answers: SendBuffer::default(),
         }
@@ -44,7 +43,7 @@ impl DriverStream {
                 self.requests.consume();
                 return Ok(Some(control));
             }
-            match self.socket.read(self.requests.spare()).await? {
+            match self.pipe.read(self.requests.spare()).await? {
                 0 => return Ok(None),
                 count => self.requests.filled(count),
             }
@@ -91,7 +90,7 @@ impl DriverStream {
     pub(crate) async fn flush(&mut self) -> Result<(), Fault> {
         let pending = self.answers.pending();
         let count = pending.len();
-        self.socket.write_all(pending).await?;
+        self.pipe.write_all(pending).await?;
         self.answers.sent(count);
         Ok(())
     }
@@ -104,10 +103,10 @@ impl DriverStream {
         }
         let farewell = async {
             self.say(&Control::Error(ErrorFrame { text })).await?;
-            self.socket.shutdown().await?;
-            // With unread input the system would discard the last frame.
+            self.pipe.shutdown().await?;
+            // Behind a port, unread input would make the system discard the last frame.
             let mut discarded = vec![0; FRAME_BYTES];
-            while self.socket.read(&mut discarded).await? > 0 {}
+            while self.pipe.read(&mut discarded).await? > 0 {}
             Ok::<_, Fault>(())
         };
         // A driver that is gone needs no reason.

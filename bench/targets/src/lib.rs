@@ -6,14 +6,14 @@
 //! ```
 //!
 //! - `target`: the interface for the driver.
-//! - `listener`: listens for the driver on the loopback interface, says hello and reports the store's status.
+//! - `session`: says hello to the driver, and reports the store's status.
 //! - `relay`: translates operations and answers, and moves the bytes. It follows a store that moves its keys.
 //! - `regrouping`: sorts operations for multi-key commands. `held_answers` keeps the answers until their turn.
 //! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover, and finds
 //!   out which optional commands the store takes.
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.
 //!
-//! A relay is a future in the driver's own threads. So the driver's checks of its own load include it.
+//! A relay is a future in the driver's own threads, behind a pipe in memory. So the driver's checks of its own load include it.
 
 #![forbid(unsafe_code)]
 
@@ -22,9 +22,9 @@ pub mod address;
 mod connection;
 mod endpoint;
 mod held_answers;
-mod listener;
 mod regrouping;
 mod relay;
+mod session;
 mod store;
 mod stores;
 pub mod target;

@@ -2,9 +2,12 @@
 //!
 //! The driver always reads. So the relay may stop reading from the store while answers wait for the driver, and may stop
 //! reading requests while commands wait for the store, and neither side waits for the other forever.
+//! Both buffers reuse their memory only once they are empty, so the relay lets them drain.
 
 mod redirects;
 mod sent_frames;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -28,10 +31,8 @@ use crate::connection::DriverStream;
 use crate::regrouping::Regrouping;
 use crate::store::{Fault, Redirect, Reply, StoreProtocol, StoreStream};
 
-/// The relay reads no requests while a store has not taken this many bytes of commands.
+/// With this many bytes of commands for a store, the relay reads no requests until it has sent them all.
 const COMMAND_BYTES: usize = 64 << 10;
-/// The relay reads no replies while the driver has not taken this many bytes of answers.
-const ANSWER_BYTES: usize = 256 << 10;
 
 /// A connection to a server of the store, and its protocol.
 #[derive(Debug)]
@@ -98,7 +99,7 @@ impl<P: StoreProtocol> StoreConnection<P> {
     }
 
     fn has_room(&self) -> bool {
-        self.commands.len() - self.sent < COMMAND_BYTES
+        self.commands.len() < COMMAND_BYTES
     }
 
     /// Sends what the socket takes. Returns whether it took anything.
@@ -296,7 +297,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             for store in &mut self.stores {
                 has_moved |= store.send(context)?;
             }
-            if self.driver.answers.pending().len() < ANSWER_BYTES {
+            if self.driver.answers.is_empty() {
                 match self.read_replies(context)? {
                     ControlFlow::Continue(has_read) => has_moved |= has_read,
                     ControlFlow::Break(pause) => return Poll::Ready(Ok(pause)),
@@ -310,11 +311,9 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     }
 
     fn read_requests(&mut self, context: &mut Context<'_>) -> Result<Poll<usize>, Fault> {
-        let DriverStream {
-            socket, requests, ..
-        } = &mut *self.driver;
+        let DriverStream { pipe, requests, .. } = &mut *self.driver;
         let mut space = ReadBuf::new(requests.spare());
-        let Poll::Ready(read) = Pin::new(socket).poll_read(context, &mut space) else {
+        let Poll::Ready(read) = Pin::new(pipe).poll_read(context, &mut space) else {
             return Ok(Poll::Pending);
         };
         read?;
@@ -494,13 +493,11 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     }
 
     fn send_answers(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
-        let DriverStream {
-            socket, answers, ..
-        } = &mut *self.driver;
+        let DriverStream { pipe, answers, .. } = &mut *self.driver;
         if answers.is_empty() {
             return Ok(false);
         }
-        match Pin::new(socket).poll_write(context, answers.pending()) {
+        match Pin::new(pipe).poll_write(context, answers.pending()) {
             Poll::Pending => Ok(false),
             Poll::Ready(count) => {
                 answers.sent(count?);

@@ -7,15 +7,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batchkv_security::Credentials;
-use tokio::net::TcpListener;
+use tokio::io::{DuplexStream, copy_bidirectional, duplex};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
 
 use crate::access::StoreAccess;
 use crate::address::StoreAddress;
-use crate::listener::TargetState;
+use crate::session::TargetState;
 use crate::store::Fault;
 
 /// The option that says which name the store's certificate has.
 const TLS_NAME: &str = "tls-name=";
+/// The capacity of each direction between the driver and a relay.
+const PIPE_BYTES: usize = 128 << 10;
+/// Pause after a connection could not be accepted, which happens when this process has too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// A store with its address and options. Clones share what is known of the store.
 #[derive(Clone)]
@@ -75,6 +81,14 @@ impl Target {
         (self.address.kind.check)(Arc::clone(&self.state)).await
     }
 
+    /// Returns a pipe, and the future that serves the client `client_id` at its other end, as a server of batchkv would do.
+    #[doc(hidden)]
+    pub fn connect(&self, client_id: [u8; 16]) -> (DuplexStream, impl Future<Output = ()> + use<>) {
+        let (near, far) = duplex(PIPE_BYTES);
+        let session = (self.address.kind.serve)(Arc::clone(&self.state), far, client_id);
+        (near, session)
+    }
+
     /// Listens on a free port of the loopback interface. This runtime serves there the client `client_id`, as a server of
     /// batchkv would do.
     ///
@@ -83,12 +97,20 @@ impl Target {
     pub async fn serve(&self, client_id: [u8; 16]) -> std::io::Result<SocketAddr> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        tokio::spawn((self.address.kind.serve)(
-            Arc::clone(&self.state),
-            listener,
-            client_id,
-        ));
+        tokio::spawn(self.clone().accept(listener, client_id));
         Ok(address)
+    }
+
+    async fn accept(self, listener: TcpListener, client_id: [u8; 16]) {
+        loop {
+            let Ok((socket, _)) = listener.accept().await else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let (pipe, session) = self.connect(client_id);
+            tokio::spawn(session);
+            tokio::spawn(forward(socket, pipe));
+        }
     }
 
     /// The store's own reason for its latest refusal, with the cure. The driver's answer has only batchkv's nearest reason.
@@ -132,6 +154,13 @@ impl Target {
         }
         faults
     }
+}
+
+/// Copies in both directions. Both peers see a failure as the end of their connection.
+async fn forward(mut socket: TcpStream, mut pipe: DuplexStream) -> std::io::Result<()> {
+    socket.set_nodelay(true)?;
+    copy_bidirectional(&mut socket, &mut pipe).await?;
+    Ok(())
 }
 
 impl fmt::Display for Target {

@@ -6,6 +6,7 @@ use crate::net::dial;
 use crate::net::io_task::IoTask;
 use crate::net::system::{TcpStream, prepare, random_word};
 use crate::net::system_limits::SystemLimit;
+use crate::net::transport::Transport;
 use crate::routing::routing_table::RoutingTable;
 use crate::wire::handshake::{self, HandshakeOffer};
 use crate::wire::pipelined_request::PipelinedRequest;
@@ -15,14 +16,14 @@ use batchkv_protocol::control::{
 };
 use batchkv_protocol::{Control, Login, PartitionMap, ReceiveBuffer, SendBuffer, ServerHello};
 use batchkv_retry::FutureSet;
-use batchkv_security::{Credentials, SecureStream};
+use batchkv_security::Credentials;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// Default time limit for finding, reaching and greeting a server. It lets a program report an error within 5 seconds.
 pub const CONNECT_TIME: Duration = Duration::from_secs(4);
@@ -105,7 +106,7 @@ pub(crate) fn random_id() -> [u8; 16] {
 /// A connected server that has sent its hello.
 pub struct Greeting {
     address: String,
-    stream: SecureStream<TcpStream>,
+    stream: Transport,
     /// Bytes received after the hello.
     receive: ReceiveBuffer,
     traffic: Traffic,
@@ -257,6 +258,21 @@ pub async fn greet_any(
     .await
 }
 
+/// [`greet`] for a server in this process, at the other end of `pipe`; `name` identifies it in errors.
+///
+/// # Errors
+/// As [`greet`].
+#[doc(hidden)]
+pub async fn greet_over_pipe(
+    pipe: DuplexStream,
+    name: &str,
+    options: &ConnectOptions,
+) -> Result<Greeting, ConnectError> {
+    let greeting = say_hello(Transport::Pipe(pipe), name, options, 0);
+    let greeting = timeout(options.connect_time, greeting).await;
+    greeting.unwrap_or_else(|_| Err(timed_out(name, "hello", options)))
+}
+
 /// [Greets](greet) all `hosts` concurrently, within the time limit of one. Returns the greetings in the order of `hosts`.
 ///
 /// ```no_run
@@ -364,7 +380,7 @@ pub async fn over<X: PipelinedRequest>(
     let greeting = async {
         let stream = options.credentials.secure(address, stream).await;
         let stream = stream.map_err(|error| ConnectError::unreachable(address, error))?;
-        say_hello(stream, address, options, 0).await
+        say_hello(Transport::Socket(stream), address, options, 0).await
     };
     let greeting = timeout_at(deadline, greeting).await;
     let greeting = greeting.unwrap_or_else(|_| Err(timed_out(address, "hello", options)));
@@ -417,7 +433,7 @@ async fn reach(
         };
         let stream = options.credentials.connect(name, dial).await;
         let stream = stream.map_err(|error| ConnectError::unreachable(name, error))?;
-        let greeting = say_hello(stream, name, options, more_features).await?;
+        let greeting = say_hello(Transport::Socket(stream), name, options, more_features).await?;
         is_meant(&greeting).map(|()| greeting)
     };
     let reached = batchkv_retry::first_to_succeed(addresses.iter().copied(), attempt).await;
@@ -435,7 +451,7 @@ fn most_telling(mut failures: Vec<ConnectError>) -> Option<ConnectError> {
 }
 
 async fn say_hello(
-    mut stream: SecureStream<TcpStream>,
+    mut stream: Transport,
     address: &str,
     options: &ConnectOptions,
     more_features: u64,
@@ -469,12 +485,14 @@ async fn say_hello(
 }
 
 async fn exchange_hellos(
-    stream: &mut SecureStream<TcpStream>,
+    stream: &mut Transport,
     send: &SendBuffer,
     receive: &mut ReceiveBuffer,
     traffic: &mut Traffic,
 ) -> Result<ServerHello, Loss> {
-    prepare(stream.socket()).map_err(Loss::Write)?;
+    if let Transport::Socket(stream) = stream {
+        prepare(stream.socket()).map_err(Loss::Write)?;
+    }
     let hello = send.pending();
     stream.write_all(hello).await.map_err(Loss::Write)?;
     traffic.bytes_sent = hello.len() as u64;

@@ -4,13 +4,12 @@
 
 use crate::error::Loss;
 use crate::net::connection::{CloseMode, ConnectionShared, ConnectionState, FinalCounts, Traffic};
-use crate::net::system::TcpStream;
+use crate::net::transport::Transport;
 use crate::routing::routing_table::RoutingTable;
 use crate::wire::pipelined_request::PipelinedRequest;
 use crate::wire::session::Session;
 use batchkv_protocol::limits::FRAME_BYTES;
 use batchkv_protocol::{DetailedStatus, ReceiveBuffer, SendBuffer};
-use batchkv_security::SecureStream;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -50,7 +49,7 @@ pub struct IoTask<X: PipelinedRequest> {
     asking: VecDeque<oneshot::Sender<DetailedStatus>>,
     /// The routing table to update from the maps that the server pushes.
     routes: Option<Arc<RoutingTable>>,
-    stream: SecureStream<TcpStream>,
+    stream: Transport,
     receive: ReceiveBuffer,
     send: SendBuffer,
     traffic: Traffic,
@@ -73,7 +72,7 @@ impl<X: PipelinedRequest> IoTask<X> {
     /// Takes a stream on which both hellos were exchanged. `receive` holds the bytes received after them.
     pub(crate) fn new(
         shared: Arc<ConnectionShared<X>>,
-        stream: SecureStream<TcpStream>,
+        stream: Transport,
         receive: ReceiveBuffer,
         silence_time: Duration,
         routes: Option<Arc<RoutingTable>>,

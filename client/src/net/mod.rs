@@ -9,3 +9,4 @@ pub(crate) mod server_connections;
 #[cfg_attr(feature = "simulation", path = "system_simulation.rs")]
 pub(crate) mod system;
 pub mod system_limits;
+mod transport;

@@ -1,6 +1,5 @@
 //! A worker's connections: to servers that each have their share of the partitions for good, or to a cluster's.
 
-use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use batchkv_client::cluster::GroupSender;
 use batchkv_client::cluster::group_sender::{CONNECTIONS_PER_TURN, SenderTask};
 use batchkv_client::connect::{
-    ConnectOptions, Greeting, SILENCE_TIME, greet_all, greet_any, greet_each,
+    ConnectOptions, Greeting, SILENCE_TIME, greet_all, greet_each, greet_over_pipe,
 };
 use batchkv_client::connection::{Connection, Traffic};
 use batchkv_client::connection_pool::{ConnectionPool, Reconnector};
@@ -19,7 +18,7 @@ use batchkv_client::pipelined_request::PipelinedRequest;
 use batchkv_client::routing_table::RoutingTable;
 use batchkv_protocol::control::FEATURE_UPDATES;
 use batchkv_report::measurement::counts::{Account, Kinds};
-use batchkv_targets::FAILOVER_TIME;
+use batchkv_targets::{FAILOVER_TIME, Target};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -87,17 +86,12 @@ impl WorkerConnections {
             ..ConnectOptions::default()
         };
         if let Some(target) = &config.target {
-            let served = target.serve(client_id).await;
-            let relay = served.map_err(|error| ConnectError::Unreachable {
-                address: target.to_string(),
-                error,
-            })?;
             let options = ConnectOptions {
                 silence_time: FAILOVER_TIME + SILENCE_TIME,
                 ..options
             };
-            let first = greet_any(&[relay], &config.hosts[0], &options).await?;
-            return Self::fixed(config, index, (&options, Some(relay)), vec![first], pumps).await;
+            let first = greet_relay(target, &options).await?;
+            return Self::fixed(config, index, &options, vec![first], pumps).await;
         }
         let greeted = greet_each(&config.hosts, &options).await;
         let mut answered = greeted.iter().flatten();
@@ -109,14 +103,14 @@ impl WorkerConnections {
             return Self::of_cluster(config, greeted, options, each, registry).await;
         }
         let firsts = greeted.into_iter().collect::<Result<_, _>>()?;
-        Self::fixed(config, index, (&options, None), firsts, pumps).await
+        Self::fixed(config, index, &options, firsts, pumps).await
     }
 
-    /// Connects to servers that each have their partitions for good. A target is reached at the address `relay` instead.
+    /// Connects to servers that each have their partitions for good.
     async fn fixed(
         config: &Config,
         index: usize,
-        (options, relay): (&ConnectOptions, Option<SocketAddr>),
+        options: &ConnectOptions,
         firsts: Vec<Greeting>,
         pumps: &mut JoinSet<()>,
     ) -> Result<Self, ConnectError> {
@@ -125,18 +119,18 @@ impl WorkerConnections {
         check_hosts(&config.hosts, &hellos, map)?;
         let routes = Arc::new(RoutingTable::new(map));
         let can_scan = firsts.iter().all(Greeting::can_scan);
-        let has_updates = relay.is_some() || firsts.iter().all(knows_updates);
+        let has_updates = config.target.is_some() || firsts.iter().all(knows_updates);
         let mut links = Vec::new();
         for (server, (host, first)) in config.hosts.iter().zip(firsts).enumerate() {
             let count = connections_of(config, index, first.hello().threads as usize);
-            let mut others = vec![host; count.saturating_sub(1)];
             let mut greeted = Vec::with_capacity(count);
-            if let Some(relay) = relay {
-                for host in others.drain(..) {
-                    greeted.push(greet_any(&[relay], host, options).await?);
+            if let Some(target) = &config.target {
+                for _ in 1..count {
+                    greeted.push(greet_relay(target, options).await?);
                 }
+            } else {
+                greeted = greet_all(&vec![host; count.saturating_sub(1)], options).await?;
             }
-            greeted.extend(greet_all(&others, options).await?);
             for greeting in [first].into_iter().chain(greeted) {
                 let (connection, pump) = greeting.into_learning(Arc::clone(&routes));
                 pumps.spawn_local(pump);
@@ -284,6 +278,13 @@ impl WorkerConnections {
             }
         }
     }
+}
+
+/// Starts a relay to the target in this worker, and connects to it.
+async fn greet_relay(target: &Target, options: &ConnectOptions) -> Result<Greeting, ConnectError> {
+    let (pipe, session) = target.connect(options.client_id.expect("a run has an id"));
+    spawn_local(session);
+    greet_over_pipe(pipe, &target.to_string(), options).await
 }
 
 fn knows_updates(greeting: &Greeting) -> bool {

@@ -2,15 +2,15 @@
 
 mod etcd;
 mod memcached;
-mod redis;
+pub(crate) mod redis;
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use tokio::io::DuplexStream;
 
-use crate::listener::{self, TargetState};
+use crate::session::{self, TargetState};
 use crate::store::{Fault, StoreProtocol};
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -25,7 +25,7 @@ pub(crate) struct StoreKind {
     pub(crate) expiry_error: Option<Duration>,
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
-    pub(crate) serve: fn(Arc<TargetState>, TcpListener, [u8; 16]) -> BoxFuture<()>,
+    pub(crate) serve: fn(Arc<TargetState>, DuplexStream, [u8; 16]) -> BoxFuture<()>,
 }
 
 const fn kind<P: StoreProtocol>() -> StoreKind {
@@ -34,8 +34,8 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
         port: P::PORT,
         expiry_error: P::EXPIRY_ERROR,
         check_options: |options| P::new(options).map(drop),
-        check: |target| Box::pin(listener::check::<P>(target)),
-        serve: |target, listener, id| Box::pin(listener::serve::<P>(target, listener, id)),
+        check: |target| Box::pin(session::check::<P>(target)),
+        serve: |target, pipe, id| Box::pin(session::serve::<P>(target, pipe, id)),
     }
 }
 

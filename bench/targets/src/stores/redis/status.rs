@@ -7,6 +7,9 @@ use batchkv_protocol::Counters;
 use super::optional::{CONFIG_GET, INFO_ALL, TIME, ask_optional};
 use crate::store::{Fault, Removed, StoreStatus, StoreStream};
 
+/// Names and values.
+pub(super) type Settings = Vec<(String, String)>;
+
 /// The settings that decide about speed and durability.
 const SETTINGS: [&str; 6] = [
     "io-threads",
@@ -39,8 +42,26 @@ pub(super) async fn setting(store: &mut StoreStream, name: &str) -> Result<Optio
     Ok(told.items().get(1).map(|value| value.text().to_owned()))
 }
 
+/// Those of the [`SETTINGS`] that the store tells. Some services tell none.
+async fn configuration(store: &mut StoreStream) -> Result<Settings, Fault> {
+    let mut settings = Vec::new();
+    for name in SETTINGS {
+        match setting(store, name).await? {
+            Some(value) if value.is_empty() => settings.push((name.into(), "off".into())),
+            Some(value) => settings.push((name.into(), value)),
+            None => {}
+        }
+    }
+    Ok(settings)
+}
+
 /// What the store tells of itself. It counts an `MGET` or `MSET` once, so with these there are no counters.
-pub(super) async fn status(store: &mut StoreStream, has_multi: bool) -> Result<StoreStatus, Fault> {
+/// `configured` keeps the settings of the first call, because later calls disturb a measured store.
+pub(super) async fn status(
+    store: &mut StoreStream,
+    has_multi: bool,
+    configured: &mut Option<Settings>,
+) -> Result<StoreStatus, Fault> {
     let mut settings = Vec::new();
     let info = ask_optional(store, INFO_ALL, &[]).await?;
     let info: BTreeMap<&str, &str> = { info.text().lines() }
@@ -54,18 +75,10 @@ pub(super) async fn status(store: &mut StoreStream, has_multi: bool) -> Result<S
     if let Some((name, version)) = versions.next() {
         settings.push(("store".into(), format!("{name} {version}")));
     }
-    for name in SETTINGS {
-        // Some services do not tell their settings.
-        let value = setting(store, name).await?;
-        let value = value.map(|value| {
-            if value.is_empty() {
-                "off".into()
-            } else {
-                value
-            }
-        });
-        settings.extend(value.map(|value| (name.into(), value)));
+    if configured.is_none() {
+        *configured = Some(configuration(store).await?);
     }
+    settings.extend(configured.iter().flatten().cloned());
     let calls = |command: &str| {
         let told = told(&format!("cmdstat_{command}")).unwrap_or_default();
         let calls = told.split(',').find_map(|part| part.strip_prefix("calls="));

@@ -1,4 +1,4 @@
-//! Accepts the driver's connections, answers their hello and their status requests, and starts their relays.
+//! Serves a connection of the driver: answers its hello, and then relays its operations or answers its status requests.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use batchkv_protocol::control::FEATURE_STATUS;
 use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, Status};
-use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
+use tokio::io::DuplexStream;
+use tokio::time::timeout;
 
 use crate::access::StoreAccess;
 use crate::connection::DriverStream;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
 
-/// Pause after a connection could not be accepted, which happens when this process has too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// Time for the operations under way at a redirect. The driver waits a little longer for an answer.
 const REDIRECT_TIME: Duration = Duration::from_secs(20);
 /// Time for a server that the store no longer names to give its last replies.
@@ -63,25 +61,15 @@ pub(crate) async fn check<P: StoreProtocol>(
     first.protocol.warnings(&mut first.stream).await
 }
 
-/// See [`Target::serve`](crate::Target::serve).
+/// See [`Target::connect`](crate::Target::connect).
 pub(crate) async fn serve<P: StoreProtocol>(
     target: Arc<TargetState>,
-    listener: TcpListener,
+    pipe: DuplexStream,
     client_id: [u8; 16],
 ) {
-    loop {
-        match listener.accept().await {
-            Ok((socket, _)) => {
-                let target = Arc::clone(&target);
-                tokio::spawn(async move {
-                    let mut driver = DriverStream::new(socket);
-                    if let Err(fault) = converse::<P>(&target, &mut driver, client_id).await {
-                        driver.fail(&fault).await;
-                    }
-                });
-            }
-            Err(_) => sleep(ACCEPT_PAUSE).await,
-        }
+    let mut driver = DriverStream::new(pipe);
+    if let Err(fault) = converse::<P>(&target, &mut driver, client_id).await {
+        driver.fail(&fault).await;
     }
 }
 
@@ -91,7 +79,6 @@ async fn converse<P: StoreProtocol>(
     driver: &mut DriverStream,
     client_id: [u8; 16],
 ) -> Result<(), Fault> {
-    driver.socket.set_nodelay(true)?;
     let offered = driver.take_hello(client_id).await?;
     let access = &target.access;
     let stores = access.open::<P>().await?;
