@@ -182,6 +182,21 @@ impl StaleReadDetector {
         }
     }
 
+    /// Returns a function that starts to load a record's floor into the cache.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn prefetcher(&self) -> impl Fn(u64) {
+        let words = match &self.words {
+            WriteFloors::Each(words) => words.as_slice(),
+            WriteFloors::Places(..) => &[],
+        };
+        move |record| {
+            if record < words.len() as u64 {
+                batchkv_cpu::prefetch(words, record as usize * size_of::<u32>());
+            }
+        }
+    }
+
     /// Call this before gets of these records are sent. Keep the elements that it adds to `floors` until the answers arrive.
     #[inline]
     pub fn reads_sent(&self, records: impl Iterator<Item = u64>, floors: &mut Vec<Floor>) {
