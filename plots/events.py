@@ -97,6 +97,8 @@ def _throughput(event: RunEvent) -> str:
 def _trouble(event: RunEvent) -> str:
     """Describes the errors and retries that clients had; empty if they are unknown."""
     if not event.longest_pause_secs:  # only the clients of a cluster measure it
+        if event.failed_ops or event.unknown_ops:
+            return f" {event.failed_ops:,.0f} operations failed, and {event.unknown_ops:,.0f} have an unknown outcome."
         return ""
     said = (
         f" The longest pause of an operation was {event.longest_pause_secs:.3g} s; {event.failed_ops:,.0f} operations "

@@ -113,7 +113,8 @@ def main(argv: list[str]) -> int:
     flags = _run_flags(typed, flags[len(measurement.SHORT) :])
     fails_on_doubt = _asked(flags).get("fail-on-doubt") == "true"
     if fails_on_doubt:  # other runs than the best overload the store on purpose
-        flags.append("--no-fail-on-doubt")
+        flags = [word for word in flags if word != "--fail-on-doubt"]
+        flags.append("--no-fail-on-doubt")  # overrides a config file
     percentile = next(name for name in PERCENTILES if getattr(typed, name))
     property_files, pairs, others = properties.split(flags)
     given = properties.read(property_files, pairs, Path)
@@ -189,7 +190,7 @@ def _conclude(search: Search, percentile: str, runs: list[Summary], fails_on_dou
 def _starter(typed: argparse.Namespace, flags: list[str], has_store: bool) -> Start:
     if has_store:
         return partial(measurement.run_client, measurement.programs(typed))
-    has_programs = {"bin-dir", "kubernetes"} & description.label_of(flags).keys()
+    has_programs = {"bin-dir", "kubernetes"} & _asked(flags).keys()
     programs = [] if has_programs else ["--bin-dir", str(measurement.programs(typed))]
     return lambda words, files: measurement.run_cluster(installation.LAUNCHER, [*words, *programs], files)
 

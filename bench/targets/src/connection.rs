@@ -104,7 +104,7 @@ impl DriverStream {
         let farewell = async {
             self.say(&Control::Error(ErrorFrame { text })).await?;
             self.pipe.shutdown().await?;
-            // Behind a port, unread input would make the system discard the last frame.
+            // On a socket of `Target::serve`, unread input would make the system discard the last frame.
             let mut discarded = vec![0; FRAME_BYTES];
             while self.pipe.read(&mut discarded).await? > 0 {}
             Ok::<_, Fault>(())

@@ -2,7 +2,7 @@
 //!
 //! The driver always reads. So the relay may stop reading from the store while answers wait for the driver, and may stop
 //! reading requests while commands wait for the store, and neither side waits for the other forever.
-//! Both buffers reuse their memory only once they are empty, so the relay lets them drain.
+//! The buffers of commands and answers reuse their memory only once they are empty, so the relay lets them drain.
 
 mod redirects;
 mod sent_frames;

@@ -37,8 +37,14 @@ pub(crate) struct StatsDelta {
 }
 
 /// A worker's next second, which the main thread prepares. Zeroing its histograms would delay the worker's answers.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct SpareInterval(Arc<Mutex<Option<Interval>>>);
+
+impl Default for SpareInterval {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Some(Interval::default()))))
+    }
+}
 
 impl SpareInterval {
     pub(crate) fn refill(&self, used: Interval) {
@@ -267,6 +273,18 @@ mod tests {
         std::iter::from_fn(|| stats.close(now, Volume::default()))
             .map(|closed| (closed.stage, closed.second, closed.interval.counts.reads))
             .collect()
+    }
+
+    #[test]
+    fn a_reused_second_begins_empty() {
+        let mut used = Interval::default();
+        used.counts.reads = 1;
+        used.latencies.record(LatencyPart::Total, SECOND, 1);
+        let spare = SpareInterval::default();
+        spare.refill(used);
+        let next = spare.take();
+        assert_eq!(next.counts.reads, 0);
+        assert_eq!(next.latencies, Latencies::default());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use batchkv_protocol::{RequestWriter, SendBuffer};
 use batchkv_security::SecureStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, split};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::{LastRefusal, Relay, StoreConnection};
 use crate::connection::DriverStream;
@@ -41,8 +41,12 @@ async fn answer_all(store: &mut TcpStream) {
 #[tokio::test(flavor = "current_thread")]
 async fn buffers_do_not_grow_with_the_bytes_that_pass() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let socket = TcpStream::connect(listener.local_addr().unwrap()).await;
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_send_buffer_size(16 << 10).unwrap();
+    socket.set_nodelay(true).unwrap();
+    let socket = socket.connect(listener.local_addr().unwrap()).await;
     let (mut store, _) = listener.accept().await.unwrap();
+    store.set_nodelay(true).unwrap();
     let stream = StoreStream {
         host: String::new(),
         socket: SecureStream::plain(socket.unwrap()),

@@ -53,7 +53,7 @@ pub(crate) struct Redis {
     /// Replicas that must have a batch's writes; 0: the primary alone.
     replicas: u64,
     threads: u32,
-    configured: Option<status::Settings>,
+    cached_settings: Option<status::Settings>,
     /// Present in a Redis Cluster.
     slots: Option<Arc<Slots>>,
     /// The address of the primary, where sentinels have named it.
@@ -313,7 +313,7 @@ impl StoreProtocol for Redis {
     }
 
     async fn status(&mut self, store: &mut StoreStream) -> Result<StoreStatus, Fault> {
-        let mut status = status::status(store, self.joins(), &mut self.configured).await?;
+        let mut status = status::status(store, self.joins(), &mut self.cached_settings).await?;
         let operations = match (self.joins(), self.joins_gets, self.joins_puts) {
             (true, true, true) => "MGET and MSET",
             (true, true, false) => "MGET and pipelined SET",

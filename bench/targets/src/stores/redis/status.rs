@@ -56,11 +56,11 @@ async fn configuration(store: &mut StoreStream) -> Result<Settings, Fault> {
 }
 
 /// What the store tells of itself. It counts an `MGET` or `MSET` once, so with these there are no counters.
-/// `configured` keeps the settings of the first call, because later calls disturb a measured store.
+/// `cached_settings` keeps the settings of the first call, because later calls disturb a measured store.
 pub(super) async fn status(
     store: &mut StoreStream,
     has_multi: bool,
-    configured: &mut Option<Settings>,
+    cached_settings: &mut Option<Settings>,
 ) -> Result<StoreStatus, Fault> {
     let mut settings = Vec::new();
     let info = ask_optional(store, INFO_ALL, &[]).await?;
@@ -75,10 +75,10 @@ pub(super) async fn status(
     if let Some((name, version)) = versions.next() {
         settings.push(("store".into(), format!("{name} {version}")));
     }
-    if configured.is_none() {
-        *configured = Some(configuration(store).await?);
+    if cached_settings.is_none() {
+        *cached_settings = Some(configuration(store).await?);
     }
-    settings.extend(configured.iter().flatten().cloned());
+    settings.extend(cached_settings.iter().flatten().cloned());
     let calls = |command: &str| {
         let told = told(&format!("cmdstat_{command}")).unwrap_or_default();
         let calls = told.split(',').find_map(|part| part.strip_prefix("calls="));
