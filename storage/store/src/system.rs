@@ -2,7 +2,7 @@
 //!
 //! With the feature `loom`, the module `system_loom` replaces this one and provides loom's types instead.
 //!
-//! All unsafe code of this crate is here: it views zeroed pages as words and returns them, prefetches lines and copies them.
+//! All unsafe code of this crate is here: it views zeroed pages as words and returns them, and copies lines.
 //!
 //! Buckets and values lie in one mapping with huge pages. Parts with returned pages get none, or the kernel would refill them.
 //! Huge pages above 2 MiB are refused, such as the 512 MiB of some ARM systems.
