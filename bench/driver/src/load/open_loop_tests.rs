@@ -145,3 +145,13 @@ fn percentiles_of_each_pacing_are_those_of_a_simulation() {
         }
     }
 }
+
+#[test]
+fn a_run_that_ends_early_gives_up_only_the_arrivals_so_far() {
+    let begin = Instant::now();
+    let mut open = Open::new(schedule(Arrivals::Constant), begin, LINGER);
+    open.measure(Some((begin, begin + Duration::from_secs(30))));
+    let mut given_up = 0;
+    open.give_up(begin + Duration::from_secs(1), |_, count| given_up += count);
+    assert!(given_up.abs_diff(OPS_PER_SEC as u64) <= 1, "{given_up}");
+}

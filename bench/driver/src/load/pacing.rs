@@ -126,11 +126,12 @@ impl Open {
 
     /// Gives up what has not been taken of the arrivals before the window's end: `each` gets when they
     /// were to arrive, and how many.
-    pub(crate) fn give_up(&mut self, mut each: impl FnMut(Instant, u64)) {
+    pub(crate) fn give_up(&mut self, now: Instant, mut each: impl FnMut(Instant, u64)) {
         let Some((_, end)) = self.window else { return };
         let begin = self.begin;
         let mut passed = Vec::new();
-        let until = end.saturating_duration_since(begin);
+        // A run that fails ends before its window does.
+        let until = end.min(now).saturating_duration_since(begin);
         self.schedule
             .pass(until, |at, count| passed.push((begin + at, count)));
         for (intended, count) in passed {
@@ -281,7 +282,7 @@ mod tests {
         open.measure(Some((begin, begin + MILLI * 5)));
         assert_eq!(open.take(begin), Some(0));
         let mut given_up = Vec::new();
-        open.give_up(|at, count| given_up.push((at, count)));
+        open.give_up(begin + MILLI * 9, |at, count| given_up.push((at, count)));
         assert_eq!(given_up, [1, 2, 3, 4].map(|k| (begin + MILLI * k, 1)));
         assert_eq!(open.take_fresh(begin).0.of_window, 5);
     }

@@ -532,7 +532,7 @@ impl Task {
             }
         }
         if self.extent.left(now) > 0 {
-            open.give_up(given_up);
+            open.give_up(now, given_up);
         }
         let (fresh, ago_nanos) = open.take_fresh(now);
         stats.generated(now, fresh.operations as u64, ago_nanos);
