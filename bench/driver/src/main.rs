@@ -8,6 +8,7 @@
 //!  '> history/         what workers record for the check of linearizability and the audit
 //! command/            command line, YCSB's properties and configuration; commands for single keys; verify-workload
 //! placement/          --deal: an assignment of partitions that evens the load
+//! store_host/         runs another store's server for the launcher
 //! clock, terminal     this process's clock; terminal output
 //! ```
 //!
@@ -27,6 +28,7 @@ mod load;
 mod observation;
 mod placement;
 mod run;
+mod store_host;
 mod terminal;
 
 use std::ffi::OsString;
@@ -74,6 +76,9 @@ fn main() -> ExitCode {
     let done = match args.command {
         None => measure(&args.run, &args.credentials, notice),
         Some(Command::Merge { dir, gate, details }) => merge_files(&dir, gate, details),
+        Some(Command::Host(args)) => {
+            runtime().map(|runtime| runtime.block_on(store_host::host(&args)))
+        }
         Some(Command::Rules) => {
             show(verdict::markdown().trim_end().as_bytes());
             Ok(ExitCode::SUCCESS)
@@ -83,7 +88,7 @@ fn main() -> ExitCode {
     };
     done.unwrap_or_else(|error| {
         complain(format_args!("{error:#}"));
-        if error.is::<OverwriteRefused>() {
+        if error.is::<OverwriteRefused>() && !args.run.refuse_overwrite {
             show_short_help();
         }
         let usage = error.is::<ConfigError>() || error.is::<OverwriteRefused>();

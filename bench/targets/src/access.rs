@@ -42,6 +42,11 @@ impl StoreAccess {
         }
     }
 
+    /// The same options and credentials for other servers.
+    pub(crate) fn with_endpoint(&self, endpoint: Endpoint) -> Self {
+        Self::new(endpoint, self.options.clone(), self.credentials.clone())
+    }
+
     /// Connects to all servers that hold a part of the keys.
     pub(crate) async fn open<P: StoreProtocol>(&self) -> Result<Vec<StoreConnection<P>>, Fault> {
         let first = self.open_first::<P>().await?;
@@ -155,6 +160,7 @@ impl StoreAccess {
             host: host.to_owned(),
             socket: socket.map_err(handshake_fault)?,
             received: Received::default(),
+            last_error: None,
             missing: self.missing.get().cloned().unwrap_or_default(),
         })
     }
@@ -164,7 +170,8 @@ impl<P: StoreProtocol> Opener<P> for StoreAccess {
     async fn open_server(&self, mut protocol: P, host: &str) -> Result<StoreConnection<P>, Fault> {
         let opening = async {
             let mut stream = self.connect(host).await?;
-            protocol.open(&self.endpoint, &mut stream).await?;
+            let opened = protocol.open(&self.endpoint, &mut stream).await;
+            opened.map_err(|fault| stream.explain(fault))?;
             Ok(StoreConnection::new(stream, protocol))
         };
         in_time::<P, _>(host, opening).await
@@ -172,7 +179,7 @@ impl<P: StoreProtocol> Opener<P> for StoreAccess {
 }
 
 /// Bounds the time for opening a connection to `host`.
-async fn in_time<P: StoreProtocol, T>(
+pub(crate) async fn in_time<P: StoreProtocol, T>(
     host: &str,
     opening: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {

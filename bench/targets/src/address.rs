@@ -59,6 +59,7 @@ impl FromStr for StoreAddress {
             user: decoded(user)?,
             password: decoded(password)?,
             database: database.map(str::to_owned),
+            reconnects: false,
         };
         Ok(Self { kind, endpoint })
     }

@@ -65,14 +65,19 @@ impl DriverStream {
         }
     }
 
-    /// Answers the driver's hello as a single server with `threads` threads.
-    pub(crate) async fn say_hello(&mut self, offered: u64, threads: u32) -> Result<(), Fault> {
-        let map = PartitionMap::fixed(1, 1).map_err(|error| Fault::new(error.to_string()))?;
+    /// Answers the driver's hello as a server of `map` with `threads` threads.
+    pub(crate) async fn say_hello(
+        &mut self,
+        offered: u64,
+        map: &PartitionMap,
+        server_index: u32,
+        threads: u32,
+    ) -> Result<(), Fault> {
         let hello = ServerHello {
             magic: MAGIC,
             version: VERSION,
             features: offered & (FEATURE_STATUS | FEATURE_FULL_STATUS | FEATURE_DETAILED_STATUS),
-            server_index: 0,
+            server_index,
             threads,
             limits: ServerLimits::BUILT_IN,
             map_fingerprint: map.fingerprint(),

@@ -9,11 +9,13 @@ pub(crate) struct Endpoint {
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
     pub(crate) database: Option<String>,
+    /// Whether a lost server may return.
+    pub(crate) reconnects: bool,
 }
 
 impl Endpoint {
-    /// Whether the store can go on without a server: then the address has several.
+    /// Whether the store can go on after the loss of a server: that returns, or the address has several.
     pub(crate) fn fails_over(&self) -> bool {
-        self.hosts.len() > 1
+        self.reconnects || self.hosts.len() > 1
     }
 }

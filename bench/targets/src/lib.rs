@@ -5,7 +5,7 @@
 //!         <--- answer frames ---       <--- replies ---
 //! ```
 //!
-//! - `target`: the interface for the driver.
+//! - `target`: the interface for the driver, which gives it `run_settings`. Each shard is a target of its own.
 //! - `session`: says hello to the driver, and reports the store's status.
 //! - `relay`: translates operations and answers, and moves the bytes. It follows a store that moves its keys.
 //! - `regrouping`: sorts operations for multi-key commands. `held_answers` keeps the answers until their turn.
@@ -24,6 +24,7 @@ mod endpoint;
 mod held_answers;
 mod regrouping;
 mod relay;
+mod run_settings;
 mod session;
 mod store;
 mod stores;
@@ -32,5 +33,7 @@ mod update;
 
 pub use access::FAILOVER_TIME;
 pub use address::StoreAddress;
+#[doc(hidden)]
+pub use run_settings::RunSettings;
 pub use store::Fault;
 pub use target::Target;

@@ -114,6 +114,7 @@ impl<P: StoreProtocol> StoreConnection<P> {
         match Pin::new(&mut self.stream.socket).poll_write(context, &waiting[..count]) {
             Poll::Pending => Ok(false),
             Poll::Ready(count) => {
+                self.stream.received.is_lost |= count.is_err();
                 self.sent += count?;
                 if self.sent == self.commands.len() {
                     self.commands.clear();
@@ -214,6 +215,16 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// The servers that the store has named.
     pub(crate) fn servers(&self) -> &[String] {
         self.router.servers()
+    }
+
+    /// Names the server that was lost, if the store has named it: the user's address may be that of a healthy one.
+    pub(crate) fn locate(&self, fault: Fault) -> Fault {
+        match self.stores.iter().find(|it| it.stream.received.is_lost) {
+            Some(lost) if !self.servers().is_empty() => {
+                Fault::lost(format!("its server {} failed: {fault}", lost.stream.host))
+            }
+            _ => fault,
+        }
     }
 
     /// Whether the store may move keys between its servers.

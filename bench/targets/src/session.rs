@@ -5,13 +5,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use batchkv_protocol::control::FEATURE_STATUS;
-use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, Status};
+use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionMap, Status};
 use tokio::io::DuplexStream;
 use tokio::time::timeout;
 
-use crate::access::StoreAccess;
+use crate::access::{StoreAccess, in_time};
 use crate::connection::DriverStream;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
+use crate::run_settings::RunSettings;
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
 
 /// Time for the operations under way at a redirect. The driver waits a little longer for an answer.
@@ -24,6 +25,9 @@ const HANG_TIME: Duration = Duration::from_millis(500);
 /// The state that a target shares with its connections.
 pub(crate) struct TargetState {
     pub(crate) access: StoreAccess,
+    run: RunSettings,
+    /// 0 without shards.
+    shard: usize,
     pub(crate) last_refusal: LastRefusal,
     /// The records that the store had removed when it was first asked, and when it was last asked.
     removed: Mutex<Option<[Removed; 2]>>,
@@ -32,9 +36,11 @@ pub(crate) struct TargetState {
 }
 
 impl TargetState {
-    pub(crate) fn new(access: StoreAccess) -> Self {
+    pub(crate) fn new(access: StoreAccess, run: RunSettings, shard: usize) -> Self {
         Self {
             access,
+            run,
+            shard,
             last_refusal: LastRefusal::default(),
             removed: Mutex::new(None),
             has_moved_keys: AtomicBool::new(false),
@@ -58,7 +64,25 @@ pub(crate) async fn check<P: StoreProtocol>(
     target: Arc<TargetState>,
 ) -> Result<Vec<String>, Fault> {
     let mut first = target.access.open::<P>().await?.swap_remove(0);
-    first.protocol.warnings(&mut first.stream).await
+    let host = first.stream.host.clone();
+    let mut warnings = in_time::<P, _>(
+        &host,
+        first.protocol.warnings(&target.run, &mut first.stream),
+    )
+    .await?;
+    let has_named_servers = !first.protocol.servers().is_empty();
+    if has_named_servers && target.run.shards.is_some() {
+        return Err(Fault::new(
+            "it names the servers of its keys itself, so it is no independent shard: leave out --shards",
+        ));
+    }
+    if !has_named_servers && target.access.endpoint.hosts.len() > 1 {
+        warnings.push(format!(
+            "All operations go to {host}; the other addresses serve only a failover. If the servers are independent, --shards \
+             spreads the keys over them."
+        ));
+    }
+    Ok(warnings)
 }
 
 /// See [`Target::connect`](crate::Target::connect).
@@ -82,8 +106,15 @@ async fn converse<P: StoreProtocol>(
     let offered = driver.take_hello(client_id).await?;
     let access = &target.access;
     let stores = access.open::<P>().await?;
+    let single = PartitionMap::fixed(1, 1).expect("one server can own one partition");
+    let map = target.run.shards.as_ref().unwrap_or(&single);
     driver
-        .say_hello(offered, stores[0].protocol.threads())
+        .say_hello(
+            offered,
+            map,
+            target.shard as u32,
+            stores[0].protocol.threads(),
+        )
         .await?;
     match offered & FEATURE_STATUS {
         0 => relay(target, Relay::new(driver, stores, &target.last_refusal)).await,
@@ -112,7 +143,7 @@ async fn relay<P: StoreProtocol>(
                 relay.leave_unsettled().await?;
                 relay.resume(access.reopen().await?);
             }
-            Err(fault) => return Err(fault),
+            Err(fault) => return Err(relay.locate(fault)),
         }
     }
 }
@@ -126,7 +157,7 @@ async fn relay_until_pause<P: StoreProtocol>(
     let servers = relay.servers().to_vec();
     let (pause, mut newer) = tokio::select! {
         pause = relay.run() => (pause?, None),
-        newer = access.moved::<P>(&servers), if access.endpoint.fails_over() => (Pause::ServerLeft, Some(newer)),
+        newer = access.moved::<P>(&servers), if access.endpoint.fails_over() && !servers.is_empty() => (Pause::ServerLeft, Some(newer)),
     };
     let replaced = || Fault::lost("it has another primary now");
     match pause {
@@ -167,7 +198,8 @@ async fn send_status<P: StoreProtocol>(
     while let Some(asked) = driver.control().await? {
         let answer = match asked {
             Control::StatusRequest => {
-                Control::DetailedStatus(detailed(status(target, &mut stores).await?))
+                let machine = target.run.machines.get(target.shard).copied();
+                Control::DetailedStatus(detailed(status(target, &mut stores).await?, machine))
             }
             Control::CountersRequest => Control::Counters(Counters::default()),
             _ => {
@@ -204,12 +236,12 @@ async fn status<P: StoreProtocol>(
     Ok(sum)
 }
 
-/// The status as a server of batchkv tells it. No store tells its machine.
-fn detailed(status: StoreStatus) -> DetailedStatus {
+/// The status as a server of batchkv tells it.
+fn detailed(status: StoreStatus, machine: Option<u64>) -> DetailedStatus {
     DetailedStatus {
         full: FullStatus::from(Status {
             unix_nanos: status.unix_nanos,
-            machine: 0,
+            machine: machine.unwrap_or(0),
             threads_cpu_micros: status.threads_cpu_micros,
         }),
         counters: status.counters,

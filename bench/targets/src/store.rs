@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::endpoint::Endpoint;
+use crate::run_settings::RunSettings;
 
 /// A connection to a store, plain or by TLS.
 pub(crate) type StoreSocket = SecureStream<TcpStream>;
@@ -189,9 +190,10 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         store: &mut StoreStream,
     ) -> impl Future<Output = Result<StoreStatus, Fault>> + Send;
 
-    /// What a user should know before a run, as sentences with their cure.
+    /// What a user should know before a run, as sentences with their cure. Fails if the run is not possible.
     fn warnings(
         &mut self,
+        _run: &RunSettings,
         _store: &mut StoreStream,
     ) -> impl Future<Output = Result<Vec<String>, Fault>> + Send {
         async { Ok(Vec::new()) }
@@ -274,6 +276,8 @@ pub(crate) struct Received {
     bytes: Vec<u8>,
     start: usize,
     end: usize,
+    /// Whether the connection has ended.
+    pub(crate) is_lost: bool,
 }
 
 impl Received {
@@ -283,6 +287,7 @@ impl Received {
             bytes: bytes.to_vec(),
             start: 0,
             end: bytes.len(),
+            is_lost: false,
         }
     }
 
@@ -300,7 +305,9 @@ impl Received {
         &'a mut self,
         protocol: &'a mut impl StoreProtocol,
     ) -> Result<Option<Reply<'a>>, Fault> {
-        let Self { bytes, start, end } = self;
+        let Self {
+            bytes, start, end, ..
+        } = self;
         let reply = protocol.reply(&bytes[*start..*end])?;
         Ok(reply.map(|(used, reply)| {
             *start += used;
@@ -324,7 +331,9 @@ impl Received {
             self.bytes.resize(wanted, 0);
         }
         let mut space = ReadBuf::new(&mut self.bytes[self.end..]);
-        ready!(Pin::new(socket).poll_read(context, &mut space))?;
+        let read = ready!(Pin::new(socket).poll_read(context, &mut space));
+        self.is_lost = space.filled().is_empty();
+        read?;
         match space.filled().len() {
             0 => Poll::Ready(Err(Fault::lost("the store has closed the connection"))),
             count => {
@@ -342,6 +351,8 @@ pub(crate) struct StoreStream {
     pub(crate) host: String,
     pub(crate) socket: StoreSocket,
     pub(crate) received: Received,
+    /// The last reply to [`ask`](Self::ask), if that was an error.
+    pub(crate) last_error: Option<String>,
     /// The [optional commands](StoreProtocol::optional_commands) that the store does not take.
     pub(crate) missing: Arc<[&'static str]>,
 }
@@ -349,6 +360,17 @@ pub(crate) struct StoreStream {
 impl StoreStream {
     pub(crate) fn lacks(&self, command: &str) -> bool {
         self.missing.contains(&command)
+    }
+
+    /// A full store sends an error, and then closes the connection.
+    pub(crate) fn explain(&self, fault: Fault) -> Fault {
+        match &self.last_error {
+            Some(error) if fault.is_loss => Fault::new(format!(
+                "{} answered {error:?} and closed the connection; if it limits its clients, raise that limit or lower --connections",
+                self.host
+            )),
+            _ => fault,
+        }
     }
 
     /// Sends commands, and takes what `parse` makes of the reply once that is complete. For what is asked seldom.
@@ -363,12 +385,25 @@ impl StoreStream {
         self.socket.write_all(commands).await?;
         loop {
             if let Some((used, value)) = parse(self.received.held())? {
+                self.last_error = error_text(&self.received.held()[..used]);
                 self.received.consume(used);
                 return Ok(value);
             }
             poll_fn(|context| self.received.poll_read(&mut self.socket, context)).await?;
         }
     }
+}
+
+/// The text of a reply that is an error of Redis or memcached.
+fn error_text(reply: &[u8]) -> Option<String> {
+    let is_error = ["-", "ERROR", "SERVER_ERROR"]
+        .iter()
+        .any(|start| reply.starts_with(start.as_bytes()));
+    is_error.then(|| {
+        String::from_utf8_lossy(reply)
+            .trim_matches(['-', '\r', '\n'])
+            .to_owned()
+    })
 }
 
 /// The first line of `received` without its end, and its length with it; `None` if it is incomplete.

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use crate::access::StoreAccess;
 use crate::address::StoreAddress;
+use crate::run_settings::RunSettings;
 use crate::session::TargetState;
 use crate::store::Fault;
 
@@ -57,8 +58,42 @@ impl Target {
         Ok(Self {
             address: address.clone(),
             options: options.join(","),
-            state: Arc::new(TargetState::new(access)),
+            state: Arc::new(TargetState::new(access, RunSettings::default(), 0)),
         })
+    }
+
+    /// A target for each shard of a run, or one for the whole store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_run(&self, run: &RunSettings) -> Vec<Self> {
+        let hosts_each = if run.shards.is_some() {
+            1
+        } else {
+            self.hosts().len()
+        };
+        let target = |(shard, hosts): (usize, &[String])| {
+            let mut address = self.address.clone();
+            address.endpoint.hosts = hosts.to_vec();
+            address.endpoint.reconnects = run.reconnects;
+            let access = self.state.access.with_endpoint(address.endpoint.clone());
+            Self {
+                address,
+                options: self.options(),
+                state: Arc::new(TargetState::new(access, run.clone(), shard)),
+            }
+        };
+        self.hosts()
+            .chunks(hosts_each)
+            .enumerate()
+            .map(target)
+            .collect()
+    }
+
+    /// `host:port` of each server in the address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hosts(&self) -> &[String] {
+        &self.address.endpoint.hosts
     }
 
     /// The options, with commas between.

@@ -65,14 +65,27 @@ impl Sampler {
     /// # Errors
     /// When the kernel's counters cannot be read.
     pub fn sample(&mut self) -> Result<Vec<f64>, SampleError> {
+        let (process_memory, process_secs) = read("/proc/self/stat", |text| {
+            let process = proc_files::process_stat(text)?;
+            Some((resident_bytes(&process), secs(process.cpu_ticks)))
+        })?;
+        self.sample_for(process_memory, process_secs)
+    }
+
+    /// As [`sample`](Self::sample), with the resident bytes and the CPU seconds of another program.
+    ///
+    /// # Errors
+    /// When the kernel's counters cannot be read.
+    #[doc(hidden)]
+    pub fn sample_for(
+        &mut self,
+        process_memory: u64,
+        process_secs: f64,
+    ) -> Result<Vec<f64>, SampleError> {
         let kernel = kernel_stat()?;
         let memory_used = read("/proc/meminfo", |text| {
             let available = proc_files::memory(text, "MemAvailable").unwrap_or(0);
             Some(proc_files::memory(text, "MemTotal")?.saturating_sub(available))
-        })?;
-        let (process_memory, process_secs) = read("/proc/self/stat", |text| {
-            let process = proc_files::process_stat(text)?;
-            Some((resident_bytes(&process), secs(process.cpu_ticks)))
         })?;
         let interfaces = read("/proc/net/dev", |text| Some(proc_files::interfaces(text)))?;
         let tcp = fs::read_to_string("/proc/net/snmp").unwrap_or_default();
@@ -180,7 +193,7 @@ fn core_secs(ticks: &CpuTicks) -> [f64; 4] {
     [ticks.user, ticks.system, ticks.softirq, ticks.steal].map(secs)
 }
 
-fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
+pub(crate) fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
     let page_bytes = sysconf(SysconfVar::PAGE_SIZE)
         .ok()
         .flatten()

@@ -6,6 +6,7 @@
 //!
 //! - [`kernel_counters`] reads the kernel's counters (Linux), which `proc_files` parses.
 //! - `link_counters` sums the traffic of the interfaces, and `shaping` finds the limits of qdiscs.
+//! - `process_tree` sums the resources of this process's descendants.
 //! - [`resource_series`] is pure: rows of numbers, their file, and the growth of each counter between two moments.
 //! - [`csv_table`] writes and reads such a file.
 //! - [`container`] reads the limits that a container sets.
@@ -19,11 +20,14 @@ mod link_counters;
 #[cfg(feature = "metrics")]
 pub mod metrics;
 mod proc_files;
+mod process_tree;
 pub mod resource_series;
 mod shaping;
 mod thread_times;
 
 pub use container::Container;
 pub use kernel_counters::{Sampler, file_system, machine, memory_bytes, threads_cpu};
+#[doc(hidden)]
+pub use process_tree::Descendants;
 pub use resource_series::{Series, Usage};
 pub use thread_times::ThreadTimes;

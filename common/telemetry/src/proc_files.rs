@@ -27,7 +27,12 @@ pub(crate) struct KernelStat {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ProcessStat<'a> {
     pub name: &'a str,
+    pub state: &'a str,
+    pub parent: i32,
+    pub threads: u64,
     pub cpu_ticks: u64,
+    /// The CPU time of the children whose end it has waited for.
+    pub reaped_ticks: u64,
     pub resident_pages: u64,
 }
 
@@ -96,6 +101,7 @@ fn cpu_ticks(columns: &str) -> CpuTicks {
 /// The name is in parentheses and may have spaces and parentheses itself.
 pub(crate) fn process_stat(text: &str) -> Option<ProcessStat<'_>> {
     const USER_TICKS: usize = 11; // counted from the column behind the name
+    const THREADS: usize = 17;
     const RESIDENT_PAGES: usize = 21;
     let (name, columns) = text.split_once('(')?.1.rsplit_once(')')?;
     let columns: Vec<&str> = columns.split_whitespace().collect();
@@ -103,6 +109,10 @@ pub(crate) fn process_stat(text: &str) -> Option<ProcessStat<'_>> {
     Some(ProcessStat {
         name,
         cpu_ticks: column(USER_TICKS)? + column(USER_TICKS + 1)?,
+        state: columns.first()?,
+        parent: column(1)? as i32,
+        threads: column(THREADS)?,
+        reaped_ticks: column(USER_TICKS + 2)? + column(USER_TICKS + 3)?,
         resident_pages: column(RESIDENT_PAGES)?,
     })
 }
@@ -201,7 +211,11 @@ mod tests {
         let text = "42 (a) R (b 7) S 1 42 42 0 -1 4194304 99 0 0 0 20 30 0 0 20 0 1 0 1408266 3133440 384 18446744073709551615";
         let expected = ProcessStat {
             name: "a) R (b 7",
+            state: "S",
+            parent: 1,
+            threads: 1,
             cpu_ticks: 50,
+            reaped_ticks: 0,
             resident_pages: 384,
         };
         assert_eq!(process_stat(text), Some(expected));

@@ -1,6 +1,7 @@
 //! The command line as typed: each flag, its default, and the values that it accepts. `config` checks whether the flags fit
 //! each other.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -65,6 +66,9 @@ pub(crate) enum Command {
         #[arg(long)]
         details: bool,
     },
+    /// Runs another store's server for the launcher.
+    #[command(hide = true)]
+    Host(HostArgs),
     /// Prints the table of the verdict's rules: the name and the condition of each.
     Rules,
     /// Generates the workload that the flags describe, without servers, and tests it.
@@ -76,6 +80,22 @@ pub(crate) enum Command {
         #[arg(long, value_name = "N", default_value_t = 1, value_parser = count(1, SERVERS_MAX))]
         servers: u32,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct HostArgs {
+    /// The address at which the store must answer
+    #[arg(long, value_name = "URL")]
+    pub(crate) target: StoreAddress,
+    /// The time limit for its first answer
+    #[arg(long, value_name = "SECONDS")]
+    pub(crate) ready_secs: u32,
+    /// Gets the resources of the machine and of the store's processes, each second
+    #[arg(long, value_name = "FILE")]
+    pub(crate) resources_file: PathBuf,
+    /// The store's program and its arguments
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
 }
 
 /// Commands for single keys.
@@ -154,6 +174,22 @@ pub(crate) struct HostsArgs {
 pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) servers: HostsArgs,
+    /// The addresses of --target are independent servers, which share the keys. PLACEMENT is load (balanced by the workload's
+    /// load, the default), modulo, or the server of each partition, like 0,1,1,0
+    #[arg(long, value_name = "PLACEMENT", num_args = 0..=1, default_missing_value = "load", requires = "target", help_heading = help::SERVERS)]
+    pub(crate) shards: Option<String>,
+    /// Waits up to 60 s for a lost server of --target to return. Its unanswered operations are then no fault
+    #[arg(long, requires = "target", help_heading = help::SERVERS)]
+    pub(crate) reconnect: bool,
+    /// From the launcher: the name in the store's description
+    #[arg(long, hide = true)]
+    pub(crate) store_name: Option<String>,
+    /// From the launcher: the id of each shard's machine
+    #[arg(long, hide = true, value_delimiter = ',')]
+    pub(crate) store_machines: Vec<u64>,
+    /// From the launcher, whose clients cannot ask the user: ends at values that no benchmark wrote
+    #[arg(long, hide = true)]
+    pub(crate) refuse_overwrite: bool,
     /// A property file of YCSB, which defines the workload with YCSB's defaults; later files win, and flags win over properties
     #[arg(short = 'P', long, value_name = "FILE", help_heading = help::WORKLOAD)]
     pub(crate) properties: Vec<PathBuf>,

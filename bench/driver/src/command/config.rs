@@ -14,13 +14,14 @@ use batchkv_security::AccessControl;
 use batchkv_targets::Target;
 use batchkv_workload::{Kind, Options, Spec, SpecError, WatchList, WorkerPosition};
 
-use crate::command::address::{ClientPosition, Hosts};
-use crate::command::args::{HostsArgs, RunArgs};
+use crate::command::address::ClientPosition;
+use crate::command::args::RunArgs;
 use crate::command::cluster_load::ClusterLoad;
 use crate::command::config_error::{ConfigError, MixFlag, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
 use crate::command::load_size::{LoadOrigin, LoadSize};
 use crate::command::offered_load::OfferedLoad;
+use crate::command::targets;
 use crate::terminal::{counted, grouped};
 
 /// The number of records in the closing part of a run that checks histories.
@@ -39,10 +40,14 @@ pub(crate) enum Overwrite {
 /// The configuration of a measured run.
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
-    /// `host:port` of each server, by its index; with a target only its address.
+    /// `host:port` of each server, by its index; for another store the URL of each target.
     pub(crate) hosts: Vec<String>,
-    /// Another store, which is measured instead of servers of batchkv.
-    pub(crate) target: Option<Target>,
+    /// Another store, which is measured instead of servers of batchkv: the whole store, or each shard.
+    pub(crate) targets: Vec<Target>,
+    /// The flags that only such a run has, for the result files.
+    target_flags: Vec<(&'static str, String)>,
+    /// Whether the targets may go down and return.
+    pub(crate) reconnects: bool,
     pub(crate) spec: Spec,
     pub(crate) mix_flag: MixFlag,
     pub(crate) overwrite: Overwrite,
@@ -127,15 +132,8 @@ impl Config {
         check_connections(args, threads)?;
         check_workers(args.client, threads)?;
         let watch_list = watch_list(args, &spec)?.map(Arc::new);
-        let target = target(&args.servers)?;
-        check_features(args, target.is_some())?;
-        target
-            .iter()
-            .try_for_each(|target| check_updates(target, &spec))?;
-        let Hosts(hosts) = args.servers.hosts.clone();
-        let hosts = target
-            .as_ref()
-            .map_or(hosts, |target| vec![target.to_string()]);
+        let targets = targets::of_run(args, &spec)?;
+        let hosts = hosts(args, &targets);
         let mix_flag = args
             .mix
             .map_or(MixFlag::Workload(args.workload), MixFlag::Mix);
@@ -145,14 +143,12 @@ impl Config {
         let window = load.window;
         Ok(Self {
             hosts,
-            target,
+            target_flags: targets::flags(args),
+            targets,
+            reconnects: args.reconnect,
             spec,
             mix_flag,
-            overwrite: if args.overwrite {
-                Overwrite::Always
-            } else {
-                Overwrite::Ask
-            },
+            overwrite: overwrite(args),
             created: Instant::now(),
             seed: args.seed,
             load_origin: load.origin,
@@ -195,10 +191,16 @@ impl Config {
 
     /// The credentials for connections of the client library; those to a target end in this process.
     pub(crate) fn credentials(&self) -> Credentials {
-        match self.target {
-            Some(_) => Credentials::default(),
-            None => credentials(),
+        if self.has_targets() {
+            Credentials::default()
+        } else {
+            credentials()
         }
+    }
+
+    /// Whether the run measures another store.
+    pub(crate) fn has_targets(&self) -> bool {
+        !self.targets.is_empty()
     }
 
     /// The run's settings for the result files, by the names of the flags.
@@ -240,9 +242,7 @@ impl Config {
             flags.push(("ack", self.levels.ack_name().into()));
             flags.push(("reads", self.levels.reads_name().into()));
         }
-        if let Some(target) = &self.target {
-            flags.push(("target-options", target.options()));
-        }
+        flags.extend(self.target_flags.iter().cloned());
         if self.load_origin == LoadOrigin::Default {
             flags.push(("default-load", "true".into()));
         }
@@ -386,39 +386,21 @@ impl Config {
     }
 }
 
-/// The store that was named instead of servers of batchkv.
-///
-/// # Errors
-/// When it has no such options.
-pub(crate) fn target(servers: &HostsArgs) -> Result<Option<Target>, ConfigError> {
-    let options = &servers.target_options;
-    let target = servers.target.as_ref();
-    let target = target.map(|address| Target::new(address, options, credentials()));
-    target
-        .transpose()
-        .map_err(|allowed| wrong("target-options", options.join(","), allowed))
+fn hosts(args: &RunArgs, targets: &[Target]) -> Vec<String> {
+    if targets.is_empty() {
+        return args.servers.hosts.0.clone();
+    }
+    targets.iter().map(Target::to_string).collect()
 }
 
-/// Other stores lack some features of batchkv's protocol.
-fn check_features(args: &RunArgs, has_target: bool) -> Result<(), ConfigError> {
-    let allowed = "only batchkv servers support that; leave it out with --target";
-    match has_target {
-        true if args.dedup_answers => Err(wrong("dedup-answers", true, allowed)),
-        true if args.server_time => Err(wrong("server-time", true, allowed)),
-        _ => Ok(()),
+fn overwrite(args: &RunArgs) -> Overwrite {
+    if args.overwrite {
+        Overwrite::Always
+    } else if args.refuse_overwrite {
+        Overwrite::Never
+    } else {
+        Overwrite::Ask
     }
-}
-
-fn check_updates(target: &Target, spec: &Spec) -> Result<(), ConfigError> {
-    if spec.needs_updates() && target.expiry_error().is_none() {
-        let allowed = "the client has no --ttl, incr, cas or F-atomic for this store; allowed are redis:// and memcached://";
-        return Err(wrong("target", target, allowed));
-    }
-    if spec.mix().share(Kind::CompareAndSet) > 0.0 && spec.has_short_values() {
-        let allowed = "a compare-and-set on another store needs values that identify their write; allowed are 16 bytes and more";
-        return Err(wrong("value-bytes", spec.value_sizes(), allowed));
-    }
-    Ok(())
 }
 
 fn check_cache(args: &RunArgs, spec: &Spec) -> Result<(), ConfigError> {

@@ -13,10 +13,10 @@ use batchkv_protocol::limits::{LIST_KEYS_MAX, VALUE_BYTES_MAX};
 use crate::client_barrier::barrier::random_run;
 use crate::command::address::Hosts;
 use crate::command::args::{HostsArgs, KeyCommand, WithHosts};
-use crate::command::config::target;
 use crate::command::key_args::{DetailArgs, KeysArgs};
 use crate::command::key_output::{escaped, print, show, show_update};
 use crate::command::one_cluster;
+use crate::command::targets::target;
 use crate::terminal::{complain, grouped};
 
 /// The value that was typed; `-` stands for standard input.
@@ -70,6 +70,7 @@ pub(crate) async fn look_up(command: &KeyCommand) -> anyhow::Result<ExitCode> {
         }
         KeyCommand::Keys(WithHosts { args, hosts }) => return list(args, hosts).await,
         KeyCommand::Scan(WithHosts { args, hosts }) => {
+            refuse_target(hosts)?;
             let (mut batch, start) = (Batch::new(), args.start.as_encoded_bytes());
             batch.scan(start, args.count)?;
             return show(start, Update::get(), &execute(batch, hosts).await?);
@@ -149,7 +150,7 @@ async fn list(args: &KeysArgs, servers: &HostsArgs) -> anyhow::Result<ExitCode> 
 fn refuse_target(servers: &HostsArgs) -> anyhow::Result<()> {
     ensure!(
         target(servers)?.is_none(),
-        "with --target only plain get, put, delete and scan work: use that store's own client"
+        "with --target only get, put and delete work, without --ttl, versions or conditions: use that store's own client"
     );
     Ok(())
 }

@@ -13,5 +13,6 @@ pub(crate) mod load_size;
 pub(crate) mod lookup;
 pub(crate) mod offered_load;
 pub(crate) mod one_cluster;
+mod targets;
 pub(crate) mod verify;
 pub(crate) mod ycsb;

@@ -85,7 +85,10 @@ impl ReadSample {
 }
 
 /// Checks the samples of all workers together.
-pub(crate) fn stale_reads(mut operations: Vec<SampledOperation>) -> StaleReads {
+pub(crate) fn stale_reads(
+    mut operations: Vec<SampledOperation>,
+    key_of: impl Fn(u64) -> String,
+) -> StaleReads {
     operations.sort_unstable_by_key(|it| (it.record, it.answered));
     let mut found = StaleReads::default();
     let mut ages = Vec::new();
@@ -110,9 +113,16 @@ pub(crate) fn stale_reads(mut operations: Vec<SampledOperation>) -> StaleReads {
             }
             if value_read < write_sent {
                 found.stale += 1;
-                found
-                    .example
-                    .get_or_insert_with(|| format!("record {} returned {value}", it.record));
+                found.example.get_or_insert_with(|| {
+                    let write = writes.iter().find(|(_, sent)| *sent == write_sent);
+                    let (acknowledged, _) = *write.expect("one write was the last to be sent");
+                    let [sent, acknowledged, again] = [write_sent, acknowledged, it.sent].map(|at| 1e3 * (at - value_read).as_secs_f64());
+                    format!(
+                        "key '{}': at 0 ms a get had returned {value}; another write was sent at {sent:.3} ms and acknowledged at \
+                         {acknowledged:.3} ms; a get that was sent at {again:.3} ms still returned {value}",
+                        key_of(it.record)
+                    )
+                });
             }
         }
     }
@@ -127,6 +137,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    fn stale_reads(operations: Vec<SampledOperation>) -> StaleReads {
+        super::stale_reads(operations, |record| format!("user{record}"))
+    }
 
     #[test]
     fn a_read_is_stale_only_after_a_write_that_overlaps_neither_read() {

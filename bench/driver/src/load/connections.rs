@@ -85,13 +85,16 @@ impl WorkerConnections {
             credentials: config.credentials(),
             ..ConnectOptions::default()
         };
-        if let Some(target) = &config.target {
+        if config.has_targets() {
             let options = ConnectOptions {
                 silence_time: FAILOVER_TIME + SILENCE_TIME,
                 ..options
             };
-            let first = greet_relay(target, &options).await?;
-            return Self::fixed(config, index, &options, vec![first], pumps).await;
+            let mut firsts = Vec::new();
+            for target in &config.targets {
+                firsts.push(greet_relay(target, &options).await?);
+            }
+            return Self::fixed(config, index, &options, firsts, pumps).await;
         }
         let greeted = greet_each(&config.hosts, &options).await;
         let mut answered = greeted.iter().flatten();
@@ -119,12 +122,12 @@ impl WorkerConnections {
         check_hosts(&config.hosts, &hellos, map)?;
         let routes = Arc::new(RoutingTable::new(map));
         let can_scan = firsts.iter().all(Greeting::can_scan);
-        let has_updates = config.target.is_some() || firsts.iter().all(knows_updates);
+        let has_updates = config.has_targets() || firsts.iter().all(knows_updates);
         let mut links = Vec::new();
         for (server, (host, first)) in config.hosts.iter().zip(firsts).enumerate() {
             let count = connections_of(config, index, first.hello().threads as usize);
             let mut greeted = Vec::with_capacity(count);
-            if let Some(target) = &config.target {
+            if let Some(target) = config.targets.get(server) {
                 for _ in 1..count {
                     greeted.push(greet_relay(target, options).await?);
                 }

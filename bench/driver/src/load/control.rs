@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use batchkv_client::error::ConnectError;
+use batchkv_client::error::{ConnectError, Loss};
 use batchkv_report::measurement::counts::Account;
 use batchkv_workload::{Kind, Presence};
 use tokio::runtime;
@@ -121,6 +121,17 @@ async fn work(
             let message = match error {
                 ConnectError::Order { .. } | ConnectError::Maps { .. } => {
                     Message::WrongFlag(ConfigError::hosts(&config.hosts, &text))
+                }
+                ConnectError::Handshake {
+                    address,
+                    loss: Loss::Reported(reason),
+                } if config.has_targets() => {
+                    Message::Failed(format!("{address} cannot be measured: {reason}"))
+                }
+                ConnectError::TimedOut { address, time, .. } if config.has_targets() => {
+                    Message::Failed(format!(
+                        "{address} cannot be measured: it did not answer a new connection within {time:?}"
+                    ))
                 }
                 _ => Message::Failed(text),
             };

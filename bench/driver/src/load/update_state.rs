@@ -50,7 +50,7 @@ impl UpdateState {
     pub(crate) fn new(config: &Config) -> Self {
         let (spec, may_lose) = (&config.spec, config.levels.may_lose());
         let put = Update::put(&[]).expiry(spec.ttl().map_or(Expiry::Never, Expiry::after));
-        let rounding = config.target.as_ref().and_then(Target::expiry_error);
+        let rounding = config.targets.first().and_then(Target::expiry_error);
         let tolerance = EXPIRY_TOLERANCE + rounding.unwrap_or_default();
         let checks_versions = spec.mix().share(Kind::CompareAndSet) > 0.0 && !may_lose;
         Self {

@@ -49,7 +49,7 @@ const WATCH_STREAM: u64 = 0x7761_7463;
 /// One worker.
 pub(crate) struct Worker {
     pub(crate) spec: Spec,
-    target: Option<Target>,
+    targets: Vec<Target>,
     /// Present where the servers are members of a cluster.
     pub(crate) cluster: Option<Rc<ClusterStats>>,
     /// Who owns which partition, as the connections learn it.
@@ -123,7 +123,7 @@ impl Worker {
         let run = run as u16;
         Self {
             spec: config.spec.clone(),
-            target: config.target.clone(),
+            targets: config.targets.clone(),
             seed: config.seed,
             client: config.member.client,
             run,
@@ -358,6 +358,9 @@ impl Worker {
             self.stopping.set(true);
             let what = match cause.loss {
                 Loss::Dropped => "the client abandoned its unanswered requests".into(),
+                Loss::Reported(ref reason) if !self.targets.is_empty() => {
+                    format!("it was lost: {}: {reason}", self.targets[server])
+                }
                 _ => format!("it was lost: {cause}"),
             };
             let text =
@@ -390,15 +393,20 @@ impl Worker {
         }
     }
 
+    /// A record and its key, for a finding.
+    pub(crate) fn record_text(&self, record: u64) -> String {
+        format!("record {record} (key '{}')", self.spec.keys().key(record))
+    }
+
     /// Another store's own reason for its latest refusal.
-    pub(crate) fn store_refusal(&self) -> Option<String> {
-        self.target.as_ref()?.last_refusal()
+    pub(crate) fn store_refusal(&self, server: usize) -> Option<String> {
+        self.targets.get(server)?.last_refusal()
     }
 
     /// A put of the load was refused.
     #[cold]
     pub(crate) fn load_refused(&self, server: usize, answer: &Answer<'_>) {
-        if let Some(reason) = self.store_refusal() {
+        if let Some(reason) = self.store_refusal(server) {
             return self.load_failed(&format!("the store refused one: {reason}"));
         }
         let (reason, cure) = match answer {

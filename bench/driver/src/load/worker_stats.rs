@@ -34,6 +34,8 @@ pub(crate) enum Stage {
 pub(crate) struct StatsDelta {
     pub(crate) counts: Counts,
     pub(crate) checks: Checks,
+    /// Operations of another store that ended with an unknown outcome.
+    pub(crate) unsettled: u64,
 }
 
 /// A worker's next second, which the main thread prepares. Zeroing its histograms would delay the worker's answers.
@@ -229,7 +231,9 @@ impl WorkerStats {
         let ops = gain.counts.ops();
         self.last_answer = now;
         self.progress(now);
-        self.in_progress = self.in_progress.saturating_sub(ops + gain.checks.errors);
+        self.in_progress = self
+            .in_progress
+            .saturating_sub(ops + gain.checks.errors + gain.unsettled);
         self.open.counts.add(&gain.counts);
         self.open.errors += gain.checks.errors;
         self.open.wrong_answers += gain.checks.damaged + gain.checks.stale + gain.checks.lost;
@@ -264,7 +268,7 @@ mod tests {
                 reads,
                 ..Counts::default()
             },
-            checks: Checks::default(),
+            ..StatsDelta::default()
         }
     }
 
@@ -273,6 +277,22 @@ mod tests {
         std::iter::from_fn(|| stats.close(now, Volume::default()))
             .map(|closed| (closed.stage, closed.second, closed.interval.counts.reads))
             .collect()
+    }
+
+    #[test]
+    fn operations_of_unknown_outcome_are_no_longer_in_progress() {
+        let t0 = Instant::now();
+        let mut stats = WorkerStats::new(t0);
+        stats.generated(t0, 5, 0);
+        stats.add(
+            t0,
+            0,
+            &StatsDelta {
+                unsettled: 3,
+                ..gain(1)
+            },
+        );
+        assert_eq!(stats.in_progress, 1);
     }
 
     #[test]

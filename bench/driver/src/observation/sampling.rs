@@ -20,12 +20,8 @@ pub(crate) struct ResourceSampling {
 impl ResourceSampling {
     /// `hosts` are the servers' addresses, or the URL of another store.
     pub(crate) fn start(hosts: &[String]) -> Self {
-        let mut sampler = Sampler::with_shaped_links();
-        if hosts.iter().all(|host| is_loopback(host)) {
-            sampler.restrict_to_loopback();
-        }
         let (stop, stopped) = oneshot::channel();
-        let rows = tokio::spawn(sample_until(sampler, stopped));
+        let rows = tokio::spawn(sample_until(sampler_for(hosts), stopped));
         Self { stop, rows }
     }
 
@@ -34,6 +30,15 @@ impl ResourceSampling {
         drop(self.stop);
         self.rows.await.ok().flatten()
     }
+}
+
+/// A sampler of the links that lead to these addresses or URLs.
+pub(crate) fn sampler_for(hosts: &[String]) -> Sampler {
+    let mut sampler = Sampler::with_shaped_links();
+    if hosts.iter().all(|host| is_loopback(host)) {
+        sampler.restrict_to_loopback();
+    }
+    sampler
 }
 
 async fn sample_until(mut sampler: Sampler, mut stopped: oneshot::Receiver<()>) -> Option<Series> {

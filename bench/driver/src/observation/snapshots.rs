@@ -12,6 +12,7 @@ use batchkv_report::files::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::verdict::Delays;
+use batchkv_targets::Target;
 use batchkv_telemetry::{Container, ThreadTimes, machine};
 
 use super::probes::Probes;
@@ -32,13 +33,15 @@ pub(crate) struct Snapshots {
     probes: Probes,
     /// After a lost connection the counters may be those of another server.
     has_reconnected: bool,
-    /// The operations that the first server has counted during the whole run.
+    /// The operations that the servers have counted during the whole run.
     pub(crate) executed: Option<Kinds>,
 }
 
 #[derive(Debug)]
 struct ObservedServer {
     host: String,
+    /// Present for another store.
+    target: Option<Target>,
     /// Whether the address belongs to this machine.
     is_own: bool,
     /// `None` if the server does not answer status requests.
@@ -62,23 +65,25 @@ impl Snapshots {
     /// Opens the connections for status requests, as the client `client_id`. The servers are reachable, or were a moment ago.
     pub(crate) async fn connect(
         &mut self,
-        hosts: Vec<String>,
+        config: &Config,
         registry: &ServerRegistry,
         client_id: [u8; 16],
-        credentials: Credentials,
     ) {
-        (self.client_id, self.credentials) = (client_id, credentials);
-        for (place, mut host) in hosts.into_iter().enumerate() {
-            let mut lines = status::open(&host, client_id, &self.credentials).await;
+        self.client_id = client_id;
+        self.credentials = config.credentials();
+        for (place, mut host) in registry.addresses().into_iter().enumerate() {
+            let target = config.targets.get(place);
+            let mut lines = status::open(&host, target, client_id, &self.credentials).await;
             if let Some(opened) = &lines
                 && let Some(address) =
                     registry.corrected_address(place, opened.quick.hello().server_index)
             {
                 host = address;
-                lines = status::open(&host, client_id, &self.credentials).await;
+                lines = status::open(&host, target, client_id, &self.credentials).await;
             }
             self.servers.push(ObservedServer {
-                is_own: is_own(&host).await,
+                target: target.cloned(),
+                is_own: target.is_none() && is_own(&host).await,
                 lines,
                 host,
             });
@@ -91,13 +96,20 @@ impl Snapshots {
         let secs = unix_secs(Instant::now());
         let threads = ThreadTimes::now();
         let mut servers = Vec::with_capacity(self.servers.len());
-        for ObservedServer { host, lines, .. } in &mut self.servers {
+        for ObservedServer {
+            host,
+            target,
+            lines,
+            ..
+        } in &mut self.servers
+        {
             let mut said = None;
             if let Some(asked) = lines {
                 said = status::status(asked).await;
                 if said.is_none() {
                     self.has_reconnected = true;
-                    *lines = status::open(host, self.client_id, &self.credentials).await;
+                    *lines = status::open(host, target.as_ref(), self.client_id, &self.credentials)
+                        .await;
                     if let Some(asked) = lines {
                         said = status::status(asked).await;
                     }
@@ -140,12 +152,19 @@ impl Snapshots {
 
     /// Asks another store for its counters after the last operation.
     pub(crate) async fn look_at_totals(&mut self) {
-        let lines = self.servers.first().and_then(|it| it.lines.as_ref());
-        let first = self.looks.first().and_then(|it| it.servers.first());
-        if let (Some(lines), Some(Some(first)), false) = (lines, first, self.has_reconnected) {
-            let last = status::status(lines).await;
-            self.executed = last.and_then(|last| last.executed_since(first));
+        if !self.has_reconnected {
+            self.executed = self.totals().await;
         }
+    }
+
+    /// `None` unless each server counts.
+    async fn totals(&self) -> Option<Kinds> {
+        let mut sum = Kinds::default();
+        for (server, first) in self.servers.iter().zip(&self.looks.first()?.servers) {
+            let last = status::status(server.lines.as_ref()?).await?;
+            sum.add(&last.executed_since(first.as_ref()?)?);
+        }
+        Some(sum)
     }
 
     /// The first and the last look of one kind, if there are two.
@@ -210,7 +229,9 @@ impl Snapshots {
         // An address of this machine can lead to another one through a tunnel, or the server's report can be wrong.
         let doubtful = !is_here && self.servers[server].is_own;
         let known = machine_told != 0 && machine() != 0 && !doubtful;
-        let window = self.window_of(server);
+        // Another store that was restarted counts from zero.
+        let may_have_restarted = self.has_reconnected && self.servers[server].target.is_some();
+        let window = self.window_of(server).filter(|_| !may_have_restarted);
         // Some stores do not tell their clock.
         let clocks = whole_run.filter(|(first, ..)| first.told.full.status.unix_nanos > 0);
         let clocks = clocks.map(|(first, last, secs)| (first.clock, last.clock, secs));

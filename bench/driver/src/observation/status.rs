@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use batchkv_client::Credentials;
-use batchkv_client::connect::{ConnectOptions, Greeting, greet, greet_with_thread_times};
+use batchkv_client::connect::{
+    ConnectOptions, Greeting, greet, greet_over_pipe, greet_with_thread_times,
+};
 use batchkv_client::connection::Connection;
 use batchkv_client::pipelined_request::NoRequest;
 use batchkv_protocol::DetailedStatus;
 use batchkv_protocol::control::{FEATURE_STATUS, FEATURE_THREAD_TIMES, THREAD_TIMES_SETTING};
 use batchkv_report::measurement::clock_offset::{Offset, READINGS};
 use batchkv_report::measurement::counts::Kinds;
+use batchkv_targets::Target;
 use batchkv_telemetry::ThreadTimes;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
@@ -64,6 +67,7 @@ pub(crate) async fn is_own(address: &str) -> bool {
 /// Connects as client `client_id`; `None` when the server does not support status requests, which is no fault.
 pub(crate) async fn open(
     address: &str,
+    target: Option<&Target>,
     client_id: [u8; 16],
     credentials: &Credentials,
 ) -> Option<StatusLines> {
@@ -74,7 +78,14 @@ pub(crate) async fn open(
         credentials: credentials.clone(),
         ..ConnectOptions::default()
     };
-    let first = greet_with_thread_times(address, &options).await.ok()?;
+    let first = match target {
+        Some(target) => {
+            let (pipe, session) = target.connect(client_id);
+            tokio::spawn(session);
+            greet_over_pipe(pipe, address, &options).await.ok()?
+        }
+        None => greet_with_thread_times(address, &options).await.ok()?,
+    };
     let features = first.hello().features;
     if features & FEATURE_STATUS == 0 {
         return None;
@@ -114,7 +125,10 @@ pub(crate) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
             let answered_secs = unix_secs(Instant::now());
             offsets.push(Offset::reading(last.asked_secs, said_secs, answered_secs));
         }
-        last.clock = Offset::best(offsets)?;
+        // A store that does not tell its clock is taken to have the client's.
+        if last.told.full.status.unix_nanos > 0 {
+            last.clock = Offset::best(offsets)?;
+        }
         Some(last)
     };
     let mut last = timeout(ANSWER_TIME, readings).await.ok().flatten()?;

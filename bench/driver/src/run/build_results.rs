@@ -15,7 +15,7 @@ use batchkv_report::history::increments::IncrementAudit;
 use batchkv_report::history::linearizability::Linearizability;
 use batchkv_report::measurement::counts::{Account, Checks, Offered};
 use batchkv_report::verdict::{
-    ClockFacts, Delays, Facts, Judgement, ServerFacts, StaleReads, Stalls, gaps,
+    ClockFacts, Facts, Judgement, ServerFacts, StaleReads, Stalls, gaps,
 };
 use batchkv_telemetry::Series as Samples;
 use batchkv_workload::{Kind, SkewSample, fingerprint, presence};
@@ -208,8 +208,8 @@ fn facts(
         examples,
         accounts,
         stale_reads: sampled_reads(config, outcome),
-        delays: delays(config, outcome),
-        is_relayed: config.target.is_some(),
+        delays: outcome.snapshots.delays(),
+        is_relayed: config.has_targets(),
         store_executed: outcome.snapshots.executed,
         cluster: cluster(config, outcome),
         wall_strayed_secs: wall_strayed_secs(),
@@ -237,19 +237,11 @@ fn sampled_reads(config: &Config, outcome: &RunOutcome) -> Option<StaleReads> {
         .iter()
         .filter_map(|it| it.recording.as_ref());
     let sampled = recordings.flat_map(|it| &it.sampled).copied();
-    config
-        .levels
-        .is_linearizable()
-        .then(|| stale_reads(sampled.collect()))
-}
-
-/// The delays of the probes. Another store is named by its own address, not by the relay's.
-fn delays(config: &Config, outcome: &RunOutcome) -> Vec<(String, Delays)> {
-    let mut delays = outcome.snapshots.delays();
-    if let (Some(target), Some((name, _))) = (&config.target, delays.get_mut(1)) {
-        *name = target.to_string();
-    }
-    delays
+    config.levels.is_linearizable().then(|| {
+        stale_reads(sampled.collect(), |record| {
+            config.spec.keys().key(record).to_string()
+        })
+    })
 }
 
 /// The stalls of the client itself, as its workers observed them.

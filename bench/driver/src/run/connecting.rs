@@ -56,7 +56,9 @@ impl Run {
         self.start_workers(Arc::clone(&self.config))?;
         let connected = self.wait_for_connections().await;
         // Servers of two clusters may also be the cause of a failure.
-        one_cluster::check(&self.config.hosts, &self.config.credentials()).await?;
+        if !self.config.has_targets() {
+            one_cluster::check(&self.config.hosts, &self.config.credentials()).await?;
+        }
         connected?;
         if let Some(config) = self.fitted_config() {
             self.start_workers(Arc::new(config))?;
@@ -72,13 +74,8 @@ impl Run {
         ));
         let snapshots = &mut self.outcome.snapshots;
         let id = self.config.member.client_id(self.outcome.run);
-        let observed = match &self.config.target {
-            Some(target) => vec![target.serve(id).await?.to_string()],
-            None => addresses,
-        };
-        let credentials = self.config.credentials();
         snapshots
-            .connect(observed, &self.outcome.roster, id, credentials)
+            .connect(&self.config, &self.outcome.roster, id)
             .await;
         snapshots.look(false).await;
         match memory_estimate::hopeless(&self.config, snapshots.first_told().as_deref()) {

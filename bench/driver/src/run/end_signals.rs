@@ -5,7 +5,7 @@ use std::{fs, io};
 use batchkv_cli::stop_signals::StopSignals;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-pub(super) struct EndSignals {
+pub(crate) struct EndSignals {
     stop: StopSignals,
     /// `None` under nohup: a handler would cancel its effect.
     hangup: Option<Signal>,
@@ -13,7 +13,7 @@ pub(super) struct EndSignals {
 
 impl EndSignals {
     /// Catches the signals from now on, within a tokio runtime.
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let hangup = (is_hangup_ignored() == Some(false)).then(|| signal(SignalKind::hangup()));
         Ok(Self {
             stop: StopSignals::new()?,
@@ -22,7 +22,7 @@ impl EndSignals {
     }
 
     /// Waits for the next signal. Cancelling this wait loses no signal.
-    pub(super) async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             () = self.stop.next() => {}
             Some(()) = async { self.hangup.as_mut()?.recv().await } => {}

@@ -3,7 +3,7 @@
 pub(crate) mod build_results;
 mod closing;
 mod connecting;
-mod end_signals;
+pub(crate) mod end_signals;
 pub(crate) mod interval_aggregator;
 mod memory_estimate;
 pub(crate) mod overwrite_guard;
@@ -20,7 +20,6 @@ use batchkv_report::files::Results;
 use batchkv_report::files::counted_window::end_client_after;
 use batchkv_report::files::extension::SummaryExtension;
 use batchkv_report::verdict::{MISSES_A_CLIENT, StoreFacts};
-use batchkv_targets::Target;
 use batchkv_telemetry::metrics;
 use batchkv_version::{COMMIT, VERSION};
 use tokio::net::TcpListener;
@@ -84,7 +83,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
     // The sample of recorded records depends on the run's id, which is unknown before the clients meet.
     config.draw_watch_list(id);
     let config = Arc::new(config);
-    if let Some(target) = &config.target {
+    for target in &config.targets {
         let checked = target.check().await;
         for warning in checked.with_context(|| format!("{target} cannot be measured"))? {
             say(format_args!("warning: {warning}"));
@@ -212,7 +211,7 @@ impl Run {
         } else {
             self.short_closing().await;
         }
-        if self.config.target.is_some() && !self.is_ending() {
+        if self.config.has_targets() && !self.is_ending() {
             self.outcome.snapshots.look_at_totals().await;
         }
         Some(start)
@@ -273,7 +272,7 @@ impl Run {
     fn drain_time(&self) -> Duration {
         match self.outcome.roster.is_of_cluster() {
             true => DRAIN_TIME + DEADLINE,
-            false if self.config.target.is_some() => TARGET_DRAIN_TIME,
+            false if self.config.has_targets() => TARGET_DRAIN_TIME,
             false => DRAIN_TIME,
         }
     }
@@ -493,17 +492,16 @@ impl Run {
         let mut outcome = self.outcome;
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;
         outcome.samples = sampling.finish().await;
-        if let Some(target) = self.config.target.as_ref().filter(|_| !self.config.cache) {
-            outcome
-                .failures
-                .extend(target.faults(self.config.spec.ttl().is_some()));
-            outcome.store.hides_evictions = !target.counts_evictions();
+        for target in &self.config.targets {
+            if !self.config.cache {
+                outcome
+                    .failures
+                    .extend(target.faults(self.config.spec.ttl().is_some()));
+                outcome.store.hides_evictions |= !target.counts_evictions();
+            }
+            outcome.store.has_moved_keys |= target.has_moved_keys();
         }
-        outcome.store.has_moved_keys = self
-            .config
-            .target
-            .as_ref()
-            .is_some_and(Target::has_moved_keys);
+        outcome.store.may_restart = self.config.reconnects;
         let found = outcome.workers.iter().filter_map(|worker| worker.leftover);
         outcome.store.leftover = found
             .min()

@@ -52,7 +52,7 @@ impl Run {
         if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             bail!("the benchmark did not start, and wrote no record");
         }
-        if self.config.target.is_some() {
+        if self.config.has_targets() {
             // Another store may have closed the idle connections meanwhile.
             self.outcome.snapshots = Snapshots::default();
             self.connect().await?;

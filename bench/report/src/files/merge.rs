@@ -21,6 +21,7 @@ use crate::files::gather::{
 };
 use crate::files::machines::machines;
 use crate::files::series::{Row, Series};
+use crate::files::store_name;
 use crate::files::summary::{ServerFigures, Summary};
 use crate::files::sums::{merge_latency, merge_series, merge_summaries};
 use crate::history::audit::{Audit, CheckedClient};
@@ -227,8 +228,11 @@ fn misfits(clients: &[Client], servers: &[Option<ServerTotals>]) -> Option<Vec<S
     Some(clients.chain(servers).collect()).filter(|it: &Vec<_>| has_ids || !it.is_empty())
 }
 
-/// Servers that left no statistics. Some may have joined a cluster later.
+/// Servers that left no statistics. Some may have joined a cluster later, and other stores write none.
 fn missing_servers(summary: &Summary, servers: &[Option<ServerTotals>]) -> Option<String> {
+    if store_name::of(summary).is_some() {
+        return None;
+    }
     let (expected, found) = (summary.per_server.len(), servers.len());
     let is_missing = found < expected || found > expected && summary.cluster.is_none();
     is_missing.then(|| {
@@ -343,7 +347,7 @@ fn linearizability(clients: &[Client]) -> Option<Linearizability> {
     // Without one client's writes nobody knows what the others could read.
     if missing_clients(clients).is_none() {
         let testimonies: Vec<_> = clients.iter().filter_map(testimony).collect();
-        checked.check(&testimonies);
+        checked.check_with_keys(&testimonies, &keys(&clients[0].results.summary));
     }
     Some(checked)
 }
@@ -363,9 +367,7 @@ fn audit(clients: &[Client], begin_nanos: u64) -> Option<Audit> {
     // Without one client's writes nobody knows what another may find.
     if missing_clients(clients).is_none() {
         let witnessed: Vec<_> = clients.iter().filter_map(witnessed).collect();
-        let prefix = first.workload.get("key_prefix").map_or("", String::as_str);
-        let key = key_of(key_style(&first.workload));
-        audit.check(&witnessed, begin_nanos, |it| format!("{prefix}{}", key(it)));
+        audit.check(&witnessed, begin_nanos, keys(first));
     }
     Some(audit)
 }
@@ -376,6 +378,16 @@ fn witnessed(client: &Client) -> Option<CheckedClient<'_>> {
         bound_nanos: bound_nanos(&client.results.summary),
         testimony: client.results.audit.as_ref()?,
     })
+}
+
+/// Gives the key of a record in this run, with its prefix.
+fn keys(summary: &Summary) -> impl Fn(u64) -> String {
+    let prefix = summary
+        .workload
+        .get("key_prefix")
+        .map_or("", String::as_str);
+    let key = key_of(key_style(&summary.workload));
+    move |record| format!("{prefix}{}", key(record))
 }
 
 /// How the workload calls keys.

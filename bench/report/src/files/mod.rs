@@ -21,6 +21,7 @@ mod released;
 pub mod report;
 pub mod series;
 pub mod server_report;
+mod store_name;
 pub mod summary;
 pub mod sums;
 mod verdict_lines;

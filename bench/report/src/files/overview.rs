@@ -8,7 +8,7 @@ use crate::files::extension::SummaryExtension;
 use crate::files::lines::Lines;
 use crate::files::nodes::Role;
 use crate::files::summary::Summary;
-use crate::files::verdict_lines;
+use crate::files::{store_name, verdict_lines};
 use crate::measurement::latency::LatencyMicros;
 use crate::text::{grouped, millis_text};
 use crate::verdict::{CheckOutcome, Verdict, verdict_of};
@@ -127,6 +127,7 @@ pub(super) fn deployment(summary: &Summary, lines: &mut Lines) {
             Some(Placement::Load) => "dealt by load",
             Some(Placement::Modulo) => "by p mod N",
             Some(Placement::Stored) => "as in the data directories",
+            _ if summary.flags.contains_key("shards") => "as --shards says",
             Some(Placement::Given) | None => "as the servers' flags say",
         };
         let shares = summary.per_server.iter();
@@ -176,6 +177,9 @@ fn emulation(summary: &Summary, testbed: &Testbed, lines: &mut Lines) {
 
 /// What was answered, and how fast.
 pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
+    if let Some(name) = store_name::of(summary) {
+        lines.add("store", name);
+    }
     let rates = [
         summary.ops_per_sec,
         summary.reads_per_sec,

@@ -41,11 +41,19 @@ pub struct Linearizability {
     pub closing: Option<SectionChecked>,
 }
 
+/// Gives the key of a record.
+type KeyOf<'a> = &'a dyn Fn(u64) -> String;
+
 impl Linearizability {
     /// Checks the recorded operations of all clients.
     pub fn check(&mut self, testimonies: &[ClientHistory<'_>]) {
-        self.window = Some(check_part(Section::Window, testimonies));
-        self.closing = Some(check_part(Section::Closing, testimonies));
+        self.check_with_keys(testimonies, &|record| record.to_string());
+    }
+
+    /// As [`check`](Self::check). A violation names its key, if that is not the record's number.
+    pub(crate) fn check_with_keys(&mut self, testimonies: &[ClientHistory<'_>], key_of: KeyOf<'_>) {
+        self.window = Some(check_section(Section::Window, testimonies, key_of));
+        self.closing = Some(check_section(Section::Closing, testimonies, key_of));
     }
 
     /// The number of operations that were checked.
@@ -109,6 +117,14 @@ struct RecordedEvent<'a> {
 
 /// Checks all records of one part.
 pub fn check_part(part: Section, testimonies: &[ClientHistory<'_>]) -> SectionChecked {
+    check_section(part, testimonies, &|record| record.to_string())
+}
+
+fn check_section(
+    part: Section,
+    testimonies: &[ClientHistory<'_>],
+    key_of: KeyOf<'_>,
+) -> SectionChecked {
     let mut checked = SectionChecked::default();
     let deleted = deleted_records(part, testimonies);
     checked.deleted_records = deleted.len() as u64;
@@ -134,7 +150,7 @@ pub fn check_part(part: Section, testimonies: &[ClientHistory<'_>]) -> SectionCh
     let begin = records.values().flatten().map(|told| told.event.sent).min();
     for history in records.values_mut() {
         known_once(history);
-        checked.add(history, begin.unwrap_or(0));
+        checked.add(history, begin.unwrap_or(0), key_of);
     }
     checked.records = records.len() as u64;
     let lengths = records.values().flatten().filter_map(|told| {
@@ -204,13 +220,13 @@ fn writes_before(history: &[RecordedEvent<'_>], begin: u64) -> Vec<Event> {
 }
 
 impl SectionChecked {
-    fn add(&mut self, history: &[RecordedEvent<'_>], begin: u64) {
+    fn add(&mut self, history: &[RecordedEvent<'_>], begin: u64, key_of: KeyOf<'_>) {
         self.operations += history.len() as u64;
         self.ordered_pairs += ordered_pairs(history);
         let mut events = writes_before(history, begin);
         events.extend(history.iter().map(|told| told.event));
         if self.violation.is_none() && check(&events).is_err() {
-            self.violation = Some(in_words(&shortest_violation(&events), history));
+            self.violation = Some(in_words(&shortest_violation(&events), history, key_of));
         }
     }
 }
@@ -228,7 +244,7 @@ fn ordered_pairs(history: &[RecordedEvent<'_>]) -> u64 {
 }
 
 /// A violation as text, event by event, in milliseconds since the first recorded event.
-fn in_words(events: &[Event], history: &[RecordedEvent<'_>]) -> String {
+fn in_words(events: &[Event], history: &[RecordedEvent<'_>], key_of: KeyOf<'_>) -> String {
     let sent = history.iter().filter(|told| events.contains(&told.event));
     let begin = sent.map(|told| told.event.sent).min().unwrap_or(0);
     let ms = |nanos: u64| nanos.saturating_sub(begin) as f64 / 1e6;
@@ -255,7 +271,12 @@ fn in_words(events: &[Event], history: &[RecordedEvent<'_>]) -> String {
     };
     let words: Vec<String> = events.iter().map(describe).collect();
     let record = history.first().map_or(0, |told| told.row.record);
-    format!("record {record}: {}", words.join("; "))
+    let words = words.join("; ");
+    let key = key_of(record);
+    if key == record.to_string() {
+        return format!("record {record}: {words}");
+    }
+    format!("record {record} (key '{key}'): {words}")
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
 /// Another store counts the operations of other clients too, so only a count that is too low is a fault.
 fn store_totals(facts: &Facts) -> Checked {
     let Some(executed) = facts.store_executed else {
-        return not_asked("the store does not count these operations, or its counters were lost");
+        return not_made("The store does not count these operations, or its counters were lost.");
     };
     if facts.accounts.iter().any(|it| it.unknown.total() > 0) {
         return not_asked("after a failover the store's totals may lack a server");

@@ -78,6 +78,7 @@ mod tests {
         let store = StoreFacts {
             hides_evictions: true,
             has_moved_keys: true,
+            may_restart: false,
             leftover: Some(Leftover::Surplus(7)),
         };
         let mut judgement = Judgement::default();

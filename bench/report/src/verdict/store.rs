@@ -7,8 +7,10 @@ const UNTOLD_EVICTIONS: &str = "Not checked: evictions. The store does not count
                                            those that a get misses; give the store room for all records.";
 pub(super) const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during the run, and the latencies include the redirects; \
                           measure again for the figures of a cluster at rest.";
+const UNANSWERED: &str = "Not checked: the operations that were unanswered when a server went down. The other checks allow \
+                          that each took effect, or did not.";
 /// The findings of `not-checked` that follow from no rule's outcome.
-pub(crate) const UNCHECKED_OF_STORES: [&str; 2] = [UNTOLD_EVICTIONS, MOVED_KEYS];
+pub(crate) const UNCHECKED_OF_STORES: [&str; 3] = [UNTOLD_EVICTIONS, MOVED_KEYS, UNANSWERED];
 pub(super) const LEFTOVER: &str = "The store should have only this run's records";
 const RULE: &str = "not-loaded";
 
@@ -20,6 +22,8 @@ pub struct StoreFacts {
     pub hides_evictions: bool,
     /// Whether another store has moved keys between its servers.
     pub has_moved_keys: bool,
+    /// Whether the run expects that a server of another store goes down and returns.
+    pub may_restart: bool,
     /// A record that was there before the load, and that the run does not load.
     pub leftover: Option<Leftover>,
 }
@@ -41,6 +45,9 @@ impl StoreFacts {
         }
         if self.has_moved_keys {
             judgement.find("not-checked", MOVED_KEYS.to_owned());
+        }
+        if self.may_restart {
+            excuse_unanswered(judgement);
         }
         let (record, effect) = match self.leftover {
             None => return,
@@ -68,4 +75,16 @@ impl StoreFacts {
             line.on = "see the verdict".into();
         }
     }
+}
+
+fn excuse_unanswered(judgement: &mut Judgement) {
+    let mut lines = judgement.checked.iter_mut();
+    let Some(line) = lines.find(|it| it.rule == "unknown" && it.outcome == CheckOutcome::Spoke)
+    else {
+        return;
+    };
+    line.outcome = CheckOutcome::NotAsked;
+    line.on = "--reconnect expects that a server goes down".into();
+    judgement.findings.retain(|it| it.rule != "unknown");
+    judgement.find("not-checked", UNANSWERED.to_owned());
 }

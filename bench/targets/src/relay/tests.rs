@@ -20,7 +20,7 @@ fn requests() -> SendBuffer {
     let mut out = SendBuffer::default();
     for id in 0..REQUESTS {
         let mut frame = RequestWriter::begin(&mut out, id as u64);
-        let key = b"k".as_slice().into();
+        let key = b"k".as_slice();
         frame.put(0, 1, key, VALUE.len()).unwrap();
         assert!(frame.get(0, 1, key));
         frame.finish(true);
@@ -51,6 +51,7 @@ async fn buffers_do_not_grow_with_the_bytes_that_pass() {
         host: String::new(),
         socket: SecureStream::plain(socket.unwrap()),
         received: Received::default(),
+        last_error: None,
         missing: Arc::default(),
     };
     let (near, far) = duplex(64 << 10);

@@ -209,7 +209,7 @@ impl Translator {
     fn memcached_place(&mut self) -> Result<String, String> {
         self.take("memcached.hosts", "127.0.0.1", |hosts| {
             if hosts.contains([',', ' ']) {
-                return Err("the client does not spread keys over several servers; give --target with one, or with their proxy".into());
+                return Err("give several servers as --target memcached://A,B --shards".into());
             }
             Ok(hosts.to_owned())
         })

@@ -14,12 +14,21 @@ use crate::command::args::{
 };
 
 /// The weight of each kind of operation, and its default.
-const PROPORTIONS: [(Kind, &str, &str); 5] = [
+const PROPORTIONS: [(Kind, &str, &str); 6] = [
     (Kind::Read, "readproportion", "0.95"),
     (Kind::Update, "updateproportion", "0.05"),
     (Kind::Insert, "insertproportion", "0"),
     (Kind::ReadModifyWrite, "readmodifywriteproportion", "0"),
     (Kind::Scan, "scanproportion", "0"),
+    (Kind::Delete, "deleteproportion", "0"),
+];
+/// The names of theta in the forks of YCSB.
+const THETAS: [&str; 5] = [
+    "zipfian_const",
+    "zipfianconst",
+    "zipfianconstant",
+    "zipfian_constant",
+    "zipfian.constant",
 ];
 const CORE_WORKLOADS: [&str; 3] = [
     "site.ycsb.workloads.CoreWorkload",
@@ -55,6 +64,12 @@ impl Translator {
         };
         if !self.is_typed("chooser") && !self.is_typed("workload") {
             self.chooser()?;
+        }
+        if !self.is_typed("theta")
+            && let Some(key) = THETAS.into_iter().find(|key| self.has(key))
+        {
+            let theta = self.take(key, "", number(0.0, f64::MAX))?;
+            self.set("theta", theta);
         }
         if !self.is_typed("keys") {
             let reason =
@@ -138,6 +153,11 @@ impl Translator {
             "uniform",
             one_of(&known, "there is no such key chooser"),
         )?;
+        if matches!(name, "uniform" | "hotspot") && THETAS.into_iter().any(|key| self.has(key)) {
+            self.note(
+                "the Zipfian constant takes effect only with requestdistribution=zipfian or latest",
+            );
+        }
         let chooser = match name {
             "zipfian" => "ycsb".into(),
             "hotspot" => {

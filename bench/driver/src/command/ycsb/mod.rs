@@ -62,10 +62,13 @@ pub(crate) fn translate(
         ));
     }
     let mut properties = BTreeMap::new();
+    let mut has_empty_file = false;
     for path in &args.properties {
         let text = fs::read(path).map_err(|error| error.to_string());
         let pairs = text.and_then(|bytes| property_syntax::parse(&decode_lossy(&bytes)));
-        properties.extend(pairs.map_err(|fault| format!("-P {}: {fault}", path.display()))?);
+        let pairs = pairs.map_err(|fault| format!("-P {}: {fault}", path.display()))?;
+        has_empty_file |= pairs.is_empty();
+        properties.extend(pairs);
     }
     properties.extend(args.property.iter().cloned());
     let name = |word: &OsString| {
@@ -75,6 +78,9 @@ pub(crate) fn translate(
     };
     let typed = typed.iter().filter_map(name).collect();
     let mut translator = Translator::new(properties, typed);
+    if has_empty_file {
+        translator.note("a file of -P has no property, so defaults apply");
+    }
     translator.core_workload(args)?;
     if has_store {
         translator.binding(&args.servers)?;

@@ -34,6 +34,11 @@ fn properties_become_flags() {
         ),
         ("requestdistribution=zipfian", "--chooser=ycsb"),
         (
+            "requestdistribution=zipfian zipfian_const=0.5",
+            "--chooser=ycsb --theta=0.5",
+        ),
+        ("deleteproportion=1", "delete=0.5"),
+        (
             "requestdistribution=hotspot hotspotopnfraction=0.9",
             "--chooser=hotspot:0.2:0.9",
         ),
@@ -58,7 +63,7 @@ fn properties_become_flags() {
 #[test]
 fn another_load_is_refused_by_name() {
     let lines = "workload=x.RestWorkload dotransactions=false recordcount=0 insertstart=5 insertcount=5 insertorder=ordered \
-                     zeropadding=20 readproportion=-1 deleteproportion=0.1 requestdistribution=sequential fieldlength=200000 \
+                     zeropadding=20 readproportion=-1 queryproportion=0.1 requestdistribution=sequential fieldlength=200000 \
                      fieldlengthdistribution=uniform readallfields=false operationcount=many threadcount=0";
     for line in lines.split(' ') {
         let (key, value) = line.split_once('=').unwrap();

@@ -231,7 +231,7 @@ impl Checker {
         };
         self.gain.checks.damaged += 1;
         let mut stats = self.worker.stats.borrow_mut();
-        stats.example(|| format!("record {record}: {fault}"));
+        stats.example(|| format!("{}: {fault}", self.worker.record_text(record)));
     }
 
     #[inline]
@@ -243,7 +243,7 @@ impl Checker {
             worker
                 .stats
                 .borrow_mut()
-                .example(|| stale(record, stamp, worker.run));
+                .example(|| stale(&worker.record_text(record), stamp, worker.run));
         } else if stamp.run != worker.run {
             self.gain.checks.foreign += 1;
         }
@@ -274,7 +274,12 @@ impl Checker {
         if is_lost {
             self.gain.checks.lost += 1;
             let mut stats = self.worker.stats.borrow_mut();
-            stats.example(|| format!("record {record} was there, and is not found"));
+            stats.example(|| {
+                format!(
+                    "{} was there, and is not found",
+                    self.worker.record_text(record)
+                )
+            });
         }
         self.record(index, record, RowOperation::Get, None);
     }
@@ -330,6 +335,7 @@ impl Checker {
     #[cold]
     fn take_unsettled(&mut self, memory: &RequestMemory, index: usize, step: Step) {
         self.is_unsettled = true;
+        self.gain.unsettled += u64::from(step.is_operation());
         step.kind().count(&mut self.answered);
         let mut unknown = Kinds::default();
         step.kind().count(&mut unknown);
@@ -382,7 +388,10 @@ impl Checker {
         let mut stats = self.worker.stats.borrow_mut();
         stats.example(|| match &answer {
             Answer::Refused(reason) => {
-                let reason = self.worker.store_refusal().unwrap_or(reason.to_string());
+                let reason = self
+                    .worker
+                    .store_refusal(self.server)
+                    .unwrap_or(reason.to_string());
                 format!("record {record}: {reason}")
             }
             other => format!("record {record}: {other:?}"),
@@ -514,14 +523,14 @@ fn next_value<'a, const REFERENCES: bool>(answers: &mut AnswerFrame<'a>) -> Opti
 
 /// A read that no store which keeps its promises gives.
 #[cold]
-fn stale(record: u64, stamp: Stamp, run: u16) -> String {
+fn stale(record: &str, stamp: Stamp, run: u16) -> String {
     let what = match (stamp.run == run, stamp.sequence) {
         (false, _) => "another run's value".into(),
         (true, 0) => "the loaded value".into(),
         (true, sequence) => format!("write {sequence} of this worker"),
     };
     format!(
-        "stale read of record {record}: it returned {what} although a later write or delete had been \
+        "stale read of {record}: it returned {what} although a later write or delete had been \
          acknowledged before it was sent"
     )
 }

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use self::errors::COMPACTION;
 use crate::endpoint::Endpoint;
+use crate::run_settings::RunSettings;
 use crate::store::{Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream};
 use crate::update::untranslatable;
 
@@ -193,7 +194,11 @@ impl StoreProtocol for Etcd {
         }
     }
 
-    async fn warnings(&mut self, store: &mut StoreStream) -> Result<Vec<String>, Fault> {
+    async fn warnings(
+        &mut self,
+        _run: &RunSettings,
+        store: &mut StoreStream,
+    ) -> Result<Vec<String>, Fault> {
         let told = self.maintenance_status(store).await?;
         let used = told["dbSize"].as_str().and_then(|bytes| bytes.parse().ok());
         let metrics = self.call("GET /metrics", "", store).await.ok();

@@ -10,6 +10,7 @@
 
 mod errors;
 mod optional;
+mod requirements;
 mod sentinels;
 mod slots;
 mod status;
@@ -27,6 +28,7 @@ use self::optional::{MGET, MSET, PING, WAIT, ask_optional};
 use self::slots::Slots;
 use self::value::{Value, ask, put_head, put_word};
 use crate::endpoint::Endpoint;
+use crate::run_settings::RunSettings;
 use crate::store::{
     Fault, Parsed, Redirect, Reply, StoreProtocol, StoreStatus, StoreStream, line, number,
     put_number, value, value_length,
@@ -280,21 +282,13 @@ impl StoreProtocol for Redis {
         }
     }
 
-    async fn warnings(&mut self, store: &mut StoreStream) -> Result<Vec<String>, Fault> {
-        let wanted = self.replicas;
-        if store.lacks(WAIT) {
-            return Err(Fault::new(format!(
-                "wait={wanted} needs the command WAIT, which it does not take: leave out the option"
-            )));
-        }
-        if wanted > 0
-            && let Some(replicas) = status::replicas(store).await?
-            && replicas < wanted
-        {
-            return Err(Fault::new(format!(
-                "wait={wanted} needs that many replicas, and it has {replicas}: connect more, or lower or leave out the option"
-            )));
-        }
+    async fn warnings(
+        &mut self,
+        run: &RunSettings,
+        store: &mut StoreStream,
+    ) -> Result<Vec<String>, Fault> {
+        requirements::check_replicas(store, self.replicas).await?;
+        requirements::check_commands(store, run).await?;
         let mut warnings = Vec::new();
         if self.slots.is_some() && (self.joins_gets || self.joins_puts) {
             let text = "The options multi and mget have no effect: in a Redis Cluster, an MGET or MSET may have keys of one slot only.";
@@ -570,7 +564,11 @@ async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<Value, F
         return Ok(Value::Nothing);
     };
     match ask(store, &[&["AUTH"], &login[..]].concat()).await {
-        Ok(Value::Error(error)) => Ok(Value::Error(errors::without_password(&error, password))),
+        Ok(Value::Error(error)) => {
+            let error = errors::without_password(&error, password);
+            store.last_error = Some(error.clone());
+            Ok(Value::Error(error))
+        }
         Err(fault) if !fault.is_loss => Err(Fault::new(
             "its answer to AUTH is not what Redis answers: another protocol",
         )),

@@ -1,0 +1,133 @@
+//! The flags for another store, and the targets that they come to: one, or one for each shard.
+
+use std::collections::BTreeSet;
+
+use batchkv_cli::credentials::credentials;
+use batchkv_protocol::limits::PARTITIONS_MAX;
+use batchkv_protocol::{Ownership, PartitionMap};
+use batchkv_targets::{RunSettings, Target};
+use batchkv_workload::{Kind, Spec};
+
+use crate::command::args::{HostsArgs, RunArgs};
+use crate::command::config_error::{ConfigError, wrong};
+use crate::placement::{deal, deal_request};
+
+/// The store that was named instead of servers of batchkv.
+///
+/// # Errors
+/// When it has no such options.
+pub(crate) fn target(servers: &HostsArgs) -> Result<Option<Target>, ConfigError> {
+    let options = &servers.target_options;
+    let target = servers.target.as_ref();
+    let target = target.map(|address| Target::new(address, options, credentials()));
+    target
+        .transpose()
+        .map_err(|allowed| wrong("target-options", options.join(","), allowed))
+}
+
+/// The targets of a run, by the index of their server; none for batchkv.
+pub(super) fn of_run(args: &RunArgs, spec: &Spec) -> Result<Vec<Target>, ConfigError> {
+    let Some(target) = target(&args.servers)? else {
+        return Ok(Vec::new());
+    };
+    check_features(args)?;
+    check_updates(&target, spec)?;
+    let mut settings = RunSettings::default();
+    if let Some(placement) = &args.shards {
+        let map = shard_map(placement, target.hosts(), spec);
+        settings.shards = Some(map.map_err(|allowed| wrong("shards", placement, allowed))?);
+    }
+    settings.reconnects = args.reconnect;
+    settings.machines.clone_from(&args.store_machines);
+    settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
+    settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
+    Ok(target.for_run(&settings))
+}
+
+/// The settings of a run on another store, by their names in the result files.
+pub(super) fn flags(args: &RunArgs) -> Vec<(&'static str, String)> {
+    if args.servers.target.is_none() {
+        return Vec::new();
+    }
+    let mut flags = vec![("target-options", args.servers.target_options.join(","))];
+    flags.extend(args.store_name.clone().map(|name| ("store", name)));
+    flags.extend(args.shards.clone().map(|placement| ("shards", placement)));
+    if args.reconnect {
+        flags.push(("reconnect", "true".into()));
+    }
+    flags
+}
+
+fn shard_map(placement: &str, hosts: &[String], spec: &Spec) -> Result<PartitionMap, String> {
+    if BTreeSet::from_iter(hosts).len() < hosts.len() {
+        return Err("--target names a server twice; name each shard once".into());
+    }
+    let servers = hosts.len() as u32;
+    let modulo = PartitionMap::fixed(PartitionMap::partitions_default(servers), servers);
+    let modulo = modulo.map_err(|error| error.to_string())?;
+    match placement {
+        "modulo" => Ok(modulo),
+        "load" => Ok(deal(spec, None, deal_request(&servers.to_string())?)),
+        owners => listed_map(owners, servers).ok_or_else(|| {
+            format!(
+                "allowed are load, modulo, and the server of each partition, like 0,1,1,0: a power of two of partitions up to \
+                 {PARTITIONS_MAX}, with each of the servers 0 to {}",
+                servers - 1
+            )
+        }),
+    }
+}
+
+fn listed_map(text: &str, servers: u32) -> Option<PartitionMap> {
+    let owners: Vec<u32> = text
+        .split(',')
+        .map(|word| word.trim().parse().ok())
+        .collect::<Option<_>>()?;
+    if BTreeSet::from_iter(owners.clone()) != (0..servers).collect() {
+        return None;
+    }
+    PartitionMap::new(
+        owners
+            .into_iter()
+            .map(|owner| Ownership { owner, epoch: 1 })
+            .collect(),
+    )
+    .ok()
+}
+
+/// Other stores lack some features of batchkv's protocol.
+fn check_features(args: &RunArgs) -> Result<(), ConfigError> {
+    let allowed = "only batchkv servers support that; leave it out with --target";
+    if args.dedup_answers {
+        return Err(wrong("dedup-answers", true, allowed));
+    }
+    if args.server_time {
+        return Err(wrong("server-time", true, allowed));
+    }
+    Ok(())
+}
+
+fn check_updates(target: &Target, spec: &Spec) -> Result<(), ConfigError> {
+    if spec.needs_updates() && target.expiry_error().is_none() {
+        let allowed = "the client has no --ttl, incr, cas or F-atomic for this store; allowed are redis:// and memcached://";
+        return Err(wrong("target", target, allowed));
+    }
+    if spec.mix().share(Kind::CompareAndSet) > 0.0 && spec.has_short_values() {
+        let allowed = "a compare-and-set on another store needs values that identify their write; allowed are 16 bytes and more";
+        return Err(wrong("value-bytes", spec.value_sizes(), allowed));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::listed_map;
+
+    #[test]
+    fn a_list_of_owners_has_each_server_and_no_other() {
+        assert_eq!(listed_map("0, 1,1,0", 2).unwrap().assignment(), "0,1,1,0");
+        for wrong in ["", "0,0", "0,1,2,0", "0,1,1", "0,x"] {
+            assert!(listed_map(wrong, 2).is_none(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! `batchkv-client host`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
+//!
+//! - Each line of the input names a signal for all of the store's processes. At the input's end they are stopped.
+//! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
+//! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
+//!   in the output: the launcher gives some codes a meaning.
+
+mod listeners;
+mod processes;
+mod readiness;
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Context;
+use batchkv_targets::StoreAddress;
+use batchkv_telemetry::{Descendants, Sampler, Series, csv_table};
+use nix::sys::signal::Signal;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::{MissedTickBehavior, interval};
+
+use self::processes::StoreProcesses;
+use crate::command::args::HostArgs;
+use crate::observation::sampling::sampler_for;
+use crate::run::end_signals::EndSignals;
+use crate::terminal::say;
+
+// bench/launcher/scripts.py has the same marks.
+const READY: &str = "batchkv-answer ready";
+const SUSPENDED: &str = "batchkv-answer suspended";
+const NOTICE: &str = "batchkv notice: ";
+/// As a shell reports SIGKILL.
+const KILLED: u8 = 137;
+
+/// Leaves none of the store's processes running.
+pub(crate) async fn host(args: &HostArgs) -> ExitCode {
+    run(args).await.unwrap_or_else(|error| {
+        say(format_args!("batchkv: {error:#}"));
+        ExitCode::FAILURE
+    })
+}
+
+async fn run(args: &HostArgs) -> anyhow::Result<ExitCode> {
+    let mut signals = EndSignals::new().context("cannot wait for signals")?;
+    let path = &args.resources_file;
+    let resources = ResourcesFile::create(path, &args.target);
+    let mut resources = resources.with_context(|| format!("cannot write {}", path.display()))?;
+    // The store inherits the limit.
+    batchkv_cli::open_file_limit::raise_limit();
+    let mut store = StoreProcesses::start(&args.command)?;
+    let watched = watch(args, &mut store, &mut resources, &mut signals).await;
+    store.stop().await?;
+    watched
+}
+
+/// Returns when the store is to be stopped, or has failed.
+async fn watch(
+    args: &HostArgs,
+    store: &mut StoreProcesses,
+    resources: &mut ResourcesFile,
+    signals: &mut EndSignals,
+) -> anyhow::Result<ExitCode> {
+    let mut input = input_lines()?;
+    let mut ticks = interval(Duration::from_secs(1));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let readiness = readiness::wait(&args.target, args.ready_secs, notify);
+    tokio::pin!(readiness);
+    let mut is_ready = false;
+    loop {
+        let signal = tokio::select! {
+            // A store that has failed must not pass for one that was stopped.
+            biased;
+            failure = store.failure() => return Err(failure),
+            ready = &mut readiness, if !is_ready => {
+                ready?;
+                is_ready = true;
+                say(READY);
+                continue;
+            }
+            _ = ticks.tick() => {
+                resources.sample()?;
+                continue;
+            }
+            () = signals.next() => Signal::SIGTERM,
+            name = input.recv() => match name {
+                Some(name) => format!("SIG{name}").parse().with_context(|| format!("{name:?} is no signal"))?,
+                None => Signal::SIGTERM,
+            },
+        };
+        resources.sample()?;
+        match signal {
+            Signal::SIGTERM => return Ok(ExitCode::SUCCESS),
+            Signal::SIGKILL => return store.kill().await.map(|()| KILLED.into()),
+            Signal::SIGSTOP => {
+                if store.suspend().await? {
+                    say(SUSPENDED);
+                }
+            }
+            _ => store.signal(signal)?,
+        }
+    }
+}
+
+fn notify(text: &str) {
+    say(format_args!("{NOTICE}{text}"));
+}
+
+fn input_lines() -> io::Result<UnboundedReceiver<String>> {
+    let (sender, lines) = unbounded_channel();
+    // An error of the input counts as its end.
+    let read = move || {
+        io::stdin()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.send(line))
+    };
+    thread::Builder::new().spawn(read)?;
+    Ok(lines)
+}
+
+/// The same file as batchkv-server's.
+struct ResourcesFile {
+    file: File,
+    sampler: Sampler,
+    cpu_secs: f64,
+}
+
+impl ResourcesFile {
+    fn create(path: &Path, address: &StoreAddress) -> io::Result<Self> {
+        let mut file = File::create(path)?;
+        file.write_all(csv_table::line(Sampler::columns()?).as_bytes())?;
+        Ok(Self {
+            file,
+            sampler: sampler_for(&[address.to_string()]),
+            cpu_secs: 0.0,
+        })
+    }
+
+    fn sample(&mut self) -> anyhow::Result<()> {
+        let store = Descendants::now()?;
+        // The time of a process that ends during the reading can be missed.
+        self.cpu_secs = self.cpu_secs.max(store.cpu_secs);
+        let row = self
+            .sampler
+            .sample_for(store.resident_bytes, self.cpu_secs)?;
+        let written = self.file.write_all(Series::line(&row).as_bytes());
+        written.context("cannot write the store's resources")
+    }
+}

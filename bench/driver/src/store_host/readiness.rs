@@ -1,0 +1,71 @@
+//! Waits until a store answers, and says why it does not.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use batchkv_security::Credentials;
+use batchkv_targets::{Fault, StoreAddress, Target};
+use batchkv_telemetry::Descendants;
+use tokio::time::sleep;
+
+use super::listeners;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// After this time the user learns why the run has not begun.
+const NOTICE_TIME: Duration = Duration::from_secs(3);
+const CURE: &str = "make it listen on the {address} and {port} of its command";
+
+/// # Errors
+/// When the store has not answered within `limit_secs`.
+pub(super) async fn wait(
+    address: &StoreAddress,
+    limit_secs: u32,
+    notify: fn(&str),
+) -> anyhow::Result<()> {
+    let target = Target::new(address, &[], Credentials::default()).map_err(anyhow::Error::msg)?;
+    let began = Instant::now();
+    let mut has_notified = false;
+    while let Err(fault) = target.check().await {
+        if began.elapsed().as_secs() >= limit_secs.into() {
+            bail!(
+                "the store did not answer at {address} within {limit_secs} s (ready-secs): {}",
+                cause(address, &fault)?
+            );
+        }
+        if began.elapsed() > NOTICE_TIME && !has_notified {
+            has_notified = true;
+            notify(&format!(
+                "waiting up to {limit_secs} s for {address}: {}",
+                cause(address, &fault)?
+            ));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+    let listeners = listeners::of(&Descendants::now()?.ids);
+    if let Some(open) = listeners.iter().find(|it| it.ip().is_unspecified()) {
+        notify(&format!(
+            "the store listens on {open}, which includes the node's public addresses; {CURE}"
+        ));
+    }
+    Ok(())
+}
+
+fn cause(address: &StoreAddress, fault: &Fault) -> anyhow::Result<String> {
+    let listeners = listeners::of(&Descendants::now()?.ids);
+    let url = address.to_string();
+    let is_meant = |it: &std::net::SocketAddr| {
+        url.ends_with(&format!("/{it}"))
+            || (it.ip().is_unspecified() && url.ends_with(&format!(":{}", it.port())))
+    };
+    if listeners.iter().any(is_meant) {
+        return Ok(fault.to_string());
+    }
+    if listeners.is_empty() {
+        return Ok(format!("it listens on no port; {CURE}"));
+    }
+    let listeners: Vec<String> = listeners.iter().map(ToString::to_string).collect();
+    Ok(format!(
+        "it listens on {} instead; {CURE}",
+        listeners.join(" and ")
+    ))
+}

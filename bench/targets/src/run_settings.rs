@@ -1,0 +1,19 @@
+//! The settings of a measured run that concern its store.
+
+use batchkv_protocol::PartitionMap;
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RunSettings {
+    /// Present if the address lists independent servers: the owner of each partition, by its index in that list.
+    pub shards: Option<PartitionMap>,
+    /// Whether a relay waits for a lost server to return.
+    pub reconnects: bool,
+    /// The id of each shard's machine, as far as it is known. No store tells it.
+    pub machines: Vec<u64>,
+    /// Whether the store must take deletes.
+    pub has_deletes: bool,
+    /// Whether it must take conditional puts.
+    pub has_conditional_puts: bool,
+}

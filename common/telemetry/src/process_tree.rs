@@ -1,0 +1,91 @@
+//! The processes that descend from this one, and the resources that they use.
+
+use std::{fs, io};
+
+use crate::kernel_counters::resident_bytes;
+use crate::proc_files;
+use crate::thread_times::secs;
+
+/// The descendants of this process at one moment.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Descendants {
+    /// Those that have not ended, each after its parent.
+    pub ids: Vec<i32>,
+    /// Those of `ids` that no signal has stopped.
+    pub running: usize,
+    /// Includes the descendants that have ended.
+    pub cpu_secs: f64,
+    /// A page counts once for each process that maps it.
+    pub resident_bytes: u64,
+}
+
+impl Descendants {
+    /// # Errors
+    /// When `/proc` cannot be listed.
+    pub fn now() -> io::Result<Self> {
+        let mut stats = Vec::new();
+        for entry in fs::read_dir("/proc")? {
+            let entry = entry?;
+            // Other entries are no processes, and a process may end at any time.
+            if let Ok(id) = entry.file_name().to_string_lossy().parse()
+                && let Ok(stat) = fs::read(entry.path().join("stat"))
+            {
+                stats.push((id, String::from_utf8_lossy(&stat).into_owned()));
+            }
+        }
+        Ok(Self::of(std::process::id() as i32, &stats))
+    }
+
+    /// `stats` has the id of each process, and the text of its `stat`.
+    fn of(root: i32, stats: &[(i32, String)]) -> Self {
+        let mut others: Vec<_> = stats
+            .iter()
+            .filter_map(|(id, text)| Some((*id, proc_files::process_stat(text)?)))
+            .collect();
+        let own = others.iter().find(|(id, _)| *id == root);
+        let mut ticks = own.map_or(0, |(_, stat)| stat.reaped_ticks);
+        let mut found = Self::default();
+        let mut parents = vec![root];
+        while let Some(parent) = parents.pop() {
+            for (id, stat) in others.extract_if(.., |(_, stat)| stat.parent == parent) {
+                parents.push(id);
+                ticks += stat.cpu_ticks + stat.reaped_ticks;
+                found.resident_bytes += resident_bytes(&stat);
+                found.running += usize::from(!matches!(stat.state, "T" | "t" | "Z"));
+                // A process whose first thread has ended looks like a zombie.
+                if stat.state != "Z" || stat.threads > 1 {
+                    found.ids.push(id);
+                }
+            }
+        }
+        found.cpu_secs = secs(ticks);
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grandchildren_and_ended_children_count_but_neither_the_root_nor_strangers() {
+        let stat = |(id, state, parent, ticks, reaped): (i32, &str, i32, u64, u64)| {
+            let text = format!(
+                "{id} (a) {state} {parent} 0 0 0 0 0 0 0 0 0 {ticks} 0 {reaped} 0 0 0 1 0 0 0 1"
+            );
+            (id, text)
+        };
+        let stats = [
+            (4, "T", 6, 1, 0),
+            (5, "R", 1, 900, 2),
+            (6, "S", 5, 4, 8),
+            (7, "Z", 6, 16, 0),
+            (8, "R", 1, 900, 900),
+        ];
+        let found = Descendants::of(5, &stats.map(stat));
+        assert_eq!(found.ids, [6, 4]);
+        assert_eq!(found.running, 1);
+        assert_eq!(found.cpu_secs, secs(31));
+    }
+}
