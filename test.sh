@@ -25,7 +25,7 @@ Options:
   --all-seeds                 --full, with 200 seeds in the group models
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
-                              npm, tcsh, sudo, pgrep, faketime, systemd, containerd; and, with
+                              go, npm, tcsh, sudo, pgrep, faketime, systemd, containerd; and, with
                               their services masked, Prometheus, redis_exporter, HAProxy and
                               nutcracker. With micromamba, into .cache/: podman,
                               Kubernetes, geni-lib and actionlint. A skipped test then fails

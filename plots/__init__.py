@@ -14,6 +14,7 @@ Start reading at `report`, which chooses one of the pages:
     study_figures  a study's charts                     curves         their lines, marks and axes
     course, faults, record                              what only these studies show
     stores, turns                                       the pages of stores, and of compare and knee
+    comparison                                          the page of two saved results
 
     page           the parts of a page                  style          the look of every chart
     bars           charts of named bars                 interrupt      Ctrl-C

@@ -14,7 +14,7 @@ WORK_AXES = (
     "theta", "mix", "ttl", "workload", "records", "value-bytes", "engine", "replicas", "ack", "reads", "placement",
 )  # fmt: skip
 # Axes along which the offered load can grow. A line of latency over throughput follows the first that its grid sweeps.
-LOAD_AXES_IN_ORDER = ("rate", "tasks", "window", "batch-size", "clients", "connections", "client-args")
+LOAD_AXES_IN_ORDER = ("rate", "in-flight", "tasks", "numClients", "batchSize", "window", "batch-size", "clients", "connections", "client-args")
 LOAD_AXES = set(LOAD_AXES_IN_ORDER)
 
 # Only for scripts that import them. Reports take the bottleneck and the crowding from a run's verdict.

@@ -83,6 +83,7 @@ class Page:
     folded_images: list[Image] = field(default_factory=list)
     folded_tables: list[Table] = field(default_factory=list)
     caveats: str = ""  # the doubts and the setting, which hold for all charts
+    store: str = "batchkv"  # the measured one; empty if there are several
 
     @property
     def first_fault(self) -> tuple[str, str] | None:

@@ -18,7 +18,7 @@ try:
     if __name__ == "__main__":
         interrupt.end_quietly()  # before the slow imports
         gc.set_threshold(100_000)  # matplotlib's many objects live long, so frequent collections find little
-    from plots import page, run_page, stores, study, study_page, turns
+    from plots import comparison, page, run_page, stores, study, study_page, turns
 except ModuleNotFoundError as error:
     sys.exit(
         f"plots.report: the Python package {error.name} is missing. run-cluster.sh sets it up; by "
@@ -42,6 +42,8 @@ def make(directory: Path) -> int:
         made, problems = stores.make(directory), 0
     elif (directory / turns.FILE).exists():
         made, problems = turns.make(directory), 0
+    elif (directory / comparison.FILE).exists():
+        made, problems = comparison.make(directory), 0
     elif (directory / "study.json").exists():
         made, problems = study_page.make(directory, ceilings), 0
     else:

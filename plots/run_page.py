@@ -53,6 +53,7 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
     return (
         Page(
             kind="run",
+            store=workload.common_store([summary]),
             title=_headline(summary),
             workload=workload.line([summary]),
             byline=_byline(directory, summary),
@@ -79,6 +80,8 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
 
 def _headline(summary: dict) -> str:
     rate = f"{ops_text(summary['ops_per_sec'])} operations per second" + (" on emulated links" if deployment.scale(summary) else "")
+    if store := workload.store(summary):
+        rate = f"{summary['flags'].get('store', store)}: {rate}"
     return f"INVALID run: {rate}" if summary["verdict"] == "INVALID" else rate
 
 
@@ -88,7 +91,8 @@ def _byline(directory: Path, summary: dict) -> str:
         counts += ", colocated"
     if replicas := _replicas(directory, summary):
         counts += f", {many(replicas, 'replica')}"
-    return f"{directory.resolve().name} · {counts} · commit {summary['commit']}"
+    measured_by = "measured by batchkv, " if workload.store(summary) else ""
+    return f"{directory.resolve().name} · {counts} · {measured_by}commit {summary['commit']}"
 
 
 def _replicas(directory: Path, summary: dict) -> int:

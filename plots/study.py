@@ -21,6 +21,7 @@ PROJECTED = "scaled_throughput"
 # The names of the axes, and the units of their values.
 AXES = {
     "batch-size": ("batch size", "operations per request"),
+    "in-flight": ("in flight", "operations of each client"),
     "tasks": ("tasks", "closed loops"),
     "window": ("window", "unanswered requests of a task"),
     "clients": ("clients", ""),
@@ -219,7 +220,7 @@ def value_text(value: object) -> str:
 def label(values: dict[str, object], axes: Iterable[str] | None = None) -> str:
     """Describes a point: `batch size 1024, tasks 8`."""
     names = values if axes is None else [axis for axis in axes if axis in values]
-    return ", ".join(f"{axis_name(axis)} {value_text(values[axis])}" for axis in names)
+    return ", ".join(str(values[axis]) if axis == "store" else f"{axis_name(axis)} {value_text(values[axis])}" for axis in names)
 
 
 def read(directory: Path) -> Study:

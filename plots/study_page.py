@@ -57,6 +57,7 @@ def make(directory: Path, ceilings: Path | None) -> Page:
         figures = [*faults.figures(faulty), *_figures(steady)]
     return Page(
         kind="study",
+        store=workload.common_store(run.summary for run in data.runs),
         title=data.title,
         workload=workload.line(run.summary for run in data.runs),
         byline=_byline(data),
@@ -112,7 +113,8 @@ def _byline(data: Study) -> str:
     if data.runs:
         days = sorted({run.started_at[:10] for run in data.runs if run.started_at})
         words.append(" to ".join(dict.fromkeys((days[0], days[-1]))) if days else "")
-        words.append(f"commit {_listed(run.commit for run in data.runs)}")
+        measured_by = "measured by batchkv, " if any(workload.store(run.summary) for run in data.runs) else ""
+        words.append(f"{measured_by}commit {_listed(run.commit for run in data.runs)}")
         words.append(f"on {_listed(run.host for run in data.runs)}")
     return " · ".join(word for word in words if word)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import geometric_mean
 
-from plots import bars, caveats, curves, page, workload
+from plots import bars, caveats, comparison, curves, page, workload
 from plots.bars import Bar, Panel
 from plots.curves import US_TO_MS
 from plots.page import Image, Page
@@ -40,6 +40,7 @@ def make(directory: Path) -> Page:
     run_table, *others = (printed_table(table, table["title"].lower()) for table in data["tables"])
     return Page(
         kind="study",
+        store=workload.common_store(runs),
         title=data["title"],
         workload=workload.line(runs),
         byline=many(len(runs), "run"),
@@ -47,7 +48,7 @@ def make(directory: Path) -> Page:
         notices=data["notices"],
         sentences=data["sentences"],
         reasons=list(reasons.values()),
-        figures=[],
+        figures=comparison.ratio_figures(data.get("ratios", {})),
         images=images,
         tables=[run_table],
         folded_tables=others,

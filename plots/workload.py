@@ -16,6 +16,26 @@ def line(summaries: Iterable[dict]) -> str:
     return " · ".join(text for text in described[0] if all(text in other for other in described))
 
 
+def common_store(summaries: Iterable[dict]) -> str:
+    """The store of all these runs; empty if they have several."""
+    stores = {store(summary) or "batchkv" for summary in summaries if summary}
+    return stores.pop() if len(stores) == 1 else ""
+
+
+def store(summary: dict) -> str:
+    """The name and the version of another store; empty for batchkv's own protocol."""
+    flags = summary.get("flags") or {}
+    if "://" not in flags.get("hosts", ""):
+        return ""
+    told = next(filter(None, ((server.get("settings") or {}).get("store") for server in summary["per_server"])), None)
+    name = flags.get("store")
+    if told:
+        return f"{name} ({told})" if name and name.lower() != told.split()[0].lower() else told
+    if name and summary.get("store"):
+        return f"{name} (build {summary['store']['sha256']})"
+    return name or flags["hosts"]
+
+
 def _properties(summary: dict) -> list[str]:
     spec = summary["workload"]
     said = [spec.get("name", ""), _mix(spec.get("mix", "")), _distribution(spec)]

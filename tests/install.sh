@@ -25,7 +25,7 @@ install_system_packages() {
     install_packages systemd-analyze:systemd
     install_packages sshd:openssh-server ssh:openssh-client ss:iproute2 iptables:iptables tcsh:tcsh sudo:sudo pgrep:procps \
         chromium:chromium chromedriver:chromium-driver npm:npm strip:binutils faketime:faketime mkfs.ext4:e2fsprogs \
-        redis-server:redis-server redis-benchmark:redis-tools memcached:memcached etcd:etcd-server \
+        redis-server:redis-server redis-benchmark:redis-tools memcached:memcached etcd:etcd-server go:golang-go \
         haproxy:haproxy:masked nutcracker:nutcracker:masked prometheus:prometheus:masked \
         prometheus-redis-exporter:prometheus-redis-exporter:masked prometheus-node-exporter:prometheus-node-exporter:masked
     # Older Debians have it in the package prometheus.

@@ -48,9 +48,13 @@ def run(*words: object, code: int = 0, cwd: Path = CHECKOUT) -> str:
     return done.stdout
 
 
+def with_example(command: str) -> str:
+    return command.replace("mine.toml", "examples/go-store/store.toml")
+
+
 def cluster(command: str, tmp_path: Path) -> None:
     """A small run with the programs that are built."""
-    words = [str(tmp_path / "data") if word == "DIR" else word for word in shlex.split(command)[1:]]
+    words = [str(tmp_path / "data") if word == "DIR" else word for word in shlex.split(with_example(command))[1:]]
     if "--help" in words:
         run("./run-cluster.sh", *words)
         return
@@ -66,6 +70,10 @@ def cluster(command: str, tmp_path: Path) -> None:
         # tests/test_launch_events.py executes events; here they are only checked.
         config = parse(words)
         events.check(config.events, config.servers or config.replicas or 1, bool(config.replicas), window_secs(config), config.isolate)
+        return
+    if "--store" in words or "--target" in words:
+        # tests/test_own_store.py makes such runs.
+        check_flags(PROGRAMS / "batchkv-client", *(word for flag in parse(words).passed_on for word in flag))
         return
     # This machine is small: one server and one client, unless the run needs a cluster.
     if "--replicas" not in words:
@@ -85,7 +93,7 @@ def cluster_as_root(command: str, tmp_path: Path) -> None:
 
 def study(command: str, tmp_path: Path) -> None:
     """The plan of a study: the program parses all flags and executes no run."""
-    words = shlex.split(command)[1:]
+    words = shlex.split(with_example(command))[1:]
     (tmp_path / "study.toml").write_text("[axes]\ntasks = [1, 2]\n")
     (tmp_path / "nodes").write_text("a\nb\n")
     if words[0] in ("report", "--help"):
@@ -159,6 +167,7 @@ KNOWN = {
     "./run-study.sh durability": lambda *_: run("./run-study.sh", "durability", "--help"),
     "./test.sh": lambda *_: run("./test.sh", "--help"),
     "bench/": measurement,
+    "env CGO_ENABLED=0 go build": ignored,  # tests/test_own_store.py
     "cargo bench": ignored,
     "cargo build": ignored,  # tests/test_first_run.py
     "cargo doc": ignored,  # test.sh

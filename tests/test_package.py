@@ -20,6 +20,7 @@ import test_ssh
 from documents import readme_commands
 from source_trees import VERSION, commit_all, copy_checkout, output_of, side_build
 from support import BY_COUNT
+from test_own_store import example
 from user_shell import (
     FEW_RECORDS,
     check_grid,
@@ -133,6 +134,15 @@ def test_a_run_copies_the_programs_to_its_nodes(user: User, nodes: Callable[[int
     assert "over ssh" in user.batchkv("run", 1, 1, f"-port {test_ssh.adjacent_ports()}", *flags, *load)
     check_summary(read_json(user.directory / "logs/latest/summary.json"))
     check_report(user.directory / "logs/latest")
+
+
+@pytest.mark.skipif(not shutil.which("go"), reason="go is missing: apt-get install golang-go")
+def test_the_users_store_is_measured_and_compared(user: User) -> None:
+    example(user.directory)
+    for logs, store in (("a", "batchkv-resp"), ("b", "store.toml")):
+        user.batchkv("run", 2, 1, "--local", "--no-plots", "--store", store, "--logs", logs, *BY_COUNT, *FEW_RECORDS)
+    assert "B has go-map" in user.batchkv("study", "compare", "a/latest", "b/latest")
+    assert "report.html" in user.batchkv("report", "studies/compare")
 
 
 def test_a_study_and_its_report(user: User) -> None:

@@ -192,3 +192,21 @@ def test_the_properties_of_a_binding_name_the_store(tmp_path: Path) -> None:
         said = client(f"{binding} -p recordcount=100 -p operationcount=100 -threads 4 -s")
     assert f"connected to redis://{address}" in said
     assert "at most 4 in flight" in said
+
+
+@pytest.mark.parametrize(
+    ("server_flags", "flags", "words"),
+    [
+        ("--maxclients 12", "--connections 20", "max number of clients reached"),
+        ("--rename-command EVAL GONE", "--mix read=0.5,cas=0.5", "cas needs the command EVAL"),
+        ("--rename-command DEL GONE", "--mix read=0.5,delete=0.5", "delete needs the command DEL"),
+    ],
+)
+def test_an_impossible_run_is_refused_before_the_load(server_flags: str, flags: str, words: str, tmp_path: Path) -> None:
+    with store(f"{REDIS} {server_flags}", tmp_path) as address:
+        said = client(f"{SHORT} --target redis://{address} {flags}", 1)
+    assert words in said and "batchkv server" not in said and "loaded" not in said
+
+
+def test_a_scan_of_another_store_is_refused() -> None:
+    assert "without --ttl" in client("scan a --target redis://127.0.0.1:1", 1)

@@ -109,6 +109,16 @@ def test_a_redis_cluster(redis_cluster: list[str], tmp_path: Path) -> None:
 
 
 @needs("redis")
+def test_the_primary_that_died_is_named(redis_cluster: list[str]) -> None:
+    healthy, dying, _ = redis_cluster
+    command = [PROGRAMS / "batchkv-client", "--target", f"redis://{healthy}", "--records", "1000", "--warmup-secs", "0", "--secs", "600"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as client:
+        assert any("measuring" in line for line in client.stdout)
+        subprocess.run(["redis-cli", "-u", f"redis://{dying}", "shutdown", "nosave"], check=True, timeout=RUN_SECS_MAX)
+        assert f"its server {dying} failed" in client.stdout.read()
+
+
+@needs("redis")
 @pytest.mark.parametrize(("seeds", "mix"), [(1, "read=0.5,update=0.5"), (3, "read=0.4,update=0.2,incr=0.2,cas=0.2")])
 def test_a_redis_cluster_that_moves_slots(redis_cluster: list[str], seeds: int, mix: str, tmp_path: Path) -> None:
     ids = [subprocess.check_output(["redis-cli", "-u", f"redis://{it}", "cluster", "myid"], text=True).strip() for it in redis_cluster]

@@ -10,6 +10,8 @@
     projection  pure: the rate of a rehearsal on real nodes, or the reason that it has none
     calibration measures the CPU time that a projection needs
     properties  YCSB's property files as words for the clients
+    store_description  --store FILE: another store's command and files; known_stores has those that go by name
+    store_files copies these files to the servers' nodes
     placement   the owner of each partition: dealt by load, or as the data directories have it
     plan        pure: nodes, addresses and ports -> the command of each node
     scripts     pure: the bash scripts that run on nodes

@@ -6,19 +6,22 @@ import os
 import re
 import shlex
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import config_file, events, properties, usage
+from bench.launcher import config_file, events, known_stores, properties, store_description, usage
 from bench.launcher.errors import UsageError
 from bench.launcher.events import Event
-from bench.launcher.installation import IS_INSTALLED, RUN_NAME, STUDY_NAME
+from bench.launcher.installation import IS_INSTALLED, RUN_NAME
+from bench.launcher.store_description import StoreDescription
 from bench.launcher.testbeds import TESTBEDS, Testbed
 
 USAGE = usage.FULL
 VALUE_FLAGS = (
     "--servers", "--clients", "--replicas", "--server-args", "--client-args", "--hosts-file", "--ssh-option",
     "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image", "--placement", "--assignment", "--testbed",
+    "--store",
 )  # fmt: skip
 REPEATABLE = ("--ssh-option", "--event")
 SWITCHES = ("--local", "--tls", "--isolate", "--colocate", "--no-plots", "--details", "--strict", "--fail-on-doubt", "--list-nodes", "--help")
@@ -28,6 +31,11 @@ EXCLUSIVE = (
     ("--local", "--hosts-file"), ("--testbed", "--hosts-file"), ("--testbed", "--kubernetes"), ("--colocate", "--kubernetes"),
     ("--colocate", "--isolate"), ("--placement", "--assignment"),
 )  # fmt: skip
+# The flags that only batchkv's servers take, and those that also another store takes if the launcher starts it.
+OF_BATCHKV = ("--replicas", "--tls", "--kubernetes")
+OF_STARTED_SERVERS = (
+    "--store", "--servers", "--server-args", "--event", "--placement", "--assignment", "--colocate", "--isolate", "--testbed",
+)  # fmt: skip
 POSITIONALS = ("--servers", "--clients", "--server-args", "--client-args")
 
 # The plan sets these; a second value would make the nodes disagree.
@@ -35,7 +43,7 @@ RESERVED_SERVER_FLAGS = (
     "--server-index", "--servers", "--stats-file", "--resources-file",
     "--cluster", "--bootstrap", "--join", "--replicas", "--peer-listen",
 )  # fmt: skip
-RESERVED_CLIENT_FLAGS = ("--hosts", "--target", "--client", "--barrier", "--output", "--strict", "--fail-on-doubt")
+RESERVED_CLIENT_FLAGS = ("--hosts", "--client", "--barrier", "--output", "--strict", "--fail-on-doubt")
 RESERVED_FLAGS = (*RESERVED_SERVER_FLAGS, *RESERVED_CLIENT_FLAGS, "--listen", "--port")
 
 
@@ -72,6 +80,9 @@ class Config:
     help: bool = False
     has_testbed_tasks: bool = False  # the testbed chose the tasks in `client_args`, not the user
     fail_on_doubt: bool = False
+    store: StoreDescription | None = None  # started in place of batchkv's servers
+    shards: str | None = None  # the clients' --shards for that store; None until it is decided
+    target: str | None = None  # the URL of a store that runs already; the clients' flags have it too
 
     @property
     def has_namespaces(self) -> bool:
@@ -91,10 +102,18 @@ def parse(argv: list[str]) -> Config:
         if {first, second} <= switches | values.keys():
             raise UsageError(f"{first} and {second} exclude each other: give one of them")
     server_args, port = _take_port(_words("--server-args", values))
-    server_args += tuple(f"--assignment={owners}" for owners in values.get("--assignment", ()))
+    store = _store(values)
+    assignment = values.get("--assignment", [])
+    if not store:
+        server_args += tuple(f"--assignment={owners}" for owners in assignment)
+        _refuse("--server-args", server_args, RESERVED_SERVER_FLAGS)
     testbed = _choice("--testbed", values, tuple(TESTBEDS))
     of_properties, client_args, passed_on = _take_properties(_words("--client-args", values), passed_on)
-    _refuse("--server-args", server_args, RESERVED_SERVER_FLAGS)
+    client_words = [*client_args, *(word for words in passed_on for word in words)]
+    target = flag_value(client_words, "--target")
+    _check_other_store(store, target, switches | {flag for flag, given in values.items() if any(given)})
+    if target is None:
+        _refuse("", tuple(client_words), ("--shards",))
     _refuse("--client-args", client_args, RESERVED_CLIENT_FLAGS)
     for flag, *_ in passed_on:
         _refuse("", (flag,), RESERVED_FLAGS)
@@ -128,7 +147,31 @@ def parse(argv: list[str]) -> Config:
         strict="--strict" in switches,
         fail_on_doubt="--fail-on-doubt" in switches,
         list_nodes="--list-nodes" in switches,
+        store=store,
+        shards=assignment[0] if store and assignment else None,
+        target=target,
     )
+
+
+def _store(values: dict[str, list[str]]) -> StoreDescription | None:
+    name = values.get("--store", [known_stores.BATCHKV])[0]
+    if name == known_stores.BATCHKV or name in known_stores.KNOWN:
+        return known_stores.KNOWN.get(name)
+    path = located(Path(name).expanduser())
+    if not path.is_file():
+        allowed = ", ".join([known_stores.BATCHKV, *known_stores.KNOWN])
+        raise UsageError(f"--store {name!r} is no file; allowed are a description like mine.toml, and {allowed}. A URL belongs to --target")
+    return store_description.read(path)
+
+
+def _check_other_store(store: StoreDescription | None, target: str | None, given: set[str]) -> None:
+    if target is not None and "://" not in target:
+        raise UsageError(f"--target is {target!r}; allowed is a URL like redis://HOST:PORT. YCSB's -target is --rate")
+    for flag in (*OF_BATCHKV, *OF_STARTED_SERVERS):
+        if target and flag in given:
+            raise UsageError(f"{flag} is for servers that {RUN_NAME} starts, but --target names a running store: leave one out")
+        if store and flag in given and flag in OF_BATCHKV:
+            raise UsageError(f"{flag} is for batchkv's servers, not for the store {store.name}: leave one out")
 
 
 def _read(argv: list[str]) -> tuple[dict[str, list[str]], dict[str, bool], list[tuple[str, ...]]]:
@@ -156,6 +199,16 @@ def _take_properties(
         files, pairs = files + more_files, pairs + more_pairs
         left += [tuple(rest)] if rest else []
     return properties.expand(files, pairs, lambda name: located(Path(name).expanduser())), tuple(others), left
+
+
+def flag_value(words: Sequence[str], name: str) -> str | None:
+    """The value of a program's flag, which may have one dash; if it is given twice, the last one counts."""
+    found = None
+    for word, following in zip(words, [*words[1:], ""]):
+        flag, equals, value = word.partition("=")
+        if flag.startswith("-") and "--" + flag.lstrip("-") == name:
+            found = value if equals else following
+    return found
 
 
 def _name(word: str) -> str:
@@ -295,7 +348,4 @@ def _refuse(flag: str, words: tuple[str, ...], reserved: tuple[str, ...]) -> Non
         long_form = "-" + word if word.startswith("-") and not word.startswith("--") else word
         if long_form.partition("=")[0] in reserved:
             where = f" in {flag}" if flag else ""
-            if long_form.partition("=")[0] == "--target":
-                cure = f"use batchkv-client or {STUDY_NAME} stores for another store, and --rate for YCSB's -target"
-                raise UsageError(f"--target{where}: {RUN_NAME} starts batchkv's servers; {cure}")
             raise UsageError(f"{word!r}{where} is set by {RUN_NAME} itself: leave it out")

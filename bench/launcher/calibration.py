@@ -31,6 +31,8 @@ def add_projection(config: Config, testbed: Testbed, programs: Path, run_dir: Pa
     run = _read_summary(run_dir)
     if config.events:
         projected = Projection(reason="the times of events do not scale with the links")
+    elif config.store:
+        projected = Projection(reason="it is unknown how another store scales to the cores of a real node")
     elif reason := projection.obstacle(run, testbed):
         projected = Projection(reason=reason)
     elif calibration := calibrate(config, run, programs, run_dir):

@@ -14,7 +14,7 @@ from bench.launcher.terminal import say, warn
 def repeatable(argv: list[str], config: Config) -> str:
     """The command with YCSB's properties in place of their files, which may change."""
     _, _, others = properties.split(argv, bool(config.properties))
-    return shlex.join([*installation.RUN.split(), *others, *config.properties])
+    return shlex.join([*installation.RUN.split(), *map(hidden, others), *config.properties])
 
 
 def execute(argv: list[str]) -> int:

@@ -226,6 +226,13 @@ def check(
         servers += event.action == "add"
 
 
+def check_independent(events: Collection[Event]) -> None:
+    """Raises a UsageError for an event that the servers of another store cannot have."""
+    for event in events:
+        if event.action in OF_CLUSTERS or any(ROLES.get(target, False) for target in event.targets):
+            raise _wrong(event.text, "the servers of --store form no cluster: kill, stop, pause or restart one by its number")
+
+
 def check_pauses(events: Collection[Event]) -> None:
     """Raises a UsageError if a server is paused twice at a time: the first pause to end would end both."""
     pauses = sorted((event for event in events if event.action == "pause"), key=lambda event: event.at_secs)

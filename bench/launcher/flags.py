@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 
-from bench.launcher.arguments import Config
+from bench.launcher.arguments import Config, located
 from bench.launcher.plan import flag_value, founding_flags
 from bench.launcher.testbeds import Testbed
 
@@ -39,6 +40,8 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
     if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit", "--cache") for word in of_client):
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
+    if config.target:
+        of_client += _located_certificates(of_client)
     if config.testbed:
         added = testbed_flags(config.testbed, config.colocate, of_client)
         of_client += added
@@ -46,6 +49,12 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
     if (config.colocate or config.testbed) and client_takes((*of_client, SHARES_MACHINE)):
         of_client.append(SHARES_MACHINE)
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
+
+
+def _located_certificates(given: list[str]) -> list[str]:
+    """The same flags with absolute paths, because a client runs in another directory."""
+    paths = {flag: flag_value(given, flag) for flag in ("--tls-ca", "--tls-cert", "--tls-key")}
+    return [f"{flag}={located(Path(path)).absolute()}" for flag, path in paths.items() if path]
 
 
 def testbed_flags(testbed: Testbed, is_colocated: bool, given: list[str]) -> list[str]:
@@ -60,6 +69,12 @@ def testbed_flags(testbed: Testbed, is_colocated: bool, given: list[str]) -> lis
 def server_flags(config: Config, servers: int) -> tuple[str, ...]:
     """The flags of a run's first server, except for its addresses."""
     return (*config.server_args, *(founding_flags(config) or ("--servers", str(servers))))
+
+
+def client_flags(config: Config) -> tuple[str, ...]:
+    """The flags of a client that only checks them, or deals. Another store's address is not known yet."""
+    target = ("--target", f"{config.store.protocol}://localhost") if config.store else ()
+    return (*config.client_args, *target)
 
 
 def client_seed(config: Config) -> int:

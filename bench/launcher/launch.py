@@ -8,7 +8,7 @@ import secrets
 import shlex
 import shutil
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
@@ -29,6 +29,7 @@ from bench.launcher import (
     results,
     scripts,
     status_line,
+    store_files,
     sudo_user,
     tools,
     unknown_flags,
@@ -38,7 +39,15 @@ from bench.launcher.connections import Connections
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.event_runner import Links
 from bench.launcher.isolation import isolated, place
-from bench.launcher.nodes import Host, Node, assign_roles, colocate_roles, discover_cloudlab, parse_hosts_file
+from bench.launcher.nodes import (
+    Host,
+    Node,
+    assign_roles,
+    client_roles,
+    colocate_roles,
+    discover_cloudlab,
+    parse_hosts_file,
+)
 from bench.launcher.placement import Placement
 from bench.launcher.plan import (
     ADMIN_BINARY,
@@ -88,21 +97,30 @@ def run(config: Config, command: str) -> int:
     servers = sum(node.role == "server" for node in nodes)
     founders = servers - events.added(config.events)
     window_secs = flags.window_secs(config)
+    if config.store:
+        events.check_independent(config.events)
     links_change = config.has_namespaces or nodes[0].host is not None
     clients = len(nodes) - servers
     events.check(config.events, founders, config.replicas is not None, window_secs, links_change, clients)
     # The machines of an experiment have the cores to build everything, and runs of all kinds before them.
     is_local = nodes[0].host is None
-    minimal = is_local and config.replicas is None and not config.tls
+    has_resp_port = config.store is not None and SERVER_BINARY in config.store.files
+    minimal = is_local and config.replicas is None and not config.tls and not has_resp_port
     config, programs = prepare_programs(config, founders, minimal)
+    store_digest = store_files.digest(config.store, programs.directory) if config.store else None
     status_line.enter(Step.NODES)
     shells = [shell_for(node, config.ssh_options) for node in nodes]
     checks = preflight.check_all(shells, programs)
+    if config.store:
+        for check in checks[:servers]:
+            store_files.check_private(check.shell.node, check.address)
     if changes_nodes(config):
         node_links.check(shells[: linked(config, servers)])
     run_dir = results.make_run_dir(config.logs, datetime.now())
     record = Record(run_dir, command, nodes)
     record.hardware = {check.shell.node.name: asdict(check.hardware) for check in checks}
+    if config.store:
+        record.store = {"name": config.store.name, "command": shlex.join(config.store.command), "sha256": store_digest}
     if config.replicas is not None:
         record.cluster = {"replicas": config.replicas, "server_args": shlex.join(config.server_args)}
     return recorded(record, lambda: measure_and_conclude(config, checks, programs, record))
@@ -213,10 +231,9 @@ def choose_nodes(config: Config) -> list[Node]:
     hosts = find_hosts(config)
     added = events.added(config.events)
     machines = [None] * config.testbed.nodes if config.testbed else hosts
-    roles = colocate_roles if config.colocate else assign_roles
-    nodes = roles(machines, config.servers, config.clients, config.replicas, added)
+    nodes = roles(config, machines)
     servers = sum(node.role == "server" for node in nodes) - added
-    if servers < 1:
+    if servers < 1 and not config.target:
         raise UsageError(f"{added} of the servers are added later, so none runs at the start")
     if config.replicas is not None and servers < config.replicas:
         warn(
@@ -234,6 +251,14 @@ def choose_nodes(config: Config) -> list[Node]:
     return nodes
 
 
+def roles(config: Config, machines: Sequence[Host | None]) -> list[Node]:
+    """Raises a UsageError if the machines are too few."""
+    if config.target:
+        return client_roles(machines, config.clients)
+    assign = colocate_roles if config.colocate else assign_roles
+    return assign(machines, config.servers, config.clients, config.replicas, events.added(config.events))
+
+
 def prepare_programs(config: Config, servers: int, minimal: bool) -> tuple[Config, Programs]:
     """The run's programs, with all parts that its flags need, and the flags of each. `minimal`: see `tools.build`."""
     try:
@@ -248,18 +273,23 @@ def find_programs(config: Config, minimal: bool) -> Programs:
     """The launcher's own programs, or those of --bin-dir. `minimal`: see `tools.build`."""
     is_cluster = config.replicas is not None
     needed = (SERVER_BINARY, CLIENT_BINARY, *([ADMIN_BINARY] if is_cluster or config.tls else []))
+    server = CLIENT_BINARY if config.store else SERVER_BINARY
     if not config.bin_dir:
-        return Programs(tools.own_programs(needed, minimal), is_cluster)
+        return Programs(tools.own_programs(needed, minimal), is_cluster, server)
     directory = config.bin_dir.resolve()
     for name in needed:
         if not (directory / name).is_file():
             raise UsageError(f"--bin-dir {config.bin_dir} holds no {name}")
-    return Programs(directory, is_cluster)
+    return Programs(directory, is_cluster, server)
 
 
 def assign_flags(config: Config, programs: Programs, servers: int) -> Config:
     """Assigns each flag to the program that takes it, and lets the programs check their flags."""
     server, client = (programs.directory / name for name in (SERVER_BINARY, CLIENT_BINARY))
+    if config.store or config.target:
+        assigned = flags.assign(config, client_takes=lambda _: True, server_takes=lambda _: False)
+        unknown_flags.check(client, flags.client_flags(assigned))
+        return assigned
     assigned = flags.assign(
         config,
         lambda words: tools.takes(client, words),
@@ -293,7 +323,10 @@ def start_and_watch(
     links: Links | None = None
     placed = placement.decide(config, programs.directory, dict(zip(shells[:servers], sites)))
     keep_deployment(config, placed, record.run_dir)
-    config = replace(config, server_args=(*config.server_args, *placed.server_args))
+    if config.store:
+        config = replace(config, shards=placed.assignment)
+    else:
+        config = replace(config, server_args=(*config.server_args, *placed.server_args))
     sites = divide_cores(config, shells, sites)
     with ExitStack() as undone_at_the_end:
         if config.has_namespaces:
@@ -301,6 +334,8 @@ def start_and_watch(
             if config.testbed:
                 own.shape(config.testbed.link_bits_per_sec)
             sites = place(sites, own)
+        if config.store:
+            sites = undone_at_the_end.enter_context(store_files.provided(config.store, programs.directory, shells, sites))
         if config.tls:
             provided = certificates.provided(programs.directory, shells, sites)
             sites = undone_at_the_end.enter_context(provided)
@@ -350,7 +385,7 @@ def choose_ports(config: Config, shells: list[Shell], sites: list[Site]) -> tupl
     pairs = list(zip(shells, sites, strict=True))
     servers = [(shell, site) for shell, site in pairs if site.node.role == "server"]
     client_shell, client_site = next(pair for pair in pairs if pair[1].node.role == "client")
-    if config.server_port is None and servers[0][1].node.host is None:
+    if config.server_port is None and client_site.node.host is None:
         ports = preflight.local_ports(len(servers))
     else:
         ports = server_ports([site.address for _, site in servers], config.server_port)
@@ -360,12 +395,14 @@ def choose_ports(config: Config, shells: list[Shell], sites: list[Site]) -> tupl
 
 
 def announce(config: Config, plan: Plan, run_dir: Path) -> None:
-    first = plan.servers[0].node
+    first = plan.clients[0].node
     where = "on this machine" if first.host is None else "over ssh"
     where += f", as a rehearsal of {config.testbed.name} nodes" if config.testbed else ""
     where += ", colocated" if config.colocate else ""
     as_cluster = f" (a cluster, --replicas {config.replicas})" if config.replicas else ""
-    counts = f"{plan.founders} server(s){as_cluster} and {len(plan.clients)} client(s)"
+    of_store = f" of {config.store.name}" if config.store else ""
+    servers = "" if config.target else f"{plan.founders} server(s){of_store}{as_cluster} and "
+    counts = f"{servers}{len(plan.clients)} client(s)"
     say(f"{counts} {where}; files: {run_dir}")
     if len(plan.clients) > 1:
         say(f"each second adds up all {len(plan.clients)} clients; the other lines are those of {plan.clients[0].node.name}")
@@ -423,6 +460,8 @@ def conclude(config: Config, client: Path, record: Record) -> int:
         code = results.merge(client, run_dir, *flags.summary_flags(config))
     try:
         results.add_to_summary(run_dir, "hardware", record.hardware)
+        if record.store:
+            results.add_to_summary(run_dir, "store", record.store)
     except LaunchError as error:
         warn(str(error))
     if config.testbed and not record.interrupted and (run_dir / "summary.json").exists():

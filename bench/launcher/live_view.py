@@ -92,8 +92,8 @@ class ClientLines:
 class EventLines:
     """Prints each line of an event once. The line `event` says that it took effect."""
 
-    def __init__(self, is_replicated: bool) -> None:
-        self._is_replicated = is_replicated
+    def __init__(self, advises_replicas: bool) -> None:
+        self._advises_replicas = advises_replicas
         # By the id of the outcome: two events may have the same text.
         self._said: set[tuple[int, str]] = set()
 
@@ -110,7 +110,7 @@ class EventLines:
             yield f"starting    {event.text}"
         if not outcome.took:
             return
-        is_fatal = event.action in ENDS and not self._is_replicated
+        is_fatal = event.action in ENDS and self._advises_replicas
         remark = ": no other server has these records; use --replicas 3" if is_fatal else ""
         yield f"event       {event.text}{remark}"
         if event.secs and outcome.end_secs is not None:

@@ -248,6 +248,15 @@ def colocate_roles(
     return nodes + [Node(servers + index, "client", hosts[index], beside=index) for index in range(clients)]
 
 
+def client_roles(hosts: Sequence[Host | None], clients: int | None) -> list[Node]:
+    """The nodes for a store that runs already: by default a client on each host. Fewer take the last hosts, as in any run."""
+    hosts = hosts or [None] * (clients or 1)
+    count = clients or len(hosts)
+    if count > len(hosts):
+        raise UsageError(f"{count} clients need one node each, but there are {len(hosts)} node(s)")
+    return [Node(index, "client", hosts[index]) for index in range(len(hosts) - count, len(hosts))]
+
+
 def _split_counts(nodes: int, servers: int | None, clients: int | None, servers_min: int) -> tuple[int, int]:
     if servers is None:
         servers_used = max(nodes // 2, min(servers_min, nodes - 1)) if clients is None else nodes - clients

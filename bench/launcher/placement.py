@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import subprocess
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from bench.launcher import scripts, tools
+from bench.launcher import flags, scripts, tools
 from bench.launcher.arguments import Config
 from bench.launcher.errors import UsageError
 from bench.launcher.plan import CLIENT_BINARY, DATA_FLAG, SERVER_BINARY, Site, flag_value, own_data
@@ -35,8 +35,14 @@ class Placement:
 
 def decide(config: Config, programs: Path, servers: dict[Shell, Site]) -> Placement:
     """The placement for these servers. Raises a UsageError if their data directories contradict each other or the flags."""
-    if config.replicas is not None or len(servers) == 1:
+    if config.replicas is not None or len(servers) <= 1:
         return Placement(None)
+    if config.store and config.shards:
+        return Placement("given", config.shards)
+    if config.store:
+        # The flags of another store's servers say nothing about our partitions.
+        own = replace(config, server_args=())
+        return Placement("modulo") if config.placement == "modulo" else deal(own, programs / CLIENT_BINARY, len(servers))
     # A configuration file may name a data directory or partitions that the launcher does not see.
     if any(flag_value(config.server_args, flag) is not None for flag in ("--assignment", "--config")):
         return Placement("given")
@@ -83,7 +89,7 @@ def deal(config: Config, client: Path, servers: int) -> Placement:
     if partitions is not None and not partitions.isdigit():
         return Placement("given")
     request = f"{servers}:{partitions}" if partitions else str(servers)
-    done = subprocess.run([client, *config.client_args, "--deal", request], capture_output=True, text=True, check=False)
+    done = subprocess.run([client, *flags.client_flags(config), "--deal", request], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise UsageError(f"{client.name}: {done.stderr.strip()}")
     return Placement("load", done.stdout.strip())

@@ -6,8 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from bench.launcher.arguments import Config
+from bench.launcher.arguments import flag_value as flag_value
 from bench.launcher.events import added
 from bench.launcher.nodes import Node
+from bench.launcher.store_description import StoreDescription
 
 SERVER_PORT = 8080
 SERVER_BINARY = "batchkv-server"
@@ -30,6 +32,9 @@ class Site:
     wrapper: tuple[str, ...] = ()  # precedes the program's command
     access: str = ""  # the directory on that machine with the run's certificate and user; empty without TLS
     threads: int | None = None  # for its program, unless the user's flags decide; None: the program's default
+    machine: int = 0  # the id of its kernel; 0: unknown
+    store_directory: str = ""  # on that machine, with another store's `files` and `data`
+    peer_port: int | None = None  # a second port for that store
 
 
 @dataclass(frozen=True)
@@ -40,6 +45,7 @@ class Program:
     directory: str
     command: tuple[str, ...]
     restarts: int = 0  # how many programs its node had before in this role
+    is_host: bool = False  # whether it is `batchkv-client host`, which runs another store's server
 
 
 @dataclass(frozen=True)
@@ -76,7 +82,7 @@ def make_plan(config: Config, sites: list[Site], ports: list[int], barrier_port:
             for index, site in enumerate(server_sites)
         ),
         clients=tuple(
-            _client(config, site, hosts[:founders], barrier, index, len(client_sites))
+            _client(config, site, _servers_flags(config, hosts[:founders], server_sites), barrier, index, len(client_sites))
             for index, site in enumerate(client_sites)
         ),
         hosts=tuple(hosts),
@@ -95,15 +101,20 @@ def joining_args(server_args: tuple[str, ...], seeds: list[str]) -> tuple[str, .
     """The flags of a server that joins the cluster of `seeds`. Without seeds, it can only return as the member that
     it was.
     """
+    return (*without_flags(server_args, FOUNDING_FLAGS), "--cluster", *(("--join", ",".join(seeds)) if seeds else ()))
+
+
+def without_flags(args: Sequence[str], flags: Sequence[str]) -> list[str]:
+    """The arguments without these flags and their values."""
     kept: list[str] = []
-    words = iter(server_args)
+    words = iter(args)
     for word in words:
         flag, equals, _ = word.partition("=")
-        if "--" + flag.lstrip("-") not in FOUNDING_FLAGS:
+        if "--" + flag.lstrip("-") not in flags:
             kept.append(word)
         elif not equals:
             next(words, None)
-    return (*kept, "--cluster", *(("--join", ",".join(seeds)) if seeds else ()))
+    return kept
 
 
 def server_access(site: Site) -> list[str]:
@@ -134,6 +145,8 @@ def restarted(config: Config, site: Site, hosts: list[str], index: int, restarts
 
 
 def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: int = 0) -> Program:
+    if config.store:
+        return _host(config.store, config.server_args, site, hosts[index], restarts)
     listen = ["--listen", hosts[index]]
     if config.replicas is None:
         place = ["--server-index", str(index), "--servers", str(len(hosts))]
@@ -143,14 +156,37 @@ def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: 
     return _program(site, [*joining_args(config.server_args, hosts[:1]), *listen], restarts)
 
 
-def flag_value(words: Sequence[str], name: str) -> str | None:
-    """The value of a program's flag, which may have one dash; if it is given twice, the last one counts."""
-    found = None
-    for word, following in zip(words, [*words[1:], ""]):
-        flag, equals, value = word.partition("=")
-        if flag.startswith("-") and "--" + flag.lstrip("-") == name:
-            found = value if equals else following
-    return found
+def _host(store: StoreDescription, server_args: Sequence[str], site: Site, host: str, restarts: int) -> Program:
+    """A server of another store. `server_args` follow its command, except that --threads sets that placeholder."""
+    values = {
+        "address": site.address,
+        "port": host.rpartition(":")[2],
+        "host": host,
+        "peer": site.peer_port,
+        "peer_host": endpoint(site.address, site.peer_port or 0),
+        "dir": f"{site.store_directory}/data",
+        "threads": flag_value(server_args, "--threads") or site.threads,
+        "index": site.node.index,
+    }
+    command = [*site.wrapper, site.binary, "host", "--target", f"{store.protocol}://{host}", "--ready-secs", str(store.ready_secs)]
+    command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv", "--", *store.words(values)]
+    command += without_flags(server_args, ["--threads"]) if store.uses("threads") else server_args
+    return Program(site.node, f"{site.store_directory}/files", tuple(command), restarts, is_host=True)
+
+
+def _servers_flags(config: Config, hosts: list[str], servers: list[Site]) -> list[str]:
+    """The flags that lead a client to the run's servers."""
+    if config.target:
+        return ["--refuse-overwrite"]
+    if not config.store:
+        return ["--hosts", ",".join(hosts)]
+    flags = ["--target", f"{config.store.protocol}://{','.join(hosts)}", f"--store-name={config.store.name}"]
+    flags += ["--store-machines", ",".join(str(site.machine) for site in servers)]
+    if len(hosts) > 1:
+        flags += ["--shards", config.shards or config.placement]
+    if any(event.action == "restart" for event in config.events):
+        flags.append("--reconnect")
+    return flags
 
 
 def _threads(site: Site, flags: Sequence[str]) -> list[str]:
@@ -183,9 +219,9 @@ def _program(site: Site, flags: list[str], restarts: int) -> Program:
 
 
 def _client(
-    config: Config, site: Site, hosts: list[str], barrier: str, index: int, count: int
+    config: Config, site: Site, servers_flags: list[str], barrier: str, index: int, count: int
 ) -> Program:
-    command = [*site.wrapper, site.binary, *config.client_args, *_threads(site, config.client_args), "--hosts", ",".join(hosts)]
+    command = [*site.wrapper, site.binary, *config.client_args, *_threads(site, config.client_args), *servers_flags]
     command += ["--client", f"{index}/{count}"]
     if count > 1:
         command += ["--barrier", barrier]

@@ -34,10 +34,11 @@ class Programs:
 
     directory: Path
     is_cluster: bool = False
+    server: str = SERVER_BINARY  # the client runs another store's servers
 
     def paths(self, node: Node) -> list[Path]:
         """The programs that a node needs: that of its role, and on a cluster's first node also batchkv-admin."""
-        names = [SERVER_BINARY if node.role == "server" else CLIENT_BINARY]
+        names = [self.server if node.role == "server" else CLIENT_BINARY]
         if self.is_cluster and node.index == 0:
             names.append(ADMIN_BINARY)
         return [self.directory / name for name in names]
@@ -51,6 +52,7 @@ class NodeCheck:
     address: str
     has_programs: bool  # has the same files at the same paths, as in a shared directory
     hardware: Hardware = field(default_factory=Hardware)
+    machine: int = 0  # see `Site`
 
 
 def check_all(shells: list[Shell], programs: Programs) -> list[NodeCheck]:
@@ -63,7 +65,8 @@ def check_all(shells: list[Shell], programs: Programs) -> list[NodeCheck]:
 def _check(shell: Shell, programs: Programs) -> NodeCheck:
     host = shell.node.host
     if host is None:
-        return NodeCheck(shell, "127.0.0.1", has_programs=True, hardware=hardware.here())
+        boot_id = Path(scripts.BOOT_ID).read_text(encoding="ascii") if os.access(scripts.BOOT_ID, os.R_OK) else ""
+        return NodeCheck(shell, "127.0.0.1", has_programs=True, hardware=hardware.here(), machine=_machine(boot_id))
     binaries = programs.paths(shell.node)
     name = host.data_address or host.name
     output = shell.run(scripts.preflight(name, [str(binary) for binary in binaries]))
@@ -77,7 +80,12 @@ def _check(shell: Shell, programs: Programs) -> NodeCheck:
     if not said.get("address"):
         raise LaunchError(f"{shell.node.label}: the name {name!r} does not resolve there: give its data address in a hosts file")
     own = [hashlib.sha256(binary.read_bytes()).hexdigest() for binary in binaries]
-    return NodeCheck(shell, said["address"], said.get("sha256") == " ".join(own), hardware.of_answers(said))
+    return NodeCheck(shell, said["address"], said.get("sha256") == " ".join(own), hardware.of_answers(said), _machine(said.get("boot", "")))
+
+
+def _machine(boot_id: str) -> int:
+    """The number by which batchkv's programs identify a kernel."""
+    return int(boot_id.replace("-", "").strip()[:16] or "0", 16)
 
 
 def _check_reachable(checks: list[NodeCheck]) -> None:
@@ -108,7 +116,7 @@ def _place(check: NodeCheck, programs: Programs, run_dir: Path, scratch: str) ->
     shell, node = check.shell, check.shell.node
     here = programs.paths(node)
     if node.host is None:
-        return Site(node, check.address, str(run_dir), str(here[0]))
+        return Site(node, check.address, str(run_dir), str(here[0]), machine=check.machine)
     own = node_scratch(scratch, node)
     if check.has_programs:
         there = [str(path) for path in here]
@@ -121,7 +129,7 @@ def _place(check: NodeCheck, programs: Programs, run_dir: Path, scratch: str) ->
         shell.run(scripts.make_scratch(own, sizes), payload=payload, timeout_secs=COPY_SECS)
     for binary in there:
         shell.run(scripts.check_program(binary))
-    return Site(node, check.address, f"{own}/results", there[0])
+    return Site(node, check.address, f"{own}/results", there[0], machine=check.machine)
 
 
 def node_scratch(scratch: str, node: Node) -> str:

@@ -8,11 +8,13 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 
 from bench.launcher import text_file
 from bench.launcher.errors import UsageError
+from bench.launcher.terminal import warn
 
 FILE_FLAGS = ("-P", "--properties", "-properties", "--property_file")
 PAIR_FLAGS = ("-p", "--property", "-property", "--prop")
@@ -22,7 +24,7 @@ ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 # The properties of a database's binding, like db.passwd, must not get into commands and logs. The launcher chooses the store itself.
 PRIVATE_KEY = re.compile(r"[._-]|pass|secret|token|credential|auth|key|url|uri|host|^db$", re.IGNORECASE)
 # Properties of the load whose keys look private.
-PUBLIC_KEYS = ("batch.size", "keyprefix")
+PUBLIC_KEYS = ("batch.size", "keyprefix", "zipfian_const", "zipfian_constant", "zipfian.constant")
 STORE_KEYS = ("db", "redis.host", "redis.port", "redis.addr", "memcached.hosts", "etcd.endpoints")
 # Flags of YCSB and go-ycsb that are short for a property. Without properties, -threads and -target are the client's own.
 SHORT_FLAGS = {
@@ -81,15 +83,24 @@ def read(files: list[str], pairs: list[str], locate: Callable[[str], Path]) -> d
     found: dict[str, str] = {}
     for name in files:
         try:
-            found |= parse(text_file.decode_lossy(locate(name).read_bytes()))
+            filed = parse(text_file.decode_lossy(locate(name).read_bytes()))
         except (OSError, ValueError) as error:
             raise UsageError(f"-P {name} cannot be read: {error}") from None
+        if not filed:
+            _warn_empty(name)
+        found |= filed
     for pair in pairs:
         key, equals, value = pair.partition("=")
         if not equals:
             raise UsageError(f"-p is {pair!r}, but must be KEY=VALUE; -P takes a file")
         found[key.strip()] = value
     return found
+
+
+@cache
+def _warn_empty(name: str) -> None:
+    """Once, although a study reads the file for each run."""
+    warn(f"-P {name} has no property, so defaults apply")
 
 
 def spelled_out(words: Sequence[str]) -> list[str]:
@@ -102,7 +113,7 @@ def refuse_stores(pairs: list[str]) -> None:
     """Raises a UsageError if a single property names another store than the launcher's. A file may serve many stores."""
     for key, _, value in (pair.partition("=") for pair in pairs):
         if value and key.strip() in STORE_KEYS:
-            raise UsageError(f"the property {key} names another store: measure it with batchkv-client, or give a study its URL or --target")
+            raise UsageError(f"the property {key} names another store: give its URL with --target, or measure it with batchkv-client")
 
 
 def value_of(words: Sequence[str], key: str) -> str | None:

@@ -24,6 +24,10 @@ OUTPUT = f"{ANSWER} output"
 ARCHIVE = f"{ANSWER} archive"
 # Ends the line that reports a program as suspended by SIGSTOP.
 SUSPENDED = f"{ANSWER} suspended"
+# From `batchkv-client host`: ends the line that reports another store as ready, and begins a message about that store.
+STORE_READY = f"{ANSWER} ready"
+STORE_NOTICE = "batchkv notice: "
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 # Starts a line for `keep` with a command that is executed at the end.
 AT_END = "at-end "
 # How long SIGSTOP may take: a thread stops only after its current fsync.
@@ -72,6 +76,17 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
   exit "$code\"""")
 
 
+def run_host(command: tuple[str, ...], directory: str) -> str:
+    """As `run_program`, for `batchkv-client host`, which reads standard input itself."""
+    return _script(f"  cd {shlex.quote(directory)} && exec {shlex.join(command)} 2>&1")
+
+
+def unpack_store(directory: str) -> str:
+    """Creates a directory with an empty `data`, and with the archive of the input in `files`."""
+    quoted = shlex.quote(directory)
+    return _script(f"  mkdir -m 700 {quoted} && cd {quoted} && mkdir data files && tar -C files --no-same-owner -xmf -")
+
+
 def await_end_of_input() -> str:
     """Keeps a connection open for as long as the launcher holds its input."""
     return _script("  cat >/dev/null")
@@ -114,6 +129,7 @@ def preflight(address_name: str, binaries: list[str]) -> str:
   answer system "$(uname -sm)"
   found=$(getent ahostsv4 {name} || getent ahosts {name})
   answer address "${{found%%[[:space:]]*}}"
+  answer boot "$(cat {BOOT_ID} 2>/dev/null)"
   answer memory "$(grep MemTotal /proc/meminfo)"
   read -r _ link _ < <(PATH=$PATH:/usr/sbin:/sbin ip -o address show to "${{found%%[[:space:]]*}}" 2>/dev/null)
   answer megabits "$(cd "/sys/class/net/$link" 2>/dev/null && [ -n "$(ls -d device lower_*/device 2>/dev/null)" ] && cat speed 2>/dev/null)"

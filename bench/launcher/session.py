@@ -15,7 +15,9 @@ from bench.launcher.live_view import ClientLines, EventLines
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Plan, Program, Site, restarted
 from bench.launcher.run_record import Record
+from bench.launcher.scripts import STORE_NOTICE
 from bench.launcher.shell import Shell
+from bench.launcher.store_description import StoreDescription
 from bench.launcher.supervisor import READY, Exit, Line, NodeFailed, Supervisor
 from bench.launcher.terminal import say, warn
 
@@ -55,7 +57,7 @@ class Session:
         self._cluster: Cluster | None = None
         if config.replicas is not None:
             self._cluster = Cluster.of(config.replicas, plan, sites[0], shells[0])
-        self._event_lines = EventLines(is_replicated=self._cluster is not None)
+        self._event_lines = EventLines(advises_replicas=not (self._cluster or config.store))
         self._runner = EventRunner(
             config.events,
             client_seed(config),
@@ -115,7 +117,7 @@ class Session:
     def _start_together(self, programs: list[Program]) -> None:
         for program in programs:
             self._start(program)
-        await_ready(self._supervisor, [program.node for program in programs])
+        await_ready(self._supervisor, [program.node for program in programs], self._config.store)
 
     def _keep_status(self, cluster: Cluster, name: str, file: str) -> None:
         cluster.keep_status(self._record.run_dir / file)
@@ -196,22 +198,30 @@ class Session:
     def _ended_badly(self, node: Node, code: int | None) -> NodeFailed:
         if code is None:
             return self._supervisor.failure(node, "did not stop when asked to")
+        if self._config.store and node.role == "server":
+            return self._supervisor.failure(node, "failed")
         what = f"ended with exit code {code}"
         return self._supervisor.failure(node, what, exit_code(code))
 
 
-def await_ready(supervisor: Supervisor, servers: list[Node]) -> None:
+def await_ready(supervisor: Supervisor, servers: list[Node], store: StoreDescription | None = None) -> None:
     """Waits for the line `ready ADDRESS` of every server."""
     waiting = dict.fromkeys(servers)
-    deadline = time.monotonic() + READY_SECS
+    # The host of another store has its own time limit, and knows the cause.
+    limit_secs = READY_SECS + (store.ready_secs if store else 0)
+    deadline = time.monotonic() + limit_secs
+    has_noticed = False
     while waiting:
         event = supervisor.next_event(deadline)
         if event is None:
             node = next(iter(waiting))
-            raise supervisor.failure(node, f"was not ready within {READY_SECS} s")
+            raise supervisor.failure(node, f"was not ready within {limit_secs} s")
         if isinstance(event, Exit):
-            what = f"ended with exit code {event.code} before it was ready"
+            what = "did not start" if store else f"ended with exit code {event.code} before it was ready"
             raise supervisor.failure(event.node, what, exit_code(event.code))
+        if event.text.startswith(STORE_NOTICE) and (event.node == servers[0] or not has_noticed):
+            has_noticed = True
+            warn(f"{event.node.label}: {event.text.removeprefix(STORE_NOTICE)}")
         if event.text.startswith(READY):
             waiting.pop(event.node, None)
 

@@ -11,6 +11,7 @@ Invariants:
 from __future__ import annotations
 
 import queue
+import re
 import subprocess
 import threading
 import time
@@ -35,6 +36,9 @@ TAIL_LINES = 15
 # The start of the line by which a server announces that it serves.
 READY = "ready "
 SUSPENDED = f"{scripts.SUSPENDED}\n".encode()
+STORE_READY = f"{scripts.STORE_READY}\n".encode()
+# Go, Rust and Java print the cause of a crash first, and then long stack traces.
+CRASH = re.compile(r"panic: |fatal error: |thread .* panicked|Exception in thread")
 
 
 @dataclass(frozen=True)
@@ -97,6 +101,8 @@ class _Running:
         self.node = program.node
         self.log = _Log(log)
         self.tail: deque[str] = deque(maxlen=TAIL_LINES)
+        self.crash: str | None = None  # the first line of another store's crash
+        self._is_host = program.is_host
         self.exit_code: int | None = None
         self.is_ready = False
         self.suspensions = 0  # how often its node has seen it stopped after SIGSTOP
@@ -116,7 +122,8 @@ class _Running:
             target=self._read, args=(self._process.stdout,), daemon=True
         )
         self._reader.start()
-        self._send(scripts.run_program(program.command, program.directory))
+        script = scripts.run_host if program.is_host else scripts.run_program
+        self._send(script(program.command, program.directory))
 
     def _send(self, script: str) -> None:
         try:
@@ -134,6 +141,9 @@ class _Running:
                     # The signal may have stopped the program within a line.
                     self.log.write(raw.removesuffix(SUSPENDED))
                     continue
+                if self._is_host:
+                    self._take_store_line(raw)
+                    continue
                 readable = seconds.without_histogram(raw)
                 self.log.write(readable)
                 self.tail.append(_text(readable))
@@ -144,6 +154,20 @@ class _Running:
             self.log.close()
             self.exit_code = self._process.wait()
             self._events.put(Exit(self.node, self.exit_code, self.ended_as_told))
+
+    def _take_store_line(self, raw: bytes) -> None:
+        """The store's own lines are no events: they may be many, and look like ours."""
+        self.log.write(raw.removesuffix(STORE_READY))
+        if raw.endswith(STORE_READY):
+            self.is_ready = True
+            self._events.put(Line(self.node, READY))
+            return
+        text = _text(raw)
+        self.tail.append(text)
+        if not self.crash and CRASH.match(text):
+            self.crash = text
+        if text.startswith(scripts.STORE_NOTICE):
+            self._events.put(Line(self.node, text))
 
     @property
     def is_killed(self) -> bool:
@@ -218,6 +242,8 @@ class Supervisor:
         if node.host and running.exit_code == SSH_FAILED:
             what = f"lost its connection ({SSH_FAILURE}): check that the node is up"
         tail = list(running.tail)
+        if running.crash and running.crash not in tail:
+            tail = [running.crash, "...", *tail]
         error_at = next((at for at, line in enumerate(tail) if line.startswith(CLIENT_ERROR)), 0)
         return NodeFailed(node, what, running.log.path, tail[error_at:], code)
 

@@ -12,6 +12,7 @@ Main flags:
   --servers N, --clients N  programs to start (half of the nodes each, or 1)
   --colocate                every node runs a server and a client
   --replicas R              a replicated cluster
+  --store FILE              your own store, or redis, memcached and others
   --hosts-file FILE         machines to use over ssh, one per line
   --testbed m510            rehearse eight m510 on this machine; needs root
   --event '10s kill 0'      a fault during the run; --replicas 3 survives it
@@ -44,6 +45,14 @@ Servers and clients:
   --server-args ARGS   flags for every batchkv-server, in one shell-quoted string; of -port and
                        --listen only the port counts, the address is always the node's own
   --client-args ARGS   flags for every batchkv-client, in one shell-quoted string
+
+Another store:
+  --store FILE         starts the servers that this description has, and shards the keys over them;
+                       --server-args follow its command. These need no file: batchkv, batchkv-resp,
+                       redis, valkey, kvrocks, garnet, memcached, etcd. A description has the lines
+                         protocol = "redis"
+                         command = "./server --bind {{address}} --port {{port}}"
+  --target URL         a store that runs already, like redis://kv:6379; all nodes are clients
 
 All other flags go to every client; batchkv-client --help explains them. A flag that only servers
 accept, such as --reads lease, goes to every server. YCSB's property files work as in

@@ -4,6 +4,7 @@
     usage       the texts of -h and --help
     axes        pure: the flags that can be varied, and the values along an axis
     presets     pure: the grids and defaults of the named studies
+    other_stores  the studies and grids that another store can take
     plan        pure: a study's definition -> its runs, their order and their commands
     runner      executes the runs, one after the other, in this process
     logout      keeps a study running after its user has logged out
@@ -25,6 +26,7 @@ Other commands measure a few programs, mostly in turns, instead of a grid:
     turns_commands  starts these commands; turns_parser prints their help
     measurement one run of batchkv's client or of run-cluster.sh -> its summary; runs in turns
     compare     two commits, settings or stores; comparison has the statistics
+    saved_results  compare, for two directories of results
     turns_page  the directory and the page of compare and of knee
     stores      all stores that are installed; store_catalog has their flags, store_forms finds the best, store_run measures one,
                 store_tables presents them; store_nodes has the machines, servers starts a store, members finds its leader,
@@ -34,5 +36,5 @@ Other commands measure a few programs, mostly in turns, instead of a grid:
     replication_cost  batchkv with and without replicas, and replicated Redis and etcd
     idle        a cluster without load
 
-To vary another flag, add a line to `axes.AXES`. For another figure, add a line to `metrics.METRICS`.
+For another figure, add a line to `metrics.METRICS`.
 """

@@ -20,14 +20,13 @@ from typing import Any
 from bench.launcher import config_file, installation
 from bench.launcher.errors import UsageError
 from bench.launcher.study import usage
-from bench.launcher.study.axes import Axes, Value, checked, parse_axes, parse_value, parse_values
+from bench.launcher.study.axes import COUNTS, Axes, Value, checked, parse_axes, parse_value, parse_values
 
 # The value of a flag.
 Setting = str | int | float | Path
 
 USAGE = usage.FULL
 DAY = 86_400
-COUNTS = {"": 1, "k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
 SECONDS = {
     "": 1, "s": 1, "sec": 1, "secs": 1, "m": 60, "min": 60, "h": 3600,
     "ms": Fraction(1, 10**3), "us": Fraction(1, 10**6), "µs": Fraction(1, 10**6), "ns": Fraction(1, 10**9),

@@ -2,7 +2,7 @@
 
     AXIS=ITEM,ITEM,...        an item is a value or a range
     FROM..TO*FACTOR           FROM, FROM x FACTOR, ... up to TO
-    FROM..TO+STEP             FROM, FROM + STEP, ... up to TO; +1 may be left out
+    FROM..TO+STEP             FROM, FROM + STEP, ... up to TO; +1 may be left out. A range takes the units k, M and G
     AXIS=TEXT;TEXT;...        values that contain commas or dots themselves, taken as they are
 
 A share of reads and updates may be written `mix=95/5,50/50`, and servers and clients `split=1+1,2+6`.
@@ -24,8 +24,9 @@ Point = dict[str, Value]
 # The values of each axis, in order.
 Axes = dict[str, list[Value]]
 
-# The flags that a study can vary, each with the flag of run-cluster.sh that passes it on; None: run-cluster.sh takes it.
+# The usual axes, each with the flag of run-cluster.sh that passes it on. None, and for any other flag: run-cluster.sh takes it.
 AXES = {
+    "store": None,
     "servers": None,
     "clients": None,
     "split": None,
@@ -61,6 +62,9 @@ FLAG_NAMES = {"server-threads": "threads"}
 SWITCHES = ("colocate", "dedup-answers")
 # The axes whose values no program checks: a pattern, and its description.
 FORMS = {"split": (r"[1-9]\d*\+[1-9]\d*", "servers+clients, like 2+6")} | dict.fromkeys(SWITCHES, ("yes|no", "yes and no"))
+# The flags that a study sets itself.
+OF_THE_STUDY = ("logs", "bin-dir", "seed")
+COUNTS = {"": 1, "k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
 # A longer list is a typing error.
 VALUES_MAX = 100
 _NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
@@ -106,8 +110,8 @@ def parse_values(name: str, text: str) -> list[Value]:
 
 def checked(name: str, values: list[Value]) -> list[Value]:
     """The values of an axis without duplicates; raises UsageError."""
-    if name not in AXES:
-        raise UsageError(f"{name!r} is no axis; allowed are {', '.join(AXES)}")
+    if name in OF_THE_STUDY or not re.fullmatch(r"[A-Za-z][A-Za-z-]*", name):
+        raise UsageError(f"{name!r} is no axis; allowed are the flags of a run without their dashes, but not {', '.join(OF_THE_STUDY)}")
     values = list(dict.fromkeys(values))
     if not 1 <= len(values) <= VALUES_MAX:
         raise UsageError(f"{name} has {len(values)} values; allowed are 1 to {VALUES_MAX}")
@@ -121,7 +125,7 @@ def _item(text: str) -> list[Value]:
     if not text:
         raise ValueError("a value is missing")
     first, dots, rest = text.partition("..")
-    if not dots:
+    if not dots or "../" in text:
         return [parse_value(text)]
     last, sign, step = (rest.partition("*") if "*" in rest else rest.partition("+"))
     begin, end, width = _number(first), _number(last), _number(step) if sign else 1.0
@@ -136,9 +140,17 @@ def _item(text: str) -> list[Value]:
 
 
 def _number(text: str) -> float:
-    if not _NUMBER.fullmatch(text.strip()):
+    written = text.strip()
+    unit = written[-1:] if written[-1:] in COUNTS else ""
+    digits = written.removesuffix(unit)
+    if not _NUMBER.fullmatch(digits):
         raise ValueError(f"{text!r} is no number")
-    return float(text)
+    return float(digits) * COUNTS[unit]
+
+
+def is_switch(name: str, value: Value) -> bool:
+    """Whether the value of an axis turns a flag on or off."""
+    return name in SWITCHES or (name not in AXES and value in ("yes", "no"))
 
 
 def points(axes: Axes) -> list[Point]:

@@ -2,8 +2,10 @@
 
 A and B are each one of these, in one quoted text:
   redis://HOST:PORT     a running store, with more flags of batchkv-client if it needs them
-  '--engine dashmap'    flags of a run
+  '--engine dashmap'    flags of a run, also '--store mine.toml'
   main~3, v1.0, 3f2a1c  a commit, and flags of its runs; it needs a checkout, and is built in a directory of its own
+
+If both are directories of runs or of studies, like studies/before, their saved results are compared, and nothing is measured.
 
 Words after -- are flags of each run: those of batchkv-client, and of the launcher if no side is a store.
 
@@ -34,6 +36,7 @@ from bench.launcher.study import default_load, description, interleaved, measure
 from bench.launcher.study.comparison import ORDER, PASSED, REGRESSED, ROUNDS_MIN, UNDECIDED, compared, gate, of_ratios
 from bench.launcher.study.description import Labelled, Mislabelled
 from bench.launcher.study.measurement import Summary
+from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.terminal import say
 from plots import caveats
@@ -47,7 +50,7 @@ PERCENTILES = ("p50", "p99")
 LATENCY_ALLOWED = 0.25
 # The settings that ask for a load, and those that multiply it.
 LOAD = {"tasks", "batch-size", "window", "in-flight", "clients"}
-MULTIPLIERS = {"servers", "partitions", "replicas", "target", "hosts"}
+MULTIPLIERS = {"servers", "partitions", "replicas", "target", "hosts", "store"}
 # Files and properties may ask for a load too.
 INDIRECT = {"config", "P", "p"}
 # Operations in flight that differ by more than this factor are unequal.
@@ -122,7 +125,7 @@ def checkout(revision: str, studies: Path) -> Path:
         [*git, "rev-parse", "--verify", "--quiet", f"{revision}^{{commit}}"], capture_output=True, text=True, check=False
     )
     if found.returncode != 0:
-        raise UsageError(f"{revision!r} is no commit, no store like redis://HOST:PORT, and no flag: see compare --help")
+        raise UsageError(f"{revision!r} is no commit, no store like redis://HOST:PORT, no directory of results, and no flag: see compare --help")
     directory = studies / "commits" / found.stdout.strip()
     if not (directory / "run-cluster.sh").is_file():
         made = subprocess.run(
@@ -309,6 +312,17 @@ def _service_sentences(runs: list[Summary]) -> list[str]:
     return [f"{name}'s latency: {millis(name, 'total')}; on the wire and in the server: {millis(name, 'service')}" for name in "AB"]
 
 
+def ratios(runs: dict[str, Summary], is_interleaved: bool) -> dict[str, float]:
+    """The printed ratios of B to A, by the names of a study's metrics."""
+    if is_interleaved:
+        return {"throughput": geometric_mean(interleaved.ratios(runs.values()))}
+
+    def mean(metric: str, side_name: str) -> float:
+        return geometric_mean(filter(None, (METRICS[metric].of(summary) for run, summary in runs.items() if run.endswith(side_name))))
+
+    return {metric: mean(metric, "B") / mean(metric, "A") for metric in ("throughput", "latency_p50_us", "latency_p99_us")}
+
+
 def conclude_interleaved(runs: list[Summary], allowed: float | None) -> tuple[list[str], int]:
     throughput = of_ratios(interleaved.ratios(runs))
     if allowed is None:
@@ -363,6 +377,7 @@ def main(argv: list[str]) -> int:
         said, code = conclude(list(runs.values()), typed.fail_on_regression, typed.fail_on_latency)
     settings = turns_page.settings_table(dict(zip("AB", runs.values())))
     chart = {"sides": [named["AB".index(run[-1])] for run in runs], "interleaved": typed.interleaved}
+    chart["ratios"] = ratios(runs, typed.interleaved)
     sentences = [*named, *(f"{sentence}." for sentence in (said[-1], *said[:-1]))]
     turns_page.write(files, ["compare", *argv], sentences, noticed, runs, settings, title="Comparison of A and B", chart=chart)
     say("\n".join((*noticed, *said)))

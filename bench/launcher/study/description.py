@@ -22,11 +22,11 @@ NAMES = {
     "engine": "server engine", "sync": "server sync",
 }  # fmt: skip
 # Fields that differ between honest repetitions, or repeat other fields.
-IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version"}
+IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version", "shards", "reconnect"}
 # The values of settings that a summary omits.
 DEFAULTS = {"server-time": "false", "rate": "none", "in-flight": "none", "arrivals": "unused", "linger": "unused"}
 # A summary spells these otherwise than their flags do, so only their effect is checked.
-RESPELLED = {"workload", "mix", "event", "check-linearizability", "linger", "server sync", "target-options", "chooser"}
+RESPELLED = {"workload", "mix", "event", "check-linearizability", "linger", "server sync", "target-options", "chooser", "store"}
 PROGRAMS = ("commit", "server commit", "client program", "server program")
 _NODES = ("servers", "clients", "placement", "threads", "machine")
 _STORE = (*_NODES, "replicas", "ack", "reads", "colocate", "testbed", "target-options", "server ", "in-flight")
@@ -53,7 +53,7 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
     "colocate": (*_NODES, "shares-machine", "tasks"),
     "testbed": (*_NODES, "shares-machine", "tasks", "warmup-secs"),
     **dict.fromkeys(("servers", "clients", "hosts-file", "local"), _NODES),
-    **dict.fromkeys(("target", "hosts", "kubernetes"), _STORE),
+    **dict.fromkeys(("target", "hosts", "kubernetes", "store"), _STORE),
     **dict.fromkeys(("commit", "bin-dir"), (*PROGRAMS, "placement", "linger")),
     # Files and properties can set anything.
     **dict.fromkeys(("config", "P", "p"), ("",)),
@@ -123,6 +123,8 @@ def describe(summary: dict[str, Any]) -> Settings:
     for name in sorted({name for settings in servers for name in settings}):
         found[name] = ", ".join(sorted({settings[name] for settings in servers if name in settings}))
     found |= {f"{role} program": digest for role, digest in summary.get("programs", {}).items()}
+    if store := summary.get("store"):
+        found["server program"] = store["sha256"]
     if "commit" in summary:
         found["commit"] = summary["commit"]
     if host := summary.get("host"):

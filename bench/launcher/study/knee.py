@@ -2,7 +2,8 @@
 
 A closed loop finds the highest throughput. Open loops then measure the curve, narrow the limit's rate to 3 % of that throughput,
 and repeat the rates on both sides. Words after -- are flags of each run, which uses the same nodes as any other. With
---hosts HOST:PORT or --target redis://HOST:PORT among them, one client on this machine measures that store.
+--hosts HOST:PORT or --target redis://HOST:PORT among them, one client on this machine measures that store. With --target, --clients N
+or --hosts-file uses the nodes instead.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from bench.launcher import config_file, installation, properties, sudo_user
 from bench.launcher.arguments import located
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import UsageError
-from bench.launcher.plan import flag_value
+from bench.launcher.plan import flag_value, without_flags
 from bench.launcher.study import (
     arguments,
     closed_loop,
@@ -120,7 +121,11 @@ def main(argv: list[str]) -> int:
     given = properties.read(property_files, pairs, Path)
     if "rate" in _asked(flags) or given.get("target", "0").strip() != "0":
         raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
-    has_store = bool({"hosts", "target"} & _asked(others).keys())
+    asked = _asked(others).keys()
+    has_store = bool({"hosts", "target"} & asked) and not {"clients", "hosts-file"} & asked
+    if has_store and (directory := flag_value(flags, "--bin-dir")):  # the client itself lacks this flag
+        typed.bin_dir = located(Path(directory).expanduser())
+        flags = without_flags(flags, ["--bin-dir"])
     if not has_store:
         properties.refuse_stores([f"{key}={value}" for key, value in given.items()])
     search = Search(getattr(typed, percentile), repetitions=typed.repetitions or knee_search.REPETITIONS)
@@ -277,4 +282,5 @@ def drawn(search: Search, percentile: str) -> None:
     say(f"\n{'ops/s':>14}  {percentile}")
     for point in search.curve:
         bar = "#" * 49 + ">" if point.latency_us > longest else "#" * max(1, round(50 * point.latency_us / longest))
-        say(f"{point.throughput:>14,.0f}  {bar} {point.latency_us / 1e3:.3f} ms")
+        missed = "" if point.has_kept_up else f", missed {point.rate:,.0f} ops/s"
+        say(f"{point.throughput:>14,.0f}  {bar} {point.latency_us / 1e3:.3f} ms{missed}")

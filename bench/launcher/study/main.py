@@ -22,6 +22,7 @@ from bench.launcher.study import (
     course,
     labels,
     logout,
+    other_stores,
     presets,
     programs,
     runner,
@@ -32,7 +33,7 @@ from bench.launcher.study import (
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.description import Mislabelled
 from bench.launcher.study.outcome import COUNTED, VERDICTS
-from bench.launcher.study.plan import Definition, Run
+from bench.launcher.study.plan import Definition, Run, all_axes
 from bench.launcher.study.progress import Progress, describe, duration
 from bench.launcher.study.report import complain, report
 from bench.launcher.study.study_dir import LOG, Row, StudyDir, default_placement
@@ -129,7 +130,7 @@ def measure(typed: Arguments, folder: StudyDir, room: presets.Room) -> str | Non
         # A finished study needs this too: it compares the programs with those that it measured.
         execute = executor(typed, definition, folder.rows)
         if not runs:
-            say(f"Nothing was measured now: the results are from {folder.rows[-1]['started_at'][:10]}. {how_to_begin_anew(folder)}")
+            say(f"Nothing was measured now: the results are from {folder.rows[-1]['started_at'][:10]}. More --repetitions add runs. {how_to_begin_anew(folder)}")
             return None
         if presets.PRESETS[typed.command].has_busy_loops:
             execute = runner.with_busy_loops(execute)
@@ -237,6 +238,8 @@ def executor(typed: Arguments, definition: Definition, earlier: list[Row]) -> ru
         directory = tools.own_programs((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
         words += ["--bin-dir", str(directory)]
     labels.check_programs(programs.digests(directory), earlier)
+    if directory:
+        other_stores.check_builds(definition, directory, earlier)
     program = typed.launcher or LAUNCHER
     if not program.is_file():
         raise LaunchError(f"{program} is missing: --launcher names a run-cluster.sh")
@@ -249,7 +252,9 @@ def has_own_launcher(typed: Arguments) -> bool:
 
 
 def manner(typed: Arguments, definition: Definition, room: presets.Room) -> runner.Manner:
-    measured_secs = sum(int(definition.flags[name]) for name in ("secs", "warmup-secs"))
+    varied = all_axes(definition.parts.values())
+    times = {name: varied.get(name, [definition.flags[name]]) for name in ("secs", "warmup-secs")}
+    measured_secs = sum(max(float(str(arguments.convert(f"--{name}", str(time)))) for time in values) for name, values in times.items())
     return runner.Manner(
         pause_secs=typed.pause,
         limit_secs=typed.run_limit or 120.0 * room.slowdown + 3 * measured_secs,
@@ -259,7 +264,7 @@ def manner(typed: Arguments, definition: Definition, room: presets.Room) -> runn
 
 def report_again(typed: Arguments) -> int:
     directory = typed.studies / typed.study
-    if not any((directory / name).is_file() for name in ("study.json", "stores.json", "page.json")):
+    if not any((directory / name).is_file() for name in ("study.json", "stores.json", "page.json", "comparison.json")):
         raise LaunchError(f"{directory} holds no study")
     return 0 if report(directory) else 1
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from bench.launcher import installation
 from bench.launcher.errors import UsageError
-from bench.launcher.study.axes import AXES, FLAG_NAMES, SWITCHES, Axes, Point, Value, points, text_of
+from bench.launcher.study.axes import AXES, FLAG_NAMES, SWITCHES, Axes, Point, Value, is_switch, points, text_of
 
 # They take about a month.
 RUNS_MAX = 100_000
@@ -56,7 +56,7 @@ def flag_names(texts: Iterable[str]) -> set[str]:
 
 @dataclass(frozen=True)
 class Definition:
-    """Two sessions continue the same study exactly if `to_json` of their definitions is equal."""
+    """Two sessions continue the same study exactly if `to_json` of their definitions is equal, or the later has more repetitions."""
 
     kind: str
     title: str
@@ -81,7 +81,7 @@ class Definition:
         names = flag_names(self.launcher_args)
         if any("split" in axes and {"servers", "clients"} & {*axes, *names} for axes in self.parts.values()):
             raise UsageError("the axis split sets servers and clients: leave them out, and write pairs like split=1+1,2+6")
-        for axis in (axis for axes in self.parts.values() for axis in axes if axis in names):
+        for axis in (axis for axes in self.parts.values() for axis in axes if ALIASES.get(axis, axis) in names):
             raise UsageError(
                 f"--{axis} among the flags of {installation.RUN_NAME} would replace the values of the axis {axis} in every run; leave "
                 "one of them out"
@@ -143,7 +143,7 @@ class Definition:
         for name, value in self.flags_of(run).items():
             flag = [f"--{FLAG_NAMES.get(name, name)}", _spelled(name, value)]
             taker = AXES.get(name, "--client-args" if name == "seed" else None)
-            if name in SWITCHES:
+            if is_switch(name, value):
                 words.append(f"--{name}" if value == "yes" else f"--no-{name}")
             elif taker is None:
                 words += flag

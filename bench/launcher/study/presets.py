@@ -6,11 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from bench.launcher import events
+from bench.launcher import launch
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import UsageError
-from bench.launcher.nodes import assign_roles, colocate_roles
-from bench.launcher.study import course, default_load, tables
+from bench.launcher.study import course, default_load, other_stores, tables
 from bench.launcher.study.arguments import Arguments
 from bench.launcher.study.axes import Axes, Value, parse_axes
 from bench.launcher.study.plan import PLACING, Definition, Run, flag_names, key
@@ -90,6 +89,7 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
         default_placement=default_placement,
     )
     found.check()
+    found = other_stores.fitted(found)
     if preset.is_standard_job or _mixes_loads(found):
         found = replace(found, load_args=" ".join(default_load.STANDARD_BATCHES))
     return fitted(found, room.nodes) if room.nodes else found
@@ -113,9 +113,8 @@ def fitted(study: Definition, nodes: int) -> Definition:
 def _refusal(words: list[str], nodes: int) -> str:
     """The reason that the launcher cannot fit a run onto these nodes; empty if it can."""
     config = parse_launcher_args(words)
-    roles = colocate_roles if config.colocate else assign_roles
     try:
-        roles([None] * nodes, config.servers, config.clients, config.replicas, events.added(config.events))
+        launch.roles(config, [None] * nodes)
     except UsageError as error:
         return str(error)
     return ""
@@ -193,7 +192,7 @@ def scaling(quick: bool, room: Room) -> Grids:
     }
     # Nodes are taken to have this machine's cores. On a testbed one thread fills a link.
     if room.cores > 1 and not room.testbed_tasks:
-        grids["server threads"] = (f"server-threads=1..{room.cores}*{4 if quick else 2},{room.cores}",)
+        grids[other_stores.THREADS_GRID] = (f"server-threads=1..{room.cores}*{4 if quick else 2},{room.cores}",)
     return grids
 
 

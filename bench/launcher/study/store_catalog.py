@@ -5,6 +5,9 @@ from __future__ import annotations
 import shlex
 from dataclasses import dataclass
 
+from bench.launcher import known_stores
+from bench.launcher.known_stores import BATCHKV_RESP, KVROCKS, MEMCACHED, REDIS
+
 # The silence after which sentinels act, in their tutorial.
 DOWN_AFTER_MILLIS = 5000
 # redis.conf advises against more.
@@ -75,7 +78,6 @@ JOININGS = {"redis": REDIS_JOININGS, "memcached": ("multi",), "etcd": ()}
 BATCHKV = "--listen {host} --threads {threads}"
 CLUSTER = " --cluster --bootstrap --replicas 3 --join {hosts}"
 OWN_CLIENT = "the client speaks its own protocol without translation"
-REDIS = "--bind {address} --port {port} --protected-mode no --dir {dir} --save '' --appendonly no --io-threads {threads}"
 REDIS_CLIENT = "--target redis://{host}"
 ONE_THREAD = "one thread executes all commands; a cluster with one process per core was not tried"
 # https://redis.io/docs/latest/operate/oss_and_stack/management/replication/ and .../sentinel/
@@ -93,14 +95,8 @@ sentinel parallel-syncs batchkv 1
 CONFIRMED = "a batch with writes is answered when a replica has it (WAIT 1)"
 UNCONFIRMED = "a write is answered before a replica has it"
 ONE_PRIMARY = "one primary serves all reads, and does not confirm its leadership for them"
-KVROCKS = "--bind {address} --port {port} --dir {dir} --workers {threads}"
 ROCKSDB = "built for disks: it writes a log and RocksDB files, here to memory"
-ETCD = (
-    "--name {name} --data-dir {dir} --max-txn-ops 8192 --max-request-bytes 16777216 "
-    "--quota-backend-bytes 8589934592 --auto-compaction-retention 1m "
-    "--listen-client-urls http://{host} --advertise-client-urls http://{host} "
-    "--listen-peer-urls http://{peer_host} --initial-advertise-peer-urls http://{peer_host} --initial-cluster {urls}"
-)
+ETCD = "--name {name} " + known_stores.ETCD + " --initial-cluster {urls}"
 ETCD_WHY = "one transaction per frame of the client, and limits that allow it"
 GATEWAY = (
     "reached through its JSON gateway, which is slower than its gRPC; "
@@ -110,14 +106,14 @@ MAJORITY = "a write is answered when two of three replicas have it; reads are li
 STORES = {
     "batchkv": Store("batchkv-server", BATCHKV, "--hosts {host}", "", "the defaults", OWN_CLIENT),
     "batchkv-resp": Store(
-        "batchkv-server", "--listen {peer_host} --resp-listen {host} --threads {threads}", REDIS_CLIENT, "batchkv",
+        "batchkv-server", BATCHKV_RESP, REDIS_CLIENT, "batchkv",
         "the same server, over the Redis protocol", joinings=REDIS_JOININGS,
     ),
     "redis": Store("redis-server", REDIS, REDIS_CLIENT, "Redis", "writes no files", ONE_THREAD, joinings=REDIS_JOININGS),
     "valkey": Store("valkey-server", REDIS, REDIS_CLIENT, "Valkey", "writes no files", ONE_THREAD, joinings=REDIS_JOININGS),
     "kvrocks": Store("kvrocks", KVROCKS, REDIS_CLIENT, "kvrocks", "the defaults", ROCKSDB, joinings=REDIS_JOININGS),
     "memcached": Store(
-        "memcached", "-l {address} -p {port} -m 4096 -t {threads} -R 1000 -u nobody", "--target memcached://{host}", "memcached",
+        "memcached", MEMCACHED, "--target memcached://{host}", "memcached",
         "-R: by default it yields a pipeline after 20 commands; -m: room for all records", joinings=("multi",),
     ),
     "etcd": Store("etcd", ETCD, "--target etcd://{hosts}", "etcd", ETCD_WHY, GATEWAY, ("txn-ops=8192",)),

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import ipaddress
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import preflight, scripts
+from bench.launcher import preflight, scripts, store_files
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.nodes import Host, Node
 from bench.launcher.plan import Site
@@ -52,11 +51,7 @@ def prepared(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_optio
     shells = [shell_for(node, tuple(ssh_options)) for node in nodes]
     checks = preflight.check_all(shells, Programs(programs))
     for check in checks[:members]:
-        if ipaddress.ip_address(check.address).is_global:
-            raise UsageError(
-                f"{check.shell.node.label} has the public address {check.address}, and the stores run without passwords: "
-                "give it a private data address in the hosts file"
-            )
+        store_files.check_private(check.shell.node, check.address)
     scratch = f"/tmp/batchkv-stores-{secrets.token_hex(4)}"
     try:
         machines = list(map(Machine, shells, preflight.place_all(checks, Programs(programs), Path.cwd(), scratch)))

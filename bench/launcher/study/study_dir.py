@@ -111,7 +111,8 @@ class StudyDir:
         """Refuses to mix the runs of two studies."""
         begun = _stored_definition(self.path)
         for name, given in self.definition.to_json().items():
-            if begun.get(name) != given:
+            is_extended = name == "repetitions" and given > begun.get(name, given)
+            if begun.get(name) != given and not is_extended:
                 old, new = (_setting_text(name, value) for value in (begun.get(name), given))
                 raise LaunchError(
                     f"{self.path} holds a study with {name} {old} and not {new}: resume it with its original flags, or "
@@ -242,7 +243,8 @@ def table(rows: list[Row]) -> str:
     """results.csv: a row for each run with plain columns; unknown values are empty."""
     head = ["study", "part", "repetition", "order", "verdict"]
     tail = ["seed", "commit", "host", "started_at", "elapsed_secs", "failure", "command"]
-    axes = [axis for axis in AXES if any(axis in row["point"] for row in rows)]
+    varied = [axis for row in rows for axis in row["point"]]
+    axes = [axis for axis in dict.fromkeys([*AXES, *varied]) if axis in varied]
     written = io.StringIO()
     lines = csv.writer(written, lineterminator="\n")
     lines.writerow([*head, *axes, *METRICS, *tail])

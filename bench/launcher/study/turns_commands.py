@@ -15,6 +15,7 @@ from bench.launcher.study import (
     logout,
     measurement,
     replication_cost,
+    saved_results,
     stores,
     time_estimate,
 )
@@ -25,6 +26,13 @@ from bench.launcher.study.progress import duration
 def start_compare(argv: list[str]) -> int:
     own, flags = measurement.split(argv)
     typed = compare.parse(own)
+    saved_a, saved_b = map(saved_results.find, (typed.a, typed.b))
+    if saved_a and saved_b:
+        if "--" in argv or typed.interleaved or typed.fail_on_regression is not None or typed.fail_on_latency is not None:
+            raise UsageError("saved results did not run in turns, so they take neither thresholds nor flags of a run: leave these out")
+        return saved_results.main(saved_a, saved_b, typed.studies.absolute(), argv)
+    if saved_a or saved_b:
+        raise UsageError(f"{typed.b if saved_a else typed.a!r} holds no results, but the other side does: name two runs, or two studies")
     sides = [description.split(text) for text in (typed.a, typed.b)]
     launched = []
     for name, words in zip("AB", sides):

@@ -14,7 +14,7 @@ Main studies:
   course               the charts and tables of a course report
   record               four deployments of eight nodes, and the course record
   sweep AXIS=VALUES    any grid
-  compare A B          two commits, settings or stores
+  compare A B          two commits, settings, stores or saved results
 
 Main flags:
   --quick              few points and short runs
@@ -61,7 +61,7 @@ Studies of clusters and faults:
   honest-runs            findings of 30 correct runs, half with a busy core; none may be INVALID
 
 Commands with their own flags and --help:
-  compare A B            the speed of two commits, settings or stores
+  compare A B            the speed of two commits, settings, stores or saved results
   stores                 batchkv compared with the other installed stores
   knee                   the highest rate that keeps a percentile of the latency below a limit
   replication-cost       batchkv with and without replicas, and replicated Redis and etcd
@@ -71,19 +71,21 @@ Without measuring:
   report NAME            regenerates a study's report.html
 
 Axes:
-  An axis is a flag with its values. In a named study it replaces the study's own.
+  An axis is any flag of a run with its values. In a named study it replaces the study's own.
   Points that do not fit the nodes are left out at the start.
   theta=0.5,0.99         a list
   theta=0..1.2+0.2       a range with a step
   'tasks=1..256*2'       a range with a factor; the quotes hide the star from the shell
   server-threads=1,2,4   --threads of each server
+  store=redis,mine.toml  other stores; for one store, put --store mine.toml after --
+  audit=yes,no           a switch
   split=1+1,2+6          servers and clients in pairs
   'client-args=--verify;--no-verify'
                          any flags of the clients; server-args does the same for servers
 
 Measurement:
   --quick                few points and short runs: within three minutes on two cores
-  --repetitions COUNT    runs of each point [default: 3 in most studies]
+  --repetitions COUNT    runs of each point; more extend a study [default: 3 in most studies]
   --secs SECONDS         seconds that each run measures [default: 10 in most studies, --quick 1]
   --warmup-secs SECONDS  seconds before the measured ones [default: 2, --quick 1]
   --order-seed NUMBER    shuffles the runs [default: 1]

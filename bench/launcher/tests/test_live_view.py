@@ -48,7 +48,7 @@ def test_a_silent_client_holds_no_line_back_for_long_and_is_missed_aloud(capsys:
 
 
 def test_a_pause_is_shown_once_when_it_takes_effect_and_once_when_it_ends(capsys: pytest.CaptureFixture) -> None:
-    lines = EventLines(is_replicated=True)
+    lines = EventLines(advises_replicas=False)
     outcome = Outcome(Event("1s pause 0 2s", 1, "pause", "0", secs=2))
     for change, expected in (({"begin_secs": 1}, []), ({"took": True}, ["event"]), ({}, []), ({"end_secs": 3}, ["ended"])):
         vars(outcome).update(change)

@@ -58,7 +58,7 @@ def test_values_along_an_axis(text: str, values: str) -> None:
         ("frob", "'frob' is no study; allowed are scaling"),
         ("sweep", "needs an axis"),
         ("sweep tasks", "AXIS=VALUES"),
-        ("sweep taks=1", "'taks' is no axis; allowed are servers, clients"),
+        ("sweep logs=1", "'logs' is no axis; allowed are the flags of a run"),
         ("sweep tasks=", "a value is missing"),
         ("sweep tasks=1,,2", "a value is missing"),
         ("sweep tasks=8..1", "must rise"),

@@ -166,12 +166,12 @@ def test_a_study_whose_runs_are_in_another_order_goes_on_too() -> None:
 
 
 def test_another_definition_is_refused_once_there_are_runs(tmp_path: Path) -> None:
-    other = replace(EXAMPLE, repetitions=5)
+    other = replace(EXAMPLE, repetitions=2)
     StudyDir(tmp_path, "example", other).lock.close()
     folder = StudyDir(tmp_path, "example", EXAMPLE)
     folder.add(row(EXAMPLE.runs()[0], "VALID"))
     folder.lock.close()
-    with pytest.raises(LaunchError, match=r"repetitions 3 and not 5.*--name"):
+    with pytest.raises(LaunchError, match=r"repetitions 3 and not 2.*--name"):
         StudyDir(tmp_path, "example", other)
 
 

@@ -131,6 +131,14 @@ def test_a_study_that_began_with_p_mod_n_resumes_with_it(studies: Studies) -> No
 
 def test_another_study_of_the_same_name_is_refused(studies: Studies) -> None:
     studies.sweep("workload=good")
-    said = studies.sweep("workload=good", "--repetitions", "4", code=1).stderr
-    assert "repetitions 3 and not 4" in said and "--name" in said
+    said = studies.sweep("workload=good", "--repetitions", "2", code=1).stderr
+    assert "repetitions 3 and not 2" in said and "--name" in said
     assert len(studies.rows) == 3
+
+
+def test_a_finished_study_takes_more_repetitions(studies: Studies) -> None:
+    studies.sweep("workload=good")
+    earlier = studies.rows
+    studies.sweep("workload=good", "--repetitions", "4")
+    assert studies.rows[:3] == earlier
+    assert [row["seed"] for row in studies.rows] == [1, 2, 3, 4]

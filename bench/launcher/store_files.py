@@ -1,0 +1,101 @@
+"""Gives each server of another store its own copy of the store's files, also on this machine, and removes the copies afterwards."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import ipaddress
+import os
+import secrets
+import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from bench.launcher import preflight, scripts
+from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.nodes import Node
+from bench.launcher.plan import Site
+from bench.launcher.shell import COPY_SECS, Shell, attempt_on_all, on_all
+from bench.launcher.store_description import StoreDescription
+from bench.launcher.terminal import warn
+
+FILES_MIB_MAX = 1024
+PEER_PORTS_TRIED = 3
+
+
+def check_private(node: Node, address: str) -> None:
+    if ipaddress.ip_address(address).is_global:
+        raise UsageError(
+            f"{node.label} has the public address {address}, and the stores run without passwords: "
+            "give it a private data address in the hosts file"
+        )
+
+
+def paths(store: StoreDescription, programs: Path) -> dict[str, Path]:
+    """The store's files and directories, by their names on a node; raises a UsageError."""
+    directory = store.directory or programs
+    found: dict[str, Path] = {}
+    total_bytes = 0
+    for name in store.files:
+        if not (directory / name).exists():
+            raise UsageError(f"the store {store.name} needs {directory / name}, which is missing: build it, or correct the description")
+        for path in _tree(directory / name):
+            found[str(path.relative_to(directory))] = path
+            total_bytes += path.stat().st_size
+            if total_bytes > FILES_MIB_MAX << 20:
+                raise UsageError(f"the files of {store.name} exceed {FILES_MIB_MAX} MiB at {path}: list fewer, or install them on the nodes")
+    return found
+
+
+def _tree(top: Path) -> Iterator[Path]:
+    yield top
+    for parent, directories, files in os.walk(top, followlinks=True):
+        yield from (Path(parent, name) for name in (*directories, *files) if Path(parent, name).exists())
+
+
+def digest(store: StoreDescription, programs: Path) -> str:
+    """Identifies the command and the content of the files."""
+    hashed = hashlib.sha256(repr(store.command).encode())
+    for name, path in sorted(paths(store, programs).items()):
+        if path.is_file():
+            hashed.update(os.fsencode(name) + hashlib.sha256(path.read_bytes()).digest())
+    return hashed.hexdigest()[:12]
+
+
+def _archive(files: dict[str, Path]) -> bytes:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w", dereference=True) as archive:
+        for name, path in files.items():
+            archive.add(path, name, recursive=False)
+    return packed.getvalue()
+
+
+@contextmanager
+def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites: list[Site]) -> Iterator[list[Site]]:
+    """The sites, with the values of the store's placeholders."""
+    site_of = dict(zip(shells, sites))
+    servers = [shell for shell in shells if shell.node.role == "server"]
+    archive = _archive(paths(store, programs))
+    scratch = f"/tmp/batchkv-store-{secrets.token_hex(8)}"
+
+    def provide(shell: Shell) -> Site:
+        site = replace(site_of[shell], store_directory=preflight.node_scratch(scratch, shell.node))
+        shell.run(scripts.unpack_store(site.store_directory), archive, COPY_SECS)
+        if store.uses("threads"):
+            site = replace(site, threads=store.threads or site.threads or preflight.cores(shell))
+        if store.uses("peer", "peer_host"):
+            site = replace(site, peer_port=preflight.free_port(shell, site.address, preflight.local_ports(PEER_PORTS_TRIED)))
+            if site.peer_port is None:
+                raise LaunchError(f"{shell.node.label}: found no free port for {{peer}}")
+        return site
+
+    def remove(shell: Shell) -> None:
+        shell.run(scripts.remove_scratch(preflight.node_scratch(scratch, shell.node)))
+
+    try:
+        yield [*on_all(servers, provide), *sites[len(servers) :]]
+    finally:
+        for error in filter(None, attempt_on_all(servers, remove)):
+            warn(f"files may be left in {scratch}-node*: {error}")
