@@ -102,6 +102,13 @@ def test_a_planted_bug_is_found_with_its_key(bug: str, checks: tuple[str, ...], 
     assert ("stale read of" in reasons["wrong-values"]) == (bug != "a reused buffer")
 
 
+def test_shards_get_the_default_load_of_batchkv_and_no_password(real: Launcher) -> None:
+    real.environment["REDISCLI_AUTH"] = "of another store"
+    flags = ("--local", "--no-plots", "--records", "1000", *BY_COUNT)
+    ours, theirs = (summary_of(real, "2", "1", "--store", name, *flags)["pacing"] for name in ("batchkv", "redis"))
+    assert ours == theirs
+
+
 @pytest.mark.parametrize("name", ["redis", "memcached", "etcd", "batchkv-resp"])
 def test_a_known_store_needs_no_file(name: str, real: Launcher) -> None:
     summary = summary_of(real, "2", "1", "--store", name, *SMALL, "--operations", "500")
@@ -138,8 +145,14 @@ def test_a_killed_launcher_leaves_no_server(real: Launcher, tmp_path: Path) -> N
     with real.running("--local", "--store", described(tmp_path, script), *LOAD, *NO_TIME_LIMIT, until="measuring") as launcher:
         launcher.send_signal(signal.SIGKILL)
     pid, directory = (tmp_path / "deaf").read_text().split()
-    assert wait_for_end(int(pid))
-    shutil.rmtree(Path(directory).parent)
+    assert all(map(wait_for_end, [int(pid), *real.processes()]))
+    assert not Path(directory).parent.exists()
+
+
+def test_a_server_that_hangs_in_the_run_is_named_with_its_log(real: Launcher, tmp_path: Path) -> None:
+    hang = {"\tstore.records[key] = value\n": 'if store.records[key] != nil { log.Print("last words"); select {} }\nstore.records[key] = value\n'}
+    done = real.run("--store", example(tmp_path, hang), *LOCAL, *BY_TIME)
+    assert all(words in done.stderr for words in ("node0 (server) failed", "last words", "the store hangs")), done.stderr
 
 
 @pytest.mark.parametrize("is_durable", [True, False])

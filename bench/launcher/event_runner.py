@@ -80,7 +80,10 @@ class EventRunner:
         cluster: Cluster | None,
         start: Callable[[int], None],
         links: Links | None,
+        start_secs: float = 0,
     ) -> None:
+        """`start_secs` extends the time limit of a restart."""
+        self._start_secs = start_secs
         self.outcomes = [Outcome(event) for event in sorted(events, key=lambda e: e.at_secs)]
         self._done = [threading.Event() for _ in self.outcomes]
         self._seed = seed
@@ -154,9 +157,9 @@ class EventRunner:
         self._replaced.append((starting, outcome))
         starting.start()
 
-    def _await(self, is_so: Callable[[], bool]) -> bool:
+    def _await(self, is_so: Callable[[], bool], more_secs: float = 0) -> bool:
         """Waits until a condition holds; returns False at the time limit, or when the run gives up."""
-        deadline = time.monotonic() + EFFECT_SECS
+        deadline = time.monotonic() + EFFECT_SECS + more_secs
         while not is_so():
             if time.monotonic() > deadline or self._given_up.wait(LOOK_AGAIN_SECS):
                 return is_so()
@@ -249,7 +252,7 @@ class EventRunner:
         for done, other in zip(self._done, self.outcomes):
             if other is outcome:
                 done.set()
-        self._await(lambda: self._supervisor.is_ready(node) or not self._supervisor.runs(node))
+        self._await(lambda: self._supervisor.is_ready(node) or not self._supervisor.runs(node), self._start_secs)
         outcome.took = self._supervisor.is_ready(node)
         outcome.end_secs = self._now()
         outcome.detail = "" if outcome.took else "it was not ready in time"

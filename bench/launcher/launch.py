@@ -120,7 +120,8 @@ def run(config: Config, command: str) -> int:
     record = Record(run_dir, command, nodes)
     record.hardware = {check.shell.node.name: asdict(check.hardware) for check in checks}
     if config.store:
-        record.store = {"name": config.store.name, "command": shlex.join(config.store.command), "sha256": store_digest}
+        store_command = shlex.join([*config.store.command, *config.server_args])
+        record.store = {"name": config.store.name, "command": store_command, "sha256": store_digest}
     if config.replicas is not None:
         record.cluster = {"replicas": config.replicas, "server_args": shlex.join(config.server_args)}
     return recorded(record, lambda: measure_and_conclude(config, checks, programs, record))

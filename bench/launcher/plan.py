@@ -32,7 +32,7 @@ class Site:
     wrapper: tuple[str, ...] = ()  # precedes the program's command
     access: str = ""  # the directory on that machine with the run's certificate and user; empty without TLS
     threads: int | None = None  # for its program, unless the user's flags decide; None: the program's default
-    machine: int = 0  # the id of its kernel; 0: unknown
+    boot_id: int = 0  # shared by the nodes of one kernel; 0: unknown
     store_directory: str = ""  # on that machine, with another store's `files` and `data`
     peer_port: int | None = None  # a second port for that store
 
@@ -45,7 +45,7 @@ class Program:
     directory: str
     command: tuple[str, ...]
     restarts: int = 0  # how many programs its node had before in this role
-    is_host: bool = False  # whether it is `batchkv-client host`, which runs another store's server
+    runs_store: bool = False  # whether it is `batchkv-client run-store`, which runs another store's server
 
 
 @dataclass(frozen=True)
@@ -146,7 +146,7 @@ def restarted(config: Config, site: Site, hosts: list[str], index: int, restarts
 
 def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: int = 0) -> Program:
     if config.store:
-        return _host(config.store, config.server_args, site, hosts[index], restarts)
+        return _store_server(config.store, config.server_args, site, hosts[index], restarts)
     listen = ["--listen", hosts[index]]
     if config.replicas is None:
         place = ["--server-index", str(index), "--servers", str(len(hosts))]
@@ -156,7 +156,7 @@ def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: 
     return _program(site, [*joining_args(config.server_args, hosts[:1]), *listen], restarts)
 
 
-def _host(store: StoreDescription, server_args: Sequence[str], site: Site, host: str, restarts: int) -> Program:
+def _store_server(store: StoreDescription, server_args: Sequence[str], site: Site, host: str, restarts: int) -> Program:
     """A server of another store. `server_args` follow its command, except that --threads sets that placeholder."""
     values = {
         "address": site.address,
@@ -168,10 +168,11 @@ def _host(store: StoreDescription, server_args: Sequence[str], site: Site, host:
         "threads": flag_value(server_args, "--threads") or site.threads,
         "index": site.node.index,
     }
-    command = [*site.wrapper, site.binary, "host", "--target", f"{store.protocol}://{host}", "--ready-secs", str(store.ready_secs)]
+    command = [*site.wrapper, site.binary, "run-store", "--target", f"{store.protocol}://{host}", "--ready-secs", str(store.ready_secs)]
+    command += ["--scratch", site.store_directory]
     command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv", "--", *store.words(values)]
     command += without_flags(server_args, ["--threads"]) if store.uses("threads") else server_args
-    return Program(site.node, f"{site.store_directory}/files", tuple(command), restarts, is_host=True)
+    return Program(site.node, f"{site.store_directory}/files", tuple(command), restarts, runs_store=True)
 
 
 def _servers_flags(config: Config, hosts: list[str], servers: list[Site]) -> list[str]:
@@ -181,11 +182,13 @@ def _servers_flags(config: Config, hosts: list[str], servers: list[Site]) -> lis
     if not config.store:
         return ["--hosts", ",".join(hosts)]
     flags = ["--target", f"{config.store.protocol}://{','.join(hosts)}", f"--store-name={config.store.name}"]
-    flags += ["--store-machines", ",".join(str(site.machine) for site in servers)]
+    flags += ["--store-machines", ",".join(str(site.boot_id) for site in servers)]
     if len(hosts) > 1:
         flags += ["--shards", config.shards or config.placement]
     if any(event.action == "restart" for event in config.events):
-        flags.append("--reconnect")
+        targets = {event.target or "" for event in config.events if event.action in ("kill", "stop")}
+        shards = map(str, range(len(hosts))) if "random" in targets else sorted(targets)
+        flags += ["--restarted-shards", ",".join(shards)]
     return flags
 
 

@@ -52,7 +52,7 @@ class NodeCheck:
     address: str
     has_programs: bool  # has the same files at the same paths, as in a shared directory
     hardware: Hardware = field(default_factory=Hardware)
-    machine: int = 0  # see `Site`
+    boot_id: int = 0  # see `Site`
 
 
 def check_all(shells: list[Shell], programs: Programs) -> list[NodeCheck]:
@@ -66,7 +66,7 @@ def _check(shell: Shell, programs: Programs) -> NodeCheck:
     host = shell.node.host
     if host is None:
         boot_id = Path(scripts.BOOT_ID).read_text(encoding="ascii") if os.access(scripts.BOOT_ID, os.R_OK) else ""
-        return NodeCheck(shell, "127.0.0.1", has_programs=True, hardware=hardware.here(), machine=_machine(boot_id))
+        return NodeCheck(shell, "127.0.0.1", has_programs=True, hardware=hardware.here(), boot_id=_as_number(boot_id))
     binaries = programs.paths(shell.node)
     name = host.data_address or host.name
     output = shell.run(scripts.preflight(name, [str(binary) for binary in binaries]))
@@ -80,10 +80,10 @@ def _check(shell: Shell, programs: Programs) -> NodeCheck:
     if not said.get("address"):
         raise LaunchError(f"{shell.node.label}: the name {name!r} does not resolve there: give its data address in a hosts file")
     own = [hashlib.sha256(binary.read_bytes()).hexdigest() for binary in binaries]
-    return NodeCheck(shell, said["address"], said.get("sha256") == " ".join(own), hardware.of_answers(said), _machine(said.get("boot", "")))
+    return NodeCheck(shell, said["address"], said.get("sha256") == " ".join(own), hardware.of_answers(said), _as_number(said.get("boot", "")))
 
 
-def _machine(boot_id: str) -> int:
+def _as_number(boot_id: str) -> int:
     """The number by which batchkv's programs identify a kernel."""
     return int(boot_id.replace("-", "").strip()[:16] or "0", 16)
 
@@ -116,7 +116,7 @@ def _place(check: NodeCheck, programs: Programs, run_dir: Path, scratch: str) ->
     shell, node = check.shell, check.shell.node
     here = programs.paths(node)
     if node.host is None:
-        return Site(node, check.address, str(run_dir), str(here[0]), machine=check.machine)
+        return Site(node, check.address, str(run_dir), str(here[0]), boot_id=check.boot_id)
     own = node_scratch(scratch, node)
     if check.has_programs:
         there = [str(path) for path in here]
@@ -129,7 +129,7 @@ def _place(check: NodeCheck, programs: Programs, run_dir: Path, scratch: str) ->
         shell.run(scripts.make_scratch(own, sizes), payload=payload, timeout_secs=COPY_SECS)
     for binary in there:
         shell.run(scripts.check_program(binary))
-    return Site(node, check.address, f"{own}/results", there[0], machine=check.machine)
+    return Site(node, check.address, f"{own}/results", there[0], boot_id=check.boot_id)
 
 
 def node_scratch(scratch: str, node: Node) -> str:

@@ -24,9 +24,11 @@ OUTPUT = f"{ANSWER} output"
 ARCHIVE = f"{ANSWER} archive"
 # Ends the line that reports a program as suspended by SIGSTOP.
 SUSPENDED = f"{ANSWER} suspended"
-# From `batchkv-client host`: ends the line that reports another store as ready, and begins a message about that store.
+# From `batchkv-client run-store`: ends the line that reports another store as ready, and begins a message about that store.
 STORE_READY = f"{ANSWER} ready"
 STORE_NOTICE = "batchkv notice: "
+# In place of a signal: makes it fail if its store no longer answers.
+STORE_CHECK = "CHECK"
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 # Starts a line for `keep` with a command that is executed at the end.
 AT_END = "at-end "
@@ -76,8 +78,8 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
   exit "$code\"""")
 
 
-def run_host(command: tuple[str, ...], directory: str) -> str:
-    """As `run_program`, for `batchkv-client host`, which reads standard input itself."""
+def run_store(command: tuple[str, ...], directory: str) -> str:
+    """As `run_program`, for `batchkv-client run-store`, which reads standard input itself."""
     return _script(f"  cd {shlex.quote(directory)} && exec {shlex.join(command)} 2>&1")
 
 

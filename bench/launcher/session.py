@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
+from contextlib import suppress
 
 from bench.launcher.arguments import Config
 from bench.launcher.cluster import Cluster
@@ -15,7 +16,7 @@ from bench.launcher.live_view import ClientLines, EventLines
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Plan, Program, Site, restarted
 from bench.launcher.run_record import Record
-from bench.launcher.scripts import STORE_NOTICE
+from bench.launcher.scripts import STORE_CHECK, STORE_NOTICE
 from bench.launcher.shell import Shell
 from bench.launcher.store_description import StoreDescription
 from bench.launcher.supervisor import READY, Exit, Line, NodeFailed, Supervisor
@@ -66,6 +67,7 @@ class Session:
             self._cluster,
             self._start_server,
             links,
+            config.store.ready_secs if config.store else 0,
         )
 
     def run(self) -> list[NodeFailed]:
@@ -178,6 +180,10 @@ class Session:
     def _stop_servers(self, failures: list[NodeFailed]) -> list[NodeFailed]:
         """Ends the servers. Returns the earlier failures, and those of servers that did not end properly."""
         nodes = [program.node for program in self._plan.servers]
+        if failures and self._config.store:
+            for node in filter(self._supervisor.is_ready, nodes):
+                with suppress(LaunchError):  # it has just ended
+                    self._supervisor.signal(node, STORE_CHECK)
         codes = self._supervisor.stop([node for node in nodes if self._supervisor.has_started(node)])
         known = {failure.node for failure in failures}
         ended: list[NodeFailed] = []
@@ -207,7 +213,7 @@ class Session:
 def await_ready(supervisor: Supervisor, servers: list[Node], store: StoreDescription | None = None) -> None:
     """Waits for the line `ready ADDRESS` of every server."""
     waiting = dict.fromkeys(servers)
-    # The host of another store has its own time limit, and knows the cause.
+    # The runner of another store has its own time limit, and knows the cause.
     limit_secs = READY_SECS + (store.ready_secs if store else 0)
     deadline = time.monotonic() + limit_secs
     has_noticed = False

@@ -8,10 +8,11 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -47,12 +48,15 @@ class StoreDescription:
 
 
 def read(path: Path) -> StoreDescription:
-    """Raises a UsageError."""
+    """Adds the files that the command names; raises a UsageError."""
     table = config_file.load("--store", path)
     try:
-        return parse(table, path.absolute())
+        store = parse(table, path.absolute())
     except UsageError as error:
         raise UsageError(f"--store {path}: {error}") from None
+    relative = [word for word in store.command if not word.startswith("/") and ".." not in word]
+    named = [os.path.normpath(word) for word in relative if os.path.isfile(path.parent / word)]
+    return replace(store, files=tuple(dict.fromkeys([*store.files, *named])))
 
 
 def parse(table: dict[str, Any], path: Path) -> StoreDescription:

@@ -23,6 +23,8 @@ from bench.launcher.terminal import warn
 
 FILES_MIB_MAX = 1024
 PEER_PORTS_TRIED = 3
+# These change from run to run.
+SKIPPED = ("logs", "studies", ".git", "__pycache__")
 
 
 def check_private(node: Node, address: str) -> None:
@@ -52,6 +54,7 @@ def paths(store: StoreDescription, programs: Path) -> dict[str, Path]:
 def _tree(top: Path) -> Iterator[Path]:
     yield top
     for parent, directories, files in os.walk(top, followlinks=True):
+        directories[:] = [name for name in directories if name not in SKIPPED]
         yield from (Path(parent, name) for name in (*directories, *files) if Path(parent, name).exists())
 
 
@@ -75,6 +78,8 @@ def _archive(files: dict[str, Path]) -> bytes:
 @contextmanager
 def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites: list[Site]) -> Iterator[list[Site]]:
     """The sites, with the values of the store's placeholders."""
+    # The password is for other stores: these have none.
+    sites = [replace(site, wrapper=(*site.wrapper, "env", "-u", "REDISCLI_AUTH")) for site in sites]
     site_of = dict(zip(shells, sites))
     servers = [shell for shell in shells if shell.node.role == "server"]
     archive = _archive(paths(store, programs))

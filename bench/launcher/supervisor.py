@@ -102,7 +102,7 @@ class _Running:
         self.log = _Log(log)
         self.tail: deque[str] = deque(maxlen=TAIL_LINES)
         self.crash: str | None = None  # the first line of another store's crash
-        self._is_host = program.is_host
+        self._runs_store = program.runs_store
         self.exit_code: int | None = None
         self.is_ready = False
         self.suspensions = 0  # how often its node has seen it stopped after SIGSTOP
@@ -122,7 +122,7 @@ class _Running:
             target=self._read, args=(self._process.stdout,), daemon=True
         )
         self._reader.start()
-        script = scripts.run_host if program.is_host else scripts.run_program
+        script = scripts.run_store if program.runs_store else scripts.run_program
         self._send(script(program.command, program.directory))
 
     def _send(self, script: str) -> None:
@@ -141,7 +141,7 @@ class _Running:
                     # The signal may have stopped the program within a line.
                     self.log.write(raw.removesuffix(SUSPENDED))
                     continue
-                if self._is_host:
+                if self._runs_store:
                     self._take_store_line(raw)
                     continue
                 readable = seconds.without_histogram(raw)

@@ -8,7 +8,7 @@
 //!  '> history/         what workers record for the check of linearizability and the audit
 //! command/            command line, YCSB's properties and configuration; commands for single keys; verify-workload
 //! placement/          --deal: an assignment of partitions that evens the load
-//! store_host/         runs another store's server for the launcher
+//! store_runner/       runs another store's server for the launcher
 //! clock, terminal     this process's clock; terminal output
 //! ```
 //!
@@ -28,7 +28,7 @@ mod load;
 mod observation;
 mod placement;
 mod run;
-mod store_host;
+mod store_runner;
 mod terminal;
 
 use std::ffi::OsString;
@@ -76,8 +76,8 @@ fn main() -> ExitCode {
     let done = match args.command {
         None => measure(&args.run, &args.credentials, notice),
         Some(Command::Merge { dir, gate, details }) => merge_files(&dir, gate, details),
-        Some(Command::Host(args)) => {
-            runtime().map(|runtime| runtime.block_on(store_host::host(&args)))
+        Some(Command::RunStore(args)) => {
+            runtime().map(|runtime| runtime.block_on(store_runner::run_store(&args)))
         }
         Some(Command::Rules) => {
             show(verdict::markdown().trim_end().as_bytes());

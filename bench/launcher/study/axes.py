@@ -57,7 +57,7 @@ AXES = {
     "server-args": "--server-args",
 }
 # The axes whose flag has another name.
-FLAG_NAMES = {"server-threads": "threads"}
+FLAG_NAMES = {"server-threads": "threads", "P": "properties", "p": "property"}
 # The axes whose flag has no value: theirs are yes and no.
 SWITCHES = ("colocate", "dedup-answers")
 # The axes whose values no program checks: a pattern, and its description.

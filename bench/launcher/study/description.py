@@ -22,7 +22,7 @@ NAMES = {
     "engine": "server engine", "sync": "server sync",
 }  # fmt: skip
 # Fields that differ between honest repetitions, or repeat other fields.
-IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version", "shards", "reconnect"}
+IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version", "shards"}
 # The values of settings that a summary omits.
 DEFAULTS = {"server-time": "false", "rate": "none", "in-flight": "none", "arrivals": "unused", "linger": "unused"}
 # A summary spells these otherwise than their flags do, so only their effect is checked.
@@ -56,7 +56,7 @@ FOLLOWERS: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(("target", "hosts", "kubernetes", "store"), _STORE),
     **dict.fromkeys(("commit", "bin-dir"), (*PROGRAMS, "placement", "linger")),
     # Files and properties can set anything.
-    **dict.fromkeys(("config", "P", "p"), ("",)),
+    **dict.fromkeys(("config", "P", "p", "properties", "property"), ("",)),
 }
 # The seed changes with the repetition, and the launcher chooses as many partitions as the load needs.
 FREE = ("seed", "partitions")
@@ -222,6 +222,8 @@ def check_differ(first: Labelled, second: Labelled) -> None:
 
 
 def _is_reported(name: str, run: Labelled) -> bool:
+    if name == "store":  # two equal descriptions are an A/A comparison
+        return False
     if name == "check-linearizability":  # only as on or off
         return False
     return ("server program" if name == "bin-dir" else name) in run.description

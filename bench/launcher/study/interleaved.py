@@ -22,7 +22,7 @@ NOTICE = (
 # The settings that rule the method out, with the reasons.
 UNSUITABLE = {
     **dict.fromkeys(("replicas", "event"), "pauses disturb the timers of clusters and events"),
-    **dict.fromkeys(("testbed", "isolate", "kubernetes", "target"), "it pauses only batchkv's programs, on this machine's loopback"),
+    **dict.fromkeys(("testbed", "isolate", "kubernetes", "target", "store"), "it pauses only batchkv's programs, on this machine's loopback"),
     **dict.fromkeys(("data-dir", "server sync"), "the disk would go on working during the other side's turn"),
     **dict.fromkeys(("rate", "operations"), "it needs a closed loop that runs for whole seconds"),
 }
@@ -31,7 +31,7 @@ UNSUITABLE = {
 def check_settings(name: str, settings: description.Settings) -> None:
     """Raises a UsageError if a side's label or description rules the method out."""
     for setting, reason in UNSUITABLE.items():
-        if settings.get(setting, "none") not in ("none", "false"):
+        if settings.get(setting, "none") not in ("none", "false", "batchkv"):
             raise UsageError(f"{name} has {setting}, which does not suit --interleaved: {reason}. Leave out {setting} or --interleaved")
 
 

@@ -54,7 +54,8 @@ def main(argv: list[str]) -> int:
         if argv and argv[0] in OWN_FLAGS:
             return OWN_FLAGS[argv[0]](argv[1:])
         typed = arguments.parse(argv)
-        for word in (*argv, *typed.launcher_args, typed.client_args):
+        values = [str(value) for axis in typed.axes.values() for value in axis]
+        for word in (*argv, *typed.launcher_args, typed.client_args, *values):
             if hidden(word) != word:
                 raise UsageError(f"{word!r} has a password, which the study's files would show: use REDISCLI_AUTH")
         # The launcher looks for its input files in the caller's directory, and then here.

@@ -34,7 +34,10 @@ def fitted(study: Definition) -> Definition:
         raise UsageError(f"the study {study.kind} varies the number of servers, so it must start them: use --store in place of --target")
     if all(config.store and config.store.uses("threads") for config in others):
         return study
-    return replace(study, parts={name: axes for name, axes in study.parts.items() if name != THREADS_GRID})
+    parts = {name: axes for name, axes in study.parts.items() if name != THREADS_GRID}
+    if "server-threads" in all_axes(parts.values()):
+        raise UsageError("the axis server-threads needs the placeholder {threads} in the store's command: add it, or vary server-args")
+    return replace(study, parts=parts)
 
 
 def check_builds(study: Definition, programs: Path, earlier: list[Row]) -> None:
@@ -50,4 +53,6 @@ def _configs(study: Definition) -> list[Config]:
     """One for each store."""
     values = all_axes(study.parts.values())
     choices = [[f"--{axis}={value}"] for axis in ("store", "target") for value in values.get(axis, ())]
-    return [parse_launcher_args([*choice, *study.launcher_args]) for choice in choices or [[]]]
+    # The study `faults` adds this flag, and a running store would be refused for it.
+    flags = [word for word in study.launcher_args if word != "--isolate"]
+    return [parse_launcher_args([*choice, *flags]) for choice in choices or [[]]]

@@ -68,6 +68,8 @@ def label(point: Point, repetition: int) -> str:
 def result(row: dict[str, Any]) -> str:
     ops = METRICS["throughput"].of(row["summary"]) if row["verdict"] in COUNTED else None
     figure = "" if ops is None else f" {ops / 1e6:.3f} M ops/s"
+    if ops and ops < 1000:
+        figure = f" {ops:.0f} ops/s"
     if figure and (projected := METRICS["scaled_throughput"].of(row["summary"])):
         figure += f", projected {projected / 1e6:.1f} M"
     if figure and (doubted := caveats.doubted([row["summary"]])):

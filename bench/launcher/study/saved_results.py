@@ -58,8 +58,10 @@ def read(directory: Path) -> list[SavedRun]:
             runs = [SavedRun(row["part"], row["point"], row["summary"] if row["verdict"] in COUNTED else {}) for row in latest]
         else:
             runs = [SavedRun("", {}, dict(json.loads((directory / "summary.json").read_text(encoding="utf-8"))))]
+    except FileNotFoundError:
+        raise UsageError(f"{directory} holds neither a finished run nor a grid: in place of knee, compare two sweeps of the rate") from None
     except (OSError, ValueError, TypeError) as error:
-        raise UsageError(f"{directory} cannot be compared: {error}; allowed are a finished run, and a study with a grid") from None
+        raise UsageError(f"{directory} cannot be read: {error}") from None
     if not any(run.counts for run in runs):
         raise UsageError(f"{directory} has no VALID or QUALIFIED run, so it has no figure to compare")
     return runs
@@ -135,10 +137,17 @@ def _differences(pairs: list[tuple[Summary, Summary]]) -> list[dict[str, str | N
     """Each pair of values once. None: that side does not report the setting."""
     found = {}
     for pair in pairs:
-        a, b = ({"store": workload.store(summary) or "batchkv"} | description.describe(summary) for summary in pair)
+        a, b = map(_settings, pair)
         for name in description.differing(a, b):
             found[name, a.get(name), b.get(name)] = {"setting": name, "A": a.get(name), "B": b.get(name)}
     return list(found.values())
+
+
+def _settings(summary: Summary) -> description.Settings:
+    settings = {"store": workload.store(summary) or "batchkv"} | description.describe(summary)
+    if store := summary.get("store"):
+        settings["server command"] = store["command"]
+    return settings
 
 
 def main(a: Path, b: Path, studies: Path, argv: list[str]) -> int:

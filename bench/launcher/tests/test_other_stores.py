@@ -10,6 +10,7 @@ from bench.launcher import store_description, store_files
 from bench.launcher.arguments import parse
 from bench.launcher.errors import UsageError
 from bench.launcher.nodes import Node
+from bench.launcher.plan import Site, flag_value, make_plan
 from bench.launcher.store_description import StoreDescription
 from bench.launcher.study import arguments, presets, saved_results
 from bench.launcher.study.plan import Definition
@@ -59,6 +60,20 @@ def test_a_wrong_description_is_refused(keys: dict[str, object], words: str) -> 
 def test_flags_that_do_not_fit_the_store(line: str) -> None:
     with pytest.raises(UsageError, match="leave one out"):
         parse(line.split())
+
+
+def test_the_files_of_the_command_are_copied_but_no_results(tmp_path: Path) -> None:
+    (tmp_path / "lib/studies").mkdir(parents=True)
+    (tmp_path / "server.py").touch()
+    (tmp_path / "a.toml").write_text('protocol = "redis"\ncommand = "python3 server.py {port}"\nfiles = ["lib"]')
+    assert list(store_files.paths(store_description.read(tmp_path / "a.toml"), Path())) == ["lib", "server.py"]
+
+
+def test_only_a_restarted_shard_may_drop_its_connections() -> None:
+    config = parse(["--store", "redis", "--event", "1s kill 1 and 2s restart"])
+    sites = [Site(Node(index, role, None), "127.0.0.1", "", "") for index, role in enumerate(("server", "server", "client"))]
+    (client,) = make_plan(config, sites, [1, 2], 3).clients
+    assert flag_value(client.command, "--restarted-shards") == "1"
 
 
 def test_no_store_gets_a_public_address() -> None:

@@ -53,7 +53,7 @@ def test_the_events_on_kubernetes_can_be_finished(capfd: pytest.CaptureFixture[s
 
 def test_a_program_that_was_started_is_known(tmp_path: Path) -> None:
     supervisor, node = Supervisor(tmp_path), Node(0, "server", None)
-    program = SimpleNamespace(node=node, restarts=0, is_host=False, command=("sleep", "3600"), directory=str(tmp_path))
+    program = SimpleNamespace(node=node, restarts=0, runs_store=False, command=("sleep", "3600"), directory=str(tmp_path))
     with pytest.raises(KeyboardInterrupt):
         supervisor.start(SimpleNamespace(argv=["bash", "-s"]), program)
     assert supervisor.has_started(node)

@@ -1,7 +1,7 @@
 //! Connects to a store, and to what is left of it after it has lost a server.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use batchkv_security::Credentials;
@@ -30,6 +30,8 @@ pub(crate) struct StoreAccess {
     /// The optional commands that the store does not take. They are found once, so that a server that dies is not taken for one
     /// that lacks them.
     missing: OnceCell<Arc<[&'static str]>>,
+    /// The first server that has answered.
+    known_host: OnceLock<String>,
 }
 
 impl StoreAccess {
@@ -39,6 +41,7 @@ impl StoreAccess {
             options,
             credentials,
             missing: OnceCell::new(),
+            known_host: OnceLock::new(),
         }
     }
 
@@ -129,7 +132,7 @@ impl StoreAccess {
             return Ok(Arc::default());
         }
         let begin = || {
-            in_time::<P, _>(host, async {
+            self.in_time::<P, _>(host, async {
                 let mut stream = self.connect(host).await?;
                 protocol.begin_probes(&self.endpoint, &mut stream).await?;
                 Ok(stream)
@@ -146,6 +149,36 @@ impl StoreAccess {
             }
         }
         Ok(missing.into())
+    }
+
+    /// Bounds the time for opening a connection to `host`.
+    pub(crate) async fn in_time<P: StoreProtocol, T>(
+        &self,
+        host: &str,
+        opening: impl Future<Output = Result<T, Fault>>,
+    ) -> Result<T, Fault> {
+        let opened = timeout(OPEN_TIME, opening).await;
+        let opened = opened.unwrap_or_else(|_| {
+            let secs = OPEN_TIME.as_secs();
+            Err(Fault::lost(format!("no answer within {secs} s")))
+        });
+        match opened {
+            Ok(_) => {
+                self.known_host.get_or_init(|| host.to_owned());
+                opened
+            }
+            Err(fault) if !fault.is_loss => Err(fault),
+            Err(fault) if self.known_host.get().is_some_and(|known| known == host) => {
+                Err(Fault::new(format!(
+                    "{fault}, although {host} has answered before: does it serve several connections at once?"
+                )))
+            }
+            // Other programs do not answer, or close the connection.
+            Err(fault) => Err(Fault::new(format!(
+                "{fault}: is {host} the port of {}?",
+                P::SCHEME
+            ))),
+        }
     }
 
     async fn connect(&self, host: &str) -> Result<StoreStream, Fault> {
@@ -174,25 +207,8 @@ impl<P: StoreProtocol> Opener<P> for StoreAccess {
             opened.map_err(|fault| stream.explain(fault))?;
             Ok(StoreConnection::new(stream, protocol))
         };
-        in_time::<P, _>(host, opening).await
+        self.in_time::<P, _>(host, opening).await
     }
-}
-
-/// Bounds the time for opening a connection to `host`.
-pub(crate) async fn in_time<P: StoreProtocol, T>(
-    host: &str,
-    opening: impl Future<Output = Result<T, Fault>>,
-) -> Result<T, Fault> {
-    let opened = timeout(OPEN_TIME, opening).await;
-    let opened = opened.unwrap_or_else(|_| {
-        let secs = OPEN_TIME.as_secs();
-        Err(Fault::lost(format!("no answer within {secs} s")))
-    });
-    // Other programs do not answer, or close the connection.
-    opened.map_err(|fault| match fault.is_loss {
-        true => Fault::new(format!("{fault}: is {host} the port of {}?", P::SCHEME)),
-        false => fault,
-    })
 }
 
 /// The store has answered, so the port is right.

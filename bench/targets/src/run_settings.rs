@@ -8,8 +8,8 @@ use batchkv_protocol::PartitionMap;
 pub struct RunSettings {
     /// Present if the address lists independent servers: the owner of each partition, by its index in that list.
     pub shards: Option<PartitionMap>,
-    /// Whether a relay waits for a lost server to return.
-    pub reconnects: bool,
+    /// The shards whose relays wait for a lost server to return.
+    pub restarted_shards: Vec<usize>,
     /// The id of each shard's machine, as far as it is known. No store tells it.
     pub machines: Vec<u64>,
     /// Whether the store must take deletes.

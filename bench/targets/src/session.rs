@@ -9,7 +9,7 @@ use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionM
 use tokio::io::DuplexStream;
 use tokio::time::timeout;
 
-use crate::access::{StoreAccess, in_time};
+use crate::access::StoreAccess;
 use crate::connection::DriverStream;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::run_settings::RunSettings;
@@ -65,11 +65,8 @@ pub(crate) async fn check<P: StoreProtocol>(
 ) -> Result<Vec<String>, Fault> {
     let mut first = target.access.open::<P>().await?.swap_remove(0);
     let host = first.stream.host.clone();
-    let mut warnings = in_time::<P, _>(
-        &host,
-        first.protocol.warnings(&target.run, &mut first.stream),
-    )
-    .await?;
+    let checks = first.protocol.warnings(&target.run, &mut first.stream);
+    let mut warnings = target.access.in_time::<P, _>(&host, checks).await?;
     let has_named_servers = !first.protocol.servers().is_empty();
     if has_named_servers && target.run.shards.is_some() {
         return Err(Fault::new(

@@ -74,7 +74,7 @@ impl Target {
         let target = |(shard, hosts): (usize, &[String])| {
             let mut address = self.address.clone();
             address.endpoint.hosts = hosts.to_vec();
-            address.endpoint.reconnects = run.reconnects;
+            address.endpoint.reconnects = run.restarted_shards.contains(&shard);
             let access = self.state.access.with_endpoint(address.endpoint.clone());
             Self {
                 address,

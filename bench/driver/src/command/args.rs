@@ -68,7 +68,7 @@ pub(crate) enum Command {
     },
     /// Runs another store's server for the launcher.
     #[command(hide = true)]
-    Host(HostArgs),
+    RunStore(RunStoreArgs),
     /// Prints the table of the verdict's rules: the name and the condition of each.
     Rules,
     /// Generates the workload that the flags describe, without servers, and tests it.
@@ -83,7 +83,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct HostArgs {
+pub(crate) struct RunStoreArgs {
     /// The address at which the store must answer
     #[arg(long, value_name = "URL")]
     pub(crate) target: StoreAddress,
@@ -93,6 +93,9 @@ pub(crate) struct HostArgs {
     /// Gets the resources of the machine and of the store's processes, each second
     #[arg(long, value_name = "FILE")]
     pub(crate) resources_file: PathBuf,
+    /// Removed at the input's end, because the launcher may be gone then
+    #[arg(long, value_name = "DIR")]
+    pub(crate) scratch: PathBuf,
     /// The store's program and its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -178,9 +181,9 @@ pub(crate) struct RunArgs {
     /// load, the default), modulo, or the server of each partition, like 0,1,1,0
     #[arg(long, value_name = "PLACEMENT", num_args = 0..=1, default_missing_value = "load", requires = "target", help_heading = help::SERVERS)]
     pub(crate) shards: Option<String>,
-    /// Waits up to 60 s for a lost server of --target to return. Its unanswered operations are then no fault
-    #[arg(long, requires = "target", help_heading = help::SERVERS)]
-    pub(crate) reconnect: bool,
+    /// From the launcher: the shards that it restarts. The client waits for them, and their unanswered operations are no fault
+    #[arg(long, hide = true, value_delimiter = ',')]
+    pub(crate) restarted_shards: Vec<usize>,
     /// From the launcher: the name in the store's description
     #[arg(long, hide = true)]
     pub(crate) store_name: Option<String>,

@@ -145,7 +145,7 @@ impl Config {
             hosts,
             target_flags: targets::flags(args),
             targets,
-            reconnects: args.reconnect,
+            reconnects: !args.restarted_shards.is_empty(),
             spec,
             mix_flag,
             overwrite: overwrite(args),

@@ -92,7 +92,7 @@ impl LoadSize {
         if args.dedup_answers {
             // A larger batch repeats more keys.
             batch_size = STANDARD_BATCH_SIZE;
-        } else if args.servers.hosts.0.len() > 1 {
+        } else if args.servers.hosts.0.len() > 1 || args.shards.is_some() {
             // A task has a request at each server.
             tasks /= 2;
         }

@@ -37,7 +37,7 @@ pub(super) fn of_run(args: &RunArgs, spec: &Spec) -> Result<Vec<Target>, ConfigE
         let map = shard_map(placement, target.hosts(), spec);
         settings.shards = Some(map.map_err(|allowed| wrong("shards", placement, allowed))?);
     }
-    settings.reconnects = args.reconnect;
+    settings.restarted_shards.clone_from(&args.restarted_shards);
     settings.machines.clone_from(&args.store_machines);
     settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
     settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
@@ -52,9 +52,6 @@ pub(super) fn flags(args: &RunArgs) -> Vec<(&'static str, String)> {
     let mut flags = vec![("target-options", args.servers.target_options.join(","))];
     flags.extend(args.store_name.clone().map(|name| ("store", name)));
     flags.extend(args.shards.clone().map(|placement| ("shards", placement)));
-    if args.reconnect {
-        flags.push(("reconnect", "true".into()));
-    }
     flags
 }
 

@@ -234,7 +234,7 @@ fn faults_of_a_store_are_found() {
         (Lie::DropsOverwrites, "stale read of record"),
         (Lie::RefusesPuts, "OOM command not allowed"),
         (Lie::Evicts, "of them during the run"),
-        (Lie::Dies, "it was lost: connection to redis://"),
+        (Lie::Dies, "it was lost: redis://"),
     ] {
         measured(lie, &["verdict     INVALID", words], 1);
     }

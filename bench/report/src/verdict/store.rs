@@ -84,7 +84,7 @@ fn excuse_unanswered(judgement: &mut Judgement) {
         return;
     };
     line.outcome = CheckOutcome::NotAsked;
-    line.on = "--reconnect expects that a server goes down".into();
+    line.on = "the run restarts a server".into();
     judgement.findings.retain(|it| it.rule != "unknown");
     judgement.find("not-checked", UNANSWERED.to_owned());
 }

@@ -139,6 +139,7 @@ mod tests {
         ] {
             let mut facts = good();
             facts.is_relayed = is_relayed;
+            facts.store_executed = Some(facts.accounts[0].answered);
             facts.latency_us = Some(latency(latency_us));
             facts.delays = probed(&[0.001], &[0.001, 0.06, 0.06, 0.06]);
             facts.delays[1].1.busy = busy;

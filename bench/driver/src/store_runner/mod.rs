@@ -1,6 +1,7 @@
-//! `batchkv-client host`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
+//! `batchkv-client run-store`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
 //!
 //! - Each line of the input names a signal for all of the store's processes. At the input's end they are stopped.
+//!   The line [`CHECK`] instead makes it a failure if the store no longer answers.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
 //!   in the output: the launcher gives some codes a meaning.
@@ -9,7 +10,7 @@ mod listeners;
 mod processes;
 mod readiness;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
@@ -24,7 +25,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::processes::StoreProcesses;
-use crate::command::args::HostArgs;
+use crate::command::args::RunStoreArgs;
 use crate::observation::sampling::sampler_for;
 use crate::run::end_signals::EndSignals;
 use crate::terminal::say;
@@ -33,38 +34,48 @@ use crate::terminal::say;
 const READY: &str = "batchkv-answer ready";
 const SUSPENDED: &str = "batchkv-answer suspended";
 const NOTICE: &str = "batchkv notice: ";
+const CHECK: &str = "CHECK";
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
 
 /// Leaves none of the store's processes running.
-pub(crate) async fn host(args: &HostArgs) -> ExitCode {
+pub(crate) async fn run_store(args: &RunStoreArgs) -> ExitCode {
     run(args).await.unwrap_or_else(|error| {
         say(format_args!("batchkv: {error:#}"));
         ExitCode::FAILURE
     })
 }
 
-async fn run(args: &HostArgs) -> anyhow::Result<ExitCode> {
+async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let path = &args.resources_file;
     let resources = ResourcesFile::create(path, &args.target);
     let mut resources = resources.with_context(|| format!("cannot write {}", path.display()))?;
+    let mut input = input_lines()?;
     // The store inherits the limit.
     batchkv_cli::open_file_limit::raise_limit();
     let mut store = StoreProcesses::start(&args.command)?;
-    let watched = watch(args, &mut store, &mut resources, &mut signals).await;
+    let watched = watch(args, &mut store, &mut resources, &mut signals, &mut input).await;
     store.stop().await?;
+    if input.is_closed()
+        && let Err(error) = fs::remove_dir_all(&args.scratch)
+    {
+        notify(&format!(
+            "cannot remove {}: {error}",
+            args.scratch.display()
+        ));
+    }
     watched
 }
 
 /// Returns when the store is to be stopped, or has failed.
 async fn watch(
-    args: &HostArgs,
+    args: &RunStoreArgs,
     store: &mut StoreProcesses,
     resources: &mut ResourcesFile,
     signals: &mut EndSignals,
+    input: &mut UnboundedReceiver<String>,
 ) -> anyhow::Result<ExitCode> {
-    let mut input = input_lines()?;
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let readiness = readiness::wait(&args.target, args.ready_secs, notify);
@@ -87,6 +98,10 @@ async fn watch(
             }
             () = signals.next() => Signal::SIGTERM,
             name = input.recv() => match name {
+                Some(name) if name == CHECK => {
+                    readiness::check_again(&args.target).await?;
+                    continue;
+                }
                 Some(name) => format!("SIG{name}").parse().with_context(|| format!("{name:?} is no signal"))?,
                 None => Signal::SIGTERM,
             },

@@ -15,8 +15,8 @@ use nix::unistd::Pid;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::sleep;
 
-/// The time limit for the effect of a signal. Two of them end before the launcher stops waiting.
-const SIGNAL_TIME: Duration = Duration::from_secs(8);
+/// The time limit for the effect of a signal. Two of them and a last check end before the launcher stops waiting.
+const SIGNAL_TIME: Duration = Duration::from_secs(7);
 const POLL_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct StoreProcesses {

@@ -6,13 +6,15 @@ use anyhow::bail;
 use batchkv_security::Credentials;
 use batchkv_targets::{Fault, StoreAddress, Target};
 use batchkv_telemetry::Descendants;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::listeners;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// After this time the user learns why the run has not begun.
 const NOTICE_TIME: Duration = Duration::from_secs(3);
+/// Shorter than the target's own time limit, whose message suspects a wrong port.
+const CHECK_TIME: Duration = Duration::from_millis(2500);
 const CURE: &str = "make it listen on the {address} and {port} of its command";
 
 /// # Errors
@@ -22,7 +24,7 @@ pub(super) async fn wait(
     limit_secs: u32,
     notify: fn(&str),
 ) -> anyhow::Result<()> {
-    let target = Target::new(address, &[], Credentials::default()).map_err(anyhow::Error::msg)?;
+    let target = target(address)?;
     let began = Instant::now();
     let mut has_notified = false;
     while let Err(fault) = target.check().await {
@@ -48,6 +50,20 @@ pub(super) async fn wait(
         ));
     }
     Ok(())
+}
+
+/// # Errors
+/// When the store does not answer any more.
+pub(super) async fn check_again(address: &StoreAddress) -> anyhow::Result<()> {
+    match timeout(CHECK_TIME, target(address)?.check()).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(fault)) => bail!("the store no longer answers at {address}: {fault}"),
+        Err(_) => bail!("the store hangs: it did not answer at {address} within {CHECK_TIME:?}"),
+    }
+}
+
+fn target(address: &StoreAddress) -> anyhow::Result<Target> {
+    Target::new(address, &[], Credentials::default()).map_err(anyhow::Error::msg)
 }
 
 fn cause(address: &StoreAddress, fault: &Fault) -> anyhow::Result<String> {
