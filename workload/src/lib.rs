@@ -48,6 +48,7 @@ pub mod stale_reads;
 pub mod stream;
 pub mod values;
 pub mod watchlist;
+mod word_table;
 pub mod worker_position;
 pub mod zipf;
 

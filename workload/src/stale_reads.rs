@@ -22,6 +22,7 @@ use std::hint::select_unpredictable;
 
 use crate::hash;
 use crate::values::Stamp;
+use crate::word_table::WordTable;
 
 /// Below this number of records, each has a word of its own and is watched.
 const EACH_WATCHED_MAX: u64 = 1 << 24;
@@ -86,7 +87,7 @@ pub struct StaleReadDetector {
 #[derive(Clone, Debug)]
 enum WriteFloors {
     /// Indexed by record; records beyond the end have 0.
-    Each(Vec<u32>),
+    Each(WordTable),
     /// Indexed by hash: the upper half identifies the record, the lower half is its floor. The second list has some of the
     /// records.
     Places(Vec<u64>, Vec<u64>),
@@ -96,7 +97,7 @@ impl StaleReadDetector {
     /// A worker that has not written yet, with about this many records. `seed` selects the records that are stored by number.
     pub fn new(records: u64, seed: u64) -> Self {
         let words = match records {
-            0..EACH_WATCHED_MAX => WriteFloors::Each(vec![0; records as usize]),
+            0..EACH_WATCHED_MAX => WriteFloors::Each(WordTable::zeroed(records as usize)),
             _ => WriteFloors::Places(vec![0; PLACES], Vec::new()),
         };
         Self {
@@ -157,15 +158,16 @@ impl StaleReadDetector {
     #[inline]
     pub fn write_acknowledged(&mut self, record: u64, floor: Floor) {
         match &mut self.words {
-            WriteFloors::Each(words) => {
+            WriteFloors::Each(table) => {
                 let place = record as usize;
-                if place >= words.len() {
+                if place >= table.words().len() {
                     if record >= EACH_WATCHED_MAX {
                         return;
                     }
-                    words.resize((place + 1).next_power_of_two(), 0);
+                    *table = table.grown((place + 1).next_power_of_two());
                 }
-                words[place] = words[place].max(floor.0);
+                let word = &mut table.words_mut()[place];
+                *word = u32::from_ne_bytes(*word).max(floor.0).to_ne_bytes();
             }
             WriteFloors::Places(places, some) => {
                 let (place, name) = place_of(record);
@@ -182,29 +184,17 @@ impl StaleReadDetector {
         }
     }
 
-    /// Returns a function that starts to load a record's floor into the cache.
-    #[inline(always)]
-    #[doc(hidden)]
-    pub fn prefetcher(&self) -> impl Fn(u64) {
-        let words = match &self.words {
-            WriteFloors::Each(words) => words.as_slice(),
-            WriteFloors::Places(..) => &[],
-        };
-        move |record| {
-            if record < words.len() as u64 {
-                batchkv_cpu::prefetch(words, record as usize * size_of::<u32>());
-            }
-        }
-    }
-
     /// Call this before gets of these records are sent. Keep the elements that it adds to `floors` until the answers arrive.
     #[inline]
     pub fn reads_sent(&self, records: impl Iterator<Item = u64>, floors: &mut Vec<Floor>) {
         match &self.words {
-            WriteFloors::Each(words) => floors.extend(records.map(|record| {
-                let word = words.get(record as usize);
-                Floor(word.copied().unwrap_or(0))
-            })),
+            WriteFloors::Each(table) => {
+                let words = table.words();
+                floors.extend(records.map(|record| {
+                    let word = words.get(record as usize);
+                    Floor(word.copied().map_or(0, u32::from_ne_bytes))
+                }));
+            }
             WriteFloors::Places(places, _) => floors.extend(records.map(|record| {
                 let (place, name) = place_of(record);
                 let word = places[place];
@@ -216,7 +206,7 @@ impl StaleReadDetector {
     /// The number of records that the worker wrote, as far as it is known.
     pub fn written(&self) -> u64 {
         let count = match &self.words {
-            WriteFloors::Each(words) => words.iter().filter(|floor| **floor > 0).count(),
+            WriteFloors::Each(table) => table.values().filter(|floor| *floor > 0).count(),
             WriteFloors::Places(places, _) => {
                 places.iter().filter(|word| **word as u32 > 0).count()
             }
@@ -240,8 +230,8 @@ impl StaleReadDetector {
         let hash_max = (share * u64::MAX as f64) as u64;
         let is_drawn = |record: &u64| hash::words(&[self.seed, *record]) <= hash_max;
         match &self.words {
-            WriteFloors::Each(words) => {
-                let written = (0..).zip(words).filter(|(_, floor)| **floor > 0);
+            WriteFloors::Each(table) => {
+                let written = (0..).zip(table.values()).filter(|(_, floor)| *floor > 0);
                 chosen.extend(written.map(|(record, _)| record).filter(is_drawn));
             }
             WriteFloors::Places(_, some) => chosen.extend(some.iter().take(most)),

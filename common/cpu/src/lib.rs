@@ -57,20 +57,3 @@ pub fn has_avx2_and_bmi() -> bool {
         && is_x86_feature_detected!("bmi2")
         && is_x86_feature_detected!("lzcnt")
 }
-
-/// Prefetches the cache line at `offset_bytes` from the start of `items`. It may lie after their end.
-/// The line goes to the first-level cache: prefetching only into the second makes a lookup a fifth slower.
-#[inline(always)]
-#[doc(hidden)]
-#[allow(unsafe_code)]
-pub fn prefetch<T>(items: &[T], offset_bytes: usize) {
-    #[cfg(target_arch = "x86_64")]
-    {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        let address = items.as_ptr().cast::<i8>().wrapping_add(offset_bytes);
-        // SAFETY: SSE is part of x86_64, and a prefetch has no effect that a program can observe, whatever the address.
-        unsafe { _mm_prefetch::<_MM_HINT_T0>(address) };
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = (items, offset_bytes);
-}

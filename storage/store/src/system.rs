@@ -2,7 +2,7 @@
 //!
 //! With the feature `loom`, the module `system_loom` replaces this one and provides loom's types instead.
 //!
-//! All unsafe code of this crate is here: it views zeroed pages as words and returns them, and copies lines.
+//! All unsafe code of this crate is here: it views zeroed pages as words and returns them, prefetches lines and copies them.
 //!
 //! Buckets and values lie in one mapping with huge pages. Parts with returned pages get none, or the kernel would refill them.
 //! Huge pages above 2 MiB are refused, such as the 512 MiB of some ARM systems.
@@ -25,8 +25,6 @@ use std::ops::{Deref, Range};
 use std::slice;
 #[cfg(target_os = "linux")]
 use std::{fs, sync::LazyLock};
-
-pub(crate) use batchkv_cpu::prefetch;
 
 /// The fewest tables that a store has, even with fewer partitions: each table has its own lock for resizing.
 pub(crate) const TABLES_MIN: u32 = 16;
@@ -123,6 +121,21 @@ impl Deref for Words {
         // lent as bytes.
         unsafe { slice::from_raw_parts(self.0.as_ptr().cast(), count) }
     }
+}
+
+/// Prefetches the cache line at `offset_bytes` from the start of `items`. It may lie after their end.
+/// The line goes to the first-level cache: prefetching only into the second makes a lookup a fifth slower.
+#[inline(always)]
+pub(crate) fn prefetch<T>(items: &[T], offset_bytes: usize) {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        let address = items.as_ptr().cast::<i8>().wrapping_add(offset_bytes);
+        // SAFETY: SSE is part of x86_64, and a prefetch has no effect that a program can observe, whatever the address.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(address) };
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = (items, offset_bytes);
 }
 
 /// Fills `bytes` from the first words with vector instructions, which no compiler uses for atomic words. Returns `false`, and copies

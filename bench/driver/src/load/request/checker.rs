@@ -327,7 +327,6 @@ impl Checker {
     fn write_acknowledged(&mut self, memory: &mut RequestMemory, index: usize, record: u64) {
         let frame = memory.frame_of(index);
         memory.acknowledged.push((record, frame.write_floor));
-        self.worker.witness.borrow().prefetcher()(record);
         memory.sample_answer(index, None);
     }
 

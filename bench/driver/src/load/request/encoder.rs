@@ -135,12 +135,8 @@ impl Encoder {
             return 0;
         }
         let steps = &memory.steps[index..];
-        let witness = self.worker.witness.borrow();
-        // The end of the frame reads the floors of all its records.
-        let prefetch_floor = witness.prefetcher();
         let keys = steps
             .iter()
-            .inspect(|step| prefetch_floor(step.record()))
             .zip(keys)
             .map_while(|(step, key)| step.is(StepKind::Get).then(|| wire_key(key)));
         let (gets, key_bytes) = frame.gets(steps[0].partition(), keys);
