@@ -16,6 +16,8 @@ from support import ANSWERS, BY_COUNT, CHECKOUT, NO_TIME_LIMIT, RUN_SECS_MAX, La
 from test_deployments import hottest, needs_root, rules
 from test_target_refusals import MEMCACHED, REDIS, client, store
 
+from bench.launcher.preflight import local_ports
+
 MISSING = [name for name in ("go", "redis-server", "memcached", "etcd") if not shutil.which(name)]
 pytestmark = [pytest.mark.full, pytest.mark.skipif(bool(MISSING), reason=f"not installed: {MISSING}")]
 nodes = test_ssh.nodes
@@ -147,6 +149,11 @@ def test_a_killed_launcher_leaves_no_server(real: Launcher, tmp_path: Path) -> N
     pid, directory = (tmp_path / "deaf").read_text().split()
     assert all(map(wait_for_end, [int(pid), *real.processes()]))
     assert not Path(directory).parent.exists()
+
+
+def test_no_directory_of_the_user_is_taken_for_scratch(tmp_path: Path) -> None:
+    flags = f"--target redis://127.0.0.1:{local_ports(1)[0]} --ready-secs 1 --resources-file {tmp_path}/a.csv"
+    assert "allowed is /tmp/batchkv-store-" in client(f"run-store {flags} --scratch {tmp_path} -- true", 2)
 
 
 def test_a_server_that_hangs_in_the_run_is_named_with_its_log(real: Launcher, tmp_path: Path) -> None:

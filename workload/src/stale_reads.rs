@@ -97,7 +97,10 @@ impl StaleReadDetector {
     /// A worker that has not written yet, with about this many records. `seed` selects the records that are stored by number.
     pub fn new(records: u64, seed: u64) -> Self {
         let words = match records {
-            0..EACH_WATCHED_MAX => WriteFloors::Each(WordTable::zeroed(records as usize)),
+            0..EACH_WATCHED_MAX => WriteFloors::Each(WordTable::zeroed(
+                records as usize,
+                EACH_WATCHED_MAX as usize,
+            )),
             _ => WriteFloors::Places(vec![0; PLACES], Vec::new()),
         };
         Self {
@@ -158,17 +161,7 @@ impl StaleReadDetector {
     #[inline]
     pub fn write_acknowledged(&mut self, record: u64, floor: Floor) {
         match &mut self.words {
-            WriteFloors::Each(table) => {
-                let place = record as usize;
-                if place >= table.words().len() {
-                    if record >= EACH_WATCHED_MAX {
-                        return;
-                    }
-                    *table = table.grown((place + 1).next_power_of_two());
-                }
-                let word = &mut table.words_mut()[place];
-                *word = u32::from_ne_bytes(*word).max(floor.0).to_ne_bytes();
-            }
+            WriteFloors::Each(table) => table.raise(record as usize, floor.0),
             WriteFloors::Places(places, some) => {
                 let (place, name) = place_of(record);
                 let is_drawn = (name ^ self.seed).is_multiple_of(SOME_ONE_IN);

@@ -4,51 +4,57 @@ use memmap2::MmapMut;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 const WORD_BYTES: usize = size_of::<u32>();
+/// These are written at once, so that a run of the default size meets no fault of a huge page.
+const PREFAULTED_WORDS_MAX: usize = 1 << 20;
 
 /// Each word is a `u32` in the machine's byte order.
 #[derive(Debug)]
 pub(crate) struct WordTable {
     memory: MmapMut,
     /// The first word's offset in `memory`, which is the start of a huge page.
-    start: usize,
+    start_bytes: usize,
     count: usize,
+    count_max: usize,
 }
 
 impl WordTable {
-    pub(crate) fn zeroed(count: usize) -> Self {
-        let bytes = count * WORD_BYTES;
-        let mapped = MmapMut::map_anon(bytes.next_multiple_of(HUGE_PAGE_BYTES) + HUGE_PAGE_BYTES);
+    /// `count` words, with address space for `count_max`. Pages take memory only once they are written.
+    pub(crate) fn zeroed(count: usize, count_max: usize) -> Self {
+        let mapped = MmapMut::map_anon(count_max * WORD_BYTES + HUGE_PAGE_BYTES);
         let memory = mapped.expect("the system has memory, as for any allocation");
         #[cfg(target_os = "linux")]
-        if bytes >= HUGE_PAGE_BYTES {
+        if count * WORD_BYTES >= HUGE_PAGE_BYTES {
             let _small_pages_work_too = memory.advise(memmap2::Advice::HugePage);
         }
-        let start = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
+        let start_bytes = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
         let mut table = Self {
             memory,
-            start,
+            start_bytes,
             count,
+            count_max,
         };
-        // The fault of a huge page would later delay an operation.
-        table.words_mut().fill([0; WORD_BYTES]);
+        table.words_mut()[..count.min(PREFAULTED_WORDS_MAX)].fill([0; WORD_BYTES]);
         table
     }
 
-    /// A copy with `count` words, which are at least as many as before.
-    pub(crate) fn grown(&self, count: usize) -> Self {
-        let mut table = Self::zeroed(count);
-        table.words_mut()[..self.count].copy_from_slice(self.words());
-        table
+    /// Raises a word to at least `value`, and extends the table up to it. Does nothing from `count_max` on.
+    #[inline]
+    pub(crate) fn raise(&mut self, index: usize, value: u32) {
+        if index < self.count_max {
+            self.count = self.count.max(index + 1);
+            let word = &mut self.words_mut()[index];
+            *word = u32::from_ne_bytes(*word).max(value).to_ne_bytes();
+        }
     }
 
     #[inline]
     pub(crate) fn words(&self) -> &[[u8; WORD_BYTES]] {
-        &self.memory[self.start..].as_chunks().0[..self.count]
+        &self.memory[self.start_bytes..].as_chunks().0[..self.count]
     }
 
     #[inline]
-    pub(crate) fn words_mut(&mut self) -> &mut [[u8; WORD_BYTES]] {
-        &mut self.memory[self.start..].as_chunks_mut().0[..self.count]
+    fn words_mut(&mut self) -> &mut [[u8; WORD_BYTES]] {
+        &mut self.memory[self.start_bytes..].as_chunks_mut().0[..self.count]
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = u32> {
@@ -58,7 +64,9 @@ impl WordTable {
 
 impl Clone for WordTable {
     fn clone(&self) -> Self {
-        self.grown(self.count)
+        let mut table = Self::zeroed(self.count, self.count_max);
+        table.words_mut().copy_from_slice(self.words());
+        table
     }
 }
 
@@ -68,10 +76,10 @@ mod tests {
 
     #[test]
     fn a_table_keeps_its_words_when_it_grows() {
-        let mut table = WordTable::zeroed(0).grown(2);
-        table.words_mut()[1] = 7_u32.to_ne_bytes();
-        let large = table.grown(1_000_000).clone();
-        assert_eq!(large.values().take(3).collect::<Vec<_>>(), [0, 7, 0]);
-        assert_eq!(large.words().len(), 1_000_000);
+        let mut table = WordTable::zeroed(1, 4);
+        for (index, value) in [(0, 7), (0, 5), (2, 1), (4, 9)] {
+            table.raise(index, value);
+        }
+        assert_eq!(table.clone().values().collect::<Vec<_>>(), [7, 0, 1]);
     }
 }

@@ -59,7 +59,7 @@ def read(directory: Path) -> list[SavedRun]:
         else:
             runs = [SavedRun("", {}, dict(json.loads((directory / "summary.json").read_text(encoding="utf-8"))))]
     except FileNotFoundError:
-        raise UsageError(f"{directory} holds neither a finished run nor a grid: in place of knee, compare two sweeps of the rate") from None
+        raise UsageError(f"{directory} cannot be compared; allowed are a finished run, and a study with a grid, such as a sweep") from None
     except (OSError, ValueError, TypeError) as error:
         raise UsageError(f"{directory} cannot be read: {error}") from None
     if not any(run.counts for run in runs):

@@ -1,6 +1,6 @@
 //! `batchkv-client run-store`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
 //!
-//! - Each line of the input names a signal for all of the store's processes. At the input's end they are stopped.
+//! - Each line of the input names a signal for all of the store's processes. At its end they are stopped, and their files removed.
 //!   The line [`CHECK`] instead makes it a failure if the store no longer answers.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
@@ -18,7 +18,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context;
-use batchkv_targets::StoreAddress;
+use batchkv_security::Credentials;
+use batchkv_targets::{StoreAddress, Target};
 use batchkv_telemetry::{Descendants, Sampler, Series, csv_table};
 use nix::sys::signal::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -78,7 +79,9 @@ async fn watch(
 ) -> anyhow::Result<ExitCode> {
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let readiness = readiness::wait(&args.target, args.ready_secs, notify);
+    let target =
+        Target::new(&args.target, &[], Credentials::default()).map_err(anyhow::Error::msg)?;
+    let readiness = readiness::wait(&target, args.ready_secs, notify);
     tokio::pin!(readiness);
     let mut is_ready = false;
     loop {
@@ -99,7 +102,7 @@ async fn watch(
             () = signals.next() => Signal::SIGTERM,
             name = input.recv() => match name {
                 Some(name) if name == CHECK => {
-                    readiness::check_again(&args.target).await?;
+                    readiness::check_again(&target).await?;
                     continue;
                 }
                 Some(name) => format!("SIG{name}").parse().with_context(|| format!("{name:?} is no signal"))?,
