@@ -94,7 +94,7 @@ pub(crate) struct RunStoreArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) resources_file: PathBuf,
     /// Removed at the input's end, because the launcher may be gone then
-    #[arg(long, value_name = "DIR", value_parser = scratch)]
+    #[arg(long, value_name = "DIR")]
     pub(crate) scratch: PathBuf,
     /// The store's program and its arguments
     #[arg(last = true, required = true)]
@@ -140,14 +140,6 @@ pub(crate) struct WithHosts<T: clap::Args> {
 fn value_sizes(text: &str) -> Result<ValueSizes, SpecError> {
     let length = bytes(1, VALUE_BYTES_MAX.into());
     ValueSizes::read(text, |text| length(text).ok()?.try_into().ok())
-}
-
-/// Only the launcher's own directories are removed.
-fn scratch(text: &str) -> Result<PathBuf, &'static str> {
-    match text.strip_prefix("/tmp/batchkv-store-") {
-        Some(name) if !name.contains('/') => Ok(text.into()),
-        _ => Err("allowed is /tmp/batchkv-store-NAME"),
-    }
 }
 
 fn property(text: &str) -> Result<(String, String), &'static str> {

@@ -17,9 +17,8 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Context;
-use batchkv_security::Credentials;
-use batchkv_targets::{StoreAddress, Target};
+use anyhow::{Context, ensure};
+use batchkv_targets::StoreAddress;
 use batchkv_telemetry::{Descendants, Sampler, Series, csv_table};
 use nix::sys::signal::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -36,6 +35,8 @@ const READY: &str = "batchkv-answer ready";
 const SUSPENDED: &str = "batchkv-answer suspended";
 const NOTICE: &str = "batchkv notice: ";
 const CHECK: &str = "CHECK";
+/// Begins the launcher's directories. No other is ever removed.
+const SCRATCH: &str = "/tmp/batchkv-store-";
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
 
@@ -48,6 +49,11 @@ pub(crate) async fn run_store(args: &RunStoreArgs) -> ExitCode {
 }
 
 async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
+    let scratch = args.scratch.to_string_lossy();
+    let is_own = scratch
+        .strip_prefix(SCRATCH)
+        .is_some_and(|name| !name.contains('/'));
+    ensure!(is_own, "--scratch is {scratch}; allowed is {SCRATCH}NAME");
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let path = &args.resources_file;
     let resources = ResourcesFile::create(path, &args.target);
@@ -79,9 +85,7 @@ async fn watch(
 ) -> anyhow::Result<ExitCode> {
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let target =
-        Target::new(&args.target, &[], Credentials::default()).map_err(anyhow::Error::msg)?;
-    let readiness = readiness::wait(&target, args.ready_secs, notify);
+    let readiness = readiness::wait(&args.target, args.ready_secs, notify);
     tokio::pin!(readiness);
     let mut is_ready = false;
     loop {
@@ -102,7 +106,7 @@ async fn watch(
             () = signals.next() => Signal::SIGTERM,
             name = input.recv() => match name {
                 Some(name) if name == CHECK => {
-                    readiness::check_again(&target).await?;
+                    readiness::check_again(&args.target).await?;
                     continue;
                 }
                 Some(name) => format!("SIG{name}").parse().with_context(|| format!("{name:?} is no signal"))?,

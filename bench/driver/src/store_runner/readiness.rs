@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use batchkv_targets::{Fault, Target};
+use batchkv_security::Credentials;
+use batchkv_targets::{Fault, StoreAddress, Target};
 use batchkv_telemetry::Descendants;
 use tokio::time::{sleep, timeout};
 
@@ -18,21 +19,26 @@ const CURE: &str = "make it listen on the {address} and {port} of its command";
 
 /// # Errors
 /// When the store has not answered within `limit_secs`.
-pub(super) async fn wait(target: &Target, limit_secs: u32, notify: fn(&str)) -> anyhow::Result<()> {
+pub(super) async fn wait(
+    address: &StoreAddress,
+    limit_secs: u32,
+    notify: fn(&str),
+) -> anyhow::Result<()> {
+    let target = target(address)?;
     let began = Instant::now();
     let mut has_notified = false;
     while let Err(fault) = target.check().await {
         if began.elapsed().as_secs() >= limit_secs.into() {
             bail!(
-                "the store did not answer at {target} within {limit_secs} s (ready-secs): {}",
-                cause(target, &fault)?
+                "the store did not answer at {address} within {limit_secs} s (ready-secs): {}",
+                cause(address, &fault)?
             );
         }
         if began.elapsed() > NOTICE_TIME && !has_notified {
             has_notified = true;
             notify(&format!(
-                "waiting up to {limit_secs} s for {target}: {}",
-                cause(target, &fault)?
+                "waiting up to {limit_secs} s for {address}: {}",
+                cause(address, &fault)?
             ));
         }
         sleep(RETRY_PAUSE).await;
@@ -47,18 +53,22 @@ pub(super) async fn wait(target: &Target, limit_secs: u32, notify: fn(&str)) -> 
 }
 
 /// # Errors
-/// When the store does not answer any more. The `target` of [`wait`] knows the commands that the store ignores.
-pub(super) async fn check_again(target: &Target) -> anyhow::Result<()> {
-    match timeout(CHECK_TIME, target.check()).await {
+/// When the store does not answer any more.
+pub(super) async fn check_again(address: &StoreAddress) -> anyhow::Result<()> {
+    match timeout(CHECK_TIME, target(address)?.check()).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(fault)) => bail!("the store no longer answers at {target}: {fault}"),
-        Err(_) => bail!("the store hangs: it did not answer at {target} within {CHECK_TIME:?}"),
+        Ok(Err(fault)) => bail!("the store no longer answers at {address}: {fault}"),
+        Err(_) => bail!("the store hangs: it did not answer at {address} within {CHECK_TIME:?}"),
     }
 }
 
-fn cause(target: &Target, fault: &Fault) -> anyhow::Result<String> {
+fn target(address: &StoreAddress) -> anyhow::Result<Target> {
+    Target::new(address, &[], Credentials::default()).map_err(anyhow::Error::msg)
+}
+
+fn cause(address: &StoreAddress, fault: &Fault) -> anyhow::Result<String> {
     let listeners = listeners::of(&Descendants::now()?.ids);
-    let url = target.to_string();
+    let url = address.to_string();
     let is_meant = |it: &std::net::SocketAddr| {
         url.ends_with(&format!("/{it}"))
             || (it.ip().is_unspecified() && url.ends_with(&format!(":{}", it.port())))
