@@ -17,16 +17,24 @@ struct Counting;
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     static LIVE_BYTES: Cell<i64> = const { Cell::new(0) };
+    static LIVE_HISTOGRAMS: Cell<i64> = const { Cell::new(0) };
 }
+
+/// The size of a histogram of totals. These are counted apart: a second gets that of a kind only with its first answer.
+const HISTOGRAM_BYTES: i64 = 31 * 1024 * 8;
 
 fn count(allocations: u64, bytes: i64) {
     // A thread that ends has no counts any more.
     let _ = ALLOCATIONS.try_with(|count| count.set(count.get() + allocations));
-    let _ = LIVE_BYTES.try_with(|live| live.set(live.get() + bytes));
+    if bytes.abs() == HISTOGRAM_BYTES {
+        let _ = LIVE_HISTOGRAMS.try_with(|live| live.set(live.get() + bytes.signum()));
+    } else {
+        let _ = LIVE_BYTES.try_with(|live| live.set(live.get() + bytes));
+    }
 }
 
 // SAFETY: every call goes to the system's allocator with the caller's own arguments; counting touches
-// two cells of the thread, which allocate nothing.
+// only cells of the thread, which allocate nothing.
 #[allow(unsafe_code, reason = "an allocator cannot be written without")]
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -93,6 +101,9 @@ fn batches_allocate_nothing() {
         until_ops(&mut reports, 300_000).await;
         let (allocations, live_bytes) = (ALLOCATIONS.get(), LIVE_BYTES.get());
         let (ops, seconds) = until_ops(&mut reports, 1_000_000).await;
+        // The open second has the total and the service, and may have reads and updates.
+        let histograms = LIVE_HISTOGRAMS.get();
+        assert!((2..=4).contains(&histograms), "{histograms} histograms");
         // However many seconds it takes, each has histograms of its own.
         let of_batches = (ALLOCATIONS.get() - allocations).saturating_sub(seconds * SECOND_MAX);
         let per_million = of_batches * 1_000_000 / ops;
