@@ -30,6 +30,9 @@ def make(directory: Path) -> Page:
     points = [_point(point, side, name) for point in data["points"] for side, name in names.items()]
     count = len(data["points"])
     mean = f" Each ratio is the geometric mean of {count} points." if count > 1 else ""
+    images = _draw_grids(points, directory) if count > 1 else [_draw_percentiles(points, directory)]
+    if knees := data.get("knees"):
+        images.insert(0, _draw_knees({names[side]: knee for side, knee in knees.items()}, directory))
     return Page(
         kind="study",
         store="",
@@ -41,7 +44,7 @@ def make(directory: Path) -> Page:
         sentences=[f"{names['A']}. {names['B']}.{mean}"],
         reasons=[],
         figures=ratio_figures(data["ratios"]),
-        images=_draw_grids(points, directory) if count > 1 else [_draw_percentiles(points, directory)],
+        images=images,
         tables=page.filled([_differences(data["differences"]), _results(data["points"])]),
         facts=list(data["sides"].items()),
         command=data["command"],
@@ -88,6 +91,27 @@ def _draw_percentiles(sides: list[Point], directory: Path) -> Image:
     legend_below(figure)
     save(figure, directory / "latency")
     return page.image(directory, "latency", "Latency by percentile", "The legend has each side's throughput.")
+
+
+def _draw_knees(knees: dict[str, dict], directory: Path) -> Image:
+    figure, axes = new_axes()
+    shown_us: list[float] = []
+    for index, (name, knee) in enumerate(knees.items()):
+        colour, marker = curves.look(index)
+        rates, micros = zip(*knee["curve"])
+        label = f"{name}, {knee['percentile'].replace('p999', 'p99.9')}"
+        axes.plot(rates, [latency * US_TO_MS for latency in micros], color=colour, marker=marker, label=label)
+        axes.axhline(knee["limit_us"] * US_TO_MS, color="grey", linestyle=":")
+        shown_us += [*micros, knee["limit_us"]]
+    axes.set_xlim(left=0)
+    axes.xaxis.set_major_formatter(lambda rate, _: ops_text(rate))
+    axes.locator_params(axis="x", nbins=5)
+    axes.set_xlabel("throughput (ops/s)")
+    axes.set_ylabel("latency (ms)")
+    curves.scale_milliseconds(axes.yaxis, shown_us)
+    legend_below(figure)
+    save(figure, directory / "knee")
+    return page.image(directory, "knee", "Latency over throughput", "The dotted line is the limit.")
 
 
 def _differences(differences: list[dict]) -> page.Table:

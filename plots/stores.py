@@ -17,19 +17,19 @@ from plots.units import many, ms_text, ops_text
 TITLES = {"single": "Single servers", "replicated": "Replicated stores", "stores": "Stores"}
 # The unit of the bars, unless the study had events.
 RATE_UNIT = "ops/s"
-COMMANDS = {"flags": "first member", "client": "client", "reason": "reason for the flags"}
+COMMANDS = {"flags": "first member", "client": "run", "reason": "reason for the flags"}
 # Columns that the page shows below another one.
 DETAILS = {"store": "version", "ops/s": "lowest, highest", "in flight": "runs", "form": "unequal"}
 DETAILS |= {"p50, ms": "service p50, ms", "p99, ms": "service p99, ms"}
 SHARED_MACHINE = "The stores and the client shared one machine, so the client's CPU time also limits each store."
 FIGURES_NOTE = "Medians, with the lowest and highest rate. Below a latency stands its time on the wire and in the store. Each configuration is followed by the differences that no flag removes."
 METHOD = [
-    "Each run starts its store anew, with all files in memory, and loads the records first. The stores take turns. "
+    "Each run starts its store anew, the known ones with all files in memory, and loads the records first. The stores take turns. "
     "Figures are medians. Trials choose a store's configuration, and are not among its runs.",
     "An operation's latency runs from its start to its answer, so it includes the wait for its batch. "
     "Service is its time on the wire and in the store. "
     "In flight is the measured mean of operations that were generated and not yet answered.",
-    "Store CPU is the user and kernel time of all members and sentinels. "
+    "Store CPU is the user and kernel time of all members. "
     "For other protocols than batchkv's own, client CPU includes the translation of each batch.",
 ]
 

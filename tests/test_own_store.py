@@ -17,6 +17,7 @@ from test_deployments import hottest, needs_root, rules
 from test_target_refusals import MEMCACHED, REDIS, client, store
 
 from bench.launcher.preflight import local_ports
+from bench.launcher.study import saved_results
 
 MISSING = [name for name in ("go", "redis-server", "memcached", "etcd") if not shutil.which(name)]
 pytestmark = [pytest.mark.full, pytest.mark.skipif(bool(MISSING), reason=f"not installed: {MISSING}")]
@@ -117,6 +118,15 @@ def test_a_known_store_needs_no_file(name: str, real: Launcher) -> None:
     assert [server["settings"]["store"].split()[0].lower() for server in summary["per_server"]] == [name.split("-")[0]] * 2
 
 
+@pytest.mark.loaded_cluster
+@pytest.mark.parametrize("name", ["redis-replicated", "etcd-replicated", "batchkv-resp-replicated"])
+def test_an_event_finds_a_follower_of_a_replicated_store(name: str, real: Launcher) -> None:
+    summary = summary_of(real, "--store", name, *LOCAL, *BY_TIME, "--event", "0s pause follower 0.1s")
+    assert [event["took"] for event in summary["events"]] == [True]
+    assert [node["role"] for node in summary["nodes"]] == ["server"] * 3 + ["client"]
+    assert ("wait=1" in summary["flags"]["target-options"]) == (name == "redis-replicated")
+
+
 @pytest.mark.parametrize(
     ("script", "ready_secs", "words"),
     [
@@ -207,6 +217,17 @@ def test_a_list_of_addresses_means_failover_unless_it_is_sharded(tmp_path: Path)
         client(f"{line} --shards --output {tmp_path}")
     servers = json.loads((tmp_path / "summary.json").read_text())["per_server"]
     assert [round(server["share"], 1) for server in servers] == [0.5, 0.5]
+
+
+def test_stores_takes_descriptions_and_shows_why_one_failed(real: Launcher, tmp_path: Path) -> None:
+    example(tmp_path)
+    described(tmp_path, "echo last words {port}; exit 3")
+    own = ("--studies", tmp_path, "--bin-dir", real.programs, "--rounds", "1", "--no-trials")
+    command = [CHECKOUT / "run-study.sh", "stores", "redis", "store.toml", "mine.toml", *own, "--", *LOAD, *BY_COUNT]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    assert done.returncode == 1 and "last words" in done.stdout, done.stdout + done.stderr
+    assert "| store.toml | go-map (build " in done.stdout
+    assert {run.point["store"] for run in saved_results.read(tmp_path / "stores")} == {"redis", "go-map"}
 
 
 def test_a_sweep_over_stores_takes_more_repetitions_and_is_compared(real: Launcher, tmp_path: Path) -> None:

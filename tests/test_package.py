@@ -9,6 +9,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 import zipfile
 from collections.abc import Callable, Iterator
@@ -20,7 +21,6 @@ import test_ssh
 from documents import readme_commands
 from source_trees import VERSION, commit_all, copy_checkout, output_of, side_build
 from support import BY_COUNT
-from test_own_store import example
 from user_shell import (
     FEW_RECORDS,
     check_grid,
@@ -138,11 +138,14 @@ def test_a_run_copies_the_programs_to_its_nodes(user: User, nodes: Callable[[int
 
 @pytest.mark.skipif(not shutil.which("go"), reason="go is missing: apt-get install golang-go")
 def test_the_users_store_is_measured_and_compared(user: User) -> None:
-    example(user.directory)
-    for logs, store in (("a", "batchkv-resp"), ("b", "store.toml")):
+    user.batchkv("example")
+    subprocess.run(["go", "build", "-o", "server", "main.go"], cwd=user.directory / "examples/go-store", check=True)
+    for logs, store in (("a", "batchkv-resp"), ("b", "examples/go-store/store.toml")):
         user.batchkv("run", 2, 1, "--local", "--no-plots", "--store", store, "--logs", logs, *BY_COUNT, *FEW_RECORDS)
     assert "B has go-map" in user.batchkv("study", "compare", "a/latest", "b/latest")
     assert "report.html" in user.batchkv("report", "studies/compare")
+    stores = ("batchkv", "examples/go-store/store.toml")
+    assert "| go-map (build" in user.batchkv("study", "stores", *stores, "--rounds", 1, "--no-trials", "--", *BY_COUNT, *FEW_RECORDS)
 
 
 def test_a_study_and_its_report(user: User) -> None:
@@ -186,7 +189,7 @@ def test_a_refusal_says_why_and_writes_nothing(line: str, message: str, user: Us
     assert set(user.directory.iterdir()) == before
 
 
-@pytest.mark.parametrize("command", ["", "run", "study", "study compare", "study stores", "report"])
+@pytest.mark.parametrize("command", ["", "run", "study", "study compare", "study stores", "report", "example"])
 def test_help_names_the_installed_commands(command: str, user: User) -> None:
     for flag in ("-h", "--help"):
         text = user.batchkv(*command.split(), flag)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import csv
 import json
+import os
+import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -24,13 +25,9 @@ SHORT = ("--records", "2000", "--tasks", "4", "--batch-size", "64", "--secs", "1
 RARE_WRITES = ("--warmup-secs", "1", "--records", "50000", "--rate", "5000", "--mix", "update=1", "--chooser", "uniform")
 CHECKS = ("--workload", "A", "--audit", "--check-linearizability", "1")
 # Sentinels that split their votes wait two minutes. So only the third one gets a quorum that it can reach; the others still vote.
-WITH_ONE_CANDIDATE = """
-import sys, types
-from bench.launcher.study import main, servers
-assert "{first} 2" in servers.SENTINEL
-texts = [servers.SENTINEL.replace("{first} 2", "{first} " + quorum) for quorum in "992"]
-servers.SENTINEL = types.SimpleNamespace(format=lambda **values: texts.pop(0).format(**values))
-sys.exit(main.main(sys.argv[1:]))
+WITH_ONE_CANDIDATE = f"""#!/bin/sh
+case $2$PWD in --sentinel*-node[01]) sed -i '/ monitor /s/2$/9/' "$1" ;; esac
+exec {shutil.which("redis-server")} "$@"
 """
 
 
@@ -45,7 +42,7 @@ def measured(tmp_path: Path, *words: object, code: int = 0) -> dict:
 
 
 # Debian has no packages of the others.
-PACKAGED = [name for name, store in servers.STORES.items() if store.program not in ("valkey-server", "kvrocks")]
+PACKAGED = [name for name, store in servers.STORES.items() if store.program not in ("valkey-server", "kvrocks", "GarnetServer")]
 
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=needs(name)) for name in PACKAGED])
@@ -179,10 +176,13 @@ def test_equal_programs_are_compared_and_stores_have_a_table(tmp_path: Path) -> 
 
 
 @needs("redis")
-def test_the_client_goes_on_when_sentinels_name_another_primary(tmp_path: Path) -> None:
+def test_the_client_goes_on_when_sentinels_name_another_primary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "redis-server").write_text(WITH_ONE_CANDIDATE)
+    (tmp_path / "redis-server").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     words = ("redis-replicated", "--rounds", "1", "--event", "1s kill leader", "--down-after-ms", "500")
     load = (*SHORT, *BY_COUNT, "--operations", "12000", "--rate", "2000", "--mix", "update=1")
-    output_of(sys.executable, "-c", WITH_ONE_CANDIDATE, "stores", "--bin-dir", PROGRAMS, "--studies", tmp_path, *words, "--", *load)
+    output_of(CHECKOUT / "run-study.sh", "stores", "--bin-dir", PROGRAMS, "--studies", tmp_path, *words, "--", *load)
     summary = json.loads((tmp_path / "stores/1-redis-replicated/summary.json").read_text())
     assert summary["audit"]["lost"] == 0
     assert {found["rule"] for found in summary["findings"]} & {"refused", "lost-writes", "failed"} == set()

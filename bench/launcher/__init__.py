@@ -22,6 +22,7 @@
     hardware    a node's memory and link speed
     supervisor  the started programs: their output as events, their logs, their end
     cluster     a replicated cluster: waits until it is complete, and keeps its status
+    replica_set the members of another, replicated store: waits for them, and finds the leader
     events      pure: the faults and changes that a run applies to its servers, their targets and outcomes
     event_runner  executes the events, with one thread for each
     isolation   a network namespace for each server: cuts and slows links

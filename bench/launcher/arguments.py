@@ -14,14 +14,14 @@ from bench.launcher import config_file, events, known_stores, properties, store_
 from bench.launcher.errors import UsageError
 from bench.launcher.events import Event
 from bench.launcher.installation import IS_INSTALLED, RUN_NAME
-from bench.launcher.store_description import StoreDescription
+from bench.launcher.store_description import Replication, StoreDescription
 from bench.launcher.testbeds import TESTBEDS, Testbed
 
 USAGE = usage.FULL
 VALUE_FLAGS = (
     "--servers", "--clients", "--replicas", "--server-args", "--client-args", "--hosts-file", "--ssh-option",
     "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image", "--placement", "--assignment", "--testbed",
-    "--store",
+    "--store", "--down-after-ms",
 )  # fmt: skip
 REPEATABLE = ("--ssh-option", "--event")
 SWITCHES = ("--local", "--tls", "--isolate", "--colocate", "--no-plots", "--details", "--strict", "--fail-on-doubt", "--list-nodes", "--help")
@@ -82,7 +82,13 @@ class Config:
     fail_on_doubt: bool = False
     store: StoreDescription | None = None  # started in place of batchkv's servers
     shards: str | None = None  # the clients' --shards for that store; None until it is decided
-    target: str | None = None  # the URL of a store that runs already; the clients' flags have it too
+    target: str | None = None  # the URL or the --hosts of a store that runs already; the clients' flags have it too
+    down_after_millis: int = known_stores.DOWN_AFTER_MILLIS
+
+    @property
+    def replication(self) -> Replication | None:
+        """That of another store."""
+        return self.store.replication if self.store else None
 
     @property
     def has_namespaces(self) -> bool:
@@ -110,18 +116,19 @@ def parse(argv: list[str]) -> Config:
     testbed = _choice("--testbed", values, tuple(TESTBEDS))
     of_properties, client_args, passed_on = _take_properties(_words("--client-args", values), passed_on)
     client_words = [*client_args, *(word for words in passed_on for word in words)]
-    target = flag_value(client_words, "--target")
+    target = _take_target(client_words, values)
     _check_other_store(store, target, switches | {flag for flag, given in values.items() if any(given)})
     if target is None:
         _refuse("", tuple(client_words), ("--shards",))
     _refuse("--client-args", client_args, RESERVED_CLIENT_FLAGS)
     for flag, *_ in passed_on:
-        _refuse("", (flag,), RESERVED_FLAGS)
+        if not (target and _name(flag) == "hosts"):
+            _refuse("", (flag,), RESERVED_FLAGS)
         if flag in ("--version", "-V"):
             program = "batchkv" if IS_INSTALLED else "target/release/batchkv-server"
             raise UsageError(f"{flag} is no flag of a run: use {program} --version")
     return Config(
-        servers=_count("--servers", values),
+        servers=_servers(store, values),
         clients=_count("--clients", values),
         replicas=_count("--replicas", values),
         server_args=server_args,
@@ -150,6 +157,7 @@ def parse(argv: list[str]) -> Config:
         store=store,
         shards=assignment[0] if store and assignment else None,
         target=target,
+        down_after_millis=_count("--down-after-ms", values) or known_stores.DOWN_AFTER_MILLIS,
     )
 
 
@@ -157,6 +165,8 @@ def _store(values: dict[str, list[str]]) -> StoreDescription | None:
     name = values.get("--store", [known_stores.BATCHKV])[0]
     if name == known_stores.BATCHKV or name in known_stores.KNOWN:
         return known_stores.KNOWN.get(name)
+    if name in known_stores.STORES:
+        raise UsageError(f"only the study stores takes the name {name}: use --replicas 3")
     path = located(Path(name).expanduser())
     if not path.is_file():
         allowed = ", ".join([known_stores.BATCHKV, *known_stores.KNOWN])
@@ -164,12 +174,31 @@ def _store(values: dict[str, list[str]]) -> StoreDescription | None:
     return store_description.read(path)
 
 
-def _check_other_store(store: StoreDescription | None, target: str | None, given: set[str]) -> None:
+def _servers(store: StoreDescription | None, values: dict[str, list[str]]) -> int | None:
+    count = _count("--servers", values)
+    if not (store and store.replication):
+        return count
+    if count not in (None, store.replication.members):
+        raise UsageError(f"--servers is {count}, but {store.name} has {store.replication.members}: leave the count out")
+    return store.replication.members
+
+
+def _take_target(client_words: list[str], values: dict[str, list[str]]) -> str | None:
+    """The address of a running store. Only with `--servers 0`, which this removes, may it be batchkv's --hosts."""
+    target = flag_value(client_words, "--target")
     if target is not None and "://" not in target:
         raise UsageError(f"--target is {target!r}; allowed is a URL like redis://HOST:PORT. YCSB's -target is --rate")
+    if values.get("--servers") == ["0"] and (target := target or flag_value(client_words, "--hosts")):
+        del values["--servers"]
+    return target
+
+
+def _check_other_store(store: StoreDescription | None, target: str | None, given: set[str]) -> None:
+    if "--down-after-ms" in given and not (store and store.replication and store.replication.has_sentinels):
+        raise UsageError("--down-after-ms is for sentinels: leave it out, or use --store redis-replicated")
     for flag in (*OF_BATCHKV, *OF_STARTED_SERVERS):
         if target and flag in given:
-            raise UsageError(f"{flag} is for servers that {RUN_NAME} starts, but --target names a running store: leave one out")
+            raise UsageError(f"{flag} is for servers that {RUN_NAME} starts, but this store runs already: leave one out")
         if store and flag in given and flag in OF_BATCHKV:
             raise UsageError(f"{flag} is for batchkv's servers, not for the store {store.name}: leave one out")
 
@@ -198,7 +227,9 @@ def _take_properties(
         more_files, more_pairs, rest = properties.split(words, are_given)
         files, pairs = files + more_files, pairs + more_pairs
         left += [tuple(rest)] if rest else []
-    return properties.expand(files, pairs, lambda name: located(Path(name).expanduser())), tuple(others), left
+    flags = [*others, *(word for words in left for word in words)]
+    has_target = any(flag_value(flags, name) for name in ("--target", "--hosts"))
+    return properties.expand(files, pairs, lambda name: located(Path(name).expanduser()), has_target), tuple(others), left
 
 
 def flag_value(words: Sequence[str], name: str) -> str | None:

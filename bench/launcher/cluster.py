@@ -45,7 +45,8 @@ class Cluster:
     @staticmethod
     def of(replicas: int, plan: Plan, site: Site, shell: Shell) -> Cluster:
         admin = str(Path(site.binary).with_name(ADMIN_BINARY))
-        return Cluster(shell, admin, plan.hosts, plan.founders, replicas, tuple(client_access(site)))
+        # If the clients use the Redis port, the members know each other by their second addresses.
+        return Cluster(shell, admin, plan.peers or plan.hosts, plan.founders, replicas, tuple(client_access(site)))
 
     def status(self) -> dict:
         """The status from the first server that answers (`batchkv-admin status --json`)."""
@@ -99,14 +100,7 @@ class Cluster:
                 raise LaunchError(
                     f"the cluster was not complete within {WHOLE_SECS} s: {'; '.join(faults)}"
                 )
-            self._wait(supervisor, now + ASK_AGAIN_SECS)
-
-    @staticmethod
-    def _wait(supervisor: Supervisor, until: float) -> None:
-        while event := supervisor.next_event(until):
-            if isinstance(event, Exit):
-                what = f"ended with exit code {event.code} before the cluster was complete"
-                raise supervisor.failure(event.node, what)
+            watch_until(supervisor, now + ASK_AGAIN_SECS)
 
     def _faults(self) -> tuple[list[str], str | None]:
         """The faults, and the moves that are still to be made."""
@@ -115,6 +109,14 @@ class Cluster:
         except LaunchError as error:  # a server does not answer yet
             return [str(error)], None
         return missing(seen[0], self.founders, self.replicas), uneven(seen[0]) or differing(seen)
+
+
+def watch_until(supervisor: Supervisor, until: float) -> None:
+    """Raises a LaunchError if a program ends before this time."""
+    while event := supervisor.next_event(until):
+        if isinstance(event, Exit):
+            what = f"ended with exit code {event.code} before the cluster was complete"
+            raise supervisor.failure(event.node, what)
 
 
 def missing(status: dict, servers: int, replicas: int) -> list[str]:

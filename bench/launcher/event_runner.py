@@ -19,6 +19,7 @@ from bench.launcher.cluster import Cluster
 from bench.launcher.errors import LaunchError
 from bench.launcher.events import Event, Link, Outcome, client_number, find_target, find_transfer, link_name, links
 from bench.launcher.plan import Plan
+from bench.launcher.replica_set import ReplicaSet
 from bench.launcher.shell import SSH_FAILED
 from bench.launcher.signals import postponed
 from bench.launcher.supervisor import Supervisor
@@ -81,6 +82,7 @@ class EventRunner:
         start: Callable[[int], None],
         links: Links | None,
         start_secs: float = 0,
+        replica_set: ReplicaSet | None = None,
     ) -> None:
         """`start_secs` extends the time limit of a restart."""
         self._start_secs = start_secs
@@ -90,6 +92,7 @@ class EventRunner:
         self._supervisor = supervisor
         self._servers = plan.servers
         self._hosts = plan.hosts
+        self._replica_set = replica_set
         self._to_add = iter(range(plan.founders, len(plan.servers)))
         self._cluster = cluster
         self._start_server = start
@@ -216,6 +219,10 @@ class EventRunner:
         act = {"restart": self._start_again, "pause": self._pause, "slow": self._slow, "drain": self._drain}
         act.get(event.action, self._end)(outcome, outcome.server)
 
+    def leader(self) -> int:
+        """The server that the target `leader` stands for now; raises a LaunchError."""
+        return self._find(Event("", 0, "", "leader"))["leader"]
+
     def _find(self, event: Event) -> dict[str, int]:
         """The nodes that an event's targets stand for, by the targets' names."""
         clients = {name: client_number(name) for name in event.targets}
@@ -223,8 +230,11 @@ class EventRunner:
         asks = any(not name.isdigit() and name != "random" for name in names)
         status = self._cluster.status() if self._cluster and asks else None
         up = [n for n, program in enumerate(self._servers) if self._supervisor.runs(program.node)]
+        if self._replica_set and asks:
+            return {name: self._replica_set.find(name, up) for name in names}
         draw = random.Random(f"{self._seed} {event.text}")
-        found = {name: find_target(name, status, self._hosts, up, draw) for name in names}
+        hosts = self._cluster.hosts if self._cluster and asks else self._hosts
+        found = {name: find_target(name, status, hosts, up, draw) for name in names}
         servers = len(self._servers)
         return found | {name: servers + client for name, client in clients.items() if client is not None}
 

@@ -233,6 +233,29 @@ def check_independent(events: Collection[Event]) -> None:
             raise _wrong(event.text, "the servers of --store form no cluster: kill, stop, pause or restart one by its number")
 
 
+def check_of_members(events: Collection[Event], members: int) -> None:
+    """Raises a UsageError for an event that the members of another, replicated store cannot have."""
+    targets = ("leader", "follower", *map(str, range(members)))
+    for event in events:
+        if event.action not in ("kill", "stop", "pause") or event.target not in targets:
+            raise _wrong(event.text, f"this store takes kill, stop, pause, with the targets {', '.join(targets)}")
+
+
+def restarted_servers(events: Collection[Event], servers: int) -> list[int]:
+    """The servers that these events may restart, outside a cluster."""
+    down: list[str] = []
+    restarted: set[int] = set()
+    for event in sorted(events, key=lambda event: event.at_secs):
+        if event.action in ("kill", "stop"):
+            down.append(event.target or "")
+        elif event.action == "restart" and down:
+            target = event.target or down[-1]
+            restarted.update([int(target)] if target.isdigit() else range(servers))
+            if target in down:
+                down.remove(target)
+    return sorted(restarted)
+
+
 def check_pauses(events: Collection[Event]) -> None:
     """Raises a UsageError if a server is paused twice at a time: the first pause to end would end both."""
     pauses = sorted((event for event in events if event.action == "pause"), key=lambda event: event.at_secs)

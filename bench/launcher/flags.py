@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench.launcher.arguments import Config, located
+from bench.launcher.errors import UsageError
 from bench.launcher.plan import flag_value, founding_flags
 from bench.launcher.testbeds import Testbed
 
@@ -14,8 +15,9 @@ from bench.launcher.testbeds import Testbed
 WARMUP_SECS_DEFAULT = 5
 WINDOW_SECS_DEFAULT = 30.0
 SEED_DEFAULT = 1
-# Older clients lack this flag.
+# Older clients lack these flags.
 SHARES_MACHINE = "--shares-machine"
+REFUSE_OVERWRITE = "--refuse-overwrite"
 
 # Asks a program whether it takes these flags.
 Takes = Callable[[tuple[str, ...]], bool]
@@ -40,6 +42,8 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
     if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit", "--cache") for word in of_client):
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
+    if config.store and config.store.options:
+        of_client += ["--target-options", target_options(config.store.options, of_client)]
     if config.target:
         of_client += _located_certificates(of_client)
     if config.testbed:
@@ -51,9 +55,18 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
 
 
+def target_options(own: tuple[str, ...], flags: list[str]) -> str:
+    """A store's own options, on which its name and guarantee depend, and those in the client's flags; raises a UsageError."""
+    given = [option for option in (flag_value(flags, "--target-options") or "").split(",") if option and option not in own]
+    names = {option.partition("=")[0] for option in own}
+    if clashing := [option for option in given if option.partition("=")[0] in names]:
+        raise UsageError(f"--target-options {clashing[0]} would replace {','.join(own)}, which defines this store: leave it out")
+    return ",".join([*own, *given])
+
+
 def _located_certificates(given: list[str]) -> list[str]:
     """The same flags with absolute paths, because a client runs in another directory."""
-    paths = {flag: flag_value(given, flag) for flag in ("--tls-ca", "--tls-cert", "--tls-key")}
+    paths = {flag: flag_value(given, flag) for flag in ("--tls-ca", "--tls-cert", "--tls-key", "--token-file")}
     return [f"{flag}={located(Path(path)).absolute()}" for flag, path in paths.items() if path]
 
 

@@ -8,8 +8,8 @@ import secrets
 import shlex
 import shutil
 from collections import Counter
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
@@ -55,6 +55,7 @@ from bench.launcher.plan import (
     SERVER_BINARY,
     Plan,
     Site,
+    cluster_replicas,
     endpoint,
     make_plan,
     server_ports,
@@ -97,11 +98,13 @@ def run(config: Config, command: str) -> int:
     servers = sum(node.role == "server" for node in nodes)
     founders = servers - events.added(config.events)
     window_secs = flags.window_secs(config)
-    if config.store:
+    if config.replication:
+        events.check_of_members(config.events, servers)
+    elif config.store:
         events.check_independent(config.events)
     links_change = config.has_namespaces or nodes[0].host is not None
     clients = len(nodes) - servers
-    events.check(config.events, founders, config.replicas is not None, window_secs, links_change, clients)
+    events.check(config.events, founders, bool(config.replicas or config.replication), window_secs, links_change, clients)
     # The machines of an experiment have the cores to build everything, and runs of all kinds before them.
     is_local = nodes[0].host is None
     has_resp_port = config.store is not None and SERVER_BINARY in config.store.files
@@ -272,13 +275,13 @@ def prepare_programs(config: Config, servers: int, minimal: bool) -> tuple[Confi
 
 def find_programs(config: Config, minimal: bool) -> Programs:
     """The launcher's own programs, or those of --bin-dir. `minimal`: see `tools.build`."""
-    is_cluster = config.replicas is not None
+    is_cluster = cluster_replicas(config) is not None
     needed = (SERVER_BINARY, CLIENT_BINARY, *([ADMIN_BINARY] if is_cluster or config.tls else []))
     server = CLIENT_BINARY if config.store else SERVER_BINARY
     if not config.bin_dir:
         return Programs(tools.own_programs(needed, minimal), is_cluster, server)
     directory = config.bin_dir.resolve()
-    for name in needed:
+    for name in [CLIENT_BINARY] if config.target else needed:
         if not (directory / name).is_file():
             raise UsageError(f"--bin-dir {config.bin_dir} holds no {name}")
     return Programs(directory, is_cluster, server)
@@ -288,6 +291,11 @@ def assign_flags(config: Config, programs: Programs, servers: int) -> Config:
     """Assigns each flag to the program that takes it, and lets the programs check their flags."""
     server, client = (programs.directory / name for name in (SERVER_BINARY, CLIENT_BINARY))
     if config.store or config.target:
+        is_recent = tools.takes(client, (flags.REFUSE_OVERWRITE,))
+        if config.store and not is_recent:
+            raise UsageError(f"{client} is too old to start the store {config.store.name}: use today's programs")
+        if config.target and is_recent:
+            config = replace(config, client_args=(*config.client_args, flags.REFUSE_OVERWRITE))
         assigned = flags.assign(config, client_takes=lambda _: True, server_takes=lambda _: False)
         unknown_flags.check(client, flags.client_flags(assigned))
         return assigned
@@ -320,6 +328,15 @@ def start_and_watch(
     config: Config, programs: Programs, shells: list[Shell], sites: list[Site], record: Record
 ) -> list[NodeFailed]:
     """Runs the benchmark and returns the nodes that failed. Leaves no process running."""
+    with prepared_session(config, programs, shells, sites, record) as session:
+        announce(config, session.plan, record.run_dir)
+        status_line.enter(Step.SERVERS)
+        return session.run()
+
+
+@contextmanager
+def prepared_session(config: Config, programs: Programs, shells: list[Shell], sites: list[Site], record: Record) -> Iterator[Session]:
+    """A session whose nodes have their namespaces, files and ports during the block."""
     servers = sum(site.node.role == "server" for site in sites)
     links: Links | None = None
     placed = placement.decide(config, programs.directory, dict(zip(shells[:servers], sites)))
@@ -347,9 +364,9 @@ def start_and_watch(
             connections = Connections(hosts, config.replicas is not None, barrier_port)
             changeable = node_links.changeable(shells[: linked(config, servers)], connections, config.events)
             links = undone_at_the_end.enter_context(changeable)
-        announce(config, plan, record.run_dir)
-        status_line.enter(Step.SERVERS)
-        return Session(config, shells, sites, plan, record, links).run()
+        if record.store:
+            record.store["first_server"] = shlex.join(plan.servers[0].store_command)
+        yield Session(config, shells, sites, plan, record, links)
 
 
 def keep_deployment(config: Config, placed: Placement, run_dir: Path) -> None:

@@ -35,7 +35,7 @@ class Placement:
 
 def decide(config: Config, programs: Path, servers: dict[Shell, Site]) -> Placement:
     """The placement for these servers. Raises a UsageError if their data directories contradict each other or the flags."""
-    if config.replicas is not None or len(servers) <= 1:
+    if config.replicas is not None or config.replication or len(servers) <= 1:
         return Placement(None)
     if config.store and config.shards:
         return Placement("given", config.shards)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bench.launcher.arguments import Config
 from bench.launcher.arguments import flag_value as flag_value
-from bench.launcher.events import added
+from bench.launcher.events import added, restarted_servers
+from bench.launcher.known_stores import SENTINEL
 from bench.launcher.nodes import Node
-from bench.launcher.store_description import StoreDescription
+from bench.launcher.store_description import Replication, StoreDescription
 
 SERVER_PORT = 8080
 SERVER_BINARY = "batchkv-server"
@@ -19,6 +20,8 @@ ADMIN_BINARY = "batchkv-admin"
 FOUNDING_FLAGS = ("--partitions",)
 # The flag for the directory of a server's records.
 DATA_FLAG = "--data-dir"
+# A sentinel needs a file that it can rewrite. $0 is the program, and $1 the file's text.
+START_SENTINEL = 'printf %s "$1" >sentinel.conf && exec "$0" sentinel.conf --sentinel'
 
 
 @dataclass(frozen=True)
@@ -47,6 +50,11 @@ class Program:
     restarts: int = 0  # how many programs its node had before in this role
     runs_store: bool = False  # whether it is `batchkv-client run-store`, which runs another store's server
 
+    @property
+    def store_command(self) -> tuple[str, ...]:
+        """The command of that server."""
+        return self.command[self.command.index("--") + 1 :]
+
 
 @dataclass(frozen=True)
 class Plan:
@@ -54,6 +62,8 @@ class Plan:
     clients: tuple[Program, ...]
     hosts: tuple[str, ...]  # the address of each server
     founders: int  # servers that run from the start; the others join later
+    peers: tuple[str, ...] = ()  # the second address of each member of another, replicated store
+    sentinels: tuple[Program, ...] = ()
 
 
 def server_ports(addresses: list[str], port: int | None) -> list[int]:
@@ -74,6 +84,10 @@ def make_plan(config: Config, sites: list[Site], ports: list[int], barrier_port:
     hosts = [endpoint(site.address, port) for site, port in zip(server_sites, ports, strict=True)]
     founders = len(hosts) - added(config.events)
     barrier = endpoint(client_sites[0].address, barrier_port)
+    servers_flags = _servers_flags(config, hosts[:founders], server_sites)
+    clients = tuple(_client(config, site, servers_flags, barrier, index, len(client_sites)) for index, site in enumerate(client_sites))
+    if config.store and config.replication:
+        return replace(_replicated_plan(config, config.store, config.replication, server_sites, hosts), clients=clients)
     return Plan(
         servers=tuple(
             _server(config, site, hosts[:founders], index)
@@ -81,13 +95,17 @@ def make_plan(config: Config, sites: list[Site], ports: list[int], barrier_port:
             else restarted(config, site, hosts, index, restarts=0)
             for index, site in enumerate(server_sites)
         ),
-        clients=tuple(
-            _client(config, site, _servers_flags(config, hosts[:founders], server_sites), barrier, index, len(client_sites))
-            for index, site in enumerate(client_sites)
-        ),
+        clients=clients,
         hosts=tuple(hosts),
         founders=founders,
     )
+
+
+def cluster_replicas(config: Config) -> int | None:
+    """The replicas of a batchkv cluster, also of one that is measured by its Redis port."""
+    if config.store and config.replication and SERVER_BINARY in config.store.files:
+        return config.replication.members
+    return config.replicas
 
 
 def founding_flags(config: Config) -> tuple[str, ...]:
@@ -146,7 +164,8 @@ def restarted(config: Config, site: Site, hosts: list[str], index: int, restarts
 
 def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: int = 0) -> Program:
     if config.store:
-        return _store_server(config.store, config.server_args, site, hosts[index], restarts)
+        values = _placeholders(config, site, hosts[index], [site])
+        return _store_server(config.store, config.server_args, site, values, restarts)
     listen = ["--listen", hosts[index]]
     if config.replicas is None:
         place = ["--server-index", str(index), "--servers", str(len(hosts))]
@@ -156,19 +175,46 @@ def _server(config: Config, site: Site, hosts: list[str], index: int, restarts: 
     return _program(site, [*joining_args(config.server_args, hosts[:1]), *listen], restarts)
 
 
-def _store_server(store: StoreDescription, server_args: Sequence[str], site: Site, host: str, restarts: int) -> Program:
-    """A server of another store. `server_args` follow its command, except that --threads sets that placeholder."""
-    values = {
+def _peer_host(site: Site) -> str:
+    return endpoint(site.address, site.peer_port or 0)
+
+
+def _placeholders(config: Config, site: Site, host: str, members: list[Site]) -> dict[str, object]:
+    """`members` hold the same records as this server. Only known stores may use the placeholders that list them."""
+    return {
         "address": site.address,
         "port": host.rpartition(":")[2],
         "host": host,
         "peer": site.peer_port,
-        "peer_host": endpoint(site.address, site.peer_port or 0),
+        "peer_host": _peer_host(site),
         "dir": f"{site.store_directory}/data",
-        "threads": flag_value(server_args, "--threads") or site.threads,
+        "threads": flag_value(config.server_args, "--threads") or site.threads,
         "index": site.node.index,
+        "peers": ",".join(map(_peer_host, members)),
+        "urls": ",".join(f"m{member.node.index}=http://{_peer_host(member)}" for member in members),
     }
-    command = [*site.wrapper, site.binary, "run-store", "--target", f"{store.protocol}://{host}", "--ready-secs", str(store.ready_secs)]
+
+
+def _replicated_plan(config: Config, store: StoreDescription, replication: Replication, sites: list[Site], hosts: list[str]) -> Plan:
+    """Without the clients."""
+    first = {"first_address": sites[0].address, "first_port": hosts[0].rpartition(":")[2]}
+    follower = replace(store, command=(*store.command, *replication.follower))
+    servers: list[Program] = []
+    sentinels = []
+    for site, host in zip(sites, hosts):
+        values = _placeholders(config, site, host, sites) | first
+        servers.append(_store_server(follower if servers else store, config.server_args, site, values, restarts=0))
+        if replication.has_sentinels:
+            text = SENTINEL.format(**values, down_after_millis=config.down_after_millis)
+            command = (*site.wrapper, "sh", "-c", START_SENTINEL, store.command[0], text)
+            sentinels.append(Program(replace(site.node, role="sentinel"), site.store_directory, command))
+    return Plan(tuple(servers), (), tuple(hosts), len(hosts), tuple(map(_peer_host, sites)), tuple(sentinels))
+
+
+def _store_server(store: StoreDescription, server_args: Sequence[str], site: Site, values: dict[str, object], restarts: int) -> Program:
+    """A server of another store. `server_args` follow its command, except that --threads sets that placeholder."""
+    url = f"{store.protocol}://{values['host']}"
+    command = [*site.wrapper, site.binary, "run-store", "--target", url, "--ready-secs", str(store.ready_secs)]
     command += ["--scratch", site.store_directory]
     command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv", "--", *store.words(values)]
     command += without_flags(server_args, ["--threads"]) if store.uses("threads") else server_args
@@ -178,18 +224,22 @@ def _store_server(store: StoreDescription, server_args: Sequence[str], site: Sit
 def _servers_flags(config: Config, hosts: list[str], servers: list[Site]) -> list[str]:
     """The flags that lead a client to the run's servers."""
     if config.target:
-        return ["--refuse-overwrite"]
+        return []
     if not config.store:
         return ["--hosts", ",".join(hosts)]
-    flags = ["--target", f"{config.store.protocol}://{','.join(hosts)}", f"--store-name={config.store.name}"]
-    flags += ["--store-machines", ",".join(str(site.boot_id) for site in servers)]
+    flags = [f"--store-name={config.store.name}", "--store-machines", ",".join(str(site.boot_id) for site in servers)]
+    if config.replication:  # the session adds --target, once it knows the leader
+        return flags
+    flags += target_flags(config.store, hosts)
     if len(hosts) > 1:
         flags += ["--shards", config.shards or config.placement]
-    if any(event.action == "restart" for event in config.events):
-        targets = {event.target or "" for event in config.events if event.action in ("kill", "stop")}
-        shards = map(str, range(len(hosts))) if "random" in targets else sorted(targets)
-        flags += ["--restarted-shards", ",".join(shards)]
+    if shards := restarted_servers(config.events, len(hosts)):
+        flags += ["--restarted-shards", ",".join(map(str, shards))]
     return flags
+
+
+def target_flags(store: StoreDescription, hosts: Sequence[str]) -> list[str]:
+    return ["--target", f"{store.protocol}://{','.join(hosts)}"]
 
 
 def _threads(site: Site, flags: Sequence[str]) -> list[str]:

@@ -25,6 +25,13 @@ ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 PRIVATE_KEY = re.compile(r"[._-]|pass|secret|token|credential|auth|key|url|uri|host|^db$", re.IGNORECASE)
 # Properties of the load whose keys look private.
 PUBLIC_KEYS = ("batch.size", "keyprefix", "zipfian_const", "zipfian_constant", "zipfian.constant")
+TLS_FILE_KEYS = ("redis.tls_ca", "redis.tls_cert", "redis.tls_key", "etcd.cacert_file", "etcd.cert_file", "etcd.key_file")
+# The properties that the client applies to its --target, or refuses. None is a secret.
+BINDING_KEYS = (
+    *TLS_FILE_KEYS, "redis.pool_size", "redis.datatype", "redis.network", "redis.mode", "redis.cluster", "redis.read_only",
+    "redis.route_by_latency", "redis.route_randomly", "redis.tls_insecure_skip_verify", "memcached.protocol",
+    "memcached.objectExpirationTime", "etcd.serializable_reads",
+)  # fmt: skip
 STORE_KEYS = ("db", "redis.host", "redis.port", "redis.addr", "memcached.hosts", "etcd.endpoints")
 # Flags of YCSB and go-ycsb that are short for a property. Without properties, -threads and -target are the client's own.
 SHORT_FLAGS = {
@@ -68,14 +75,20 @@ def split(words: Sequence[str], has_properties: bool = False) -> tuple[list[str]
     return files, pairs, others
 
 
-def expand(files: list[str], pairs: list[str], locate: Callable[[str], Path]) -> tuple[str, ...]:
-    """The `-p` words of all properties. Later files win, and single properties win over all files."""
-    refuse_stores(pairs)
+def expand(files: list[str], pairs: list[str], locate: Callable[[str], Path], has_target: bool = False) -> tuple[str, ...]:
+    """The `-p` words of all properties. Later files win, and single properties win over all files.
+
+    `has_target` says that a flag names a running store. That replaces a binding's address, but its other settings count.
+    """
+    if not has_target:
+        refuse_stores(pairs)
     found = read(files, pairs, locate)
+    found |= {key: str(locate(found[key].strip()).absolute()) for key in TLS_FILE_KEYS if has_target and found.get(key, "").strip()}
+    public = (*PUBLIC_KEYS, *BINDING_KEYS) if has_target else PUBLIC_KEYS
     # Beside go-ycsb's name of the workload, a client would take the launcher's --threads for go-ycsb's.
     if found.get("workload", "").strip().lower() == "core":
         found["workload"] = "site.ycsb.workloads.CoreWorkload"
-    return tuple(word for key, value in found.items() for word in ("-p", _word(key, value)))
+    return tuple(word for key, value in found.items() for word in ("-p", _word(key, value, public)))
 
 
 def read(files: list[str], pairs: list[str], locate: Callable[[str], Path]) -> dict[str, str]:
@@ -150,7 +163,7 @@ def _unescaped(text: str, line_number: int) -> str:
     return re.sub(r"\\(u[0-9A-Fa-f]{4}|.)", plain, text)
 
 
-def _word(key: str, value: str) -> str:
+def _word(key: str, value: str, public: Sequence[str]) -> str:
     """A word that any shell and locale can carry, and that is no flag. The properties that the client uses are ASCII."""
-    value = "" if PRIVATE_KEY.search(key) and key not in PUBLIC_KEYS else value.strip()
+    value = "" if PRIVATE_KEY.search(key) and key not in public else value.strip()
     return re.sub(r"^-|[^ -~]", "?", f"{key.replace('=', '?')}={value}")

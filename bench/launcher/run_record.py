@@ -59,7 +59,7 @@ class Record:
     outcomes: list[Outcome] = field(default_factory=list)
     # By the name of each node, for the summary.
     hardware: dict[str, object] = field(default_factory=dict)
-    # Of --store, for the summary: its name, its command and its digest.
+    # Of --store, for the summary: its name, its command, its digest, and the first server's command.
     store: dict[str, object] | None = None
 
     def write(self, exit_code: int | None = None) -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 
 from bench.launcher.arguments import Config
 from bench.launcher.cluster import Cluster
@@ -14,7 +16,8 @@ from bench.launcher.event_runner import EventRunner, Links
 from bench.launcher.flags import client_seed
 from bench.launcher.live_view import ClientLines, EventLines
 from bench.launcher.nodes import Node
-from bench.launcher.plan import Plan, Program, Site, restarted
+from bench.launcher.plan import Plan, Program, Site, cluster_replicas, restarted, target_flags
+from bench.launcher.replica_set import ReplicaSet
 from bench.launcher.run_record import Record
 from bench.launcher.scripts import STORE_CHECK, STORE_NOTICE
 from bench.launcher.shell import Shell
@@ -49,15 +52,18 @@ class Session:
         links: Links | None,
     ) -> None:
         self._config = config
-        self._plan = plan
+        self.plan = plan
         self._record = record
-        self._shell_of = {shell.node: shell for shell in shells}
+        self._shell_of = {shell.node.index: shell for shell in shells}
         self._site_of = {site.node: site for site in sites}
         self._restarts: Counter[int] = Counter()
         self._supervisor = Supervisor(record.run_dir)
         self._cluster: Cluster | None = None
-        if config.replicas is not None:
-            self._cluster = Cluster.of(config.replicas, plan, sites[0], shells[0])
+        self._replica_set: ReplicaSet | None = None
+        if replicas := cluster_replicas(config):
+            self._cluster = Cluster.of(replicas, plan, sites[0], shells[0])
+        elif config.store and config.replication:
+            self._replica_set = ReplicaSet(config.store.protocol, plan.hosts, plan.peers if plan.sentinels else ())
         self._event_lines = EventLines(advises_replicas=not (self._cluster or config.store))
         self._runner = EventRunner(
             config.events,
@@ -68,18 +74,26 @@ class Session:
             self._start_server,
             links,
             config.store.ready_secs if config.store else 0,
+            self._replica_set,
         )
 
     def run(self) -> list[NodeFailed]:
         """Executes the session and returns the nodes that failed."""
-        try:
-            self._start_servers()
-            for program in self._plan.clients:
-                self._start(program)
+        with self.serving():
+            address = self.address_flags() if self._config.replication else []
+            for program in self.plan.clients:
+                self._start(replace(program, command=(*program.command, *address)))
             failures = self._watch()
             self._runner.finish()
             self._keep_end()
             return self._stop_servers(failures)
+
+    @contextmanager
+    def serving(self) -> Iterator[Supervisor]:
+        """Starts the servers, and ends all programs after the block."""
+        try:
+            self._start_servers()
+            yield self._supervisor
         finally:
             self._runner.finish(give_up=True)
             self._supervisor.stop_all()
@@ -88,28 +102,46 @@ class Session:
                 warn(fault)
             self._keep_events()
 
+    def leader(self) -> int:
+        """The number of the leading server, 0 without replicas; raises a LaunchError."""
+        return self._runner.leader() if self._cluster or self._replica_set else 0
+
+    def address_flags(self) -> list[str]:
+        """The flags that lead a client to the servers. The leader comes first, so that no follower forwards the operations."""
+        hosts = list(self.plan.peers if self.plan.sentinels else self.plan.hosts)
+        hosts.insert(0, hosts.pop(self.leader()))
+        return target_flags(self._config.store, hosts) if self._config.store else ["--hosts", ",".join(hosts)]
+
     def _start(self, program: Program) -> None:
-        self._supervisor.start(self._shell_of[program.node], program)
+        self._supervisor.start(self._shell_of[program.node.index], program)
 
     def _start_server(self, server: int) -> None:
         """Starts a server that joins, or restarts one that has ended."""
-        if not self._supervisor.has_started(self._plan.servers[server].node):
-            self._start(self._plan.servers[server])
+        if not self._supervisor.has_started(self.plan.servers[server].node):
+            self._start(self.plan.servers[server])
             return
         self._restarts[server] += 1
-        site = self._site_of[self._plan.servers[server].node]
-        hosts = list(self._plan.hosts)
+        site = self._site_of[self.plan.servers[server].node]
+        hosts = list(self.plan.hosts)
         self._start(restarted(self._config, site, hosts, server, self._restarts[server]))
 
     def _start_servers(self) -> None:
         """Starts the servers and waits until they serve, and in a cluster until it is complete."""
+        founders = self.plan.servers[: self.plan.founders]
+        if self._config.replicas is None:
+            self._start_together(list(founders))
+        else:
+            # One after another, because the cluster numbers them in the order in which they join.
+            for program in founders:
+                self._start_together([program])
+        if self._replica_set:
+            # A sentinel that finds no replicas at its start asks again only after 10 s.
+            replace(self._replica_set, sentinels=()).await_whole(self._supervisor)
+            for program in self.plan.sentinels:
+                self._start(program)
+            self._replica_set.await_whole(self._supervisor)
         if self._cluster is None:
-            self._start_together(list(self._plan.servers))
             return
-        # One after another, because the cluster numbers them in the order in which they join.
-        founders = self._plan.servers[: self._plan.founders]
-        for program in founders:
-            self._start_together([program])
         moving = self._cluster.await_whole(self._supervisor)
         say(f"the cluster of {len(founders)} server(s) is complete")
         if moving:
@@ -123,7 +155,8 @@ class Session:
 
     def _keep_status(self, cluster: Cluster, name: str, file: str) -> None:
         cluster.keep_status(self._record.run_dir / file)
-        self._record.cluster = (self._record.cluster or {}) | {name: file}
+        if self._record.cluster:
+            self._record.cluster |= {name: file}
 
     def _keep_end(self) -> None:
         if self._cluster is None:
@@ -152,7 +185,7 @@ class Session:
 
     def _watch(self) -> list[NodeFailed]:
         """Shows the progress until all clients have ended. Returns the nodes that failed."""
-        clients = [program.node for program in self._plan.clients]
+        clients = [program.node for program in self.plan.clients]
         lines = ClientLines(clients)
         waiting = set(clients)
         failures: list[NodeFailed] = []
@@ -177,10 +210,19 @@ class Session:
         self._supervisor.stop(list(waiting))
         return failures
 
+    def kill_servers(self) -> None:
+        """For a store whose records are not needed: its members may wait long for each other when they stop in order."""
+        self._supervisor.stop([program.node for program in self.plan.sentinels])
+        for node in filter(self._supervisor.runs, (program.node for program in self.plan.servers)):
+            with suppress(LaunchError):  # it has just ended
+                self._supervisor.end(node, "KILL")
+
     def _stop_servers(self, failures: list[NodeFailed]) -> list[NodeFailed]:
         """Ends the servers. Returns the earlier failures, and those of servers that did not end properly."""
-        nodes = [program.node for program in self._plan.servers]
-        if failures and self._config.store:
+        nodes = [program.node for program in self.plan.servers]
+        if self._config.replication:
+            self.kill_servers()
+        elif failures and self._config.store:
             for node in filter(self._supervisor.is_ready, nodes):
                 with suppress(LaunchError):  # it has just ended
                     self._supervisor.signal(node, STORE_CHECK)

@@ -30,6 +30,15 @@ _SHELL_OPERATOR = re.compile(r"&&?|\|\|?|;|[\d&]?>.*|<")
 
 
 @dataclass(frozen=True)
+class Replication:
+    """How the servers of a known store hold the same records. `plan` has further placeholders for their commands."""
+
+    members: int
+    follower: tuple[str, ...] = ()  # further words for all members after the first
+    has_sentinels: bool = False  # one beside each member, at its {peer}; the clients connect to these
+
+
+@dataclass(frozen=True)
 class StoreDescription:
     name: str
     protocol: str
@@ -38,6 +47,9 @@ class StoreDescription:
     directory: Path | None = None  # None: that of batchkv's programs
     ready_secs: int = READY_SECS_DEFAULT
     threads: int | None = None  # the default of {threads}; None: the node's cores
+    options: tuple[str, ...] = ()  # for the clients' --target-options
+    has_files_in_memory: bool = False
+    replication: Replication | None = None  # None: the servers are shards
 
     def uses(self, *placeholders: str) -> bool:
         return any(name in placeholders for name in _placeholders(self.command))

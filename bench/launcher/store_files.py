@@ -24,7 +24,9 @@ from bench.launcher.terminal import warn
 FILES_MIB_MAX = 1024
 PEER_PORTS_TRIED = 3
 # These change from run to run.
-SKIPPED = ("logs", "studies", ".git", "__pycache__")
+SKIPPED = (".git", "__pycache__")
+# So do these, beside the description. Further down, such a name may be a part of the store.
+RESULTS = ("logs", "studies")
 
 
 def check_private(node: Node, address: str) -> None:
@@ -43,7 +45,7 @@ def paths(store: StoreDescription, programs: Path) -> dict[str, Path]:
     for name in store.files:
         if not (directory / name).exists():
             raise UsageError(f"the store {store.name} needs {directory / name}, which is missing: build it, or correct the description")
-        for path in _tree(directory / name):
+        for path in _tree(directory / name, directory):
             found[str(path.relative_to(directory))] = path
             total_bytes += path.stat().st_size
             if total_bytes > FILES_MIB_MAX << 20:
@@ -51,10 +53,11 @@ def paths(store: StoreDescription, programs: Path) -> dict[str, Path]:
     return found
 
 
-def _tree(top: Path) -> Iterator[Path]:
+def _tree(top: Path, home: Path) -> Iterator[Path]:
     yield top
     for parent, directories, files in os.walk(top, followlinks=True):
-        directories[:] = [name for name in directories if name not in SKIPPED]
+        skipped = (*SKIPPED, *RESULTS) if Path(parent) == home else SKIPPED
+        directories[:] = [name for name in directories if name not in skipped]
         yield from (Path(parent, name) for name in (*directories, *files) if Path(parent, name).exists())
 
 
@@ -83,14 +86,15 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
     site_of = dict(zip(shells, sites))
     servers = [shell for shell in shells if shell.node.role == "server"]
     archive = _archive(paths(store, programs))
-    scratch = f"/tmp/batchkv-store-{secrets.token_hex(8)}"
+    parent = "/dev/shm" if store.has_files_in_memory else "/tmp"
+    scratch = f"{parent}/batchkv-store-{secrets.token_hex(8)}"
 
     def provide(shell: Shell) -> Site:
         site = replace(site_of[shell], store_directory=preflight.node_scratch(scratch, shell.node))
         shell.run(scripts.unpack_store(site.store_directory), archive, COPY_SECS)
         if store.uses("threads"):
             site = replace(site, threads=store.threads or site.threads or preflight.cores(shell))
-        if store.uses("peer", "peer_host"):
+        if store.replication or store.uses("peer", "peer_host"):
             site = replace(site, peer_port=preflight.free_port(shell, site.address, preflight.local_ports(PEER_PORTS_TRIED)))
             if site.peer_port is None:
                 raise LaunchError(f"{shell.node.label}: found no free port for {{peer}}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -24,6 +25,7 @@ Commands, each with its own --help:
   run      one run on this machine, on CloudLab or over ssh, with a report
   study    many runs over a grid of settings, with a report
   report   draws the report of a run or of a study again
+  example  writes a small store in Go, as a start for your own
 
 Flags:
   -h, --help     this text
@@ -45,6 +47,16 @@ The default is logs/latest.
 Examples:
   batchkv report logs/latest
   batchkv report studies/course"""
+EXAMPLE = Path("examples/go-store")
+EXAMPLE_USAGE = f"""\
+Usage: batchkv example
+
+Writes a small server in Go and its description into {EXAMPLE}.
+
+Examples:
+  batchkv example
+  go build -o {EXAMPLE}/server {EXAMPLE}/main.go
+  batchkv run --store {EXAMPLE}/store.toml"""
 # Only after these flags can # be a value; the two scripts have the same list.
 TAKES_ANY_TEXT = re.compile(r"-(key-prefix|name|logs|studies|data-dir)$")
 
@@ -83,9 +95,9 @@ def execute(argv: list[str]) -> int:
     if name in ("-V", "--version"):
         say(f"batchkv {version()}")
         return 0
-    commands = {"run": run, "study": study, "report": report}
+    commands = {"run": run, "study": study, "report": report, "example": example}
     if name not in commands:
-        raise UsageError(f"{name!r} is no command: use run, study or report; batchkv-client puts and gets records")
+        raise UsageError(f"{name!r} is no command: use run, study, report or example; batchkv-client puts and gets records")
     return commands[name](words)
 
 
@@ -96,6 +108,19 @@ def version() -> str:
     if done.returncode != 0:
         raise LaunchError(f"{client} does not run: {done.stderr.strip()}")
     return done.stdout.removeprefix(CLIENT_BINARY).strip()
+
+
+def example(argv: list[str]) -> int:
+    if "-h" in argv or "--help" in argv:
+        say(EXAMPLE_USAGE)
+        return 0
+    if argv:
+        raise UsageError(f"example takes no arguments, but got {' '.join(argv)!r}")
+    if EXAMPLE.exists():
+        raise UsageError(f"{EXAMPLE} exists already: move it away, or use another directory")
+    shutil.copytree(installation.SOURCES / "go_store", EXAMPLE, copy_function=shutil.copyfile)
+    say(f"wrote {EXAMPLE}; `batchkv example --help` shows how to build and measure it")
+    return 0
 
 
 def report(argv: list[str]) -> int:

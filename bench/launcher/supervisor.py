@@ -302,5 +302,5 @@ class Supervisor:
 
     def stop_all(self) -> None:
         """Ends the programs that still run: the clients first, so that the servers can answer their last requests."""
-        for role in ("client", "server"):
+        for role in ("client", "sentinel", "server"):
             self.stop([node for node in self._running if node.role == role])

@@ -28,7 +28,7 @@ def check(program: Path, flags: tuple[str, ...]) -> None:
         unknown = re.search(r"unexpected argument '(--?[A-Za-z][\w-]+)' found", str(error))
         if unknown is None:
             raise
-        known = {name: _flags_of(program.with_name(name)) for name in (CLIENT_BINARY, SERVER_BINARY)}
+        known = {name: _flags_of(program.with_name(name)) for name in (CLIENT_BINARY, SERVER_BINARY) if program.with_name(name).is_file()}
         raise UsageError(explain(unknown[1], program.name, {RUN_NAME: [*VALUE_FLAGS, *SWITCHES]} | known)) from None
 
 

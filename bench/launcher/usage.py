@@ -52,7 +52,10 @@ Another store:
                        redis, valkey, kvrocks, garnet, memcached, etcd. A description has the lines
                          protocol = "redis"
                          command = "./server --bind {{address}} --port {{port}}"
-  --target URL         a store that runs already, like redis://kv:6379; all nodes are clients
+                       Three replicas in place of shards: redis-replicated and the like
+  --down-after-ms MS   the timeout after which their sentinels fail over (default: 5000)
+  --target URL         a store that runs already, like redis://kv:6379; all nodes are clients. For a
+                       running batchkv write --servers 0 --hosts HOST:PORT,...
 
 All other flags go to every client; batchkv-client --help explains them. A flag that only servers
 accept, such as --reads lease, goes to every server. YCSB's property files work as in

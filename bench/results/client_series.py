@@ -15,7 +15,7 @@ from bench.launcher.errors import LaunchError
 from bench.launcher.study import measurement, servers, store_forms
 from bench.launcher.study.servers import Server
 from bench.launcher.study.store_catalog import Store
-from bench.launcher.study.store_nodes import prepared
+from bench.launcher.study.store_nodes import checked
 from bench.launcher.terminal import say
 from bench.results.page import Row, spread
 from bench.results.section import ROUNDS, Data
@@ -69,14 +69,14 @@ class ClientSeries:
     def _measure_store(self, store: Store, programs: Path, files: Path) -> dict[str, float]:
         files.mkdir(parents=True, exist_ok=True)
         _client, *common = shlex.split(self.command)
-        with prepared(programs, store.members) as machines:
-            advised = store_forms.first(store_forms.choices(store, preflight.cores(machines.client.shell), ()))
-            with servers.started(store, advised, machines, files) as server:
-                figures = {}
-                for at, (load, flags) in enumerate(self.loads.items(), start=1):
-                    target = Target(store, server, programs, files / f"load{at}")
-                    figures[load] = self.figure([*common, *shlex.split(flags)], target)
-                return figures
+        machines = checked(programs, store.members)
+        advised = store_forms.first(store_forms.choices(store, preflight.cores(machines.client.shell), ()))
+        with servers.started(store, advised, machines, files) as server:
+            figures = {}
+            for at, (load, flags) in enumerate(self.loads.items(), start=1):
+                target = Target(store, server, programs, files / f"load{at}")
+                figures[load] = self.figure([*common, *shlex.split(flags)], target)
+            return figures
 
     def rows(self, data: Data) -> list[Row]:
         return [

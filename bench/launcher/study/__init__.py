@@ -24,13 +24,14 @@
 Other commands measure a few programs, mostly in turns, instead of a grid:
 
     turns_commands  starts these commands; turns_parser prints their help
-    measurement one run of batchkv's client or of run-cluster.sh -> its summary; runs in turns
+    measurement one run of run-cluster.sh -> its summary; runs in turns
+    overwrite   asks before they overwrite the values of a running store
     compare     two commits, settings or stores; comparison has the statistics
     saved_results  compare, for two directories of results
     turns_page  the directory and the page of compare and of knee
-    stores      all stores that are installed; store_catalog has their flags, store_forms finds the best, store_run measures one,
-                store_tables presents them; store_nodes has the machines, servers starts a store, members finds its leader,
-                faults kills and pauses members
+    stores      all stores that are installed; store_catalog finds one by its name, store_forms its best form, store_run measures one,
+                store_tables presents them; store_nodes has the machines, and faults the events
+    servers     a known store without clients, for other benchmarks and for tests
     knee        the highest rate that keeps a percentile of the latency below a limit; knee_search chooses its rates,
                 closed_loop has the flags of its first run
     replication_cost  batchkv with and without replicas, and replicated Redis and etcd

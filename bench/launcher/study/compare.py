@@ -7,7 +7,7 @@ A and B are each one of these, in one quoted text:
 
 If both are directories of runs or of studies, like studies/before, their saved results are compared, and nothing is measured.
 
-Words after -- are flags of each run: those of batchkv-client, and of the launcher if no side is a store.
+Words after -- are flags of each run. A running store gets one client on this machine, unless they have --clients or --hosts-file.
 
 --interleaved decides differences of a few per cent on a noisy machine. Both sides run at once, and take turns every 100 ms. It compares
 only throughput, of servers in memory on this machine that form no cluster.

@@ -8,11 +8,13 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
+from bench.launcher.cluster import Cluster, missing, uneven
 from bench.launcher.errors import LaunchError
-from bench.launcher.plan import SERVER_BINARY
+from bench.launcher.nodes import Node
+from bench.launcher.plan import ADMIN_BINARY, SERVER_BINARY
+from bench.launcher.shell import shell_for
 from bench.launcher.signals import postponed
 from bench.launcher.study import logout, measurement, progress
-from bench.launcher.study.members import BatchkvMembers
 from bench.launcher.terminal import say
 
 IDLE_SECS = 10
@@ -41,8 +43,9 @@ def measure(programs: Path, servers: int, replicas: int, *founding: str) -> str:
         joined = [_start(running, programs, ["--join", f"127.0.0.1:{first[1]}"]) for _ in range(servers - 1)]
         pids, ports = zip(first, *joined)
         started = time.monotonic()
-        members = BatchkvMembers(dict.fromkeys(ports, "127.0.0.1"), {}, programs)
-        while not members.are_complete(replicas):
+        hosts = tuple(f"127.0.0.1:{port}" for port in ports)
+        cluster = Cluster(shell_for(Node(0, "server", None), ()), str(programs / ADMIN_BINARY), hosts, servers, replicas)
+        while missing(status := cluster.status(), servers, replicas) or uneven(status):
             if time.monotonic() - started > SPREAD_SECS:
                 raise LaunchError(f"the partitions were not spread evenly within {SPREAD_SECS} s")
             time.sleep(0.1)

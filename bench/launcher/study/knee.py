@@ -19,7 +19,7 @@ from bench.launcher import config_file, installation, properties, sudo_user
 from bench.launcher.arguments import located
 from bench.launcher.arguments import parse as parse_launcher_args
 from bench.launcher.errors import UsageError
-from bench.launcher.plan import flag_value, without_flags
+from bench.launcher.plan import flag_value
 from bench.launcher.study import (
     arguments,
     closed_loop,
@@ -123,9 +123,6 @@ def main(argv: list[str]) -> int:
         raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
     asked = _asked(others).keys()
     has_store = bool({"hosts", "target"} & asked) and not {"clients", "hosts-file"} & asked
-    if has_store and (directory := flag_value(flags, "--bin-dir")):  # the client itself lacks this flag
-        typed.bin_dir = located(Path(directory).expanduser())
-        flags = without_flags(flags, ["--bin-dir"])
     if not has_store:
         properties.refuse_stores([f"{key}={value}" for key, value in given.items()])
     search = Search(getattr(typed, percentile), repetitions=typed.repetitions or knee_search.REPETITIONS)
@@ -194,7 +191,8 @@ def _conclude(search: Search, percentile: str, runs: list[Summary], fails_on_dou
 
 def _starter(typed: argparse.Namespace, flags: list[str], has_store: bool) -> Start:
     if has_store:
-        return partial(measurement.run_client, measurement.programs(typed))
+        directory = _asked(flags).get("bin-dir")
+        return partial(measurement.run_client, Path(directory) if directory else measurement.programs(typed))
     has_programs = {"bin-dir", "kubernetes"} & _asked(flags).keys()
     programs = [] if has_programs else ["--bin-dir", str(measurement.programs(typed))]
     return lambda words, files: measurement.run_cluster(installation.LAUNCHER, [*words, *programs], files)

@@ -10,9 +10,9 @@ import signal
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 
-from bench.launcher import events, launch, ssh_masters
+from bench.launcher import launch, ssh_masters
 from bench.launcher.arguments import Config
-from bench.launcher.nodes import Node, assign_roles, colocate_roles
+from bench.launcher.nodes import Node
 from bench.launcher.terminal import say
 
 
@@ -39,5 +39,4 @@ def _remote_nodes(config: Config) -> list[Node]:
     hosts = [] if config.kubernetes else launch.find_hosts(config)
     if not hosts:
         return []
-    roles = colocate_roles if config.colocate else assign_roles
-    return roles(hosts, config.servers, config.clients, config.replicas, events.added(config.events))
+    return launch.roles(config, hosts)

@@ -1,4 +1,4 @@
-"""One run of batchkv's client, or of run-cluster.sh, for the commands that measure in turns."""
+"""One run of run-cluster.sh, for the commands that measure in turns."""
 
 from __future__ import annotations
 
@@ -18,20 +18,24 @@ from bench.launcher.errors import LaunchError, SshFailed
 from bench.launcher.passwords import hidden
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag_value
 from bench.launcher.shell import shared_connection_options
-from bench.launcher.study.outcome import complaint, ssh_failure
+from bench.launcher.study import overwrite
+from bench.launcher.study.description import label_of
+from bench.launcher.study.outcome import ssh_failure
 from bench.launcher.study.programs import digests
 from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.study.turns_parser import TurnsParser
 from bench.launcher.terminal import say, warn
 from plots import caveats
 
-OVERWRITE_WARNING = re.compile(r"^warning: .* that no benchmark wrote.*", re.MULTILINE)
-OVERWRITE_DECLINED = "the benchmark did not start, and wrote no record"
+OUTPUT = "output.log"
+ERRORS = "errors.log"
+# Enough for a launcher's message with the end of a log.
+ERROR_LINES_MAX = 20
+# Such a message about a server. The verdict has only the clients' view.
+SERVER_FAILURE = re.compile(r"FAILED: (node\d+ \(server.*(?:\n    .*)*)")
 # The exit code of a run that --strict or --fail-on-doubt rejects.
 NOT_VALID = 3
 Summary = dict[str, Any]
-# Gets the line by which the client announces its measured window.
-WindowHook = Callable[[str], None]
 SHORT = ("--secs", "10", "--warmup-secs", "2")
 
 
@@ -39,6 +43,13 @@ class InvalidRun(LaunchError):
     def __init__(self, summary: Summary, files: Path) -> None:
         super().__init__(f"a run is INVALID, see {files}: {summary['reasons'][0]}")
         self.summary = summary
+
+
+class OverwriteRefused(LaunchError):
+    def __init__(self, finding: str, cure: str) -> None:
+        super().__init__(f"{finding}, so the run wrote no record. {cure}")
+        self.finding = finding
+        self.cure = cure
 
 
 def parser(name: str, text: str, *aliases: str) -> argparse.ArgumentParser:
@@ -83,24 +94,49 @@ def in_turns(
 
 
 def run_client(directory: Path, words: list[str], files: Path) -> Summary:
-    """The summary of a run of batchkv-client, whose files are then in `files`."""
-    summary = run([str(directory / CLIENT_BINARY), *words, "--output", str(files)], files, files / "summary.json")
-    identity = {role: digest for role, digest in digests(directory).items() if role == "client"}
-    return require_valid(summary, files) | {"programs": identity}
+    """As `run_programs`, for a store that runs already."""
+    words = without_servers(words)
+    try:
+        return run_programs(directory, words, files)
+    except OverwriteRefused as refused:
+        overwrite.confirm(refused.finding, refused.cure)
+    return run_programs(directory, [*words, "--overwrite"], files)
+
+
+def without_servers(words: list[str]) -> list[str]:
+    """The flags of a run against a running store. Unless they ask for nodes, it has one client on this machine."""
+    has_nodes = {"clients", "hosts-file"} & label_of(words).keys()
+    counts = [] if "servers" in label_of(words) else ["--servers", "0"]
+    return [*words, *counts] if has_nodes else [*words, *counts, "--local"]
+
+
+def run_programs(directory: Path, words: list[str], files: Path) -> Summary:
+    """As `run_cluster`, with this launcher. It runs the programs in `directory`, unless the flags name others."""
+    own = [] if "bin-dir" in label_of(words) else ["--bin-dir", str(directory)]
+    return run_cluster(installation.LAUNCHER, [*words, *own], files)
 
 
 def run_cluster(launcher: Path, words: list[str], files: Path, on_start: ProcessHook | None = None) -> Summary:
     """The summary of a run of a run-cluster.sh, with the identity of the programs of --bin-dir."""
     # As flags, which the launcher of any commit understands.
     shared = [word for option in shared_connection_options() for word in ("--ssh-option", option)]
-    command = [*installation.launcher_command(launcher), "--no-plots", *words, *shared, "--logs", str(files)]
+    command = [*installation.launcher_command(launcher), "--no-plots", *words, *shared, "--logs", str(files.absolute())]
     directory = flag_value(words, "--bin-dir")
     identity = digests(Path(directory) if directory else None)
     # Checkouts that share cargo's directory would run each other's programs.
     environment = os.environ | {"CARGO_TARGET_DIR": str(launcher.parent / "target")}
-    summary = require_valid(run(command, files, files / "latest" / "summary.json", environment=environment, on_start=on_start), files)
+    summary = run(command, files, files / "latest" / "summary.json", environment=environment, on_start=on_start)
     results.add_to_summary(files / "latest", "programs", identity)
-    return summary | {"programs": identity}
+    _link_results(files)
+    return require_valid(summary | {"programs": identity}, files)
+
+
+def _link_results(files: Path) -> None:
+    """Scripts read the files of a run, and those that only its client has, directly in `files`."""
+    found = {path.name: path for pattern in ("latest/client-*/*.*", "latest/[!.]*.*") for path in files.glob(pattern)}
+    for name, path in found.items():
+        (files / name).unlink(missing_ok=True)
+        (files / name).symlink_to(path.relative_to(files))
 
 
 def require_valid(summary: Summary, files: Path) -> Summary:
@@ -110,57 +146,45 @@ def require_valid(summary: Summary, files: Path) -> Summary:
 
 
 def run(
-    command: list[str],
-    files: Path,
-    summary: Path,
-    on_window: WindowHook | None = None,
-    collect: Callable[[], None] | None = None,
-    environment: dict[str, str] | None = None,
-    on_start: ProcessHook | None = None,
+    command: list[str], files: Path, summary: Path, *, environment: dict[str, str] | None = None, on_start: ProcessHook | None = None
 ) -> Summary:
-    """Raises a LaunchError if there are no figures. `collect` copies the results of another machine into `files`."""
+    """Raises a LaunchError if there are no figures."""
     files.mkdir(parents=True, exist_ok=True)
     summary.unlink(missing_ok=True)
-    errors = files / "errors.log"
-    # The client asks before it overwrites a user's records. But in a background job, an ssh that reads the terminal would be suspended.
-    stdin = None if Path(command[0]).name == CLIENT_BINARY else subprocess.DEVNULL
-    with (
-        errors.open("w") as said,
-        subprocess.Popen(command, stdin=stdin, stdout=subprocess.PIPE, stderr=said, text=True, env=environment) as running,
-    ):
-        try:
-            if on_start:
-                on_start(running.pid)
-            _follow(running, files / "output.log", on_window)
-        except BaseException:
-            running.kill()
-            raise
-        finally:
-            running.wait()
-            complaints = hidden(errors.read_text(encoding="utf-8", errors="replace"))
-            errors.write_text(complaints, encoding="utf-8")
-    if OVERWRITE_DECLINED in complaints:
-        # The answer ends the whole study. After a failed run, the next one would ask again.
-        raise KeyboardInterrupt
-    # The client has it on its error output, and a launcher among the client's other lines.
-    for warning in OVERWRITE_WARNING.findall(complaints + (files / "output.log").read_text(encoding="utf-8")):
+    code = _execute(command, files, environment, on_start)
+    output, complaints = ((files / name).read_text(encoding="utf-8") for name in (OUTPUT, ERRORS))
+    if refusal := overwrite.REFUSAL.search(complaints):
+        raise OverwriteRefused(*refusal.groups())
+    for warning in overwrite.WARNING.findall(complaints + output):
         warn(warning, installation.STUDY_NAME)
-    if running.returncode != 0 and (failure := ssh_failure(complaints)):
+    if code != 0 and (failure := ssh_failure(complaints)):
         raise SshFailed(failure)
-    if collect:
-        collect()
     if not summary.is_file():
-        raise LaunchError(f"{' '.join(map(hidden, command))} failed: {complaint(complaints)}")
+        raise LaunchError(f"a run failed, see {files}:\n{_last_lines(complaints)}")
     found: Summary = json.loads(summary.read_text(encoding="utf-8"))
-    if running.returncode == NOT_VALID and "--fail-on-doubt" in command and (doubted := caveats.doubted([found])):
-        raise LaunchError(f"--fail-on-doubt: a run's {doubted} cannot be trusted, see {files / 'output.log'}")
+    if code == NOT_VALID and "--fail-on-doubt" in command and (doubted := caveats.doubted([found])):
+        raise LaunchError(f"--fail-on-doubt: a run's {doubted} cannot be trusted, see {files / OUTPUT}")
+    if failed := SERVER_FAILURE.search(complaints):
+        warn(failed[1], installation.STUDY_NAME)
     return found
 
 
-def _follow(running: subprocess.Popen[str], log: Path, on_window: WindowHook | None) -> None:
-    """Keeps the output of a run until its end."""
-    with log.open("w", encoding="utf-8") as kept:
-        for line in running.stdout or ():
-            kept.write(hidden(line))
-            if on_window and line.startswith("measuring "):
-                on_window(line)
+def _execute(command: list[str], files: Path, environment: dict[str, str] | None, on_start: ProcessHook | None) -> int:
+    """Returns the exit code. In a background job, an ssh that reads the terminal would be suspended, so the run has no input."""
+    logs = (files / OUTPUT, files / ERRORS)
+    with logs[0].open("w") as output, logs[1].open("w") as errors:
+        running = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=errors, env=environment)
+    try:
+        if on_start:
+            on_start(running.pid)
+        return running.wait()
+    finally:
+        # The launcher stops its servers and removes its files.
+        running.terminate()
+        running.wait()
+        for log in logs:
+            log.write_text(hidden(log.read_text(encoding="utf-8", errors="replace")), encoding="utf-8")
+
+
+def _last_lines(text: str) -> str:
+    return "\n".join(text.strip().splitlines()[-ERROR_LINES_MAX:])

@@ -30,7 +30,10 @@ def fitted(study: Definition) -> Definition:
         return study
     if feature := OWN_FEATURES.get(study.kind):
         raise UsageError(f"the study {study.kind} measures batchkv's {feature}, so it takes no other store: use sweep, which also takes events")
-    if any(config.target for config in others) and any({"servers", "split"} & axes.keys() for axes in study.parts.values()):
+    varies_servers = any({"servers", "split"} & axes.keys() for axes in study.parts.values())
+    if varies_servers and any(config.replication for config in others):
+        raise UsageError(f"the study {study.kind} varies the number of servers, so it takes no replicated store: use the single one")
+    if varies_servers and any(config.target for config in others):
         raise UsageError(f"the study {study.kind} varies the number of servers, so it must start them: use --store in place of --target")
     if all(config.store and config.store.uses("threads") for config in others):
         return study

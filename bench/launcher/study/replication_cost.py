@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from bench.launcher import installation
 from bench.launcher.errors import LaunchError
+from bench.launcher.known_stores import BATCHKV
 from bench.launcher.study import idle, logout, measurement, progress, servers, time_estimate
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import STORES
@@ -21,7 +21,7 @@ from bench.launcher.terminal import say
 
 STANDARD_JOB = "--tasks 128 --batch-size 8192 --warmup-secs 2"
 EQUAL_JOB = "--batch-size 512 --tasks 32 --in-flight 16384 --records 100000 --warmup-secs 1"
-# Each row's store, and the flags of its client; without a store, the flags of run-cluster.sh.
+# Each row's other store, and its flags of run-cluster.sh.
 ROWS: dict[str, tuple[str | None, str]] = {"one server, 1 replica, B": (None, f"--servers 1 --replicas 1 {STANDARD_JOB}")} | {
     f"{name}, {workload}": (store, f"{flags} --workload {workload}")
     for workload in "BA"
@@ -66,10 +66,7 @@ def main(argv: list[str]) -> int:
 
 
 def run(programs: Path, store: str | None, flags: str, files: Path) -> Summary:
-    if store is None:
-        return measurement.run_cluster(installation.LAUNCHER, ["--local", "--bin-dir", str(programs), *flags.split()], files)
-    with servers.running(store, programs) as server:
-        return measurement.run_client(programs, [*server.words, *flags.split()], files)
+    return measurement.run_programs(programs, ["--local", "--store", store or BATCHKV, *flags.split()], files)
 
 
 def ratios(runs: dict[str, list[Summary]]) -> list[str]:

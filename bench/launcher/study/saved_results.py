@@ -12,6 +12,7 @@ from typing import Any
 
 from bench.launcher import installation
 from bench.launcher.errors import UsageError
+from bench.launcher.known_stores import STORES
 from bench.launcher.run_record import write_whole
 from bench.launcher.study import description, progress, study_dir, turns_page
 from bench.launcher.study.axes import Point
@@ -34,6 +35,7 @@ class SavedRun:
     part: str
     point: Point
     summary: Summary  # empty for a run that failed
+    knee: dict[str, Any] | None = None  # the search whose best run it is: `percentile`, `limit_us` and `curve`
 
     @property
     def counts(self) -> bool:
@@ -56,15 +58,50 @@ def read(directory: Path) -> list[SavedRun]:
             rows, _ = study_dir.read((directory / "results.jsonl").read_bytes())
             latest = {key(row["part"], row["point"], row["repetition"]): row for row in rows}.values()
             runs = [SavedRun(row["part"], row["point"], row["summary"] if row["verdict"] in COUNTED else {}) for row in latest]
+        elif (directory / "stores.json").is_file():
+            runs = list(map(_run_of_stores, directory.glob("[0-9]*-*/summary.json")))
+        elif (directory / "page.json").is_file():
+            runs = [_best_of_knee(_load(directory / "page.json"))]
         else:
-            runs = [SavedRun("", {}, dict(json.loads((directory / "summary.json").read_text(encoding="utf-8"))))]
-    except FileNotFoundError:
-        raise UsageError(f"{directory} cannot be compared; allowed are a finished run, and a study with a grid, such as a sweep") from None
+            runs = [SavedRun("", {}, _load(directory / "summary.json"))]
+    except (FileNotFoundError, KeyError):
+        raise UsageError(f"{directory} cannot be compared; allowed are a finished run, a study with a grid, stores and knee") from None
     except (OSError, ValueError, TypeError) as error:
         raise UsageError(f"{directory} cannot be read: {error}") from None
     if not any(run.counts for run in runs):
         raise UsageError(f"{directory} has no VALID or QUALIFIED run, so it has no figure to compare")
     return runs
+
+
+def _load(path: Path) -> dict[str, Any]:
+    return dict(json.loads(path.read_text(encoding="utf-8")))
+
+
+def _run_of_stores(path: Path) -> SavedRun:
+    summary = _load(path)
+    name = path.parent.name.partition("-")[2]
+    if name not in STORES:  # the directory has only its place in the command
+        name = summary["flags"].get("store") or summary["flags"]["hosts"]
+    return SavedRun("", {"store": name}, summary)
+
+
+def _best_of_knee(page: dict[str, Any]) -> SavedRun:
+    search = page["search"]
+    if search["best_run"] is None:
+        raise ValueError("no rate kept its limit, so repeat knee with a higher one")
+    percentile = search["percentile"]
+    runs = [page["runs"][at] for at in search["median_runs"]]
+    curve = [(run["ops_per_sec"], run["latency_us"][percentile]) for run in runs]
+    return SavedRun("", {}, page["runs"][search["best_run"]], {"percentile": percentile, "limit_us": search["limit_us"], "curve": curve})
+
+
+def _knee_notice(a: dict[str, Any] | None, b: dict[str, Any] | None) -> str:
+    if not (a and b):
+        raise UsageError("only one side is a result of knee: compare it with another one")
+    limit_a, limit_b = (f"{knee['percentile']} below {knee['limit_us'] / 1e3:g} ms" for knee in (a, b))
+    if limit_a != limit_b:
+        return f"The limits differ: A's figures are those of its highest rate with {limit_a}, and B's with {limit_b}."
+    return f"Each side's figures are those of its highest rate with {limit_a}."
 
 
 def compared(a: list[SavedRun], b: list[SavedRun]) -> dict[str, Any]:
@@ -85,11 +122,15 @@ def compared(a: list[SavedRun], b: list[SavedRun]) -> dict[str, Any]:
         notices.append(f"Left out: {many(faulty, 'INVALID or FAILED run')}.")
     if len({"latency_by_kind_us" in summary for summary in summaries}) > 1:
         notices.append("One side's client is of 0.1.1 or older, and overstates the latency.")
-    if any("rate" in summary["flags"] for summary in summaries):
+    knees = {side: runs[0].knee for side, runs in zip("AB", (a, b)) if runs[0].knee}
+    if knees:
+        notices.append(_knee_notice(a[0].knee, b[0].knee))
+    elif any("rate" in summary["flags"] for summary in summaries):
         notices.append("Where both sides reach an offered rate, only their latencies can differ.")
     return {
         "ratios": {name: geometric_mean(point["ratios"][name] for point in points) for name in points[0]["ratios"]},
         "points": points,
+        "knees": knees,
         "differences": _differences([(runs_a[0].summary, runs_b[0].summary) for runs_a, runs_b in pairs]),
         "notices": notices,
         "verdicts": Counter(summary["verdict"] for summary in summaries),

@@ -28,7 +28,7 @@ def choices(store: Store, cores: int, flags: Sequence[str]) -> Choices:
         return all(flag_value(flags, name) is None for name in names)
 
     has_threads = properties.value_of(flags, "threadcount") is not None
-    is_native_cluster = store.members > 1 and store.client.startswith("--hosts")
+    is_native_cluster = store.members > 1 and store.is_native
     found: Choices = {
         "joining": [None, *store.joinings] if store.joinings and is_open("--target-options") else [],
         "tasks": [None, *TASKS_FEW] if is_native_cluster and not has_threads and is_open("--tasks", "--numClients", "--threads") else [],

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import secrets
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
 from bench.launcher import preflight, scripts, store_files
-from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.errors import UsageError
 from bench.launcher.nodes import Host, Node
-from bench.launcher.plan import Site
 from bench.launcher.preflight import Programs
 from bench.launcher.shell import Shell, shell_for
 
@@ -19,15 +17,10 @@ from bench.launcher.shell import Shell, shell_for
 @dataclass(frozen=True)
 class Machine:
     shell: Shell
-    site: Site
-
-    def ask(self, script: str, *arguments: str, timeout_secs: int = 30) -> str:
-        """The output of a line of bash, which has the arguments as $0, $1 and so on."""
-        asked = scripts.ask_programs([("bash", "-c", script, *arguments)])
-        return scripts.parse_output(self.shell.run(asked, timeout_secs=timeout_secs))[0].strip()
 
     def has(self, program: str) -> bool:
-        return bool(self.ask('command -v "$0" || true', program))
+        asked = scripts.ask_programs([("sh", "-c", 'command -v "$0" || true', program)])
+        return bool(scripts.parse_output(self.shell.run(asked))[0].strip())
 
 
 @dataclass(frozen=True)
@@ -35,28 +28,31 @@ class Machines:
     programs: Path  # batchkv's, on this machine
     members: list[Machine]
     client: Machine
+    ssh_options: tuple[str, ...] = ()
 
     @property
     def is_local(self) -> bool:
-        return self.client.site.node.host is None
+        return self.client.shell.node.host is None
+
+    def hosts_file_text(self, members: int) -> str:
+        """For a run with this many servers."""
+        hosts = [machine.shell.node.host for machine in (*self.members[:members], self.client)]
+        return "".join(f"{host.login_and_port} {host.data_address or ''}\n" for host in hosts if host)
 
 
-@contextmanager
-def prepared(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_options: Sequence[str] = ()) -> Iterator[Machines]:
-    """The machines, with batchkv's programs on them. The first hosts run the members, and the last one runs the client."""
+def checked(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_options: Sequence[str] = ()) -> Machines:
+    """The first hosts run the members, and the last one runs the client. Raises a LaunchError if one does not suit."""
     if hosts and len(hosts) <= members:
         raise UsageError(f"--hosts-file has {len(hosts)} host(s), but {members} member(s) and the client need one each")
     nodes = [Node(index, "server", hosts[index] if hosts else None) for index in range(members)]
     nodes.append(Node(members, "client", hosts[-1] if hosts else None))
     shells = [shell_for(node, tuple(ssh_options)) for node in nodes]
-    checks = preflight.check_all(shells, Programs(programs))
-    for check in checks[:members]:
+    for check in preflight.check_all(shells, Programs(programs))[:members]:
         store_files.check_private(check.shell.node, check.address)
-    scratch = f"/tmp/batchkv-stores-{secrets.token_hex(4)}"
-    try:
-        machines = list(map(Machine, shells, preflight.place_all(checks, Programs(programs), Path.cwd(), scratch)))
-        yield Machines(programs, machines[:members], machines[members])
-    finally:
-        for shell in shells if hosts else ():
-            with suppress(LaunchError):
-                shell.run(scripts.remove_scratch(preflight.node_scratch(scratch, shell.node)))
+    *of_members, client = map(Machine, shells)
+    return Machines(programs, of_members, client, tuple(ssh_options))
+
+
+def prepared(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_options: Sequence[str] = ()) -> AbstractContextManager[Machines]:
+    """`checked` under its released name."""
+    return nullcontext(checked(programs, members, hosts, ssh_options))

@@ -1,27 +1,22 @@
-"""One run of `stores`: starts a store, runs the client on its machine, and measures the store's CPU time."""
+"""One run of `stores`: its flags for run-cluster.sh, and its figures."""
 
 from __future__ import annotations
 
-import re
 import shlex
-from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import results
+from bench.launcher import installation, preflight
 from bench.launcher.errors import LaunchError
 from bench.launcher.events import Event
+from bench.launcher.flags import target_options
 from bench.launcher.passwords import hidden
-from bench.launcher.plan import CLIENT_BINARY, flag_value
-from bench.launcher.study import measurement, servers
-from bench.launcher.study.faults import Faults
-from bench.launcher.study.measurement import Summary, WindowHook
+from bench.launcher.plan import flag_value
+from bench.launcher.study import measurement
+from bench.launcher.study.measurement import InvalidRun, Summary
 from bench.launcher.study.store_catalog import Form, Store
 from bench.launcher.study.store_nodes import Machines
 from bench.launcher.study.store_tables import Run
-
-# The share of the window in which CPU time is measured; the rest is a margin for ssh.
-CPU_WINDOW_SHARE = 0.85
 
 
 @dataclass(frozen=True)
@@ -37,47 +32,69 @@ class Job:
 
 def measure(store: Store, form: Form, job: Job, files: Path) -> Run:
     """Raises a LaunchError if the store does not start, or the run fails. With events the run may be INVALID."""
-    files.mkdir(parents=True, exist_ok=True)
-    with servers.started(store, form, job.machines, files, job.down_after_millis) as server, ThreadPoolExecutor(store.members) as pool:
-        faults, busy = Faults(server, job.events), list[Future[float]]()
-
-        def begin(line: str) -> None:
-            faults.begin()
-            if (secs := re.match(r"measuring for (\d+) s", line)) and not job.events:
-                busy.extend(pool.submit(member.busy_cores, CPU_WINDOW_SHARE * int(secs[1])) for member in server.members.values())
-
-        words = client_words(store, job, server.words)
-        try:
-            summary = _run_client(job.machines, words, files, begin)
-        finally:
-            faults.cancel()
-        faults.check()
+    words = [*_store_words(store, form, job), *client_words(store, job, form.client_words(store))]
+    words += _place_words(store, job.machines, files)
+    start = measurement.run_client if store.is_running else measurement.run_programs
+    try:
+        summary = start(job.machines.programs, words, files)
+    except InvalidRun as invalid:
         if not job.events:
-            measurement.require_valid(summary, files)
-        if not summary["latency_us"]:
-            raise LaunchError(f"no operation was answered in the window, see {files}")
-        started = [shlex.join([store.program, *member.command[1:]]) for member in server.members.values()]
-        commands = next(iter(started), "not started by the study"), shlex.join([CLIENT_BINARY, *map(hidden, words)])
-        return Run(summary, form.threads, *commands, sum(cores.result() for cores in busy) if busy else None)
+            raise
+        summary = invalid.summary
+    if missed := [event for event in summary.get("events", ()) if not event["took"]]:
+        raise LaunchError(f"the event {missed[0]['event']!r} did not take effect: {missed[0]['detail']}")
+    if not summary["latency_us"]:
+        raise LaunchError(f"no operation was answered in the window, see {files}")
+    command = shlex.join([*installation.RUN.split(), *map(hidden, words)])
+    return Run(summary, form.threads, _server_command(store, form, summary), command, _store_cores(store, summary))
 
 
 def client_words(store: Store, job: Job, own: list[str]) -> list[str]:
-    """The client's flags. The user's target options are added to the store's, on which its name and guarantee depend."""
+    """The client's flags. The user's target options are added to the store's."""
     words = [*job.common, *own, *job.flags]
-    given = flag_value(job.flags, "--target-options")
-    if given is None or not store.options:
+    if not store.options or flag_value(job.flags, "--target-options") is None:
         return words
-    names = {option.partition("=")[0] for option in store.options}
-    if clashing := [option for option in given.split(",") if option.partition("=")[0] in names]:
-        raise LaunchError(f"--target-options {clashing[0]} would replace {','.join(store.options)}, which defines this store: leave it out")
-    return [*words, "--target-options", ",".join([*store.options, given])]
+    return [*words, "--target-options", target_options(store.options, job.flags)]
 
 
-def _run_client(machines: Machines, words: list[str], files: Path, begin: WindowHook) -> Summary:
-    client = machines.client
+def _store_words(store: Store, form: Form, job: Job) -> list[str]:
+    if store.is_running:
+        return shlex.split(store.client)
+    words = [str(store.members), "1"]
+    if not store.is_native:
+        words += ["--store", store.name]
+    elif store.members > 1:
+        words += ["--replicas", str(store.members)]
+    if store.has_sentinels:
+        words += ["--down-after-ms", str(job.down_after_millis)]
+    server_args = [f"--threads {form.threads}"] if form.threads else []
+    if not job.machines.is_local:  # another program may have the launcher's default port
+        server_args.append(f"--port {preflight.local_ports(1)[0]}")
+    if server_args:
+        words += ["--server-args", " ".join(server_args)]
+    return [*words, *(word for event in job.events for word in ("--event", event.text))]
+
+
+def _place_words(store: Store, machines: Machines, files: Path) -> list[str]:
+    """Writes the run's own hosts file, so that the client of every store has the same host."""
     if machines.is_local:
-        return measurement.run([client.site.binary, *words, "--output", str(files)], files, files / "summary.json", begin)
-    there = f"{client.site.directory}/{files.name}"
-    client.ask('mkdir -p "$0/results"', there)
-    command = [*client.shell.argv[:-1], shlex.join([client.site.binary, *words, "--output", f"{there}/results"])]
-    return measurement.run(command, files, files / "summary.json", begin, lambda: results.gather(client.shell, there, files))
+        return ["--local"]
+    files.mkdir(parents=True, exist_ok=True)
+    (files / "hosts").write_text(machines.hosts_file_text(0 if store.is_running else store.members), encoding="utf-8")
+    return ["--hosts-file", str(files / "hosts"), *(f"--ssh-option={option}" for option in machines.ssh_options)]
+
+
+def _server_command(store: Store, form: Form, summary: Summary) -> str:
+    if store.is_running:
+        return "not started by the study"
+    if store.is_native:
+        return f"{store.program} {store.flags.format(threads=form.threads)}"
+    return str(summary["store"]["first_server"])
+
+
+def _store_cores(store: Store, summary: Summary) -> float | None:
+    """None unless all members have samples of the measured window."""
+    usages = [node["usage"] for node in summary["nodes"] if node["role"] == "server" and node["usage"]]
+    if len(usages) < store.members:
+        return None
+    return float(sum(usage["process_cpu_secs"] / usage["secs"] for usage in usages))

@@ -8,7 +8,7 @@ from statistics import median
 
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import Store
-from plots import caveats
+from plots import caveats, workload
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID")
 # Measured operations in flight that differ by more than this factor are no equal load.
@@ -35,6 +35,8 @@ class Run:
 
     @property
     def version(self) -> str:
+        if "store" in self.summary and "store" not in self.settings:
+            return workload.store(self.summary)
         if "operations" in self.settings:
             return self.settings.get("store", "not told")
         return self.settings.get("store") or f"batchkv {self.settings.get('commit', 'of an unknown commit')}"

@@ -1,6 +1,7 @@
 """Starts each store that is installed, alone and in turns, and measures all with the same number of operations in flight.
 
-A store that runs already is named by its URL, like redis://HOST:PORT. The runs overwrite its keys 0, 1, 2 and so on.
+Your own store is named by its description, like mine.toml. A store that runs already is named by its URL, like redis://HOST:PORT.
+The runs overwrite its keys 0, 1, 2 and so on.
 
 Trials first find each store's best form: single or multi-key commands, threads and connections. The page has that form's
 throughput, latency and CPU time, and the commands that ran. Words after -- are flags of batchkv-client for each run, for example
@@ -19,45 +20,56 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import events, installation, preflight, properties, tools
+from bench.launcher import events, installation, preflight, properties, store_description, tools
+from bench.launcher.arguments import Config, located
 from bench.launcher.errors import LaunchError, SshFailed, UsageError
+from bench.launcher.flags import window_secs
 from bench.launcher.nodes import parse_hosts_file
 from bench.launcher.passwords import hidden
 from bench.launcher.plan import CLIENT_BINARY, flag_value
 from bench.launcher.run_record import write_whole
-from bench.launcher.study import measurement, servers, store_forms, store_tables, turns_page
+from bench.launcher.study import faults, measurement, servers, store_forms, store_tables, turns_page
 from bench.launcher.study.description import Labelled, Mislabelled, check_label, check_no_more, describe, label_of
-from bench.launcher.study.faults import parse_event
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.report import report
-from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form, Store, find
-from bench.launcher.study.store_nodes import Machines, prepared
+from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form, Store, find, of_file
+from bench.launcher.study.store_nodes import Machines, checked
 from bench.launcher.study.store_run import Job, measure
 from bench.launcher.study.store_tables import Row, Run
 from bench.launcher.terminal import say
 
 BATCH_SIZE, TASKS = 512, 32
 # Settings that the store or its form decides.
-OF_THE_STORE = ("target", "hosts", "tasks", "connections")
+OF_THE_STORE = ("target", "hosts", "store", "event", "tasks", "connections")
 URLS = "redis://, memcached:// or etcd:// with HOST:PORT"
+# The flags that must not follow --, with their cures.
+RESERVED = {
+    **dict.fromkeys(("--hosts", "--target", "--store"), "name each store or URL before --. A rate is --rate"),
+    **dict.fromkeys(("--output", "--logs"), "give --studies before --"),
+    **dict.fromkeys(("--hosts-file", "--event"), "give it before --"),
+    **dict.fromkeys(("--servers", "--clients", "--replicas", "--server-args"), "to choose it yourself, use sweep store=A,B"),
+}
 WIDE_COLUMNS = ("unequal", "flags", "client", "reason")
 
 
 def store(text: str) -> tuple[str, Store]:
     """A store with the name of its row."""
-    if not (found := find(text)):
-        raise argparse.ArgumentTypeError(f"{hidden(text)!r} is no store; allowed are {', '.join(STORES)}, and {URLS}")
-    return hidden(text), found
+    if found := find(text):
+        return hidden(text), found
+    path = located(Path(text).expanduser())
+    if not path.is_file():
+        raise argparse.ArgumentTypeError(f"{hidden(text)!r} is no store; allowed are {', '.join(STORES)}, a description's file, and {URLS}")
+    return text, of_file(text, store_description.read(path))
 
 
 def parse(words: list[str]) -> argparse.Namespace:
     parser = measurement.parser("stores", __doc__ or "")
-    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}, a URL; default: all installed")
+    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}, a file, a URL; default: all installed")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
     parser.add_argument("--no-trials", action="store_true", help="takes each store's first form: single commands, advised threads")
     parser.add_argument("--hosts-file", type=Path, help="as for a run; members run on the first hosts, the client on the last")
     parser.add_argument("--ssh-option", action="append", default=[], metavar="OPTION", help="one more -o OPTION for ssh")
-    parser.add_argument("--event", type=parse_event, action="extend", default=[], help="see above")
+    parser.add_argument("--event", type=faults.parse_event, action="extend", default=[], help="see above")
     parser.add_argument("--down-after-ms", type=int, default=DOWN_AFTER_MILLIS, help="timeout after which sentinels fail over (5000)")
     return parser.parse_args(words)
 
@@ -68,20 +80,22 @@ def main(argv: list[str]) -> int:
     # The client's host may lack YCSB's files.
     files, pairs, others = properties.split(flags)
     flags = [*properties.expand(files, pairs, Path), *others]
-    for name in ("--hosts", "--target", "--output"):
+    for name, cure in RESERVED.items():
         if flag_value(flags, name) is not None:
-            raise UsageError(f"{name} is set by stores for each run: leave it out. A running store is a URL before --, and a rate is --rate")
+            raise UsageError(f"{name} is set by stores for each run: {cure}")
     named: dict[str, Store] = dict(typed.stores)
     if alone := [name for name, store in named.items() if typed.event and store.members == 1]:
         raise UsageError(f"--event: {alone[0]} has a single member, or runs already; take a replicated store that the study starts")
-    events.check_pauses(typed.event)
+    window = window_secs(Config(client_args=tuple(flags)))
+    planned = [faults.within(event, window) for event in typed.event]
+    events.check(planned, faults.MEMBERS, is_cluster=True, window_secs=window)
     hosts = parse_hosts_file(typed.hosts_file) if typed.hosts_file else []
     members = max((store.members for store in named.values()), default=1 if 0 < len(hosts) <= 3 and not typed.event else 3)
-    with prepared(measurement.programs(typed), members, hosts, typed.ssh_option) as machines:
-        rows = [Row(name, store) for name, store in chosen(named, bool(typed.event), machines).items()]
-        job = Job(machines, common_flags(flags, bool(typed.event), machines.programs), flags, typed.event, typed.down_after_ms)
-        series = Series(job, turns_page.new_directory(typed.studies.absolute(), "stores"), rows)
-        series.run(max(1, typed.rounds), has_trials=not (typed.event or typed.no_trials))
+    machines = checked(measurement.programs(typed), members, hosts, typed.ssh_option)
+    rows = [Row(name, store) for name, store in chosen(named, bool(planned), machines).items()]
+    job = Job(machines, common_flags(flags, bool(planned), machines.programs), flags, planned, typed.down_after_ms)
+    series = Series(job, turns_page.new_directory(typed.studies.absolute(), "stores"), rows)
+    series.run(max(1, typed.rounds), has_trials=not (planned or typed.no_trials))
     if any(row.runs for row in rows):
         write(series, shlex.join([*installation.STUDY.split(), "stores", *map(hidden, argv)]))
     return int(any(len(row.runs) < typed.rounds for row in rows))
@@ -90,7 +104,7 @@ def main(argv: list[str]) -> int:
 def chosen(named: dict[str, Store], has_events: bool, machines: Machines) -> dict[str, Store]:
     """The stores that were named, or else all that are installed and fit the machines."""
     for name, store in named.items():
-        if not store.is_running and not servers.installed(name, machines):
+        if name in STORES and not servers.installed(name, machines):
             raise UsageError(f"{store.program} is not installed, or not in PATH, on a machine of its members")
     fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members)]
     return named or {name: STORES[name] for name in fitting if servers.installed(name, machines)}
@@ -152,7 +166,9 @@ class Series:
         return run
 
     def _file_name(self, row: Row) -> str:
-        return f"url{self.rows.index(row) + 1}" if row.store.is_running else row.name
+        if row.name in STORES:
+            return row.name
+        return f"{'url' if row.store.is_running else 'file'}{self.rows.index(row) + 1}"
 
     def check(self, row: Row, run: Run) -> None:
         """Raises a LaunchError if another store has answered, and Mislabelled if the run had another load than the first."""
@@ -191,7 +207,7 @@ def write(series: Series, command: str) -> None:
         "sentences": sentences,
         "notices": notices,
         "reasons": store_tables.reasons(series.rows),
-        "hosts": [] if machines.is_local else [machine.site.node.label for machine in (*machines.members, machines.client)],
+        "hosts": [] if machines.is_local else [machine.shell.node.label for machine in (*machines.members, machines.client)],
     }
     write_whole(series.files / "stores.json", json.dumps(content, indent=1) + "\n")
     report(series.files)

@@ -45,6 +45,8 @@ def start_compare(argv: list[str]) -> int:
             launched.append([*words[1:], *flags])
         elif typed.interleaved:
             raise UsageError(f"{name} is a running store, which --interleaved cannot pause: leave that flag out")
+        else:
+            launched.append(measurement.without_servers(["--target", *words, *flags]))
         if typed.interleaved:
             interleaved.check_flags(name, launched[-1])
     common = flags[len(measurement.SHORT) :]

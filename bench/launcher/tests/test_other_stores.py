@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from bench.launcher import store_description, store_files
+from bench.launcher import launch, store_description, store_files
 from bench.launcher.arguments import parse
 from bench.launcher.errors import UsageError
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Site, flag_value, make_plan
 from bench.launcher.store_description import StoreDescription
-from bench.launcher.study import arguments, presets, saved_results
+from bench.launcher.study import arguments, faults, presets, saved_results
 from bench.launcher.study.plan import Definition
 from bench.launcher.study.saved_results import SavedRun
 
@@ -63,17 +64,51 @@ def test_flags_that_do_not_fit_the_store(line: str) -> None:
 
 
 def test_the_files_of_the_command_are_copied_but_no_results(tmp_path: Path) -> None:
-    (tmp_path / "lib/studies").mkdir(parents=True)
+    for name in ("studies", "lib/logs", "lib/__pycache__"):
+        (tmp_path / name).mkdir(parents=True)
     (tmp_path / "server.py").touch()
     (tmp_path / "a.toml").write_text('protocol = "redis"\ncommand = "python3 server.py {port}"\nfiles = ["lib"]')
-    assert list(store_files.paths(store_description.read(tmp_path / "a.toml"), Path())) == ["lib", "server.py"]
+    assert list(store_files.paths(store_description.read(tmp_path / "a.toml"), Path())) == ["lib", "lib/logs", "server.py"]
+    everything = replace(described(), directory=tmp_path, files=(".",))
+    assert sorted(store_files.paths(everything, Path())) == [".", "a.toml", "lib", "lib/logs", "server.py"]
 
 
-def test_only_a_restarted_shard_may_drop_its_connections() -> None:
-    config = parse(["--store", "redis", "--event", "1s kill 1 and 2s restart"])
+@pytest.mark.parametrize(
+    ("events", "shards"),
+    [
+        ("1s kill 1", None),
+        ("1s kill 0 and 2s kill 1 and 3s restart", "1"),
+        ("1s kill 0 and 2s stop 1 and 3s restart 0", "0"),
+        ("1s kill 0 and 2s kill 1 and 3s restart and 4s restart", "0,1"),
+        ("1s kill random and 2s restart", "0,1"),
+    ],
+)
+def test_only_a_restarted_shard_may_drop_its_connections(events: str, shards: str | None) -> None:
+    config = parse(["--store", "redis", "--event", events])
     sites = [Site(Node(index, role, None), "127.0.0.1", "", "") for index, role in enumerate(("server", "server", "client"))]
     (client,) = make_plan(config, sites, [1, 2], 3).clients
-    assert flag_value(client.command, "--restarted-shards") == "1"
+    assert flag_value(client.command, "--restarted-shards") == shards
+
+
+def test_replicas_follow_the_first_member_and_are_no_shards() -> None:
+    config = parse(["--store", "redis-replicated", "--down-after-ms", "77"])
+    sites = [Site(node, f"10.0.0.{node.index}", "", "", peer_port=9) for node in launch.roles(config, [])]
+    plan = make_plan(config, sites, [8] * 3, 3)
+    assert [server.command[-3:] == ("--replicaof", "10.0.0.0", "8") for server in plan.servers] == [False, True, True]
+    assert ["10.0.0.0 8 2" in sentinel.command[-1] and "batchkv 77" in sentinel.command[-1] for sentinel in plan.sentinels] == [True] * 3
+    assert "--shards" not in plan.clients[0].command
+    with pytest.raises(UsageError, match="redis-replicated has 3"):
+        parse(["4", "4", "--store", "redis-replicated"])
+
+
+def test_a_running_store_gets_the_settings_of_its_binding_but_no_secret() -> None:
+    pairs = ["redis.host=kv2", "redis.password=sesame", "redis.pool_size=7", "redis.tls_ca=ca.pem"]
+    config = parse(["--target", "redis://kv1", *(word for pair in pairs for word in ("-p", pair))])
+    assert config.properties[1::2] == ("redis.host=", "redis.password=", "redis.pool_size=7", f"redis.tls_ca={Path('ca.pem').absolute()}")
+
+
+def test_a_pause_of_stores_ends_within_the_window() -> None:
+    assert [faults.within(event, 10).secs for event in faults.parse_event("1s pause 0 2s and 4s pause 1 60s and 5s kill 2")] == [2, 5.999, None]
 
 
 def test_no_store_gets_a_public_address() -> None:

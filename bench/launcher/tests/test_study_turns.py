@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 
 from bench.launcher.errors import UsageError
-from bench.launcher.study import closed_loop, compare, knee, measurement, turns_page
+from bench.launcher.study import closed_loop, compare, knee, measurement, saved_results, turns_page
 from bench.launcher.study.comparison import NOT_SIGNIFICANT, ORDER, Comparison, compared
 from bench.launcher.study.description import label_of
 from bench.launcher.study.faults import parse_event
 from bench.launcher.study.knee import RUNS_MAX, Point, Search
+from plots import comparison as comparison_page
 from plots import turns
 
 ROUNDS = 5
@@ -191,6 +192,18 @@ def test_knee_offers_each_client_its_share_and_has_a_chart_and_a_table(loads: li
     assert turns.make(tmp_path / "knee").images and "within the limit, 550 k ops/s" in (tmp_path / "knee/knee.svg").read_text()
     rows = list(csv.DictReader((tmp_path / "knee/results.csv").read_text().splitlines()))
     assert len(rows) == len(loads) and [row["rate"] for row in rows].count("275000.00") == 3
+
+
+@pytest.mark.usefixtures("loads")
+def test_saved_searches_are_compared_at_their_limits(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    for limit in ("2.75ms", "5.5ms"):
+        knee.main(["--p99", limit, "--name", limit, "--studies", str(tmp_path), "--", "--local"])
+    monkeypatch.setattr(saved_results, "PERCENTILES", ("p50", "p99"))
+    monkeypatch.setattr(saved_results, "report", comparison_page.make)
+    saved_results.main(tmp_path / "2.75ms", tmp_path / "5.5ms", tmp_path, [])
+    found = json.loads((tmp_path / "compare/comparison.json").read_text())
+    assert found["ratios"]["throughput"] == pytest.approx(2, rel=0.1)
+    assert found["notices"][-1].startswith("The limits differ") and (tmp_path / "compare/knee.svg").is_file()
 
 
 @pytest.mark.parametrize(("rule", "goes_on"), [("unknown", True), ("wrong-values", False)])

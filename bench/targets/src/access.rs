@@ -131,24 +131,39 @@ impl StoreAccess {
         if commands.is_empty() {
             return Ok(Arc::default());
         }
-        let begin = || {
-            self.in_time::<P, _>(host, async {
-                let mut stream = self.connect(host).await?;
-                protocol.begin_probes(&self.endpoint, &mut stream).await?;
-                Ok(stream)
-            })
-        };
-        let mut stream = begin().await?;
+        let mut stream = self.begin_probes(protocol, host).await?;
         let mut missing = Vec::new();
         for command in commands {
             let probed = timeout(OPEN_TIME, protocol.probe(command, &mut stream)).await;
             if probed != Ok(Ok(true)) {
                 missing.push(command);
                 drop(stream);
-                stream = begin().await?;
+                stream = self.begin_probes(protocol, host).await?;
             }
         }
         Ok(missing.into())
+    }
+
+    async fn begin_probes<P: StoreProtocol>(
+        &self,
+        protocol: &P,
+        host: &str,
+    ) -> Result<StoreStream, Fault> {
+        let opening = async {
+            let mut stream = self.connect(host).await?;
+            protocol.begin_probes(&self.endpoint, &mut stream).await?;
+            Ok(stream)
+        };
+        self.in_time::<P, _>(host, opening).await
+    }
+
+    /// See [`Target::ping`](crate::Target::ping).
+    pub(crate) async fn ping<P: StoreProtocol>(&self) -> Result<(), Fault> {
+        let protocol = P::new(&self.options).map_err(Fault::new)?;
+        for host in &self.endpoint.hosts {
+            self.begin_probes(&protocol, host).await?;
+        }
+        Ok(())
     }
 
     /// Bounds the time for opening a connection to `host`.

@@ -116,6 +116,15 @@ impl Target {
         (self.address.kind.check)(Arc::clone(&self.state)).await
     }
 
+    /// Connects to each server, and sends one get, except to etcd. Unlike [`check`](Self::check), it waits for no optional command.
+    ///
+    /// # Errors
+    /// When a server does not answer.
+    #[doc(hidden)]
+    pub async fn ping(&self) -> Result<(), Fault> {
+        (self.address.kind.ping)(Arc::clone(&self.state)).await
+    }
+
     /// Returns a pipe, and the future that serves the client `client_id` at its other end, as a server of batchkv would do.
     #[doc(hidden)]
     pub fn connect(&self, client_id: [u8; 16]) -> (DuplexStream, impl Future<Output = ()> + use<>) {

@@ -1,7 +1,7 @@
 //! `batchkv-client run-store`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
 //!
 //! - Each line of the input names a signal for all of the store's processes. At its end they are stopped, and their files removed.
-//!   The line [`CHECK`] instead makes it a failure if the store no longer answers.
+//!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
 //!   in the output: the launcher gives some codes a meaning.
@@ -35,8 +35,8 @@ const READY: &str = "batchkv-answer ready";
 const SUSPENDED: &str = "batchkv-answer suspended";
 const NOTICE: &str = "batchkv notice: ";
 const CHECK: &str = "CHECK";
-/// Begins the launcher's directories. No other is ever removed.
-const SCRATCH: &str = "/tmp/batchkv-store-";
+/// The starts of the launcher's directories. No other is ever removed.
+const SCRATCH: [&str; 2] = ["/tmp/batchkv-store-", "/dev/shm/batchkv-store-"];
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
 
@@ -50,10 +50,15 @@ pub(crate) async fn run_store(args: &RunStoreArgs) -> ExitCode {
 
 async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     let scratch = args.scratch.to_string_lossy();
-    let is_own = scratch
-        .strip_prefix(SCRATCH)
+    let is_own = SCRATCH
+        .iter()
+        .find_map(|start| scratch.strip_prefix(start))
         .is_some_and(|name| !name.contains('/'));
-    ensure!(is_own, "--scratch is {scratch}; allowed is {SCRATCH}NAME");
+    ensure!(
+        is_own,
+        "--scratch is {scratch}; allowed is {}NAME",
+        SCRATCH.join("NAME or ")
+    );
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let path = &args.resources_file;
     let resources = ResourcesFile::create(path, &args.target);

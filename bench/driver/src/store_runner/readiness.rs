@@ -55,8 +55,8 @@ pub(super) async fn wait(
 /// # Errors
 /// When the store does not answer any more.
 pub(super) async fn check_again(address: &StoreAddress) -> anyhow::Result<()> {
-    match timeout(CHECK_TIME, target(address)?.check()).await {
-        Ok(Ok(_)) => Ok(()),
+    match timeout(CHECK_TIME, target(address)?.ping()).await {
+        Ok(Ok(())) => Ok(()),
         Ok(Err(fault)) => bail!("the store no longer answers at {address}: {fault}"),
         Err(_) => bail!("the store hangs: it did not answer at {address} within {CHECK_TIME:?}"),
     }

@@ -25,6 +25,7 @@ pub(crate) struct StoreKind {
     pub(crate) expiry_error: Option<Duration>,
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
+    pub(crate) ping: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
     pub(crate) serve: fn(Arc<TargetState>, DuplexStream, [u8; 16]) -> BoxFuture<()>,
 }
 
@@ -35,6 +36,7 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
         expiry_error: P::EXPIRY_ERROR,
         check_options: |options| P::new(options).map(drop),
         check: |target| Box::pin(session::check::<P>(target)),
+        ping: |target| Box::pin(async move { target.access.ping::<P>().await }),
         serve: |target, pipe, id| Box::pin(session::serve::<P>(target, pipe, id)),
     }
 }
