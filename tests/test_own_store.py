@@ -12,12 +12,13 @@ from pathlib import Path
 
 import pytest
 import test_ssh
-from support import ANSWERS, BY_COUNT, CHECKOUT, NO_TIME_LIMIT, RUN_SECS_MAX, Launcher, wait_for_end
+from support import ANSWERS, BY_COUNT, CHECKOUT, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, Launcher, wait_for_end
 from test_deployments import hottest, needs_root, rules
 from test_target_refusals import MEMCACHED, REDIS, client, store
 
+from bench.launcher.errors import LaunchError
 from bench.launcher.preflight import local_ports
-from bench.launcher.study import saved_results
+from bench.launcher.study import measurement, saved_results, servers
 
 MISSING = [name for name in ("go", "redis-server", "memcached", "etcd") if not shutil.which(name)]
 pytestmark = [pytest.mark.full, pytest.mark.skipif(bool(MISSING), reason=f"not installed: {MISSING}")]
@@ -124,6 +125,7 @@ def test_an_event_finds_a_follower_of_a_replicated_store(name: str, real: Launch
     summary = summary_of(real, "--store", name, *LOCAL, *BY_TIME, "--event", "0s pause follower 0.1s")
     assert [event["took"] for event in summary["events"]] == [True]
     assert [node["role"] for node in summary["nodes"]] == ["server"] * 3 + ["client"]
+    assert any(node["cpu_ns_per_op"] > 0 for node in summary["nodes"][:3])
     assert ("wait=1" in summary["flags"]["target-options"]) == (name == "redis-replicated")
 
 
@@ -210,6 +212,17 @@ def test_clients_measure_a_running_store_and_spare_its_records(real: Launcher, t
     assert not [file for file in real.logs.rglob("*.*") if b"sesame" in file.read_bytes()]
 
 
+def test_clients_measure_a_running_batchkv(real: Launcher) -> None:
+    with servers.running("batchkv", PROGRAMS) as server:
+        assert summary_of(real, "0", "2", *server.words, *SMALL, *CHECKS)["clients"] == 2
+
+
+def test_a_study_counts_no_run_in_which_a_server_failed(tmp_path: Path) -> None:
+    script = """echo '{"verdict": "QUALIFIED"}' >"$0"; echo 'FAILED: node1 (server) failed:\n    last words' >&2; exit 1"""
+    with pytest.raises(LaunchError, match="last words"):
+        measurement.run(["sh", "-c", script, str(tmp_path / "summary.json")], tmp_path, tmp_path / "summary.json")
+
+
 def test_a_list_of_addresses_means_failover_unless_it_is_sharded(tmp_path: Path) -> None:
     with store(MEMCACHED, tmp_path) as first, store(MEMCACHED, tmp_path) as second:
         line = f"--target memcached://{first},{second} {' '.join((*LOAD, *ANSWERS))}"
@@ -227,7 +240,7 @@ def test_stores_takes_descriptions_and_shows_why_one_failed(real: Launcher, tmp_
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == 1 and "last words" in done.stdout, done.stdout + done.stderr
     assert "| store.toml | go-map (build " in done.stdout
-    assert {run.point["store"] for run in saved_results.read(tmp_path / "stores")} == {"redis", "go-map"}
+    assert {run.point["store"] for run in saved_results.read(tmp_path / "stores")} == {"redis", "store.toml"}
 
 
 def test_a_sweep_over_stores_takes_more_repetitions_and_is_compared(real: Launcher, tmp_path: Path) -> None:

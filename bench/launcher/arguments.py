@@ -87,7 +87,7 @@ class Config:
 
     @property
     def replication(self) -> Replication | None:
-        """That of another store."""
+        """The replication of another store."""
         return self.store.replication if self.store else None
 
     @property
@@ -264,7 +264,7 @@ def _split(
             switches[flag] = True
         elif config_file.opposite(flag) in SWITCHES and not equals:
             switches[config_file.opposite(flag)] = False
-        elif _is_flag(word):
+        elif _is_flag(word) or (equals and flag == "--key-prefix"):  # only that value may have blanks
             # No list contains the flags that take a value: if a flag lacks its value, its program refuses it.
             has_value = not equals and words and not _is_flag(words[0])
             passed_on.append((word, words.popleft()) if has_value else (word,))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from dataclasses import dataclass, replace
 
-from bench.launcher.store_description import Replication, StoreDescription
+from bench.launcher.store_description import Replication, StoreDescription, placeholders
 
 # The name of the launcher's own servers, which need no description.
 BATCHKV = "batchkv"
@@ -53,11 +53,11 @@ class Store:
     @property
     def is_for_disks(self) -> bool:
         """Whether it always writes files, which the stores in memory do not pay for."""
-        return self.program in ("kvrocks", "etcd")
+        return self.name in STORES and self.program in ("kvrocks", "etcd")
 
     def thread_counts(self, cores: int) -> list[int]:
         """The threads that are worth a trial on a machine with these cores. The first count is the documents' advice."""
-        if "{threads}" not in self.flags:
+        if "threads" not in placeholders([self.flags]):
             return []
         if "--io-threads" not in self.flags:
             return list(dict.fromkeys([cores, max(1, cores // 2)]))

@@ -291,10 +291,11 @@ def assign_flags(config: Config, programs: Programs, servers: int) -> Config:
     """Assigns each flag to the program that takes it, and lets the programs check their flags."""
     server, client = (programs.directory / name for name in (SERVER_BINARY, CLIENT_BINARY))
     if config.store or config.target:
-        is_recent = tools.takes(client, (flags.REFUSE_OVERWRITE,))
-        if config.store and not is_recent:
-            raise UsageError(f"{client} is too old to start the store {config.store.name}: use today's programs")
-        if config.target and is_recent:
+        if not tools.takes(client, (flags.REFUSE_OVERWRITE,)):
+            if len(choose_nodes(config)) > 1:
+                raise UsageError(f"{client} can only measure a running store alone: use a client of 0.1.2 or later")
+            warn(f"{client} is older than 0.1.2, so it overwrites the store's keys without looking at them")
+        elif config.target:
             config = replace(config, client_args=(*config.client_args, flags.REFUSE_OVERWRITE))
         assigned = flags.assign(config, client_takes=lambda _: True, server_takes=lambda _: False)
         unknown_flags.check(client, flags.client_flags(assigned))
@@ -374,6 +375,7 @@ def keep_deployment(config: Config, placed: Placement, run_dir: Path) -> None:
     testbed = config.testbed
     emulated = testbed and {"name": testbed.name, "scale": testbed.scale, "link_bits_per_sec": testbed.link_bits_per_sec}
     content = {"placement": placed.origin, "partitions": placed.partitions, "colocated": config.colocate, "testbed": emulated}
+    content["only_clients"] = config.target is not None
     write_whole(run_dir / "deployment.json", json.dumps(content, indent=1) + "\n")
 
 
@@ -474,8 +476,14 @@ def keep_events(record: Record) -> None:
 def conclude(config: Config, client: Path, record: Record) -> int:
     """Merges the results and presents them. Returns the run's exit code."""
     run_dir = record.run_dir
-    with status_line.hidden():
-        code = results.merge(client, run_dir, *flags.summary_flags(config))
+    code = 0
+    if config.target and flags.REFUSE_OVERWRITE not in config.client_args:
+        # The merge of a client before 0.1.2 would demand the servers' files. Such a client runs alone.
+        for path in run_dir.glob("client-*/*"):
+            shutil.copy(path, run_dir)
+    else:
+        with status_line.hidden():
+            code = results.merge(client, run_dir, *flags.summary_flags(config))
     try:
         results.add_to_summary(run_dir, "hardware", record.hardware)
         if record.store:

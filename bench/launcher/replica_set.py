@@ -26,11 +26,11 @@ class ReplicaSet:
 
     def find(self, role: str, up: Sequence[int]) -> int:
         """The number of the `leader` or of a `follower` among the running members; raises a LaunchError."""
-        leader = next(filter(self._leads, up), None)
-        found = [member for member in up if (member == leader) == (role == "leader")]
-        if not found:
-            raise LaunchError(f"no member answers as {role}")
-        return found[0]
+        for member in up:
+            with suppress(OSError, ValueError):  # a member that does not answer has no role
+                if self._leads(member) == (role == "leader"):
+                    return member
+        raise LaunchError(f"no member answers as {role}")
 
     def await_whole(self, supervisor: Supervisor) -> None:
         """Waits until all members follow a leader. Raises a LaunchError at the time limit, or if a program ends."""
@@ -44,11 +44,9 @@ class ReplicaSet:
             watch_until(supervisor, time.monotonic() + ASK_AGAIN_SECS)
 
     def _leads(self, member: int) -> bool:
-        with suppress(OSError, ValueError):  # a member that does not answer is no leader
-            if self.protocol == "etcd":
-                return _leads_etcd(self.hosts[member])
-            return "role:master" in _redis_reply(self.hosts[member], "INFO replication")
-        return False
+        if self.protocol == "etcd":
+            return _leads_etcd(self.hosts[member])
+        return "role:master" in _redis_reply(self.hosts[member], "INFO replication")
 
     def _fault(self) -> str | None:
         followers = len(self.hosts) - 1

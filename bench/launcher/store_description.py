@@ -51,8 +51,8 @@ class StoreDescription:
     has_files_in_memory: bool = False
     replication: Replication | None = None  # None: the servers are shards
 
-    def uses(self, *placeholders: str) -> bool:
-        return any(name in placeholders for name in _placeholders(self.command))
+    def uses(self, *names: str) -> bool:
+        return any(name in names for name in placeholders(self.command))
 
     def words(self, values: Mapping[str, object]) -> list[str]:
         """The command for one server. A value never becomes several words."""
@@ -91,7 +91,7 @@ def _command(value: object) -> tuple[str, ...]:
     words = _split(value) if isinstance(value, str) else value
     if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
         raise UsageError(f'command is {value or "missing"}; allowed are a text like "./server -listen {{host}}", and a list of texts')
-    used = _placeholders(words)
+    used = placeholders(words)
     if unknown := [name for name in used if name not in PLACEHOLDERS]:
         allowed = ", ".join(f"{{{name}}}" for name in PLACEHOLDERS)
         raise UsageError(f"{{{unknown[0]}}} is no placeholder; allowed are {allowed}. Double the braces for plain text")
@@ -110,7 +110,7 @@ def _split(command: str) -> list[str]:
     return ["env", *words] if re.match(r"\s*\w+=", command) else words
 
 
-def _placeholders(words: Sequence[str]) -> list[str]:
+def placeholders(words: Sequence[str]) -> list[str]:
     return [name for word in words for _, name in _PLACEHOLDER.findall(word) if name]
 
 

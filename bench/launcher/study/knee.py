@@ -2,8 +2,8 @@
 
 A closed loop finds the highest throughput. Open loops then measure the curve, narrow the limit's rate to 3 % of that throughput,
 and repeat the rates on both sides. Words after -- are flags of each run, which uses the same nodes as any other. With
---hosts HOST:PORT or --target redis://HOST:PORT among them, one client on this machine measures that store. With --target, --clients N
-or --hosts-file uses the nodes instead.
+--hosts HOST:PORT or --target redis://HOST:PORT among them, one client on this machine measures that store. --clients N or
+--hosts-file uses the nodes instead.
 """
 
 from __future__ import annotations
@@ -123,7 +123,9 @@ def main(argv: list[str]) -> int:
         raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
     asked = _asked(others).keys()
     has_store = bool({"hosts", "target"} & asked) and not {"clients", "hosts-file"} & asked
-    if not has_store:
+    if "hosts" in asked and not has_store and "servers" not in asked:
+        flags += ["--servers", "0"]
+    if not {"hosts", "target"} & asked:
         properties.refuse_stores([f"{key}={value}" for key, value in given.items()])
     search = Search(getattr(typed, percentile), repetitions=typed.repetitions or knee_search.REPETITIONS)
     runs: dict[str, Summary] = {}

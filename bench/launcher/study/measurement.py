@@ -32,7 +32,7 @@ ERRORS = "errors.log"
 # Enough for a launcher's message with the end of a log.
 ERROR_LINES_MAX = 20
 # Such a message about a server. The verdict has only the clients' view.
-SERVER_FAILURE = re.compile(r"FAILED: (node\d+ \(server.*(?:\n    .*)*)")
+SERVER_FAILURE = re.compile(r"FAILED: (node\d+ \((?:server|sentinel).*(?:\n    .*)*)")
 # The exit code of a run that --strict or --fail-on-doubt rejects.
 NOT_VALID = 3
 Summary = dict[str, Any]
@@ -148,7 +148,7 @@ def require_valid(summary: Summary, files: Path) -> Summary:
 def run(
     command: list[str], files: Path, summary: Path, *, environment: dict[str, str] | None = None, on_start: ProcessHook | None = None
 ) -> Summary:
-    """Raises a LaunchError if there are no figures."""
+    """Raises a LaunchError if there are no figures, or if the verdict may hide that a server has failed."""
     files.mkdir(parents=True, exist_ok=True)
     summary.unlink(missing_ok=True)
     code = _execute(command, files, environment, on_start)
@@ -165,6 +165,8 @@ def run(
     if code == NOT_VALID and "--fail-on-doubt" in command and (doubted := caveats.doubted([found])):
         raise LaunchError(f"--fail-on-doubt: a run's {doubted} cannot be trusted, see {files / OUTPUT}")
     if failed := SERVER_FAILURE.search(complaints):
+        if found["verdict"] != "INVALID" or found.get("events"):
+            raise LaunchError(failed[1])
         warn(failed[1], installation.STUDY_NAME)
     return found
 

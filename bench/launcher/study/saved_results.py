@@ -12,7 +12,6 @@ from typing import Any
 
 from bench.launcher import installation
 from bench.launcher.errors import UsageError
-from bench.launcher.known_stores import STORES
 from bench.launcher.run_record import write_whole
 from bench.launcher.study import description, progress, study_dir, turns_page
 from bench.launcher.study.axes import Point
@@ -59,13 +58,13 @@ def read(directory: Path) -> list[SavedRun]:
             latest = {key(row["part"], row["point"], row["repetition"]): row for row in rows}.values()
             runs = [SavedRun(row["part"], row["point"], row["summary"] if row["verdict"] in COUNTED else {}) for row in latest]
         elif (directory / "stores.json").is_file():
-            runs = list(map(_run_of_stores, directory.glob("[0-9]*-*/summary.json")))
+            runs = _runs_of_stores(directory)
         elif (directory / "page.json").is_file():
             runs = [_best_of_knee(_load(directory / "page.json"))]
         else:
             runs = [SavedRun("", {}, _load(directory / "summary.json"))]
     except (FileNotFoundError, KeyError):
-        raise UsageError(f"{directory} cannot be compared; allowed are a finished run, a study with a grid, stores and knee") from None
+        raise UsageError(f"{directory} cannot be compared; allowed are a finished run, a study with a grid, and since 0.1.2 stores and knee") from None
     except (OSError, ValueError, TypeError) as error:
         raise UsageError(f"{directory} cannot be read: {error}") from None
     if not any(run.counts for run in runs):
@@ -77,12 +76,9 @@ def _load(path: Path) -> dict[str, Any]:
     return dict(json.loads(path.read_text(encoding="utf-8")))
 
 
-def _run_of_stores(path: Path) -> SavedRun:
-    summary = _load(path)
-    name = path.parent.name.partition("-")[2]
-    if name not in STORES:  # the directory has only its place in the command
-        name = summary["flags"].get("store") or summary["flags"]["hosts"]
-    return SavedRun("", {"store": name}, summary)
+def _runs_of_stores(directory: Path) -> list[SavedRun]:
+    runs = _load(directory / "stores.json")["runs"]
+    return [SavedRun("", {"store": store}, _load(directory / run / "summary.json")) for store in runs for run in runs[store]]
 
 
 def _best_of_knee(page: dict[str, Any]) -> SavedRun:

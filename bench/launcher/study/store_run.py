@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.launcher import installation, preflight
+from bench.launcher.arguments import Config
 from bench.launcher.errors import LaunchError
 from bench.launcher.events import Event
 from bench.launcher.flags import target_options
 from bench.launcher.passwords import hidden
-from bench.launcher.plan import flag_value
+from bench.launcher.plan import flag_value, founding_flags
 from bench.launcher.study import measurement
 from bench.launcher.study.measurement import InvalidRun, Summary
 from bench.launcher.study.store_catalog import Form, Store
@@ -46,7 +47,7 @@ def measure(store: Store, form: Form, job: Job, files: Path) -> Run:
     if not summary["latency_us"]:
         raise LaunchError(f"no operation was answered in the window, see {files}")
     command = shlex.join([*installation.RUN.split(), *map(hidden, words)])
-    return Run(summary, form.threads, _server_command(store, form, summary), command, _store_cores(store, summary))
+    return Run(summary, form.threads, _server_command(store, form, summary), command, _store_cores(store, summary), files.name)
 
 
 def client_words(store: Store, job: Job, own: list[str]) -> list[str]:
@@ -88,13 +89,14 @@ def _server_command(store: Store, form: Form, summary: Summary) -> str:
     if store.is_running:
         return "not started by the study"
     if store.is_native:
-        return f"{store.program} {store.flags.format(threads=form.threads)}"
+        founding = founding_flags(Config(replicas=store.members)) if store.members > 1 else ()
+        return " ".join([store.program, store.flags.format(threads=form.threads), *founding])
     return str(summary["store"]["first_server"])
 
 
 def _store_cores(store: Store, summary: Summary) -> float | None:
     """None unless all members have samples of the measured window."""
-    usages = [node["usage"] for node in summary["nodes"] if node["role"] == "server" and node["usage"]]
+    usages = [node["usage"] for node in summary["nodes"] if node["role"] == "server"]
     if len(usages) < store.members:
         return None
     return float(sum(usage["process_cpu_secs"] / usage["secs"] for usage in usages))

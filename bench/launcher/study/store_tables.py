@@ -24,6 +24,7 @@ class Run:
     server_command: str
     client_command: str
     store_cores: float | None  # CPU time per second, of all members together
+    directory: str = ""  # within the study's
 
     @property
     def ops_per_sec(self) -> float:

@@ -202,6 +202,7 @@ def write(series: Series, command: str) -> None:
         "table": [row for table in tables for row in table],
         "summary": rows[0].runs[0].summary,
         "groups": {group[0].group: [row.name for row in group] for group in groups},
+        "runs": {row.name: [run.directory for run in row.runs] for row in rows},
         "trials": [trial for row in series.rows for trial in store_tables.trial_rows(row)],
         "verdicts": [run.summary["verdict"] for row in rows for run in row.runs],
         "sentences": sentences,

@@ -40,6 +40,12 @@ pub struct Testbed {
     pub link_bits_per_sec: f64,
 }
 
+/// Whether the file's text says that the servers were running already. They then leave no files in the run's directory.
+pub(super) fn has_only_clients(text: &str) -> Result<bool, String> {
+    let file: serde_json::Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    Ok(file["only_clients"] == true)
+}
+
 impl Deployment {
     /// Parses the file.
     ///

@@ -10,6 +10,7 @@ use crate::files::Results;
 use crate::files::directory::{ReadError, SUMMARY_FILE, parse};
 use crate::files::extension::SummaryExtension;
 use crate::files::nodes::{NodeSeries, Role};
+use crate::files::store_name;
 use crate::files::summary::Summary;
 use crate::measurement::counts::Kinds;
 
@@ -81,6 +82,9 @@ pub(super) fn read_nodes(
     let mut nodes = Vec::new();
     let names = entries(dir, RESOURCES_PREFIX, ".csv")?;
     let are_known = names.len() == summary.per_server.len();
+    // The clients see the members of another, replicated store as one server.
+    let are_replicas = store_name::of(summary).is_some() && summary.per_server.len() == 1;
+    let unknown_share = if are_replicas { 1.0 } else { 0.0 };
     for (place, name) in names.iter().enumerate() {
         let mut samples = match parse(dir, name, Samples::from_csv) {
             Ok(samples) => samples,
@@ -99,7 +103,7 @@ pub(super) fn read_nodes(
             address: part.map(|part| part.address.clone()),
             samples,
         };
-        let share = part.map_or(0.0, |part| part.share);
+        let share = part.map_or(unknown_share, |part| part.share);
         nodes.push((node, (share * summary.counts.ops() as f64) as u64));
     }
     for client in clients {

@@ -13,7 +13,7 @@ use batchkv_workload::{KeyBuf, KeyStyle};
 use crate::files::Results;
 use crate::files::cluster::ClusterFigures;
 use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
-use crate::files::deployment::Deployment;
+use crate::files::deployment::{Deployment, has_only_clients};
 use crate::files::directory::{DEPLOYMENT_FILE, SUMMARY_FILE, parse};
 use crate::files::extension::SummaryExtension;
 use crate::files::gather::{
@@ -81,7 +81,9 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     count_incoming_links(&mut summary);
     let mut judgement = of_the_clients(&clients);
-    faults.extend(missing_servers(&summary, &servers));
+    if !parse(dir, DEPLOYMENT_FILE, has_only_clients).unwrap_or(false) {
+        faults.extend(missing_servers(&summary, &servers));
+    }
     for fault in faults {
         judgement.find("failed", fault);
     }
