@@ -1,51 +1,86 @@
 //! Commands of any number of keys: `MGET`, `MSET`, `DEL` and `EXISTS`. Their arguments are executed while they arrive.
 
+use batchkv_protocol::Key;
+
 use super::answers::Failure;
 use super::commands::Job;
 use super::database::Database;
 use super::parse::{self, Fault};
 use super::reply_tag::{Format, ReplyTag};
-use super::staging::Action;
+use super::window::Action;
 
-/// A command whose name has been read, and its arguments in part.
-#[derive(Debug, Clone, Copy)]
+/// A command whose name has been read, and its arguments in part. It is small, because a window notes it for each operation.
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LongCommand {
-    pub(super) job: Job,
-    pub(super) arguments: usize,
+    kind: LongKind,
+    is_begun: bool,
     /// Number of arguments that are not used yet.
-    pub(super) left: usize,
+    pub(super) left: u32,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum LongKind {
+    #[default]
+    Get,
+    Set,
+    Delete,
+    Exists,
 }
 
 /// What comes next in the input.
 pub(super) enum Next<'a> {
     /// A key, its operation, and the length of their arguments.
-    Operation(&'a [u8], Action<'a>, usize),
+    Operation(Key<'a>, Action<'a>, usize),
     /// A key or a value that no record has.
     Impossible(Failure),
     Incomplete,
 }
 
 impl LongCommand {
+    /// `None` for a job with one key, or none. The parser limits `arguments` to 31 bits.
+    pub(super) fn new(job: Job, arguments: usize) -> Option<Self> {
+        let kind = match job {
+            Job::MultiGet => LongKind::Get,
+            Job::MultiSet => LongKind::Set,
+            Job::Delete => LongKind::Delete,
+            Job::Exists => LongKind::Exists,
+            _ => return None,
+        };
+        Some(Self {
+            kind,
+            is_begun: false,
+            left: arguments as u32,
+        })
+    }
+
+    pub(super) fn has_values(&self) -> bool {
+        self.kind == LongKind::Set
+    }
+
     /// Number of arguments of each operation.
-    pub(super) fn stride(&self) -> usize {
-        1 + usize::from(self.job == Job::MultiSet)
+    pub(super) fn stride(&self) -> u32 {
+        1 + u32::from(self.has_values())
     }
 
-    /// The tag of the next operation.
-    pub(super) fn tag(&self) -> ReplyTag {
-        match self.job {
-            Job::MultiGet if self.left == self.arguments => ReplyTag {
+    /// Counts the next operation as read, and returns its tag.
+    #[inline(always)]
+    pub(super) fn take_tag(&mut self) -> ReplyTag {
+        let tag = match self.kind {
+            LongKind::Get if self.is_begun => Format::Plain.tag(),
+            LongKind::Get => ReplyTag {
                 format: Format::FirstOfArray,
-                array_length: self.left as u32,
+                array_length: self.left,
             },
-            Job::MultiGet => Format::Plain.tag(),
             _ if self.left > self.stride() => Format::Counted.tag(),
-            Job::MultiSet => Format::LastStored.tag(),
+            LongKind::Set => Format::LastStored.tag(),
             _ => Format::LastCounted.tag(),
-        }
+        };
+        self.is_begun = true;
+        self.left -= self.stride();
+        tag
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn next<'a>(&self, held: &'a [u8], database: &Database) -> Result<Next<'a>, Fault> {
         let Some(first) = parse::argument(held, 0)? else {
             return Ok(Next::Incomplete);
@@ -53,12 +88,13 @@ impl LongCommand {
         if let Err(failure) = database.check_key(first.bytes) {
             return Ok(Next::Impossible(failure));
         }
-        let Some(key) = first.within(held) else {
+        let key = Key::within(held, first.start, first.bytes);
+        let Some(key) = key.filter(|_| first.end() <= held.len()) else {
             return Ok(Next::Incomplete);
         };
-        Ok(match self.job {
-            Job::Delete => Next::Operation(key, Action::Delete, first.end()),
-            Job::MultiSet => match parse::argument(held, first.end())? {
+        Ok(match self.kind {
+            LongKind::Delete => Next::Operation(key, Action::Delete, first.end()),
+            LongKind::Set => match parse::argument(held, first.end())? {
                 Some(second) => match (Failure::of_value(second.bytes), second.within(held)) {
                     (Some(failure), _) => Next::Impossible(failure),
                     (None, Some(value)) => Next::Operation(key, Action::Put(value), second.end()),

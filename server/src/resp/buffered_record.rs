@@ -17,8 +17,8 @@ use super::client_counters::Lookups;
 use super::commands::Command;
 use super::replies::{Error, Replies};
 use super::reply_tag::Format;
-use super::staging::Action;
 use super::strings::{self, Plan};
+use super::window::Action;
 use crate::dispatch::Store;
 
 /// The store's clock for one key.

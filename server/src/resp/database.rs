@@ -25,6 +25,12 @@ impl Database {
         self.0.as_ref().map_or(&[], |prefix| prefix)
     }
 
+    /// A copy of a known length is faster. `None` for database 0.
+    #[inline(always)]
+    pub(super) fn prefix_array(&self) -> Option<&[u8; PREFIX_BYTES]> {
+        self.0.as_ref()
+    }
+
     /// The store's key for a client's key. An empty key stays impossible.
     pub(super) fn stored(&self, key: &[u8]) -> Vec<u8> {
         if key.is_empty() {

@@ -1,9 +1,9 @@
 //! The protocol of Redis' clients: RESP2, RESP3 and inline commands.
 //!
 //! ```text
-//!  input -+- fast_path  a run of GETs and SETs ---------------------+-> dispatch::Pipeline -> answers -> replies
-//!         +- arguments  MGET, MSET, DEL, EXISTS ------+- staging ----'
-//!         +- strings    one operation for a command --'
+//!  input -+- get_and_set  plain GET and SET ------------+-> window -> dispatch::Pipeline -> answers -> replies
+//!         +- arguments    MGET, MSET, DEL, EXISTS ------+
+//!         +- strings      one operation for a command --'
 //!         +- scripts, transaction, rare commands -> key_queues -> buffered_record, lua -+-> dispatch::Store, in a task
 //!         +- keyspace   SCAN, KEYS, DBSIZE, FLUSHDB ------------------------------------'
 //!         '- connection_commands, info, sentinel
@@ -27,7 +27,7 @@ mod client_counters;
 mod commands;
 mod connection_commands;
 mod database;
-mod fast_path;
+mod get_and_set;
 mod glob;
 mod info;
 mod inline;
@@ -43,10 +43,10 @@ mod scripts;
 mod sentinel;
 mod server_state;
 mod session;
-mod staging;
 mod strings;
 mod task;
 mod transaction;
+mod window;
 
 pub use bytes::Bytes;
 #[cfg(feature = "fuzzing")]

@@ -71,6 +71,9 @@ impl Argument {
 /// The number of arguments of the command at the start of `held`, and the length of the line that says it. `None` if the
 /// line is incomplete.
 pub(super) fn count(held: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
+    if let Some((line_bytes, count)) = length(held, 1) {
+        return Ok(Some((count, line_bytes)));
+    }
     let Some((count, line_bytes)) = number_line(held, Fault::LongCount, Fault::CommandCount)?
     else {
         return Ok(None);
@@ -83,13 +86,18 @@ pub(super) fn count(held: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
 }
 
 /// The argument that begins at `from`. `None` if the line with its length is incomplete.
-#[inline]
+#[inline(always)]
 pub(super) fn argument(held: &[u8], from: usize) -> Result<Option<Argument>, Fault> {
     if held.get(from) == Some(&b'$')
         && let Some((start, bytes)) = length(held, from + 1)
     {
         return Ok(Some(Argument { start, bytes }));
     }
+    unusual_argument(held, from)
+}
+
+/// The same, if that line is incomplete, long or wrong.
+fn unusual_argument(held: &[u8], from: usize) -> Result<Option<Argument>, Fault> {
     let rest = held.get(from..).unwrap_or(&[]);
     if rest.first().is_some_and(|first| *first != b'$') && rest.contains(&b'\r') {
         return Err(Fault::NoArgument(rest[0]));

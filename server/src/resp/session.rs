@@ -9,11 +9,13 @@
 //!
 //! A command such as `SCAN` starts its task from `Reading`, when nothing is pending. Any [`Phase`] can become `Ended`.
 //!
-//! `input` reads commands, and [`InputState`] is its position within one. `execute` sends each whole command on its way.
+//! `window_reader` reads the commands that consist of operations, and `input` all others. [`InputState`] is the position within one.
+//! `execute` sends each whole command of `input` on its way.
 
 mod execute;
 mod input;
 mod server_commands;
+mod window_reader;
 
 use std::sync::Arc;
 
@@ -348,7 +350,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     /// Answers the commands that were read, as far as possible. After [`Drained::All`] the session reads again.
     fn drain(&mut self, context: &mut AdvanceContext<'_, '_, X>) -> Drained {
         self.begin_draining();
-        let drained = self.operations.drain(context.scratch, &mut context.replies);
+        let drained = self.operations.drain(&mut context.replies);
         if drained != Drained::All {
             return drained;
         }

@@ -10,7 +10,7 @@ use super::commands::{self, Command, Job, Time, printed};
 use super::parse;
 use super::replies::{Error, NO_INTEGER, SYNTAX};
 use super::reply_tag::Format;
-use super::staging::Action;
+use super::window::Action;
 
 /// How a command is executed. All but the first need a buffered record.
 #[derive(Debug, Clone, Copy)]

@@ -101,6 +101,38 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![8 => words, 1 => line]
 }
 
+fn encode_line(line: &str) -> Vec<u8> {
+    encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>())
+}
+
+/// A command that consists of operations. Long keys and values fill the room for a window's copies, or exceed it.
+fn command_of_operations() -> impl Strategy<Value = Vec<u8>> {
+    let lines = [
+        "GET k",
+        "GET a",
+        "SET k v",
+        "SET k v EX 9999",
+        "SETEX k 9999 v",
+        "SET k v NX GET",
+        "SET k v EX 0",
+        "MGET a k  b",
+        "MSET k v a 1",
+        "DEL b k",
+        "EXISTS k a",
+        "INCR k",
+        "APPEND k v",
+        "PERSIST k",
+        "GETRANGE k 0 1",
+    ];
+    let word = || {
+        let lengths =
+            prop_oneof![40 => Just(1), 8 => 7..10_usize, 4 => Just(3000), 1 => Just(17_000)];
+        ("[ab1]", lengths).prop_map(|(letter, bytes)| letter.repeat(bytes))
+    };
+    (prop::sample::select(lines.to_vec()), word(), word())
+        .prop_map(|(line, key, value)| encode_line(&line.replace('k', &key).replace('v', &value)))
+}
+
 /// Replies without the client's number, which differs from session to session.
 fn without_ids(replied: &[u8]) -> String {
     let replied = String::from_utf8_lossy(replied);
@@ -134,6 +166,31 @@ proptest! {
         }
         prop_assert_eq!(without_ids(&split.replied), without_ids(&whole.replied));
         prop_assert!(!split.session.is_mid_command() && split.input.held().is_empty());
+    }
+
+    /// A transaction executes its commands on another path, which has no windows.
+    #[test]
+    fn windows_reply_as_transactions_do(
+        commands in vec(command_of_operations(), 1..100),
+        database in 0..2,
+        piece_bytes in prop_oneof![1..40_usize, 40..100_000_usize],
+        limit in 1..40_000_usize,
+    ) {
+        let select = encode_line(&format!("SELECT {database}"));
+        let commands_count = commands.len();
+        let commands = commands.concat();
+        let mut windows = Bench::new();
+        windows.feed(&select, limit);
+        windows.replied.clear();
+        for piece in commands.chunks(piece_bytes) {
+            prop_assert_eq!(windows.feed(piece, limit), Progress::Idle);
+        }
+        let mut transaction = Bench::new();
+        transaction.feed(&[select, encode_line("MULTI"), commands].concat(), limit);
+        transaction.replied.clear();
+        transaction.feed(&encode_line("EXEC"), limit);
+        let replied = format!("*{commands_count}\r\n{}", without_ids(&windows.replied));
+        prop_assert_eq!(replied, without_ids(&transaction.replied));
     }
 
     #[test]
@@ -205,10 +262,9 @@ fn nothing_runs_in_a_database_that_the_server_does_not_have() {
             &[leave, "GET k", "EXEC"],
         ]
         .concat();
-        let encoded = |line: &str| encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>());
         let mut bench = Bench::new();
         bench.feed(
-            &lines.into_iter().flat_map(encoded).collect::<Vec<_>>(),
+            &lines.into_iter().flat_map(encode_line).collect::<Vec<_>>(),
             4000,
         );
         let refused = commands.map(|_| "-ERR not executed");

@@ -1,4 +1,4 @@
-//! Sends each whole command on its way: to the pipeline, to its key's queue, into a transaction, or to a task.
+//! Sends each whole command that no window has taken on its way: to its key's queue, into a transaction, or to a task.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,12 +16,13 @@ use crate::resp::key_job::{self, Caller, KeyJob, Outcome};
 use crate::resp::key_queues::ROUND_KEYS;
 use crate::resp::keyspace::{self, Search};
 use crate::resp::replies::{Error, Replies};
-use crate::resp::staging::Action;
+use crate::resp::reply_tag::Format;
 use crate::resp::strings::{self, Plan};
 use crate::resp::task::Task;
 use crate::resp::transaction::{
     Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch, too_long,
 };
+use crate::resp::window::Action;
 
 impl<X: DynExecutor + ?Sized> Session<X> {
     /// Checks that the client may now send this command with `count` words.
@@ -87,7 +88,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         command: &'static Command,
         words: &Words<'_>,
     ) -> bool {
-        let (arguments, database) = (words.arguments(), self.client.database);
+        let arguments = words.arguments();
         if !command.has_keys() {
             if self.drain(context) != Drained::All {
                 return false;
@@ -100,22 +101,9 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             }
             return true;
         }
-        let key = arguments[0];
-        let needs_queue = |action| {
-            database.check_key(key.len()).is_err()
-                || matches!(action, Action::Update(_))
-                    && self.server.queues.is_contended(&database, key)
-        };
-        let clock = || context.executor.now(None);
-        match strings::plan(command, &arguments[1..], self.client.peer.rights(), &clock) {
-            Ok(Plan::Operation(action, format)) if !needs_queue(action) => {
-                if !self.jobs.is_empty() {
-                    return false;
-                }
-                self.operations
-                    .staging
-                    .push(database.prefix(), key, action, format.tag());
-            }
+        match self.as_operation(context.executor, command, arguments) {
+            // A window takes it after the jobs.
+            Ok(Some(_)) if !self.jobs.is_empty() => return false,
             Ok(_) => {
                 self.queued_bytes += words.end;
                 self.queue(Call {
@@ -131,6 +119,29 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             }
         }
         true
+    }
+
+    /// The one operation of an admitted command with a key. `None` if the command needs its key's queue.
+    #[inline]
+    pub(super) fn as_operation<'a>(
+        &self,
+        executor: &X,
+        command: &Command,
+        arguments: &[&'a [u8]],
+    ) -> Result<Option<(Action<'a>, Format)>, Error> {
+        let clock = || executor.now(None);
+        let plan = strings::plan(command, &arguments[1..], self.client.peer.rights(), &clock)?;
+        let Plan::Operation(action, format) = plan else {
+            return Ok(None);
+        };
+        let key = arguments[0];
+        let database = &self.client.database;
+        let is_contended =
+            matches!(action, Action::Update(_)) && self.server.queues.is_contended(database, key);
+        if is_contended || database.check_key(key.len()).is_err() {
+            return Ok(None);
+        }
+        Ok(Some((action, format)))
     }
 
     /// Executes a command without a key of its own, after all earlier ones.

@@ -3,7 +3,6 @@
 use std::mem;
 
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
-use batchkv_security::Rights;
 
 use super::{AdvanceContext, Phase, Session, SessionEnd, Step};
 use crate::dispatch::Drained;
@@ -11,7 +10,7 @@ use crate::dyn_executor::DynExecutor;
 use crate::resp::answers::{Failure, ReplySink};
 use crate::resp::arguments::{LongCommand, Next};
 use crate::resp::bytes::Bytes;
-use crate::resp::commands::{self, Command, Job, Words};
+use crate::resp::commands::{self, Command, Words};
 use crate::resp::inline;
 use crate::resp::parse::{self, Fault, LINE_BYTES_MAX};
 use crate::resp::replies::{Error, Replies};
@@ -43,7 +42,7 @@ pub(super) struct Skip {
 
 impl InputState {
     /// The rest of `command`, if it has one.
-    fn rest_of(command: Option<LongCommand>) -> Self {
+    pub(super) fn rest_of(command: Option<LongCommand>) -> Self {
         let unfinished = command.filter(|it| it.left > 0);
         unfinished.map_or(Self::Command, Self::Arguments)
     }
@@ -67,62 +66,16 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
-        if self.operations.staging.is_full() {
-            self.operations
-                .submit_staged(context.scratch, &mut context.replies);
-            if !self.operations.staging.is_empty() {
-                return Ok(Step::Blocked);
-            }
+        if let Some(step) = self.read_window(context, input) {
+            return Ok(step);
         }
         match self.input_state {
-            InputState::Command => {
-                if self.has_fast_path()
-                    && let Some(step) = self.read_gets_and_sets(context, input)
-                {
-                    return Ok(step);
-                }
-                self.read_command(context, input)
-            }
+            InputState::Command => self.read_command(context, input),
             InputState::Arguments(command) => {
-                self.read_arguments(command, &mut context.replies, input)
+                self.refuse_argument(command, &mut context.replies, input)
             }
             InputState::Copied { .. } => self.copy_arguments(&mut context.replies, input),
             InputState::Skipped(skip) => self.skip_argument(skip, input),
-        }
-    }
-
-    /// Whether gets and sets need no check, no prefix and no queue.
-    #[inline]
-    fn has_fast_path(&self) -> bool {
-        let all = Rights::READ.and(Rights::WRITE);
-        self.operations.staging.is_empty()
-            && self.client.peer.rights().include(all)
-            && self.transaction.is_none()
-            && self.jobs.is_empty()
-            && self.client.database.prefix().is_empty()
-            && !self.client.is_database_refused
-    }
-
-    /// Executes a window of gets and sets. `None` if the next command is none, or incomplete.
-    #[inline]
-    fn read_gets_and_sets(
-        &mut self,
-        context: &mut AdvanceContext<'_, '_, X>,
-        input: &mut Bytes,
-    ) -> Option<Step> {
-        let window = self
-            .operations
-            .submit_from(input, context.scratch, &mut context.replies);
-        self.frames += window.submitted as u64;
-        self.new_commands += window.submitted as u64;
-        if window.read == 0 {
-            None
-        } else if window.submitted == window.read {
-            Some(Step::Done)
-        } else if self.operations.pipeline.is_empty() {
-            Some(Step::Full)
-        } else {
-            Some(Step::Blocked)
         }
     }
 
@@ -194,14 +147,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             let call = Call { command, arguments };
             return Some(InputState::Copied { call, left });
         }
-        let job = command.job;
-        command
-            .is_long()
-            .then_some(InputState::Arguments(LongCommand {
-                job,
-                arguments,
-                left,
-            }))
+        LongCommand::new(command.job, left).map(InputState::Arguments)
     }
 
     /// Answers a command that is unknown, is not admitted because of `error`, or is too long.
@@ -224,46 +170,29 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         }
     }
 
-    /// Stages a window of a command's arguments.
-    fn read_arguments(
+    /// Answers a long command's next argument, which no window has taken.
+    fn refuse_argument(
         &mut self,
         mut command: LongCommand,
         replies: &mut Replies<'_>,
-        input: &mut Bytes,
+        input: &Bytes,
     ) -> Result<Step, Fault> {
-        let before = command.left;
-        let mut skipped = 0;
-        let step = loop {
-            if command.left == 0 || self.operations.staging.is_full() || skipped > 0 {
-                break Ok(Step::Done);
-            }
-            match command.next(input.held(), &self.client.database) {
-                Ok(Next::Operation(key, action, bytes)) => {
-                    let prefix = self.client.database.prefix();
-                    self.operations
-                        .staging
-                        .push(prefix, key, action, command.tag());
-                    input.consume(bytes);
-                }
-                Ok(Next::Impossible(_)) if self.has_pending() => break Ok(Step::Blocked),
-                Ok(Next::Impossible(failure)) => {
-                    let found = if command.job == Job::MultiSet {
-                        Err(failure)
-                    } else {
-                        Ok(None)
-                    };
-                    let tally = &mut self.operations.tally;
-                    ReplySink { replies, tally }.status(command.tag(), found);
-                    skipped = command.stride();
-                }
-                Ok(Next::Incomplete) => break Ok(Step::Starved),
-                Err(fault) => break Err(fault),
-            }
-            command.left -= command.stride();
+        let Next::Impossible(failure) = command.next(input.held(), &self.client.database)? else {
+            return Ok(Step::Starved);
         };
-        self.frames += u64::from(command.left < before);
-        self.input_state = InputState::skipping(skipped, Some(command));
-        step
+        if self.has_pending() {
+            return Ok(Step::Blocked);
+        }
+        let found = if command.has_values() {
+            Err(failure)
+        } else {
+            Ok(None)
+        };
+        let tally = &mut self.operations.tally;
+        ReplySink { replies, tally }.status(command.take_tag(), found);
+        self.frames += 1;
+        self.input_state = InputState::skipping(command.stride() as usize, Some(command));
+        Ok(Step::Done)
     }
 
     /// Copies the arguments of [`InputState::Copied`], and queues the command after the last one.

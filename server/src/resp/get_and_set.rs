@@ -1,15 +1,11 @@
-//! The fast path: consecutive `GET key` and `SET key value` become one window of the engine.
+//! Parses `GET key` and `SET key value` without the table of commands.
 //!
-//! The fixed bytes of a command are compared as two words, whatever the case of its name. Every other command, and every
-//! incomplete one, ends the window.
+//! The fixed bytes of a command are compared as two words, whatever the case of its name.
 
-use batchkv_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use batchkv_protocol::partition_map::Partitioning;
-use batchkv_protocol::{Key, Operation};
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_protocol::Key;
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
 use super::parse::length;
-use super::reply_tag::Format;
 
 /// The fixed bytes of a get before the length of its key: `*2\r\n$3\r\nGET\r\n$`.
 const FIXED_BYTES: usize = 14;
@@ -22,34 +18,17 @@ const SMALL_LETTERS: u64 = 0x20_2020;
 /// The last two bytes of the second word belong to the key's length.
 const NAME_MASK: u64 = u64::MAX >> 16;
 
-/// The end of each operation's command in the input.
-pub(super) type Ends = [u32; WINDOW_OPERATIONS];
-
-/// Reads commands from `held` into the empty `window` until it is full or another command comes.
-#[inline]
-pub(super) fn fill<'a>(
-    held: &'a [u8],
-    partitioning: Partitioning,
-    window: &mut Vec<WindowOperation<'a>>,
-    ends: &mut Ends,
-) {
-    let mut at = 0;
-    for end in ends {
-        let Some((operation, next)) = command(held, at) else {
-            return;
-        };
-        window.push(WindowOperation {
-            position: Format::Plain.tag().encode(),
-            partition: partitioning.of(operation.key()),
-            operation,
-        });
-        (at, *end) = (next, next as u32);
-    }
+pub(super) struct GetOrSet<'a> {
+    pub(super) key: Key<'a>,
+    /// `None` for a get.
+    pub(super) value: Option<&'a [u8]>,
+    /// The place after the command.
+    pub(super) end: usize,
 }
 
-/// The get or set at `at`, and the place after it.
+/// The command at `at`. `None` if it is another one, is incomplete, or breaks a limit.
 #[inline(always)]
-fn command(held: &[u8], at: usize) -> Option<(Operation<'_>, usize)> {
+pub(super) fn parse(held: &[u8], at: usize, key_bytes_max: usize) -> Option<GetOrSet<'_>> {
     let fixed: &[u8; 16] = held.get(at..)?.first_chunk()?;
     let (arguments, name) = fixed.split_at(8);
     let arguments = u64::from_le_bytes(arguments.try_into().ok()?);
@@ -60,12 +39,16 @@ fn command(held: &[u8], at: usize) -> Option<(Operation<'_>, usize)> {
     }
     let (key_at, key_bytes) = length(held, at + FIXED_BYTES)?;
     let key_end = key_at + key_bytes;
-    if !(1..=KEY_BYTES_MAX).contains(&key_bytes) || held.len() < key_end + 2 {
+    if key_bytes == 0 || key_bytes > key_bytes_max || held.len() < key_end + 2 {
         return None;
     }
     let key = Key::within(held, key_at, key_bytes)?;
     if is_get {
-        return Some((Operation::Get { key }, key_end + 2));
+        return Some(GetOrSet {
+            key,
+            value: None,
+            end: key_end + 2,
+        });
     }
     if held.get(key_end + 2) != Some(&b'$') {
         return None;
@@ -76,5 +59,9 @@ fn command(held: &[u8], at: usize) -> Option<(Operation<'_>, usize)> {
         return None;
     }
     let value = &held[value_at..][..value_bytes];
-    Some((Operation::Put { key, value }, end))
+    Some(GetOrSet {
+        key,
+        value: Some(value),
+        end,
+    })
 }
