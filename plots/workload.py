@@ -29,7 +29,7 @@ def store(summary: dict) -> str:
         return ""
     told = next(filter(None, ((server.get("settings") or {}).get("store") for server in summary["per_server"])), None)
     name = flags.get("store")
-    if told:
+    if told and not (name and told.endswith("unknown version")):
         return f"{name} ({told})" if name and name.lower() != told.split()[0].lower() else told
     if name and summary.get("store"):
         return f"{name} (build {summary['store']['sha256']})"

@@ -106,6 +106,13 @@ def test_a_planted_bug_is_found_with_its_key(bug: str, checks: tuple[str, ...], 
     assert ("stale read of" in reasons["wrong-values"]) == (bug != "a reused buffer")
 
 
+@pytest.mark.parametrize(("name", "command", "reply"), [("redis", "*2..$3..GET..$1..7..", "$128...."), ("memcached", "mg 7 v..", "VA 128....")])
+def test_the_traffic_is_that_of_the_stores_protocol(name: str, command: str, reply: str, real: Launcher) -> None:
+    summary = summary_of(real, "--store", name, *SMALL, "--records", "10", "--workload", "C")
+    gets = summary["counts"]["hits"]
+    assert (summary["bytes_sent"] / gets, summary["bytes_received"] / gets) == pytest.approx((len(command), len(reply) + 128), rel=0.01)
+
+
 def test_shards_get_the_default_load_of_batchkv_and_no_password(real: Launcher) -> None:
     real.environment["REDISCLI_AUTH"] = "of another store"
     flags = ("--local", "--no-plots", "--records", "1000", *BY_COUNT)
@@ -239,8 +246,8 @@ def test_stores_takes_descriptions_and_shows_why_one_failed(real: Launcher, tmp_
     command = [CHECKOUT / "run-study.sh", "stores", "redis", "store.toml", "mine.toml", *own, "--", *LOAD, *BY_COUNT]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == 1 and "last words" in done.stdout, done.stdout + done.stderr
-    assert "| store.toml | go-map (build " in done.stdout
-    assert {run.point["store"] for run in saved_results.read(tmp_path / "stores")} == {"redis", "store.toml"}
+    assert "| go-map | go-map (build " in done.stdout and "mine has no result" in done.stdout
+    assert {run.point["store"] for run in saved_results.read(tmp_path / "stores")} == {"redis", "go-map"}
 
 
 def test_a_sweep_over_stores_takes_more_repetitions_and_is_compared(real: Launcher, tmp_path: Path) -> None:

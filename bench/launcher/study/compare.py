@@ -125,7 +125,10 @@ def checkout(revision: str, studies: Path) -> Path:
         [*git, "rev-parse", "--verify", "--quiet", f"{revision}^{{commit}}"], capture_output=True, text=True, check=False
     )
     if found.returncode != 0:
-        raise UsageError(f"{revision!r} is no commit, no store like redis://HOST:PORT, no directory of results, and no flag: see compare --help")
+        raise UsageError(
+            f"{revision!r} is no commit, no store like redis://HOST:PORT, no directory of results, and no flag: see compare --help. "
+            "A store to start is written '--store NAME'"
+        )
     directory = studies / "commits" / found.stdout.strip()
     if not (directory / "run-cluster.sh").is_file():
         made = subprocess.run(

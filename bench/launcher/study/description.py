@@ -125,6 +125,8 @@ def describe(summary: dict[str, Any]) -> Settings:
     found |= {f"{role} program": digest for role, digest in summary.get("programs", {}).items()}
     if store := summary.get("store"):
         found["server program"] = store["sha256"]
+    elif "://" in found.get("hosts", ""):  # batchkv's server did not run
+        found.pop("server program", None)
     if "commit" in summary:
         found["commit"] = summary["commit"]
     if host := summary.get("host"):

@@ -205,9 +205,7 @@ def _run(start: Start, words: list[str], files: Path) -> Summary:
     try:
         return start(words, files)
     except InvalidRun as invalid:
-        rules = _rules(invalid.summary)
-        faults = {rule for rule in rules if caveats.level(rule, "INVALID") == caveats.INVALID}
-        if "rate-missed" in rules and faults <= OVERLOAD_RULES and invalid.summary["latency_us"]:
+        if "rate-missed" in _rules(invalid.summary) and invalid.faults <= OVERLOAD_RULES and invalid.summary["latency_us"]:
             return invalid.summary
         raise
 

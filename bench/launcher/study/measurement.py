@@ -43,6 +43,8 @@ class InvalidRun(LaunchError):
     def __init__(self, summary: Summary, files: Path) -> None:
         super().__init__(f"a run is INVALID, see {files}: {summary['reasons'][0]}")
         self.summary = summary
+        rules = {found["rule"] for found in summary.get("findings", ())}
+        self.faults = {rule for rule in rules if caveats.level(rule, "INVALID") == caveats.INVALID}
 
 
 class OverwriteRefused(LaunchError):
@@ -99,7 +101,8 @@ def run_client(directory: Path, words: list[str], files: Path) -> Summary:
     try:
         return run_programs(directory, words, files)
     except OverwriteRefused as refused:
-        overwrite.confirm(refused.finding, refused.cure)
+        address = flag_value(words, "--target") or flag_value(words, "--hosts") or "the store"
+        overwrite.confirm(f"{hidden(address)}: {refused.finding}", refused.cure)
     return run_programs(directory, [*words, "--overwrite"], files)
 
 
@@ -123,6 +126,8 @@ def run_cluster(launcher: Path, words: list[str], files: Path, on_start: Process
     command = [*installation.launcher_command(launcher), "--no-plots", *words, *shared, "--logs", str(files.absolute())]
     directory = flag_value(words, "--bin-dir")
     identity = digests(Path(directory) if directory else None)
+    if flag_value(words, "--hosts"):
+        identity.pop("server", None)
     # Checkouts that share cargo's directory would run each other's programs.
     environment = os.environ | {"CARGO_TARGET_DIR": str(launcher.parent / "target")}
     summary = run(command, files, files / "latest" / "summary.json", environment=environment, on_start=on_start)

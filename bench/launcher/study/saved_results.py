@@ -123,11 +123,13 @@ def compared(a: list[SavedRun], b: list[SavedRun]) -> dict[str, Any]:
         notices.append(_knee_notice(a[0].knee, b[0].knee))
     elif any("rate" in summary["flags"] for summary in summaries):
         notices.append("Where both sides reach an offered rate, only their latencies can differ.")
+    differences = _differences([(runs_a[0].summary, runs_b[0].summary) for runs_a, runs_b in pairs])
     return {
         "ratios": {name: geometric_mean(point["ratios"][name] for point in points) for name in points[0]["ratios"]},
         "points": points,
         "knees": knees,
-        "differences": _differences([(runs_a[0].summary, runs_b[0].summary) for runs_a, runs_b in pairs]),
+        # The rate is the result of a search, not a setting.
+        "differences": [found for found in differences if not (knees and found["setting"] == "rate")],
         "notices": notices,
         "verdicts": Counter(summary["verdict"] for summary in summaries),
         "workload": workload.line(summaries),

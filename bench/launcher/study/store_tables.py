@@ -36,7 +36,7 @@ class Run:
 
     @property
     def version(self) -> str:
-        if "store" in self.summary and "store" not in self.settings:
+        if "store" in self.summary and self.settings.get("store", "unknown version").endswith("unknown version"):
             return workload.store(self.summary)
         if "operations" in self.settings:
             return self.settings.get("store", "not told")
@@ -74,6 +74,7 @@ class Row:
     runs: list[Run] = field(default_factory=list)
     trials: list[Run] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
+    has_wrong_answers: bool = False  # in any run, also in a trial of another form
 
     @property
     def group(self) -> str:
@@ -93,6 +94,8 @@ class Row:
 
     @property
     def verdict(self) -> str:
+        if self.has_wrong_answers:
+            return "INVALID"
         return max((run.summary["verdict"] for run in self.runs), key=VERDICTS.index)
 
     def median_text(self, read: Callable[[Run], float | None]) -> str:
@@ -189,6 +192,14 @@ def reasons(rows: list[Row]) -> list[tuple[str, str]]:
         name, (verdict, reason) = min(stores.items(), key=lambda item: VERDICTS.index(item[1][0]))
         listed.append((caveats.kind({"rule": rule}, verdict), f"{rule}, for {', '.join(stores)}. In a run of {name}: {reason}"))
     return listed
+
+
+def failure_notice(row: Row) -> str:
+    """For a row with failures."""
+    first = row.failures[0].partition("\n")[0].rstrip(":")
+    if row.has_wrong_answers:
+        return f"{row.name} gave wrong answers: {first}"
+    return f"{row.name} {'failed in some runs or trials' if row.runs else 'has no result'}: {first}"
 
 
 def unequal_load(group: list[Row]) -> str | None:

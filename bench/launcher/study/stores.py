@@ -16,6 +16,7 @@ from __future__ import annotations
 import argparse
 import json
 import shlex
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,7 +31,7 @@ from bench.launcher.plan import CLIENT_BINARY, flag_value
 from bench.launcher.run_record import write_whole
 from bench.launcher.study import faults, measurement, servers, store_forms, store_tables, turns_page
 from bench.launcher.study.description import Labelled, Mislabelled, check_label, check_no_more, describe, label_of
-from bench.launcher.study.measurement import Summary
+from bench.launcher.study.measurement import InvalidRun, Summary
 from bench.launcher.study.report import report
 from bench.launcher.study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form, Store, find, of_file
 from bench.launcher.study.store_nodes import Machines, checked
@@ -49,6 +50,8 @@ RESERVED = {
     **dict.fromkeys(("--hosts-file", "--event"), "give it before --"),
     **dict.fromkeys(("--servers", "--clients", "--replicas", "--server-args"), "to choose it yourself, use sweep store=A,B"),
 }
+# No overload excuses these rules of the verdict.
+WRONG_ANSWERS = {"wrong-values", "stale-reads", "misses", "lost-writes", "not-linearizable", "wrong-counters", "not-atomic"}
 WIDE_COLUMNS = ("unequal", "flags", "client", "reason")
 
 
@@ -59,7 +62,14 @@ def store(text: str) -> tuple[str, Store]:
     path = located(Path(text).expanduser())
     if not path.is_file():
         raise argparse.ArgumentTypeError(f"{hidden(text)!r} is no store; allowed are {', '.join(STORES)}, a description's file, and {URLS}")
-    return text, of_file(text, store_description.read(path))
+    description = store_description.read(path)
+    return description.name, of_file(text, description)
+
+
+def by_name(given: list[tuple[str, Store]]) -> dict[str, Store]:
+    """Descriptions that share a name go by their paths."""
+    counts = Counter(name for name, _ in set(given))
+    return {store.name if store.name and counts[name] > 1 else name: store for name, store in given}
 
 
 def parse(words: list[str]) -> argparse.Namespace:
@@ -83,7 +93,7 @@ def main(argv: list[str]) -> int:
     for name, cure in RESERVED.items():
         if flag_value(flags, name) is not None:
             raise UsageError(f"{name} is set by stores for each run: {cure}")
-    named: dict[str, Store] = dict(typed.stores)
+    named = by_name(typed.stores)
     if alone := [name for name, store in named.items() if typed.event and store.members == 1]:
         raise UsageError(f"--event: {alone[0]} has a single member, or runs already; take a replicated store that the study starts")
     window = window_secs(Config(client_args=tuple(flags)))
@@ -98,13 +108,13 @@ def main(argv: list[str]) -> int:
     series.run(max(1, typed.rounds), has_trials=not (planned or typed.no_trials))
     if any(row.runs for row in rows):
         write(series, shlex.join([*installation.STUDY.split(), "stores", *map(hidden, argv)]))
-    return int(any(len(row.runs) < typed.rounds for row in rows))
+    return int(any(len(row.runs) < typed.rounds or row.has_wrong_answers for row in rows))
 
 
 def chosen(named: dict[str, Store], has_events: bool, machines: Machines) -> dict[str, Store]:
     """The stores that were named, or else all that are installed and fit the machines."""
-    for name, store in named.items():
-        if name in STORES and not servers.installed(name, machines):
+    for store in named.values():
+        if store.name in STORES and not servers.installed(store.name, machines):
             raise UsageError(f"{store.program} is not installed, or not in PATH, on a machine of its members")
     fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members)]
     return named or {name: STORES[name] for name in fitting if servers.installed(name, machines)}
@@ -158,15 +168,17 @@ class Series:
         except (Mislabelled, SshFailed):
             raise
         except LaunchError as error:
-            row.failures.append(hidden(str(error)))
-            say(f"{turn:>6} {row.name:<24} {row.failures[-1]}")
+            is_wrong = isinstance(error, InvalidRun) and bool(error.faults & WRONG_ANSWERS)
+            row.has_wrong_answers |= is_wrong
+            row.failures.insert(0 if is_wrong else len(row.failures), hidden(str(error)))
+            say(f"{turn:>6} {row.name:<24} {hidden(str(error))}")
             return None
         remark = f"longest wait {run.latency_ms('max') / 1e3:.2f} s" if self.job.events else run.summary["verdict"]
         say(f"{turn:>6} {row.name:<24} {run.ops_per_sec:>14,.0f} ops/s  {remark}  {run.form}")
         return run
 
     def _file_name(self, row: Row) -> str:
-        if row.name in STORES:
+        if row.store.name in STORES:
             return row.name
         return f"{'url' if row.store.is_running else 'file'}{self.rows.index(row) + 1}"
 
@@ -190,6 +202,7 @@ def write(series: Series, command: str) -> None:
     for table in tables:
         show([{name: text for name, text in row.items() if name not in WIDE_COLUMNS} for row in table])
     notices = [notice for group in groups if (notice := store_tables.unequal_load(group))]
+    notices += [store_tables.failure_notice(row) for row in series.rows if row.failures]
     sentences = [sentence for group in groups for sentence in store_tables.speed_sentences(group)]
     sentences = [store_tables.fault_sentence(row) for row in rows] if has_events else sentences
     if for_disks := [row.name for row in rows if row.store.is_for_disks]:

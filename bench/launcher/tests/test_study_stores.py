@@ -109,6 +109,26 @@ def test_a_run_must_have_its_stores_name_and_the_load_of_the_others() -> None:
         series.check(row("valkey"), row("valkey", 1, store="Valkey 9.1", secs="3").runs[0])
 
 
+@pytest.mark.parametrize(("rule", "verdict"), [("wrong-values", "INVALID"), ("unknown", "VALID")])
+def test_a_wrong_answer_in_a_trial_marks_its_store(rule: str, verdict: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def measure(_store: object, form: Form, _job: Job, files: Path) -> Run:
+        if form.joining:
+            raise stores.InvalidRun({"reasons": ["the reason"], "findings": [{"rule": rule}]}, files)
+        return row("redis", 1).runs[0]
+
+    monkeypatch.setattr(stores, "measure", measure)
+    redis = row("redis")
+    stores.Series(Job(stores.checked(Path(), 1), [], [], [], 0), Path(), [redis]).run(1, has_trials=True)
+    assert redis.verdict == verdict and store_tables.failure_notice(redis).endswith("the reason")
+
+
+def test_descriptions_with_one_name_keep_their_own_rows(tmp_path: Path) -> None:
+    paths = [str(tmp_path / file) for file in "abc"]
+    for path, name in zip(paths, ("redis", "mine", "other")):
+        Path(path).write_text(f'name = "{name}"\nprotocol = "redis"\ncommand = "server {{host}}"')
+    assert list(stores.by_name(list(map(stores.store, ["redis", *paths])))) == ["redis", paths[0], "mine", "other"]
+
+
 def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
     found = store_tables.table_row(row("redis", 1e6, 2e6, 4e6), row("batchkv", 8e6), has_events=False)
     assert (found["ops/s"], found["of batchkv"], found["in flight"]) == ("2,000,000", "0.250", "16,000")

@@ -30,6 +30,7 @@ use self::sent_frames::SentFrames;
 use crate::connection::DriverStream;
 use crate::regrouping::Regrouping;
 use crate::store::{Fault, Redirect, Reply, StoreProtocol, StoreStream};
+use crate::traffic;
 
 /// With this many bytes of commands for a store, the relay reads no requests until it has sent them all.
 const COMMAND_BYTES: usize = 64 << 10;
@@ -115,7 +116,9 @@ impl<P: StoreProtocol> StoreConnection<P> {
             Poll::Pending => Ok(false),
             Poll::Ready(count) => {
                 self.stream.received.is_lost |= count.is_err();
-                self.sent += count?;
+                let count = count?;
+                traffic::count_sent(count);
+                self.sent += count;
                 if self.sent == self.commands.len() {
                     self.commands.clear();
                     self.sent = 0;

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::endpoint::Endpoint;
 use crate::run_settings::RunSettings;
+use crate::traffic;
 
 /// A connection to a store, plain or by TLS.
 pub(crate) type StoreSocket = SecureStream<TcpStream>;
@@ -337,6 +338,7 @@ impl Received {
         match space.filled().len() {
             0 => Poll::Ready(Err(Fault::lost("the store has closed the connection"))),
             count => {
+                traffic::count_received(count);
                 self.end += count;
                 Poll::Ready(Ok(()))
             }
@@ -383,6 +385,7 @@ impl StoreStream {
         mut parse: impl FnMut(&[u8]) -> Parsed<T> + Send,
     ) -> Result<T, Fault> {
         self.socket.write_all(commands).await?;
+        traffic::count_sent(commands.len());
         loop {
             if let Some((used, value)) = parse(self.received.held())? {
                 self.last_error = error_text(&self.received.held()[..used]);

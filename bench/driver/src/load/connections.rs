@@ -263,11 +263,16 @@ impl WorkerConnections {
     }
 
     /// What all connections have moved.
-    pub(crate) fn traffic(&self) -> Traffic {
-        match &self.way {
+    pub(crate) fn traffic(&self, has_relays: bool) -> Traffic {
+        let mut sum = match &self.way {
             Routing::Fixed(links) => traffic(links.iter().map(|(_, connection)| connection)),
             Routing::Cluster(sender) => traffic(&sender.connections()),
+        };
+        if has_relays {
+            sum.bytes_sent = batchkv_targets::traffic::sent_bytes();
+            sum.bytes_received = batchkv_targets::traffic::received_bytes();
         }
+        sum
     }
 
     /// Closes the connections, within `limit` in all, and gives both sides' counts with the server's place.

@@ -140,7 +140,8 @@ async fn work(
         }
     };
     let meter = Rc::clone(&links);
-    let traffic = Box::new(move || meter.traffic());
+    let has_relays = config.has_targets();
+    let traffic = Box::new(move || meter.traffic(has_relays));
     let routes = Arc::clone(&links.routes);
     let mut worker = Worker::new(config, run, index, routes, traffic, presence, report);
     worker.cluster = links.cluster.clone();

@@ -136,7 +136,9 @@ pub(super) fn refused(facts: &Facts) -> Checked {
 
 pub(super) fn examples(facts: &Facts) -> String {
     // Each worker recorded its first fault only.
-    match &facts.examples[..facts.examples.len().min(EXAMPLES_MAX)] {
+    let mut examples = facts.examples.clone();
+    examples.dedup();
+    match &examples[..examples.len().min(EXAMPLES_MAX)] {
         [] => String::new(),
         examples => format!(" (seen: {})", examples.join("; ")),
     }
@@ -147,7 +149,7 @@ pub(super) fn unknown(facts: &Facts) -> Checked {
     let problem = (unknown > 0).then(|| {
         format!(
             "Every operation that was sent must be answered, but it is unknown whether {} operations took \
-             effect; find out why connections were lost.",
+             effect; unless an event ended a server, find out why connections were lost.",
             grouped(unknown)
         )
     });
