@@ -5,9 +5,9 @@ use batchkv_protocol::Key;
 use super::answers::Failure;
 use super::commands::Job;
 use super::database::Database;
+use super::operation_maker::Action;
 use super::parse::{self, Fault};
 use super::reply_tag::{Format, ReplyTag};
-use super::window::Action;
 
 /// A command whose name has been read, and its arguments in part. It is small, because a window notes it for each operation.
 #[derive(Debug, Clone, Copy, Default)]

@@ -15,10 +15,10 @@ use batchkv_simulation::answer_mutant::{self, AnswerMutant};
 use super::answers::{Failure, ReplySink, Tally};
 use super::client_counters::Lookups;
 use super::commands::Command;
+use super::operation_maker::Action;
 use super::replies::{Error, Replies};
 use super::reply_tag::Format;
 use super::strings::{self, Plan};
-use super::window::Action;
 use crate::dispatch::Store;
 
 /// The store's clock for one key.

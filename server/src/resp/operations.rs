@@ -14,7 +14,7 @@ use crate::dyn_executor::DynExecutor;
 pub(super) struct Operations<X: ?Sized> {
     pub(super) pipeline: Pipeline<X>,
     pub(super) tally: Tally,
-    partitioning: Partitioning,
+    pub(super) partitioning: Partitioning,
 }
 
 impl<X: DynExecutor + ?Sized> Operations<X> {
@@ -34,15 +34,14 @@ impl<X: DynExecutor + ?Sized> Operations<X> {
         self.pipeline.held_bytes()
     }
 
-    /// Sets the partitions of a window, and submits it as far as the pipeline and the replies have room. Returns that number.
+    /// Returns the number of operations for which pipeline and replies had room.
     pub(super) fn submit(
         &mut self,
-        window: &mut [WindowOperation<'_>],
+        window: &[WindowOperation<'_>],
         replies: &mut Replies<'_>,
     ) -> usize {
-        // Hashing a key right after copying it would wait for the stores of its parts.
-        for placed in &mut *window {
-            placed.partition = self.partitioning.of(placed.operation.key());
+        if window.is_empty() {
+            return 0;
         }
         let tally = &mut self.tally;
         self.pipeline.submit_by(

@@ -7,10 +7,10 @@ use batchkv_security::Rights;
 
 use super::answers::Failure;
 use super::commands::{self, Command, Job, Time, printed};
+use super::operation_maker::Action;
 use super::parse;
 use super::replies::{Error, NO_INTEGER, SYNTAX};
 use super::reply_tag::Format;
-use super::window::Action;
 
 /// How a command is executed. All but the first need a buffered record.
 #[derive(Debug, Clone, Copy)]

@@ -1,126 +1,158 @@
-//! Makes the operations of a window. They borrow the input, except for updates and for keys with a database's prefix.
+//! A window of the engine while it is read from the input.
+//!
+//! The pipeline may take only its first operations. So the window notes the place in the input after each one.
 
-use std::mem;
+use batchkv_protocol::limits::KEY_BYTES_MAX;
+use batchkv_protocol::{Key, Operation, Partitioning};
+use batchkv_security::Rights;
+use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
-use batchkv_protocol::record::Update;
-use batchkv_protocol::{Key, Operation};
-
+use super::arguments::{LongCommand, Next};
 use super::database::Database;
+use super::get_and_set;
+use super::operation_maker::{Action, CopyBuffers, OperationMaker};
+use super::reply_tag::{Format, ReplyTag};
 
-/// A window ends after this many copied bytes. The memory of a longer copy is not kept.
-const COPIED_BYTES: usize = 16 << 10;
-
-/// An operation without its key.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Action<'a> {
-    Get,
-    Put(&'a [u8]),
-    Delete,
-    Update(Update<'a>),
+#[derive(Clone, Copy, Default)]
+pub(super) struct InputPlace {
+    /// No window has more than 64 commands of about 1 MiB.
+    pub(super) at: u32,
+    /// The commands that the window has begun up to here.
+    pub(super) commands: u32,
+    /// Between commands it has no arguments left.
+    pub(super) within: LongCommand,
 }
 
-/// The memory for the copies of one window.
-#[derive(Default)]
-pub(super) struct CopyBuffers {
-    copies: Vec<u8>,
-    encoded: Vec<u8>,
+/// The memory that a thread's windows use, one after the other.
+pub(super) struct WindowMemory {
+    copies: CopyBuffers,
+    places: [InputPlace; WINDOW_OPERATIONS],
 }
 
-impl CopyBuffers {
-    pub(super) fn begin(&mut self, database: Database) -> OperationMaker<'_> {
-        self.copies.resize(COPIED_BYTES, 0);
-        OperationMaker {
-            database,
-            room: &mut self.copies,
-            encoded: Some(&mut self.encoded),
+impl WindowMemory {
+    pub(super) fn new() -> Self {
+        Self {
+            copies: CopyBuffers::default(),
+            places: [InputPlace::default(); WINDOW_OPERATIONS],
         }
     }
 
-    pub(super) fn shrink(&mut self) {
-        if self.encoded.capacity() > 2 * COPIED_BYTES {
-            self.encoded = Vec::new();
+    /// A window at the start of `held`. `operations` is empty.
+    pub(super) fn begin<'a>(
+        &'a mut self,
+        held: &'a [u8],
+        operations: Vec<WindowOperation<'a>>,
+        database: Database,
+        partitioning: Partitioning,
+    ) -> Window<'a> {
+        Window {
+            held,
+            at: 0,
+            commands: 0,
+            operations,
+            places: &mut self.places,
+            maker: self.copies.begin(database),
+            partitioning,
         }
+    }
+
+    /// Ends the window. Returns the place after its `submitted` operations, if there are any.
+    pub(super) fn end(&mut self, submitted: usize) -> Option<InputPlace> {
+        self.copies.shrink();
+        self.places[..submitted].last().copied()
     }
 }
 
-pub(super) struct OperationMaker<'a> {
-    database: Database,
-    room: &'a mut [u8],
-    /// A copy that does not fit the room stays here. Its operation then has this buffer, and is the window's last.
-    encoded: Option<&'a mut Vec<u8>>,
+pub(super) struct Window<'a> {
+    held: &'a [u8],
+    at: usize,
+    commands: u32,
+    operations: Vec<WindowOperation<'a>>,
+    places: &'a mut [InputPlace; WINDOW_OPERATIONS],
+    maker: OperationMaker<'a>,
+    partitioning: Partitioning,
 }
 
-impl<'a> OperationMaker<'a> {
+impl<'a> Window<'a> {
     #[inline(always)]
     pub(super) fn is_full(&self) -> bool {
-        self.encoded.is_none()
+        self.operations.len() >= WINDOW_OPERATIONS || self.maker.is_full()
     }
 
-    /// The store's operation on a client's key. The maker must not be full.
-    #[inline(always)]
-    pub(super) fn make(&mut self, key: Key<'a>, action: Action<'a>) -> Operation<'a> {
-        match action {
-            Action::Get => Operation::Get {
-                key: self.stored(key),
-            },
-            Action::Put(value) => Operation::Put {
-                key: self.stored(key),
-                value,
-            },
-            Action::Delete => Operation::Delete {
-                key: self.stored(key),
-            },
-            Action::Update(update) => {
-                let (key, update) = self.encode(key.bytes(), Some(update));
-                Operation::Update {
-                    key: key.into(),
-                    update,
-                }
+    pub(super) fn unread(&self) -> &'a [u8] {
+        &self.held[self.at..]
+    }
+
+    pub(super) fn into_operations(self) -> Vec<WindowOperation<'a>> {
+        self.operations
+    }
+
+    /// Reads plain gets and sets, as far as they follow each other and `rights` allow them.
+    #[inline(never)]
+    pub(super) fn read_gets_and_sets(&mut self, rights: Rights) {
+        let key_bytes_max = KEY_BYTES_MAX - self.maker.database.prefix().len();
+        while !self.is_full()
+            && let Some(command) = get_and_set::parse(self.held, self.at, key_bytes_max)
+        {
+            let needed = if command.value.is_some() {
+                Rights::WRITE
+            } else {
+                Rights::READ
+            };
+            if !rights.include(needed) {
+                return;
+            }
+            self.at = command.end;
+            self.commands += 1;
+            // Each arm builds its operation in place.
+            match command.value {
+                None => self.add(command.key, Action::Get, Format::Plain.tag()),
+                Some(value) => self.add(command.key, Action::Put(value), Format::Plain.tag()),
             }
         }
     }
 
+    /// Reads the arguments of a long command. Returns whether it has read the last one.
+    #[inline(never)]
+    pub(super) fn read_arguments(&mut self, mut command: LongCommand) -> bool {
+        while command.left > 0 && !self.is_full() {
+            let Ok(Next::Operation(key, action, bytes)) =
+                command.next(self.unread(), &self.maker.database)
+            else {
+                break;
+            };
+            self.at += bytes;
+            let tag = command.take_tag();
+            let operation = self.maker.make(key, action);
+            self.push(operation, tag, command);
+        }
+        command.left == 0
+    }
+
+    /// Notes that the caller has read this many bytes of a new command.
+    pub(super) fn count_command(&mut self, bytes: usize) {
+        self.at += bytes;
+        self.commands += 1;
+    }
+
+    /// Adds the only operation of the command that was read last. The window must not be full.
     #[inline(always)]
-    fn stored(&mut self, key: Key<'a>) -> Key<'a> {
-        let Some(prefix) = self.database.prefix_array() else {
-            return key;
+    pub(super) fn add(&mut self, key: Key<'a>, action: Action<'a>, tag: ReplyTag) {
+        let operation = self.maker.make(key, action);
+        self.push(operation, tag, LongCommand::default());
+    }
+
+    #[inline(always)]
+    fn push(&mut self, operation: Operation<'a>, tag: ReplyTag, within: LongCommand) {
+        self.places[self.operations.len()] = InputPlace {
+            at: self.at as u32,
+            commands: self.commands,
+            within,
         };
-        let bytes = prefix.len() + key.len();
-        if self.room.len() < bytes + size_of::<u64>() {
-            return self.encode(key.bytes(), None).0.into();
-        }
-        self.room[..prefix.len()].copy_from_slice(prefix);
-        let rest = &mut self.room[prefix.len()..];
-        match key.short_word() {
-            Some(word) => rest[..size_of::<u64>()].copy_from_slice(&word.to_le_bytes()),
-            None => rest[..key.len()].copy_from_slice(&key),
-        }
-        self.take_room(bytes).into()
-    }
-
-    /// The store's key, and the bytes of the update.
-    fn encode(&mut self, key: &[u8], update: Option<Update<'_>>) -> (&'a [u8], &'a [u8]) {
-        let encoded = self.encoded.take().expect("the maker is not full");
-        encoded.clear();
-        encoded.extend_from_slice(self.database.prefix());
-        encoded.extend_from_slice(key);
-        let key_bytes = encoded.len();
-        if let Some(update) = update {
-            update.encode(encoded);
-        }
-        let bytes = encoded.len();
-        if bytes > self.room.len() {
-            return encoded.split_at(key_bytes);
-        }
-        self.room[..bytes].copy_from_slice(encoded);
-        self.encoded = Some(encoded);
-        self.take_room(bytes).split_at(key_bytes)
-    }
-
-    #[inline(always)]
-    fn take_room(&mut self, bytes: usize) -> &'a [u8] {
-        let (taken, rest) = mem::take(&mut self.room).split_at_mut(bytes);
-        self.room = rest;
-        taken
+        self.operations.push(WindowOperation {
+            position: tag.encode(),
+            partition: self.partitioning.of(operation.key()),
+            operation,
+        });
     }
 }

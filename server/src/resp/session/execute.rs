@@ -15,6 +15,7 @@ use crate::resp::database::Database;
 use crate::resp::key_job::{self, Caller, KeyJob, Outcome};
 use crate::resp::key_queues::ROUND_KEYS;
 use crate::resp::keyspace::{self, Search};
+use crate::resp::operation_maker::Action;
 use crate::resp::replies::{Error, Replies};
 use crate::resp::reply_tag::Format;
 use crate::resp::strings::{self, Plan};
@@ -22,7 +23,6 @@ use crate::resp::task::Task;
 use crate::resp::transaction::{
     Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch, too_long,
 };
-use crate::resp::window::Action;
 
 impl<X: DynExecutor + ?Sized> Session<X> {
     /// Checks that the client may now send this command with `count` words.

@@ -177,7 +177,10 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         replies: &mut Replies<'_>,
         input: &Bytes,
     ) -> Result<Step, Fault> {
-        let Next::Impossible(failure) = command.next(input.held(), &self.client.database)? else {
+        let next = command.next(input.held(), &self.client.database)?;
+        // A long command begins only where windows are read, so they take all its operations.
+        debug_assert!(!matches!(next, Next::Operation(..)));
+        let Next::Impossible(failure) = next else {
             return Ok(Step::Starved);
         };
         if self.has_pending() {
