@@ -19,7 +19,7 @@ services:
     <<: *server
     build: .
     command: >-
-      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv1:8080 --listen 0.0.0.0:8080 --data-dir /data
+      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv1:8080 --listen 0.0.0.0:8080 --data-dir /data --partitions 4
       --resp-listen 0.0.0.0:6379 --resp-external-listen 0.0.0.0:16379 --resp-advertise 127.0.0.1:6379
       --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051
     volumes: ["kv1:/data"]
@@ -27,7 +27,7 @@ services:
   kv2:
     <<: *server
     command: >-
-      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv2:8080 --listen 0.0.0.0:8080 --data-dir /data
+      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv2:8080 --listen 0.0.0.0:8080 --data-dir /data --partitions 4
       --resp-listen 0.0.0.0:6379 --resp-external-listen 0.0.0.0:16379 --resp-advertise 127.0.0.1:6380
       --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051
     volumes: ["kv2:/data"]
@@ -35,7 +35,7 @@ services:
   kv3:
     <<: *server
     command: >-
-      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv3:8080 --listen 0.0.0.0:8080 --data-dir /data
+      --cluster --join kv1:8080,kv2:8080,kv3:8080 --advertise kv3:8080 --listen 0.0.0.0:8080 --data-dir /data --partitions 4
       --resp-listen 0.0.0.0:6379 --resp-external-listen 0.0.0.0:16379 --resp-advertise 127.0.0.1:6381
       --http-listen 0.0.0.0:8088 --grpc-listen 0.0.0.0:50051
     volumes: ["kv3:/data"]

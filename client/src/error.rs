@@ -236,7 +236,7 @@ pub enum ConnectError {
     },
     /// The client reconnected, but another server answered, or the same one with another partition map.
     #[error(
-        "{address} was server {meant}; now server {found} is there, or its partition map is another"
+        "{address} {}; create a new client, or restart this program", change_of_server(*meant, *found)
     )]
     Another {
         /// The address that the client reconnected to.
@@ -283,6 +283,15 @@ pub enum ConnectError {
         /// Its map's fingerprint.
         fingerprint: u64,
     },
+}
+
+fn change_of_server(meant: u32, found: u32) -> String {
+    if meant == found {
+        return "now has another number of partitions, or another assignment of them".into();
+    }
+    format!(
+        "was server {meant}; now server {found} is there, perhaps with another number of partitions"
+    )
 }
 
 impl ConnectError {

@@ -32,6 +32,11 @@ pub(crate) fn status(
     let directory = &status.directory;
     let (leader, members) = (leader(directory), members(directory));
     let health = status.health();
+    let up = status
+        .servers
+        .iter()
+        .filter(|it| it.state == ServerState::Up);
+    let surplus = surplus_servers(up.count(), status);
     [
         format!(
             "cluster {}: {} of each of {}, {}\nnow: {}{}{}{}",
@@ -50,14 +55,27 @@ pub(crate) fn status(
             other_clusters.iter().map(other).collect::<String>(),
         ),
         format!(
-            "directory: leader {leader}, term {}, members {members}\nversion: {}",
+            "directory: leader {leader}, term {}, members {members}\nversion: {}{}",
             directory.term,
-            servers_by_version(status, versions)
+            servers_by_version(status, versions),
+            surplus.map_or_else(String::new, |text| format!("\nnote: {text}")),
         ),
         table(SERVER_HEAD, servers.collect()),
         table(PARTITION_HEAD, partitions.collect()),
     ]
     .join("\n\n")
+}
+
+/// A notice if some of this many servers could lead no partition.
+pub(crate) fn surplus_servers(servers: usize, status: &ClusterStatus) -> Option<String> {
+    let partitions = status.partitions.len();
+    if servers <= partitions {
+        return None;
+    }
+    Some(format!(
+        "{servers} servers outnumber the partitions, so only {partitions} can lead; to spread the load further, restore a backup into a \
+         cluster with more --partitions"
+    ))
 }
 
 const SERVER_HEAD: [&str; 9] = [

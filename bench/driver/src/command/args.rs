@@ -249,7 +249,8 @@ pub(crate) struct RunArgs {
     /// As --batch-size, for the same load
     #[arg(long = "batchSize", value_name = "B", overrides_with = "batch_size", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
     pub(crate) course_batch_size: Option<usize>,
-    /// Requests that a task may have in flight to each server [default: 1; 48 or more for the default tasks of --rate without --linger.
+    /// Requests that a task may have in flight to each server, or in a cluster to each partition
+    /// [default: 1; 48 or more for the default tasks of --rate without --linger.
     /// On a cluster: a closed loop with --in-flight has 1024 and sends in waves; with --rate, the tasks share 128]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX), help_heading = help::LOAD)]
     pub(crate) window: Option<usize>,

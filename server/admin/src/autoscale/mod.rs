@@ -24,7 +24,7 @@ use batchkv_protocol::limits::SERVERS_MAX;
 use batchkv_protocol::operator::{ServerState, ServerStatus};
 use batchkv_protocol::{ClusterStatus, OperatorRequest};
 
-use crate::text_output::counted;
+use crate::text_output::{counted, surplus_servers};
 use crate::{PROGRAM, admin_connection, drain};
 use policy::{Decision, Policy, Sample, decide};
 
@@ -143,7 +143,9 @@ impl StartCommand {
 /// When the autoscaler cannot start with these arguments. Later errors are printed, and the step is tried again.
 pub(crate) fn run(hosts: &[String], args: &Autoscale) -> anyhow::Result<Infallible> {
     let mut scaler = Scaler::new(hosts, args)?;
-    scaler.look()?;
+    if let Some(surplus) = surplus_servers(args.max as usize, &scaler.look()?) {
+        complain(PROGRAM, format_args!("at --max, {surplus}"));
+    }
     let mut last_error = String::new();
     loop {
         let error = scaler.turn().err();
