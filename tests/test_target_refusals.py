@@ -199,6 +199,7 @@ def test_the_properties_of_a_binding_name_the_store(tmp_path: Path) -> None:
     [
         ("--maxclients 12", "--connections 20", "max number of clients reached"),
         ("--rename-command EVAL GONE", "--mix read=0.5,cas=0.5", "cas needs the command EVAL"),
+        ("--user default on nopass allkeys +@all -@scripting", "--mix read=0.5,cas=0.5", "cas needs the command EVAL"),
         ("--rename-command DEL GONE", "--mix read=0.5,delete=0.5", "delete needs the command DEL"),
     ],
 )

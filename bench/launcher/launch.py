@@ -295,6 +295,7 @@ def assign_flags(config: Config, programs: Programs, servers: int) -> Config:
             if len(choose_nodes(config)) > 1:
                 raise UsageError(f"{client} can only measure a running store alone: use a client of 0.1.2 or later")
             warn(f"{client} is older than 0.1.2, so it overwrites the store's keys without looking at them")
+            config = replace(config, client_args=(*config.client_args, *flags.summary_flags(config)))
         elif config.target:
             config = replace(config, client_args=(*config.client_args, flags.REFUSE_OVERWRITE))
         assigned = flags.assign(config, client_takes=lambda _: True, server_takes=lambda _: False)
@@ -481,6 +482,7 @@ def conclude(config: Config, client: Path, record: Record) -> int:
         # The merge of a client before 0.1.2 would demand the servers' files. Such a client runs alone.
         for path in run_dir.glob("client-*/*"):
             shutil.copy(path, run_dir)
+        say(f"the summary is in {run_dir}/kvsclient-{record.nodes[0].name}.log")
     else:
         with status_line.hidden():
             code = results.merge(client, run_dir, *flags.summary_flags(config))

@@ -16,7 +16,6 @@ from __future__ import annotations
 import argparse
 import json
 import shlex
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -67,9 +66,12 @@ def store(text: str) -> tuple[str, Store]:
 
 
 def by_name(given: list[tuple[str, Store]]) -> dict[str, Store]:
-    """Descriptions that share a name go by their paths."""
-    counts = Counter(name for name, _ in set(given))
-    return {store.name if store.name and counts[name] > 1 else name: store for name, store in given}
+    """A description whose name is taken goes by its path."""
+    named: dict[str, Store] = {}
+    for name, store in given:
+        is_taken = (STORES | named).get(name, store) != store
+        named[store.name if is_taken and store.name else name] = store
+    return named
 
 
 def parse(words: list[str]) -> argparse.Namespace:

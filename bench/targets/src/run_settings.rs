@@ -2,7 +2,7 @@
 
 use batchkv_protocol::PartitionMap;
 
-/// See the module.
+/// The shards of a run, and the commands that it needs.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct RunSettings {

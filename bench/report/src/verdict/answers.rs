@@ -137,7 +137,8 @@ pub(super) fn refused(facts: &Facts) -> Checked {
 pub(super) fn examples(facts: &Facts) -> String {
     // Each worker recorded its first fault only.
     let mut examples = facts.examples.clone();
-    examples.dedup();
+    let mut seen = std::collections::BTreeSet::new();
+    examples.retain(|example| seen.insert(example.clone()));
     match &examples[..examples.len().min(EXAMPLES_MAX)] {
         [] => String::new(),
         examples => format!(" (seen: {})", examples.join("; ")),

@@ -1,5 +1,6 @@
 //! Checks before a run that a store has the commands and the replicas that the run needs.
 
+use super::errors::is_of_state;
 use super::optional::WAIT;
 use super::status;
 use super::value::{Value, ask};
@@ -22,8 +23,7 @@ pub(super) async fn check_commands(
 
 async fn check_command(store: &mut StoreStream, words: &[&str], kind: &str) -> Result<(), Fault> {
     let reason = match ask(store, words).await {
-        // Other errors are about the key or the server's state.
-        Ok(Value::Error(error)) if error.starts_with("ERR") => format!("it answers {error:?}"),
+        Ok(Value::Error(error)) if !is_of_state(&error) => format!("it answers {error:?}"),
         Ok(_) => return Ok(()),
         Err(fault) => fault.to_string(),
     };
