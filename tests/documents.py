@@ -32,8 +32,9 @@ def commands(names: Iterable[str] = DOCUMENTS) -> list[str]:
 
 
 def code_lines(text: str) -> list[str]:
-    """The indented lines of a text, whatever program they start."""
-    lines = [_bare(line) for line in FENCED.sub("", text).splitlines() if line.startswith("    ")]
+    """The indented lines of a text, whatever program they start. A backslash continues a line."""
+    joined = re.sub(r"\\\n +", "", FENCED.sub("", text))
+    lines = [_bare(line) for line in joined.splitlines() if line.startswith("    ")]
     return [line for line in lines if line]
 
 

@@ -71,7 +71,7 @@ def cluster(command: str, tmp_path: Path) -> None:
         config = parse(words)
         events.check(config.events, config.servers or config.replicas or 1, bool(config.replicas), window_secs(config), config.isolate)
         return
-    if "--store" in words or "--target" in words:
+    if {"--store", "--target", "--hosts"} & set(words):
         # tests/test_own_store.py makes such runs.
         check_flags(PROGRAMS / "batchkv-client", *(word for flag in parse(words).passed_on for word in flag))
         return
@@ -157,6 +157,7 @@ KNOWN = {
     "cargo add": crate,
     "cargo install --locked": ignored,  # tests/test_crates.py
     **dict.fromkeys(("pip install git+URL", "batchkv --version", "batchkv report logs/latest"), ignored),  # tests/test_package.py
+    "batchkv example": ignored,  # tests/test_package.py
     "batchkv run": installed_run,
     "batchkv study": lambda command, tmp_path: study(command.removeprefix("batchkv "), tmp_path),
     "./run-cluster.sh": cluster,
