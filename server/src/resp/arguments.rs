@@ -53,6 +53,10 @@ impl LongCommand {
         })
     }
 
+    pub(super) fn is_get(&self) -> bool {
+        self.kind == LongKind::Get
+    }
+
     pub(super) fn has_values(&self) -> bool {
         self.kind == LongKind::Set
     }

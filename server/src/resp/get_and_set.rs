@@ -1,67 +1,67 @@
 //! Parses `GET key` and `SET key value` without the table of commands.
 //!
 //! The fixed bytes of a command are compared as two words, whatever the case of its name.
+//! Each function also returns the bytes that follow. `None` means something else, something incomplete, or a broken limit.
 
 use batchkv_protocol::Key;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
 use super::parse::length;
 
-/// The fixed bytes of a get before the length of its key: `*2\r\n$3\r\nGET\r\n$`.
-const FIXED_BYTES: usize = 14;
-const TWO_ARGUMENTS: u64 = u64::from_le_bytes(*b"*2\r\n$3\r\n");
-const THREE_ARGUMENTS: u64 = u64::from_le_bytes(*b"*3\r\n$3\r\n");
-const GET: u64 = u64::from_le_bytes(*b"get\r\n$\0\0");
-const SET: u64 = u64::from_le_bytes(*b"set\r\n$\0\0");
-/// Makes the three letters of a name small.
-const SMALL_LETTERS: u64 = 0x20_2020;
-/// The last two bytes of the second word belong to the key's length.
-const NAME_MASK: u64 = u64::MAX >> 16;
+/// The fixed bytes of a get before its key's argument: `*2\r\n$3\r\nGET\r\n`.
+const FIXED_BYTES: usize = 13;
+/// Makes the three letters of a name small, in the last word of these bytes.
+const SMALL_LETTERS: u64 = u64::from_le_bytes(*b"\0\0\0   \0\0");
 
-pub(super) struct GetOrSet<'a> {
-    pub(super) key: Key<'a>,
-    /// `None` for a get.
-    pub(super) value: Option<&'a [u8]>,
-    /// The place after the command.
-    pub(super) end: usize,
+/// The key of a `GET`.
+#[inline(always)]
+pub(super) fn get(held: &[u8], key_bytes_max: usize) -> Option<(Key<'_>, &[u8])> {
+    key(after(held, b"*2\r\n$3\r\nget\r\n")?, key_bytes_max)
 }
 
-/// The command at `at`. `None` if it is another one, is incomplete, or breaks a limit.
+/// The key and the value of a `SET` without options.
 #[inline(always)]
-pub(super) fn parse(held: &[u8], at: usize, key_bytes_max: usize) -> Option<GetOrSet<'_>> {
-    let fixed: &[u8; 16] = held.get(at..)?.first_chunk()?;
-    let (arguments, name) = fixed.split_at(8);
-    let arguments = u64::from_le_bytes(arguments.try_into().ok()?);
-    let name = u64::from_le_bytes(name.try_into().ok()?) & NAME_MASK | SMALL_LETTERS;
-    let is_get = arguments == TWO_ARGUMENTS && name == GET;
-    if !is_get && (arguments != THREE_ARGUMENTS || name != SET) {
+pub(super) fn set(held: &[u8], key_bytes_max: usize) -> Option<(Key<'_>, &[u8], &[u8])> {
+    let (key, rest) = key(after(held, b"*3\r\n$3\r\nset\r\n")?, key_bytes_max)?;
+    let (value_bytes, rest) = argument_length(rest)?;
+    if value_bytes > VALUE_BYTES_MAX {
         return None;
     }
-    let (key_at, key_bytes) = length(held, at + FIXED_BYTES)?;
-    let key_end = key_at + key_bytes;
-    if key_bytes == 0 || key_bytes > key_bytes_max || held.len() < key_end + 2 {
+    Some((key, rest.get(..value_bytes)?, rest.get(value_bytes + 2..)?))
+}
+
+/// An argument that is a key.
+#[inline(always)]
+pub(super) fn key(held: &[u8], key_bytes_max: usize) -> Option<(Key<'_>, &[u8])> {
+    let (key_bytes, rest) = argument_length(held)?;
+    if key_bytes == 0 || key_bytes > key_bytes_max {
         return None;
     }
-    let key = Key::within(held, key_at, key_bytes)?;
-    if is_get {
-        return Some(GetOrSet {
-            key,
-            value: None,
-            end: key_end + 2,
-        });
+    let after_key = rest.get(key_bytes + 2..)?;
+    Some((Key::within(rest, 0, key_bytes)?, after_key))
+}
+
+#[inline(always)]
+fn argument_length(held: &[u8]) -> Option<(usize, &[u8])> {
+    match held {
+        [b'$', digit @ b'0'..=b'9', b'\r', b'\n', rest @ ..] => {
+            Some((usize::from(digit - b'0'), rest))
+        }
+        [b'$', ..] => {
+            let (start, bytes) = length(held, 1)?;
+            Some((bytes, held.get(start..)?))
+        }
+        _ => None,
     }
-    if held.get(key_end + 2) != Some(&b'$') {
-        return None;
-    }
-    let (value_at, value_bytes) = length(held, key_end + 3)?;
-    let end = value_at + value_bytes + 2;
-    if value_bytes > VALUE_BYTES_MAX || held.len() < end {
-        return None;
-    }
-    let value = &held[value_at..][..value_bytes];
-    Some(GetOrSet {
-        key,
-        value: Some(value),
-        end,
-    })
+}
+
+#[inline(always)]
+fn after<'a>(held: &'a [u8], fixed: &[u8; FIXED_BYTES]) -> Option<&'a [u8]> {
+    let words = |bytes: &[u8; FIXED_BYTES]| {
+        let first = u64::from_le_bytes(*bytes.first_chunk()?);
+        let last = u64::from_le_bytes(*bytes.last_chunk()?);
+        Some((first, last | SMALL_LETTERS))
+    };
+    let (found, rest) = held.split_first_chunk()?;
+    (words(found) == words(fixed)).then_some(rest)
 }

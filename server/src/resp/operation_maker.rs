@@ -99,6 +99,7 @@ impl<'a> OperationMaker<'a> {
     }
 
     /// The store's key, and the bytes of the update.
+    #[cold]
     fn encode(&mut self, key: &[u8], update: Option<Update<'_>>) -> (&'a [u8], &'a [u8]) {
         let encoded = self.encoded.take().expect("the maker is not full");
         encoded.clear();

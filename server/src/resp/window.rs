@@ -90,26 +90,67 @@ impl<'a> Window<'a> {
     /// Reads plain gets and sets, as far as they follow each other and `rights` allow them.
     #[inline(never)]
     pub(super) fn read_gets_and_sets(&mut self, rights: Rights) {
-        let key_bytes_max = KEY_BYTES_MAX - self.maker.database.prefix().len();
-        while !self.is_full()
-            && let Some(command) = get_and_set::parse(self.held, self.at, key_bytes_max)
-        {
-            let needed = if command.value.is_some() {
-                Rights::WRITE
-            } else {
-                Rights::READ
-            };
-            if !rights.include(needed) {
+        let key_bytes_max = self.key_bytes_max();
+        while !self.is_full() {
+            if rights.include(Rights::WRITE)
+                && let Some((key, value, rest)) = get_and_set::set(self.unread(), key_bytes_max)
+            {
+                self.count_command(self.unread().len() - rest.len());
+                self.add(key, Action::Put(value), Format::Plain.tag());
+            } else if !rights.include(Rights::READ)
+                || self.read_gets::<false>(LongCommand::default()) == 0
+            {
                 return;
             }
-            self.at = command.end;
-            self.commands += 1;
-            // Each arm builds its operation in place.
-            match command.value {
-                None => self.add(command.key, Action::Get, Format::Plain.tag()),
-                Some(value) => self.add(command.key, Action::Put(value), Format::Plain.tag()),
-            }
         }
+    }
+
+    /// Reads a run of `GET`, or with `IS_JOINED` the further keys of the `MGET` in `within`. Returns their number.
+    /// As a function of its own, its loop keeps the place in registers.
+    #[inline(never)]
+    fn read_gets<const IS_JOINED: bool>(&mut self, mut within: LongCommand) -> u32 {
+        let key_bytes_max = self.key_bytes_max();
+        let parse = if IS_JOINED {
+            get_and_set::key
+        } else {
+            get_and_set::get
+        };
+        let first = self.operations.len();
+        let held_bytes = self.held.len();
+        let mut unread = self.unread();
+        let mut commands = self.commands;
+        for place in &mut self.places[first..] {
+            if self.maker.is_full() || (IS_JOINED && within.left == 0) {
+                break;
+            }
+            let Some((key, rest)) = parse(unread, key_bytes_max) else {
+                break;
+            };
+            unread = rest;
+            if IS_JOINED {
+                within.left -= 1;
+            } else {
+                commands += 1;
+            }
+            *place = InputPlace {
+                at: (held_bytes - unread.len()) as u32,
+                commands,
+                within,
+            };
+            let operation = self.maker.make(key, Action::Get);
+            self.operations.push(WindowOperation {
+                position: Format::Plain.tag().encode(),
+                partition: self.partitioning.of(operation.key()),
+                operation,
+            });
+        }
+        self.at = held_bytes - unread.len();
+        self.commands = commands;
+        (self.operations.len() - first) as u32
+    }
+
+    fn key_bytes_max(&self) -> usize {
+        KEY_BYTES_MAX - self.maker.database.prefix().len()
     }
 
     /// Reads the arguments of a long command. Returns whether it has read the last one.
@@ -125,6 +166,9 @@ impl<'a> Window<'a> {
             let tag = command.take_tag();
             let operation = self.maker.make(key, action);
             self.push(operation, tag, command);
+            if command.is_get() {
+                command.left -= self.read_gets::<true>(command);
+            }
         }
         command.left == 0
     }
