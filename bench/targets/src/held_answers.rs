@@ -16,6 +16,7 @@ pub(crate) enum HeldAnswer {
 pub(crate) struct AnswerBytes(Vec<u8>);
 
 impl AnswerBytes {
+    #[inline(always)]
     pub(crate) fn hold(&mut self, answer: Answer<'_>) -> HeldAnswer {
         match answer {
             Answer::Value(value) => HeldAnswer::Value(append(value, &mut self.0)),

@@ -11,7 +11,8 @@
 //! - `regrouping`: sorts operations for multi-key commands. `held_answers` keeps the answers until their turn.
 //! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover, and finds
 //!   out which optional commands the store takes.
-//! - `store`: what the file of a store provides. `stores` has these files, and their list. `traffic` counts their bytes.
+//! - `store`: what the file of a store provides. `stores` has these files, and their list.
+//!   `text` has what their protocols share, and `traffic` counts their bytes.
 //!
 //! A relay is a future in the driver's own threads, behind a pipe in memory. So the driver's checks of its own load include it.
 
@@ -29,6 +30,7 @@ mod session;
 mod store;
 mod stores;
 pub mod target;
+mod text;
 #[doc(hidden)]
 pub mod traffic;
 mod update;

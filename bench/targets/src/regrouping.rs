@@ -11,10 +11,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use batchkv_protocol::{Answer, Operation};
+use batchkv_protocol::{Answer, Key, Operation};
 
 use crate::held_answers::{AnswerBytes, HeldAnswer, append};
 use crate::store::{Fault, Received, Reply, StoreProtocol};
+use crate::text::put_key;
 use crate::update::untranslatable;
 
 /// Most operations that are sorted together: a window.
@@ -66,12 +67,15 @@ impl Regrouping {
     }
 
     /// Adds an operation to the window. Returns whether the window is full.
+    #[inline(always)]
     pub(crate) fn add(&mut self, operation: Operation<'_>) -> Result<bool, Fault> {
         let key = operation.key();
         let is_write = !matches!(operation, Operation::Get { .. });
-        let round = &mut self.rounds[hash(&key)];
+        let round = &mut self.rounds[hash(key)];
         *round += (*round ^ u16::from(is_write)) & 1;
-        let key = append(&key, &mut self.asked_bytes);
+        let key_start = self.asked_bytes.len();
+        put_key(key, &mut self.asked_bytes);
+        let key = key_start..self.asked_bytes.len();
         let value = match operation {
             Operation::List { .. } => return Err(untranslatable()),
             Operation::Put { value, .. } | Operation::Update { update: value, .. } => {
@@ -145,6 +149,14 @@ impl Regrouping {
                 }
                 Some(Reply::Answer(answer)) => self.hold(answer),
             }
+            let operations = self.due.front().map_or(0, Vec::len);
+            received.take_values(protocol, |value| {
+                let is_of_window = self.answers.len() < operations;
+                if is_of_window {
+                    self.hold(Answer::Value(value));
+                }
+                is_of_window
+            });
         }
         let place = self.due[0][self.given];
         self.given += 1;
@@ -152,6 +164,18 @@ impl Regrouping {
         Ok(Some(Reply::Answer(answer)))
     }
 
+    /// As [`StoreProtocol::take_values`], for the rest of a window of which [`reply`](Self::reply) has given an answer.
+    #[inline(always)]
+    pub(crate) fn take_values(&mut self, mut take: impl FnMut(&[u8]) -> bool) {
+        for place in &self.due[0][self.given..] {
+            match self.answer_bytes.answer(&self.answers[usize::from(*place)]) {
+                Answer::Value(value) if take(value) => self.given += 1,
+                _ => return,
+            }
+        }
+    }
+
+    #[inline(always)]
     fn hold(&mut self, answer: Answer<'_>) {
         if let Answer::Value(value) = answer {
             self.value_bytes_max = self.value_bytes_max.max(value.len());
@@ -160,8 +184,11 @@ impl Regrouping {
     }
 }
 
-/// Fibonacci hashing, a byte at a time.
-fn hash(key: &[u8]) -> usize {
-    let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x9E37_79B9);
-    (key.iter().fold(0, mix) >> (u32::BITS - HASH_BITS)) as usize
+/// Fibonacci hashing of the key's first and last word. The workload's keys differ at their ends.
+#[inline(always)]
+fn hash(key: Key<'_>) -> usize {
+    const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
+    let last = key.last_chunk().copied().map_or(0, u64::from_be_bytes);
+    let mixed = (key.word().wrapping_mul(GOLDEN) ^ last).wrapping_mul(GOLDEN);
+    (mixed >> (u64::BITS - HASH_BITS)) as usize
 }

@@ -6,6 +6,7 @@
 
 mod redirects;
 mod sent_frames;
+mod store_connection;
 #[cfg(test)]
 mod tests;
 
@@ -18,116 +19,18 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use batchkv_protocol::frame::{self, Kind};
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::UpdateAnswer;
 use batchkv_protocol::{
-    Answer, AnswerWriter, Control, Counters, Operation, Position, Refusal, RequestFrame, SendBuffer,
+    Answer, AnswerSink, AnswerWriter, Control, Counters, Position, Refusal, RequestFrame,
+    SendBuffer,
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub(crate) use self::redirects::Opener;
 use self::sent_frames::SentFrames;
+pub(crate) use self::store_connection::StoreConnection;
 use crate::connection::DriverStream;
-use crate::regrouping::Regrouping;
-use crate::store::{Fault, Redirect, Reply, StoreProtocol, StoreStream};
-use crate::traffic;
-
-/// With this many bytes of commands for a store, the relay reads no requests until it has sent them all.
-const COMMAND_BYTES: usize = 64 << 10;
-
-/// A connection to a server of the store, and its protocol.
-#[derive(Debug)]
-pub(crate) struct StoreConnection<P> {
-    pub(crate) stream: StoreStream,
-    pub(crate) protocol: P,
-    /// `commands[sent..]` waits to be sent.
-    commands: Vec<u8>,
-    sent: usize,
-    /// Present if the protocol joins operations.
-    regrouping: Option<Regrouping>,
-}
-
-impl<P: StoreProtocol> StoreConnection<P> {
-    pub(crate) fn new(stream: StoreStream, protocol: P) -> Self {
-        Self {
-            stream,
-            regrouping: protocol.joins().then(Regrouping::new),
-            protocol,
-            commands: Vec::new(),
-            sent: 0,
-        }
-    }
-
-    fn ask(&mut self, operation: Operation<'_>) -> Result<(), Fault> {
-        let Some(regrouping) = &mut self.regrouping else {
-            return self.protocol.ask(operation, &mut self.commands);
-        };
-        if regrouping.add(operation)? {
-            self.end_frame(false)?;
-        }
-        Ok(())
-    }
-
-    fn end_frame(&mut self, is_last: bool) -> Result<(), Fault> {
-        if let Some(regrouping) = &mut self.regrouping {
-            regrouping.end_window(&mut self.protocol, &mut self.commands)?;
-        }
-        self.protocol.end_frame(is_last, &mut self.commands);
-        Ok(())
-    }
-
-    fn reply(&mut self) -> Result<Option<Reply<'_>>, Fault> {
-        let reply = match &mut self.regrouping {
-            Some(regrouping) => regrouping.reply(&mut self.protocol, &mut self.stream.received),
-            None => self.stream.received.reply(&mut self.protocol),
-        };
-        match reply {
-            // No frame for the driver can hold it.
-            Ok(Some(Reply::Answer(Answer::Value(value)))) if value.len() > VALUE_BYTES_MAX => {
-                Ok(Some(Reply::Answer(Answer::Refused(Refusal::ValueTooLong))))
-            }
-            reply => reply,
-        }
-    }
-
-    fn take_redirect(&mut self) -> Option<Redirect> {
-        let mut redirect = self.protocol.take_redirect()?;
-        if redirect.host.starts_with(':') && !redirect.host.starts_with("::") {
-            let (name, _) = self.stream.host.rsplit_once(':')?;
-            redirect.host.insert_str(0, name);
-        }
-        Some(redirect)
-    }
-
-    fn has_room(&self) -> bool {
-        self.commands.len() < COMMAND_BYTES
-    }
-
-    /// Sends what the socket takes. Returns whether it took anything.
-    fn send(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
-        let waiting = &self.commands[self.sent..];
-        if waiting.is_empty() {
-            return Ok(false);
-        }
-        let count = self
-            .protocol
-            .write_bytes(waiting.len(), self.commands.len());
-        match Pin::new(&mut self.stream.socket).poll_write(context, &waiting[..count]) {
-            Poll::Pending => Ok(false),
-            Poll::Ready(count) => {
-                self.stream.received.is_lost |= count.is_err();
-                let count = count?;
-                traffic::count_sent(count);
-                self.sent += count;
-                if self.sent == self.commands.len() {
-                    self.commands.clear();
-                    self.sent = 0;
-                }
-                Ok(true)
-            }
-        }
-    }
-}
+use crate::store::{Fault, Reply, StoreProtocol};
 
 /// The store's own reason for its latest refusal, on any connection.
 #[derive(Debug, Default)]
@@ -337,6 +240,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     }
 
     /// Turns the next frame of the driver into commands. Returns whether there was a complete one.
+    #[inline(never)]
     fn translate_request(&mut self) -> Result<bool, Fault> {
         let Some(body) = self.driver.requests.body()? else {
             return Ok(false);
@@ -489,6 +393,9 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                 }
                 count(&answer, counters);
                 group.next.operation += 1;
+                if !redirects && group.next.operation < group.operations {
+                    copy_values(&mut stores[0], group, &mut frame, counters);
+                }
                 if group.next.operation == group.operations {
                     is_last = group.is_last;
                     let answered = groups.pop_front();
@@ -519,6 +426,34 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             }
         }
     }
+}
+
+/// Answers the group's next operations, as far as they have values that fit the frame. The frame has the answer before them.
+#[inline(never)]
+fn copy_values<P: StoreProtocol>(
+    store: &mut StoreConnection<P>,
+    group: &mut Group,
+    frame: &mut AnswerWriter<'_>,
+    counters: &mut Counters,
+) {
+    let mut next = group.next;
+    store.take_values(
+        #[inline(always)]
+        |value| {
+            let fill = |room: &mut [u8]| {
+                room.copy_from_slice(value);
+                true
+            };
+            let is_taken =
+                next.operation < group.operations && frame.try_value(next, value.len(), fill);
+            next.operation += u32::from(is_taken);
+            is_taken
+        },
+    );
+    let values = u64::from(next.operation - group.next.operation);
+    counters.gets += values;
+    counters.hits += values;
+    group.next = next;
 }
 
 /// The next reply of the store whose turn it is; `None` if it is incomplete. Without an `order` there is one store.

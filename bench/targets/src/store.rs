@@ -23,10 +23,6 @@ pub(crate) type StoreSocket = SecureStream<TcpStream>;
 pub(crate) const ABSENT_KEY: &str = "batchkv-probe";
 /// Most bytes of one read from a store.
 const READ_BYTES: usize = 64 << 10;
-/// No store's line of control text is longer.
-const LINE_BYTES_MAX: usize = 64 << 10;
-/// The longest value of memcached, and twice that of Redis.
-const STORED_BYTES_MAX: u64 = 1 << 30;
 
 /// Why a store cannot be used, or not any more.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -267,6 +263,12 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
     /// When the bytes are no reply to the next command, or an error that leaves its outcome unknown.
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>>;
 
+    /// Hands `take` the values that [`reply`](Self::reply) would give next, until it refuses one. Returns the length of the
+    /// taken replies in bytes. This is a fast path: it may stop at any reply.
+    fn take_values(&mut self, _received: &[u8], _take: impl FnMut(&[u8]) -> bool) -> usize {
+        0
+    }
+
     /// The store's own reason for a refusal since the last call, with the cure. An [`Answer`] has only batchkv's nearest reason.
     fn take_refusal(&mut self) -> Option<String>;
 }
@@ -314,6 +316,16 @@ impl Received {
             *start += used;
             reply
         }))
+    }
+
+    /// See [`StoreProtocol::take_values`].
+    #[inline(always)]
+    pub(crate) fn take_values(
+        &mut self,
+        protocol: &mut impl StoreProtocol,
+        take: impl FnMut(&[u8]) -> bool,
+    ) {
+        self.start += protocol.take_values(self.held(), take);
     }
 
     /// Reads once.
@@ -407,57 +419,4 @@ fn error_text(reply: &[u8]) -> Option<String> {
             .trim_matches(['-', '\r', '\n'])
             .to_owned()
     })
-}
-
-/// The first line of `received` without its end, and its length with it; `None` if it is incomplete.
-pub(crate) fn line(received: &[u8]) -> Result<Option<(&[u8], usize)>, Fault> {
-    match received.iter().position(|byte| *byte == b'\n') {
-        Some(end) => {
-            let text = &received[..end];
-            Ok(Some((text.strip_suffix(b"\r").unwrap_or(text), end + 1)))
-        }
-        None if received.len() > LINE_BYTES_MAX => Err(Fault::new(format!(
-            "it sent a line of more than {LINE_BYTES_MAX} bytes, which is no answer"
-        ))),
-        None => Ok(None),
-    }
-}
-
-/// A value of `bytes` that follows a head of `at` bytes and ends with a line feed; `None` if it is incomplete.
-pub(crate) fn value(received: &[u8], at: usize, bytes: usize) -> Parsed<&[u8]> {
-    let end = at + bytes;
-    match received.get(end..end + 2) {
-        None => Ok(None),
-        Some(b"\r\n") => Ok(Some((end + 2, &received[at..end]))),
-        Some(_) => Err(Fault::new("a value is longer than its announced length")),
-    }
-}
-
-/// The announced length of a record's value, if a store can have such a value.
-pub(crate) fn value_length(digits: &[u8]) -> Option<usize> {
-    let length = number(digits)?;
-    (length <= STORED_BYTES_MAX).then_some(length as usize)
-}
-
-/// A decimal number without a sign.
-pub(crate) fn number(digits: &[u8]) -> Option<u64> {
-    let value = |sum: u64, digit: &u8| {
-        let digit = digit.is_ascii_digit().then(|| digit - b'0')?;
-        sum.checked_mul(10)?.checked_add(digit.into())
-    };
-    (!digits.is_empty()).then(|| digits.iter().try_fold(0, value))?
-}
-
-/// Appends a decimal number.
-pub(crate) fn put_number(mut number: usize, out: &mut Vec<u8>) {
-    let (mut digits, mut at) = ([0; 20], 20);
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[at..]);
 }

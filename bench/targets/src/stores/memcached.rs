@@ -11,9 +11,9 @@ use batchkv_protocol::{Answer, Counters, Operation, Refusal};
 
 use crate::endpoint::Endpoint;
 use crate::store::{
-    ABSENT_KEY, Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream, line,
-    number, put_number, value, value_length,
+    ABSENT_KEY, Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream,
 };
+use crate::text::{line, number, put_key, put_number, short_value, value, value_length};
 use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
 const NAME: &str = "memcached";
@@ -231,7 +231,13 @@ impl StoreProtocol for Memcached {
                 self.ask_update(&key, StoreUpdate::decode(update)?, commands);
                 return Ok(());
             }
-            (Operation::Get { .. }, false) => (b"mg ", b" v\r\n", ExpectedReply::MetaGet),
+            (Operation::Get { .. }, false) => {
+                commands.extend_from_slice(b"mg ");
+                put_key(key, commands);
+                commands.extend_from_slice(b" v\r\n");
+                self.due.push_back(ExpectedReply::MetaGet);
+                return Ok(());
+            }
             (Operation::Get { .. }, true) => {
                 self.due_keys.extend(key.iter());
                 match std::mem::replace(&mut self.is_joining, true) {
@@ -284,6 +290,19 @@ impl StoreProtocol for Memcached {
             }
         }
         Ok(reply)
+    }
+
+    #[inline(always)]
+    fn take_values(&mut self, received: &[u8], mut take: impl FnMut(&[u8]) -> bool) -> usize {
+        let mut rest = received;
+        while self.due.front() == Some(&ExpectedReply::MetaGet)
+            && let Some((value, after)) = rest.strip_prefix(b"VA ").and_then(short_value)
+            && take(value)
+        {
+            rest = after;
+            self.due.pop_front();
+        }
+        received.len() - rest.len()
     }
 
     fn take_refusal(&mut self) -> Option<String> {

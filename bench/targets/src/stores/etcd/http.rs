@@ -1,6 +1,7 @@
 //! The part of HTTP/1.1 that etcd's gateway needs. Requests are pipelined, which HTTP libraries do not offer.
 
-use crate::store::{Fault, Parsed, line, number};
+use crate::store::{Fault, Parsed};
+use crate::text::{line, number};
 
 /// No response to a transaction is longer.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;

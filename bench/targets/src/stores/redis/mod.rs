@@ -10,6 +10,7 @@
 
 mod errors;
 mod optional;
+mod replies;
 mod requirements;
 mod sentinels;
 mod slots;
@@ -21,25 +22,21 @@ use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_protocol::{Answer, Operation, Refusal};
+use batchkv_protocol::{Key, Operation};
 
 use self::errors::{fault, is_of_state, refusal};
 use self::optional::{MGET, MSET, PING, WAIT, ask_optional};
+use self::replies::{Command, ExpectedReplies, WAIT_MILLIS, confirmed};
 use self::slots::Slots;
 use self::value::{Value, ask, put_head, put_word};
 use crate::endpoint::Endpoint;
 use crate::run_settings::RunSettings;
-use crate::store::{
-    Fault, Parsed, Redirect, Reply, StoreProtocol, StoreStatus, StoreStream, line, number,
-    put_number, value, value_length,
-};
+use crate::store::{Fault, Parsed, Redirect, Reply, StoreProtocol, StoreStatus, StoreStream};
+use crate::text::{line, put_number};
 use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
-/// The time limit of `WAIT`, in milliseconds.
-const WAIT_MILLIS: &str = "10000";
 /// The variable that Redis' own programs read the password from.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
-const NAME: &str = "Redis";
 /// A conditional put. Redis counts it as one `SET`, or after a conflict as one `GET`.
 const SCRIPT: &str = "if redis.call('GETRANGE', KEYS[1], -8, -1) == ARGV[1] then \
     return redis.call('SET', KEYS[1], unpack(ARGV, 2)) end \
@@ -78,45 +75,15 @@ pub(crate) struct Redis {
     answer: AnswerBuffer,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Command {
-    Get,
-    Set,
-    Del,
-    MGet,
-    MSet,
-    Wait,
-    /// Precedes the command for a key that is moving to this server.
-    Asking,
-    VersionedGet,
-    Incr,
-    /// A put with a time to live or a condition.
-    Update,
-}
-
-/// Operations with commands of one kind: a command for each, or one for all.
-#[derive(Debug, Clone, Copy)]
-struct ExpectedReplies {
-    command: Command,
-    /// Operations without an answer.
-    left: u32,
-    /// Whether the head of the reply to an `MGET` was read.
-    is_begun: bool,
-    /// The answer to all that is left, after the reply to an `MSET`, or an error.
-    common: Option<Answer<'static>>,
-}
-
 impl Redis {
+    #[inline(always)]
     fn expect(&mut self, command: Command, operations: u32) {
         let is_single = !matches!(command, Command::MGet | Command::MSet | Command::Wait);
         match self.due.back_mut() {
             Some(last) if is_single && last.command == command => last.left += operations,
-            _ => self.due.push_back(ExpectedReplies {
-                command,
-                left: operations,
-                is_begun: false,
-                common: None,
-            }),
+            _ => self
+                .due
+                .push_back(ExpectedReplies::new(command, operations)),
         }
     }
 
@@ -163,22 +130,25 @@ impl Redis {
         self.expect(Command::Update, 1);
     }
 
-    /// Adds an operation to the `MGET` or `MSET` that is being built.
-    fn join(&mut self, command: Command, words: &[&[u8]], commands: &mut Vec<u8>) {
+    /// Adds the key of an operation to the `MGET` or `MSET` that is being built.
+    #[inline(always)]
+    fn join(&mut self, command: Command, key: Key<'_>, commands: &mut Vec<u8>) {
         if self.joined.is_some_and(|(joined, _)| joined != command) {
             self.end_joined(commands);
         }
         let (_, operations) = self.joined.get_or_insert((command, 0));
         *operations += 1;
-        for word in words {
-            put_word(word, &mut self.words);
+        put_word(key, &mut self.words);
+    }
+
+    #[inline(always)]
+    fn end_joined(&mut self, commands: &mut Vec<u8>) {
+        if let Some((command, operations)) = self.joined.take() {
+            self.put_joined(command, operations, commands);
         }
     }
 
-    fn end_joined(&mut self, commands: &mut Vec<u8>) {
-        let Some((command, operations)) = self.joined.take() else {
-            return;
-        };
+    fn put_joined(&mut self, command: Command, operations: u32, commands: &mut Vec<u8>) {
         let (name, words_each) = match command {
             Command::MGet => (b"MGET", 1),
             _ => (b"MSET", 2),
@@ -384,6 +354,7 @@ impl StoreProtocol for Redis {
         (self.joins_gets || self.joins_puts) && self.slots.is_none()
     }
 
+    #[inline(always)]
     fn ask(&mut self, operation: Operation<'_>, commands: &mut Vec<u8>) -> Result<(), Fault> {
         let joins = self.joins();
         match operation {
@@ -393,28 +364,29 @@ impl StoreProtocol for Redis {
                 return Ok(());
             }
             Operation::Get { key } if joins && self.joins_gets => {
-                self.join(Command::MGet, &[&key], commands)
+                self.join(Command::MGet, key, commands)
             }
             Operation::Put { key, value } if joins && self.joins_puts => {
-                self.join(Command::MSet, &[&key, value], commands);
+                self.join(Command::MSet, key, commands);
+                put_word(value, &mut self.words);
             }
             Operation::Get { key } => {
                 self.end_joined(commands);
                 commands.extend_from_slice(b"*2\r\n$3\r\nGET\r\n");
-                put_word(&key, commands);
+                put_word(key, commands);
                 self.expect(Command::Get, 1);
             }
             Operation::Put { key, value } => {
                 self.end_joined(commands);
                 commands.extend_from_slice(b"*3\r\n$3\r\nSET\r\n");
-                put_word(&key, commands);
+                put_word(key, commands);
                 put_word(value, commands);
                 self.expect(Command::Set, 1);
             }
             Operation::Delete { key } => {
                 self.end_joined(commands);
                 commands.extend_from_slice(b"*2\r\n$3\r\nDEL\r\n");
-                put_word(&key, commands);
+                put_word(key, commands);
                 self.expect(Command::Del, 1);
             }
         }
@@ -490,62 +462,21 @@ impl StoreProtocol for Redis {
         Ok(reply)
     }
 
+    #[inline(always)]
+    fn take_values(&mut self, received: &[u8], take: impl FnMut(&[u8]) -> bool) -> usize {
+        let Some(due) = self.due.front_mut() else {
+            return 0;
+        };
+        let used = due.take_values(received, take);
+        // A batch without writes is confirmed with no operation left, and by no bytes.
+        if used > 0 && due.left == 0 {
+            self.due.pop_front();
+        }
+        used
+    }
+
     fn take_refusal(&mut self) -> Option<String> {
         self.refusal.take()
-    }
-}
-
-impl ExpectedReplies {
-    /// `refused` judges an error reply.
-    fn reply<'a>(
-        &mut self,
-        received: &'a [u8],
-        buffer: &'a mut AnswerBuffer,
-        refused: impl FnOnce(&[u8]) -> Result<Refusal, Fault>,
-    ) -> Parsed<Reply<'a>> {
-        if let Some(answer) = self.common {
-            return Ok(Some((0, Reply::Answer(answer))));
-        }
-        let Some((head, at)) = line(received)? else {
-            return Ok(None);
-        };
-        let is_joined = matches!(self.command, Command::MGet | Command::MSet);
-        let updated = |answer| Ok(Some((at, Reply::Answer(answer))));
-        let answer = match (self.command, head) {
-            (Command::MGet, [b'*', count @ ..]) if !self.is_begun => {
-                if number(count) != Some(self.left.into()) {
-                    return Err(Fault::foreign(NAME, received));
-                }
-                self.is_begun = true;
-                return Ok(Some((at, Reply::Nothing)));
-            }
-            (Command::Get | Command::MGet, b"$-1") => Answer::Missing,
-            (Command::VersionedGet, b"$-1") => return updated(buffer.read(None)),
-            (Command::Incr, [b':', sum @ ..]) => return updated(buffer.stored(Some(sum))),
-            (Command::Update, b"+OK") => return updated(buffer.stored(None)),
-            (Command::Update, b":0" | b":1") => return updated(buffer.conflict(head == b":1")),
-            (Command::Get | Command::MGet | Command::VersionedGet, [b'$', length @ ..]) => {
-                let length = value_length(length).ok_or_else(|| Fault::foreign(NAME, received))?;
-                let Some((used, value)) = value(received, at, length)? else {
-                    return Ok(None);
-                };
-                let version = || value.last_chunk().copied().map_or(0, u64::from_le_bytes);
-                let answer = match self.command {
-                    Command::VersionedGet => buffer.read(Some((value, version()))),
-                    _ => Answer::Value(value),
-                };
-                return Ok(Some((used, Reply::Answer(answer))));
-            }
-            (Command::Set | Command::MSet, b"+OK") => Answer::Stored,
-            (Command::Del, b":0") => Answer::Deleted { existed: false },
-            (Command::Del, b":1") => Answer::Deleted { existed: true },
-            (_, [b'-', error @ ..]) => Answer::Refused(refused(error)?),
-            _ => return Err(Fault::foreign(NAME, received)),
-        };
-        if is_joined && !self.is_begun {
-            self.common = Some(answer);
-        }
-        Ok(Some((at, Reply::Answer(answer))))
     }
 }
 
@@ -573,24 +504,5 @@ async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<Value, F
             "its answer to AUTH is not what Redis answers: another protocol",
         )),
         reply => reply,
-    }
-}
-
-/// Checks the reply to `WAIT`.
-fn confirmed(received: &[u8], replicas: u64) -> Result<Option<usize>, Fault> {
-    let Some((head, used)) = line(received)? else {
-        return Ok(None);
-    };
-    match head.split_first() {
-        Some((b':', count)) if number(count).is_some_and(|count| count >= replicas) => {
-            Ok(Some(used))
-        }
-        Some((b':', count)) => Err(Fault::lost(format!(
-            "{} replicas had the writes of a batch after {WAIT_MILLIS} ms, and wait={replicas} needs more: look at its \
-             replicas",
-            String::from_utf8_lossy(count)
-        ))),
-        Some((b'-', error)) => Err(fault(error)),
-        _ => Err(Fault::foreign(NAME, received)),
     }
 }

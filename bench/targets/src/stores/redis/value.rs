@@ -1,9 +1,11 @@
 //! Commands of which the relay sends few, and their replies as values.
 
+use batchkv_protocol::Key;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
 use super::errors::fault;
-use crate::store::{Fault, Parsed, StoreStream, line, number, put_number, value};
+use crate::store::{Fault, Parsed, StoreStream};
+use crate::text::{line, number, put_key, put_number, value};
 
 /// No reply that the relay asks for has more lists in lists.
 const LEVELS_MAX: usize = 8;
@@ -112,11 +114,13 @@ pub(super) fn put_head(words: usize, commands: &mut Vec<u8>) {
     commands.extend_from_slice(b"\r\n");
 }
 
-pub(super) fn put_word(word: &[u8], commands: &mut Vec<u8>) {
+#[inline(always)]
+pub(super) fn put_word<'a>(word: impl Into<Key<'a>>, commands: &mut Vec<u8>) {
+    let word = word.into();
     commands.push(b'$');
     put_number(word.len(), commands);
     commands.extend_from_slice(b"\r\n");
-    commands.extend_from_slice(word);
+    put_key(word, commands);
     commands.extend_from_slice(b"\r\n");
 }
 

@@ -1,0 +1,119 @@
+//! A relay's connection to one server: operations go in, and replies come out in their order.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::{Answer, Operation, Refusal};
+use tokio::io::AsyncWrite;
+
+use crate::regrouping::Regrouping;
+use crate::store::{Fault, Redirect, Reply, StoreProtocol, StoreStream};
+use crate::traffic;
+
+/// With this many bytes of commands for a store, the relay reads no requests until it has sent them all.
+const COMMAND_BYTES: usize = 64 << 10;
+
+/// A connection to a server of the store, and its protocol.
+#[derive(Debug)]
+pub(crate) struct StoreConnection<P> {
+    pub(crate) stream: StoreStream,
+    pub(crate) protocol: P,
+    /// `commands[sent..]` waits to be sent.
+    pub(super) commands: Vec<u8>,
+    sent: usize,
+    /// Present if the protocol joins operations.
+    regrouping: Option<Regrouping>,
+}
+
+impl<P: StoreProtocol> StoreConnection<P> {
+    pub(crate) fn new(stream: StoreStream, protocol: P) -> Self {
+        Self {
+            stream,
+            regrouping: protocol.joins().then(Regrouping::new),
+            protocol,
+            commands: Vec::new(),
+            sent: 0,
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn ask(&mut self, operation: Operation<'_>) -> Result<(), Fault> {
+        let Some(regrouping) = &mut self.regrouping else {
+            return self.protocol.ask(operation, &mut self.commands);
+        };
+        if regrouping.add(operation)? {
+            self.end_frame(false)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn end_frame(&mut self, is_last: bool) -> Result<(), Fault> {
+        if let Some(regrouping) = &mut self.regrouping {
+            regrouping.end_window(&mut self.protocol, &mut self.commands)?;
+        }
+        self.protocol.end_frame(is_last, &mut self.commands);
+        Ok(())
+    }
+
+    pub(super) fn reply(&mut self) -> Result<Option<Reply<'_>>, Fault> {
+        let reply = match &mut self.regrouping {
+            Some(regrouping) => regrouping.reply(&mut self.protocol, &mut self.stream.received),
+            None => self.stream.received.reply(&mut self.protocol),
+        };
+        match reply {
+            // No frame for the driver can hold it.
+            Ok(Some(Reply::Answer(Answer::Value(value)))) if value.len() > VALUE_BYTES_MAX => {
+                Ok(Some(Reply::Answer(Answer::Refused(Refusal::ValueTooLong))))
+            }
+            reply => reply,
+        }
+    }
+
+    /// See [`StoreProtocol::take_values`]. The last reply must have been an answer.
+    #[inline(always)]
+    pub(super) fn take_values(&mut self, take: impl FnMut(&[u8]) -> bool) {
+        match &mut self.regrouping {
+            Some(regrouping) => regrouping.take_values(take),
+            None => self.stream.received.take_values(&mut self.protocol, take),
+        }
+    }
+
+    pub(super) fn take_redirect(&mut self) -> Option<Redirect> {
+        let mut redirect = self.protocol.take_redirect()?;
+        if redirect.host.starts_with(':') && !redirect.host.starts_with("::") {
+            let (name, _) = self.stream.host.rsplit_once(':')?;
+            redirect.host.insert_str(0, name);
+        }
+        Some(redirect)
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.commands.len() < COMMAND_BYTES
+    }
+
+    /// Sends what the socket takes. Returns whether it took anything.
+    pub(super) fn send(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+        let waiting = &self.commands[self.sent..];
+        if waiting.is_empty() {
+            return Ok(false);
+        }
+        let count = self
+            .protocol
+            .write_bytes(waiting.len(), self.commands.len());
+        match Pin::new(&mut self.stream.socket).poll_write(context, &waiting[..count]) {
+            Poll::Pending => Ok(false),
+            Poll::Ready(count) => {
+                self.stream.received.is_lost |= count.is_err();
+                let count = count?;
+                traffic::count_sent(count);
+                self.sent += count;
+                if self.sent == self.commands.len() {
+                    self.commands.clear();
+                    self.sent = 0;
+                }
+                Ok(true)
+            }
+        }
+    }
+}
