@@ -14,7 +14,7 @@
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.
 //!   `text` has what their protocols share, and `traffic` counts their bytes.
 //!
-//! A relay is a future in the driver's own threads, behind a pipe in memory. So the driver's checks of its own load include it.
+//! A relay runs in the task of the driver's connection, behind a `pipe` in memory. So the driver's checks of its own load include it.
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +23,7 @@ pub mod address;
 mod connection;
 mod endpoint;
 mod held_answers;
+mod pipe;
 mod regrouping;
 mod relay;
 mod run_settings;

@@ -13,7 +13,6 @@ mod tests;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::ControlFlow;
-use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -24,12 +23,11 @@ use batchkv_protocol::{
     Answer, AnswerSink, AnswerWriter, Control, Counters, Position, Refusal, RequestFrame,
     SendBuffer,
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub(crate) use self::redirects::Opener;
 use self::sent_frames::SentFrames;
 pub(crate) use self::store_connection::StoreConnection;
-use crate::connection::DriverStream;
+use crate::pipe::{DriverStream, PipeBuffers};
 use crate::store::{Fault, Reply, StoreProtocol};
 
 /// The store's own reason for its latest refusal, on any connection.
@@ -56,8 +54,6 @@ struct Group {
 /// Why a relay does not go on by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// The driver has closed the connection.
-    Closed,
     /// The relay must [follow](Relay::follow) a redirect.
     Redirected,
     /// A server has closed a connection on which no reply was due. It may have left the store.
@@ -66,7 +62,7 @@ pub(crate) enum Pause {
 
 /// See the module.
 pub(crate) struct Relay<'a, P> {
-    driver: &'a mut DriverStream,
+    driver: &'a DriverStream,
     /// Knows the store's servers and their keys. It has sent nothing, so new connections get copies of it.
     router: P,
     /// First those to the servers of `router`, in their order.
@@ -90,7 +86,7 @@ pub(crate) struct Relay<'a, P> {
 impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// `stores` has at least one connection.
     pub(crate) fn new(
-        driver: &'a mut DriverStream,
+        driver: &'a DriverStream,
         stores: Vec<StoreConnection<P>>,
         last_refusal: &'a LastRefusal,
     ) -> Self {
@@ -158,14 +154,14 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
 
     /// Answers all operations that the store has not answered, or not confirmed: they may have taken effect, or not. They are not
     /// sent again, since a write that takes effect twice can undo a later one.
-    pub(crate) async fn leave_unsettled(&mut self) -> Result<(), Fault> {
+    pub(crate) fn leave_unsettled(&mut self) {
         self.answer_all(|| Answer::Refused(Refusal::Unsettled));
-        self.driver.flush().await
     }
 
     /// Gives the driver the `next` answer for each operation that has none, in order.
     fn answer_all<'b>(&mut self, mut next: impl FnMut() -> Answer<'b>) {
         let confirms = self.router.confirms();
+        let driver = &mut *self.driver.lock();
         // The answer that did not fit its frame.
         let mut left_over = None;
         let groups = { self.unconfirmed_groups.drain(..) }.chain(self.groups.drain(..));
@@ -174,7 +170,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                 group.next.operation = 0;
             }
             while group.next.operation < group.operations {
-                let mut frame = AnswerWriter::begin(&mut self.driver.answers, group.request);
+                let mut frame = AnswerWriter::begin(&mut driver.answers, group.request);
                 while group.next.operation < group.operations {
                     let answer = left_over.take().unwrap_or_else(&mut next);
                     if !frame.answer(group.next, answer) {
@@ -198,51 +194,30 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     }
 
     fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<Pause, Fault>> {
+        let driver = &mut *self.driver.lock();
         loop {
-            let mut has_moved = false;
-            while self.stores.iter().all(StoreConnection::has_room) {
-                if self.translate_request()? {
-                    has_moved = true;
-                    continue;
-                }
-                match self.read_requests(context)? {
-                    Poll::Pending => break,
-                    Poll::Ready(0) => return Poll::Ready(Ok(Pause::Closed)),
-                    Poll::Ready(_) => {}
-                }
-            }
+            while self.stores.iter().all(StoreConnection::has_room)
+                && self.translate_request(driver)?
+            {}
+            let mut has_sent = false;
             for store in &mut self.stores {
-                has_moved |= store.send(context)?;
+                has_sent |= store.send(context)?;
             }
-            if self.driver.answers.is_empty() {
-                match self.read_replies(context)? {
-                    ControlFlow::Continue(has_read) => has_moved |= has_read,
-                    ControlFlow::Break(pause) => return Poll::Ready(Ok(pause)),
-                }
-            }
-            has_moved |= self.send_answers(context)?;
-            if !has_moved {
+            let has_read = match self.read_replies(&mut driver.answers, context)? {
+                ControlFlow::Continue(has_read) => has_read,
+                ControlFlow::Break(pause) => return Poll::Ready(Ok(pause)),
+            };
+            // The driver comes back when it has taken the answers.
+            if !driver.answers.is_empty() || !(has_sent || has_read) {
                 return Poll::Pending;
             }
         }
     }
 
-    fn read_requests(&mut self, context: &mut Context<'_>) -> Result<Poll<usize>, Fault> {
-        let DriverStream { pipe, requests, .. } = &mut *self.driver;
-        let mut space = ReadBuf::new(requests.spare());
-        let Poll::Ready(read) = Pin::new(pipe).poll_read(context, &mut space) else {
-            return Ok(Poll::Pending);
-        };
-        read?;
-        let count = space.filled().len();
-        requests.filled(count);
-        Ok(Poll::Ready(count))
-    }
-
     /// Turns the next frame of the driver into commands. Returns whether there was a complete one.
     #[inline(never)]
-    fn translate_request(&mut self) -> Result<bool, Fault> {
-        let Some(body) = self.driver.requests.body()? else {
+    fn translate_request(&mut self, driver: &mut PipeBuffers) -> Result<bool, Fault> {
+        let Some(body) = driver.requests.body()? else {
             return Ok(false);
         };
         match frame::kind(body)? {
@@ -296,17 +271,18 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             }
             // The driver asks when it has all answers.
             Kind::Control if Control::decode(body)? == Control::CountersRequest => {
-                Control::Counters(self.counters).write(&mut self.driver.answers);
+                Control::Counters(self.counters).write(&mut driver.answers);
             }
             Kind::Control | Kind::Answer => return Err(Fault::new("unexpected frame")),
         }
-        self.driver.requests.consume();
+        driver.requests.consume();
         Ok(true)
     }
 
     /// Reads from each store once, and translates the complete replies. Continues with whether anything was read.
     fn read_replies(
         &mut self,
+        answers: &mut SendBuffer,
         context: &mut Context<'_>,
     ) -> Result<ControlFlow<Pause, bool>, Fault> {
         let mut has_read = false;
@@ -320,7 +296,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
         }
         // The last replies may say why the store has closed the connection.
         let unanswered = self.order.len();
-        let is_redirected = self.translate_replies();
+        let is_redirected = self.translate_replies(answers);
         if self.order.len() < unanswered {
             self.progress_at = Instant::now();
         }
@@ -352,9 +328,8 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     }
 
     /// Returns whether it has stopped at a redirect.
-    fn translate_replies(&mut self) -> Result<bool, Fault> {
+    fn translate_replies(&mut self, answers: &mut SendBuffer) -> Result<bool, Fault> {
         let Self {
-            driver,
             router,
             stores,
             order,
@@ -373,7 +348,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             }
             if !matches!(reply, Reply::Answer(_)) {
                 if reply == Reply::Confirmed {
-                    driver.answers.append(unconfirmed);
+                    answers.append(unconfirmed);
                     unconfirmed_groups.clear();
                 }
                 next = next_reply(stores, redirects.then_some(order))?;
@@ -381,7 +356,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             }
             let out = match confirms {
                 true => &mut *unconfirmed,
-                false => &mut driver.answers,
+                false => &mut *answers,
             };
             let request = groups.front().map_or(0, |group| group.request);
             let mut frame = AnswerWriter::begin(out, request);
@@ -411,20 +386,6 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             outcome?;
         }
         Ok(false)
-    }
-
-    fn send_answers(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
-        let DriverStream { pipe, answers, .. } = &mut *self.driver;
-        if answers.is_empty() {
-            return Ok(false);
-        }
-        match Pin::new(pipe).poll_write(context, answers.pending()) {
-            Poll::Pending => Ok(false),
-            Poll::Ready(count) => {
-                answers.sent(count?);
-                Ok(true)
-            }
-        }
     }
 }
 

@@ -1,16 +1,16 @@
 //! Serves a connection of the driver: answers its hello, and then relays its operations or answers its status requests.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use batchkv_protocol::control::FEATURE_STATUS;
 use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionMap, Status};
-use tokio::io::DuplexStream;
 use tokio::time::timeout;
 
 use crate::access::StoreAccess;
-use crate::connection::DriverStream;
+use crate::pipe::DriverStream;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::run_settings::RunSettings;
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
@@ -85,59 +85,54 @@ pub(crate) async fn check<P: StoreProtocol>(
 /// See [`Target::connect`](crate::Target::connect).
 pub(crate) async fn serve<P: StoreProtocol>(
     target: Arc<TargetState>,
-    pipe: DuplexStream,
+    driver: DriverStream,
     client_id: [u8; 16],
 ) {
-    let mut driver = DriverStream::new(pipe);
-    if let Err(fault) = converse::<P>(&target, &mut driver, client_id).await {
-        driver.fail(&fault).await;
-    }
+    let Err(fault) = converse::<P>(&target, &driver, client_id).await;
+    driver.fail(&fault);
 }
 
-/// Serves a connection until the driver closes it. One that may ask for the status has no operations.
+/// Serves a connection until it fails, or the driver drops it. One that may ask for the status has no operations.
 async fn converse<P: StoreProtocol>(
     target: &TargetState,
-    driver: &mut DriverStream,
+    driver: &DriverStream,
     client_id: [u8; 16],
-) -> Result<(), Fault> {
+) -> Result<Infallible, Fault> {
     let offered = driver.take_hello(client_id).await?;
     let access = &target.access;
     let stores = access.open::<P>().await?;
     let single = PartitionMap::fixed(1, 1).expect("one server can own one partition");
     let map = target.run.shards.as_ref().unwrap_or(&single);
-    driver
-        .say_hello(
-            offered,
-            map,
-            target.shard as u32,
-            stores[0].protocol.threads(),
-        )
-        .await?;
+    driver.say_hello(
+        offered,
+        map,
+        target.shard as u32,
+        stores[0].protocol.threads(),
+    );
     match offered & FEATURE_STATUS {
         0 => relay(target, Relay::new(driver, stores, &target.last_refusal)).await,
         _ => send_status(target, driver, stores).await,
     }
 }
 
-/// Relays operations until the driver closes the connection. If the store loses a server and can go on, so does the relay.
+/// Relays operations. If the store loses a server and can go on, so does the relay.
 async fn relay<P: StoreProtocol>(
     target: &TargetState,
     mut relay: Relay<'_, P>,
-) -> Result<(), Fault> {
+) -> Result<Infallible, Fault> {
     let access = &target.access;
     loop {
         let has_named_servers = !relay.servers().is_empty();
         let answered = relay.answered();
         match relay_until_pause(target, &mut relay).await {
-            Ok(Pause::Closed) => return Ok(()),
-            Ok(_) => target.has_moved_keys.store(true, Ordering::Relaxed),
+            Ok(()) => target.has_moved_keys.store(true, Ordering::Relaxed),
             // A server that answers nothing is none to go on with, unless others have named it.
             Err(fault)
                 if fault.is_loss
                     && access.endpoint.fails_over()
                     && (has_named_servers || relay.is_idle() || relay.answered() > answered) =>
             {
-                relay.leave_unsettled().await?;
+                relay.leave_unsettled();
                 relay.resume(access.reopen().await?);
             }
             Err(fault) => return Err(relay.locate(fault)),
@@ -149,7 +144,7 @@ async fn relay<P: StoreProtocol>(
 async fn relay_until_pause<P: StoreProtocol>(
     target: &TargetState,
     relay: &mut Relay<'_, P>,
-) -> Result<Pause, Fault> {
+) -> Result<(), Fault> {
     let access = &target.access;
     let servers = relay.servers().to_vec();
     let (pause, mut newer) = tokio::select! {
@@ -158,7 +153,6 @@ async fn relay_until_pause<P: StoreProtocol>(
     };
     let replaced = || Fault::lost("it has another primary now");
     match pause {
-        Pause::Closed => return Ok(pause),
         Pause::Redirected => {
             let followed = timeout(REDIRECT_TIME, relay.follow(access, None)).await;
             let secs = REDIRECT_TIME.as_secs();
@@ -184,16 +178,16 @@ async fn relay_until_pause<P: StoreProtocol>(
             }
         }
     }
-    Ok(pause)
+    Ok(())
 }
 
 async fn send_status<P: StoreProtocol>(
     target: &TargetState,
-    driver: &mut DriverStream,
+    driver: &DriverStream,
     mut stores: Vec<StoreConnection<P>>,
-) -> Result<(), Fault> {
-    while let Some(asked) = driver.control().await? {
-        let answer = match asked {
+) -> Result<Infallible, Fault> {
+    loop {
+        let answer = match driver.control().await? {
             Control::StatusRequest => {
                 let machine = target.run.machines.get(target.shard).copied();
                 Control::DetailedStatus(detailed(status(target, &mut stores).await?, machine))
@@ -205,9 +199,8 @@ async fn send_status<P: StoreProtocol>(
                 ));
             }
         };
-        driver.say(&answer).await?;
+        driver.say(&answer);
     }
-    Ok(())
 }
 
 /// The status of all servers together.

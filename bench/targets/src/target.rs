@@ -7,20 +7,19 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batchkv_security::Credentials;
-use tokio::io::{DuplexStream, copy_bidirectional, duplex};
+use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
 use crate::access::StoreAccess;
 use crate::address::StoreAddress;
+use crate::pipe::Pipe;
 use crate::run_settings::RunSettings;
 use crate::session::TargetState;
 use crate::store::Fault;
 
 /// The option that says which name the store's certificate has.
 const TLS_NAME: &str = "tls-name=";
-/// The capacity of each direction between the driver and a relay.
-const PIPE_BYTES: usize = 128 << 10;
 /// Pause after a connection could not be accepted, which happens when this process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
@@ -125,12 +124,15 @@ impl Target {
         (self.address.kind.ping)(Arc::clone(&self.state)).await
     }
 
-    /// Returns a pipe, and the future that serves the client `client_id` at its other end, as a server of batchkv would do.
+    /// A pipe whose other end serves the client `client_id`, as a server of batchkv would do.
+    /// That end works only inside reads, so the task that writes must then try to read.
     #[doc(hidden)]
-    pub fn connect(&self, client_id: [u8; 16]) -> (DuplexStream, impl Future<Output = ()> + use<>) {
-        let (near, far) = duplex(PIPE_BYTES);
-        let session = (self.address.kind.serve)(Arc::clone(&self.state), far, client_id);
-        (near, session)
+    #[must_use]
+    pub fn connect(
+        &self,
+        client_id: [u8; 16],
+    ) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
+        Pipe::new(|driver| (self.address.kind.serve)(Arc::clone(&self.state), driver, client_id))
     }
 
     /// Listens on a free port of the loopback interface. This runtime serves there the client `client_id`, as a server of
@@ -151,9 +153,7 @@ impl Target {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let (pipe, session) = self.connect(client_id);
-            tokio::spawn(session);
-            tokio::spawn(forward(socket, pipe));
+            tokio::spawn(forward(socket, self.connect(client_id)));
         }
     }
 
@@ -201,8 +201,12 @@ impl Target {
 }
 
 /// Copies in both directions. Both peers see a failure as the end of their connection.
-async fn forward(mut socket: TcpStream, mut pipe: DuplexStream) -> std::io::Result<()> {
+async fn forward(
+    mut socket: TcpStream,
+    mut pipe: impl AsyncRead + AsyncWrite + Unpin,
+) -> std::io::Result<()> {
     socket.set_nodelay(true)?;
+    // Each poll copies from the first to the second, and then back. So a read follows each write to the pipe.
     copy_bidirectional(&mut socket, &mut pipe).await?;
     Ok(())
 }

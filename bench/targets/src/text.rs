@@ -104,3 +104,29 @@ fn put_long_number(mut number: usize, out: &mut Vec<u8>) {
     }
     out.extend_from_slice(&digits[at..]);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_value_is_whole_and_well_formed() {
+        let reply = b"12\r\nsweet\r\napple\r\n";
+        assert_eq!(short_value(reply), Some((&b"sweet\r\napple"[..], &b""[..])));
+        assert!((0..reply.len()).all(|cut| short_value(&reply[..cut]).is_none()));
+        let long = format!(
+            "{}\r\n{}v\r\n",
+            VALUE_BYTES_MAX + 1,
+            "v".repeat(VALUE_BYTES_MAX)
+        );
+        for other in [
+            "-1\r\n",
+            "\r\n\r\n",
+            "3\r\nsweet\r\n",
+            "5 \r\nsweet\r\n",
+            &long,
+        ] {
+            assert!(short_value(other.as_bytes()).is_none());
+        }
+    }
+}

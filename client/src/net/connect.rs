@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// Default time limit for finding, reaching and greeting a server. It lets a program report an error within 5 seconds.
@@ -259,16 +259,17 @@ pub async fn greet_any(
 }
 
 /// [`greet`] for a server in this process, at the other end of `pipe`; `name` identifies it in errors.
+/// The connection tries to read after each write, so the server may do its work inside the reads.
 ///
 /// # Errors
 /// As [`greet`].
 #[doc(hidden)]
 pub async fn greet_over_pipe(
-    pipe: DuplexStream,
+    pipe: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     name: &str,
     options: &ConnectOptions,
 ) -> Result<Greeting, ConnectError> {
-    let greeting = say_hello(Transport::Pipe(pipe), name, options, 0);
+    let greeting = say_hello(Transport::pipe(pipe), name, options, 0);
     let greeting = timeout(options.connect_time, greeting).await;
     greeting.unwrap_or_else(|_| Err(timed_out(name, "hello", options)))
 }

@@ -2,16 +2,32 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use batchkv_security::SecureStream;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::net::system::TcpStream;
 
 pub(crate) enum Transport {
     Socket(SecureStream<TcpStream>),
-    Pipe(DuplexStream),
+    /// The mutex is never locked. It keeps the public types that hold a transport `Sync`.
+    Pipe(Mutex<Box<dyn Pipe>>),
+}
+
+pub(crate) trait Pipe: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Pipe for T {}
+
+impl Transport {
+    pub(crate) fn pipe(pipe: impl Pipe + 'static) -> Self {
+        Self::Pipe(Mutex::new(Box::new(pipe)))
+    }
+}
+
+fn pinned(pipe: &mut Mutex<Box<dyn Pipe>>) -> Pin<&mut Box<dyn Pipe>> {
+    Pin::new(pipe.get_mut().unwrap_or_else(PoisonError::into_inner))
 }
 
 impl AsyncRead for Transport {
@@ -23,7 +39,7 @@ impl AsyncRead for Transport {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_read(cx, room),
-            Self::Pipe(pipe) => Pin::new(pipe).poll_read(cx, room),
+            Self::Pipe(pipe) => pinned(pipe).poll_read(cx, room),
         }
     }
 }
@@ -37,21 +53,21 @@ impl AsyncWrite for Transport {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_write(cx, bytes),
-            Self::Pipe(pipe) => Pin::new(pipe).poll_write(cx, bytes),
+            Self::Pipe(pipe) => pinned(pipe).poll_write(cx, bytes),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_flush(cx),
-            Self::Pipe(pipe) => Pin::new(pipe).poll_flush(cx),
+            Self::Pipe(pipe) => pinned(pipe).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_shutdown(cx),
-            Self::Pipe(pipe) => Pin::new(pipe).poll_shutdown(cx),
+            Self::Pipe(pipe) => pinned(pipe).poll_shutdown(cx),
         }
     }
 }

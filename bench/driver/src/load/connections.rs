@@ -290,8 +290,7 @@ impl WorkerConnections {
 
 /// Starts a relay to the target in this worker, and connects to it.
 async fn greet_relay(target: &Target, options: &ConnectOptions) -> Result<Greeting, ConnectError> {
-    let (pipe, session) = target.connect(options.client_id.expect("a run has an id"));
-    spawn_local(session);
+    let pipe = target.connect(options.client_id.expect("a run has an id"));
     greet_over_pipe(pipe, &target.to_string(), options).await
 }
 

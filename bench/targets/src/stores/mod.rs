@@ -1,19 +1,15 @@
 //! The stores that can be measured. Each has a file with its protocol, and an entry in [`KINDS`].
 
 mod etcd;
-mod memcached;
+pub(crate) mod memcached;
 pub(crate) mod redis;
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::DuplexStream;
-
+use crate::pipe::{BoxFuture, DriverStream};
 use crate::session::{self, TargetState};
 use crate::store::{Fault, StoreProtocol};
-
-type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The warnings before a run, or why there can be none.
 type Checked = Result<Vec<String>, Fault>;
@@ -26,7 +22,7 @@ pub(crate) struct StoreKind {
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) ping: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
-    pub(crate) serve: fn(Arc<TargetState>, DuplexStream, [u8; 16]) -> BoxFuture<()>,
+    pub(crate) serve: fn(Arc<TargetState>, DriverStream, [u8; 16]) -> BoxFuture<()>,
 }
 
 const fn kind<P: StoreProtocol>() -> StoreKind {
@@ -37,7 +33,7 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
         check_options: |options| P::new(options).map(drop),
         check: |target| Box::pin(session::check::<P>(target)),
         ping: |target| Box::pin(async move { target.access.ping::<P>().await }),
-        serve: |target, pipe, id| Box::pin(session::serve::<P>(target, pipe, id)),
+        serve: |target, driver, id| Box::pin(session::serve::<P>(target, driver, id)),
     }
 }
 

@@ -5,7 +5,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
 use super::errors::fault;
 use crate::store::{Fault, Parsed, StoreStream};
-use crate::text::{line, number, put_key, put_number, value};
+use crate::text::{line, number, put_number, value};
 
 /// No reply that the relay asks for has more lists in lists.
 const LEVELS_MAX: usize = 8;
@@ -117,16 +117,40 @@ pub(super) fn put_head(words: usize, commands: &mut Vec<u8>) {
 #[inline(always)]
 pub(super) fn put_word<'a>(word: impl Into<Key<'a>>, commands: &mut Vec<u8>) {
     let word = word.into();
+    if let Some(short) = word.short_word() {
+        return put_short_word(short, word.len(), commands);
+    }
     commands.push(b'$');
     put_number(word.len(), commands);
     commands.extend_from_slice(b"\r\n");
-    put_key(word, commands);
+    commands.extend_from_slice(&word);
     commands.extend_from_slice(b"\r\n");
+}
+
+/// Most keys are words of up to 8 `bytes`. One copy of a fixed length writes them with their framing.
+#[inline(always)]
+fn put_short_word(padded: u64, bytes: usize, commands: &mut Vec<u8>) {
+    let start = commands.len();
+    commands.extend_from_slice(b"$0\r\n\0\0\0\0\0\0\0\0\0\0");
+    let room = &mut commands[start..];
+    room[1] = b'0' + bytes as u8;
+    room[4..12].copy_from_slice(&padded.to_le_bytes());
+    room[4 + bytes..][..2].copy_from_slice(b"\r\n");
+    commands.truncate(start + 4 + bytes + 2);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_of_all_lengths_have_their_framing() {
+        for bytes in 0..=120 {
+            let word: String = ('a'..='z').cycle().take(bytes).collect();
+            let expected = format!("*2\r\n${bytes}\r\n{word}\r\n$1\r\nx\r\n");
+            assert_eq!(encoded(&[&word, "x"]), expected.as_bytes());
+        }
+    }
 
     #[test]
     fn lists_in_lists_end_somewhere() {
