@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from statistics import mode
 
 # The placements of summary.json, for readers.
 PLACEMENTS = {
@@ -15,6 +16,18 @@ PLACEMENTS = {
     "modulo": "placed by hash",
     "stored": "placed as the data directories store",
     "given": "placed as the servers' flags say",
+}
+# A thread that is busy for a larger part of the time cannot do much more.
+THREAD_FULL = 0.9
+CLIENT_LIMIT = "its client"
+CLIENT_NOTICE = "was limited by its client, so it may be faster: give the client more --threads, or a machine of its own"
+# By the kind of a summary's bottleneck.
+LIMITS = {
+    "offered-rate": "the offered rate",
+    "link": "a link",
+    "machine-cpu": "shared cores",
+    "server-cpu": "the store",
+    "client-cpu": CLIENT_LIMIT,
 }
 
 
@@ -61,6 +74,22 @@ def lacks_projection(runs: Sequence[dict]) -> bool:
 def bottleneck(summary: dict) -> str:
     """The words that follow `Limited by`; empty in results of older programs."""
     return (summary.get("bottleneck") or {}).get("text", "")
+
+
+def limit(summary: dict) -> str:
+    """The bottleneck in a few words, for a row of a comparison. On a full machine, a thread that has a whole core decides."""
+    kind = (summary.get("bottleneck") or {}).get("kind", "unknown")
+    if kind == "machine-cpu":
+        worker = summary.get("busiest_worker") or 0
+        server = max((server.get("told") or {}).get("busiest_thread") or 0 for server in summary["per_server"])
+        if max(worker, server) > THREAD_FULL:
+            kind = "client-cpu" if worker > server else "server-cpu"
+    return LIMITS.get(kind, "not known")
+
+
+def common_limit(summaries: Sequence[dict]) -> str:
+    """The limit of most runs."""
+    return mode(map(limit, summaries))
 
 
 def load(runs: Sequence[dict]) -> str:

@@ -14,7 +14,7 @@ from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 from bench.launcher.errors import LaunchError, UsageError
 from bench.results import __main__ as script
-from bench.results import page, run_series, sections
+from bench.results import generators, page, run_series, sections
 from bench.results.__main__ import common_commit, measured
 from bench.results.client_series import ClientSeries
 from bench.results.fake_store import Delays
@@ -160,8 +160,9 @@ def test_a_run_that_fails_ends_the_measurement(tmp_path: Path) -> None:
         (sections.REDIS_BENCHMARK_REPLICATED, "-t set -n 100"),
         (replace(sections.LIBRARY, command="batchkv-bench library-load --secs 1", stores={"one": sections.STORES["batchkv"]}), "--tasks 2"),
         (replace(sections.FULL_CACHE, stores={"one": sections.FULL_CACHE.stores["batchkv"]}), f"{SMALL} --rate 1000"),
+        (sections.REDIS_COMMANDS, f"--target redis://HOST/1 {SMALL} --connections 2"),
     ],
-    ids=["redis-benchmark", "library", "cache"],
+    ids=["redis-benchmark", "library", "cache", "commands"],
 )
 def test_a_client_has_a_figure_for_each_store(section: ClientSeries, flags: str, tmp_path: Path) -> None:
     (row,) = table_of(replace(section, loads={"small": flags}, rounds=1), tmp_path)
@@ -176,6 +177,26 @@ def test_the_comparison_names_the_threads_of_each_store(tmp_path: Path) -> None:
     rows = {row["store"].split()[0]: row for row in table_of(short, tmp_path)}
     assert rows["batchkv"]["threads"] == str(len(os.sched_getaffinity(0)))
     assert int(rows["Redis"]["threads"]) >= 1 and rows["Redis"]["times Redis"] == "1.00"
+
+
+@needs_programs
+@pytest.mark.full
+@pytest.mark.loaded_cluster
+def test_a_row_has_the_partitions_of_its_label(tmp_path: Path) -> None:
+    short = replace(sections.REPLICATED, study="batchkv-replicated-4 --no-trials --rounds 1", loads=(SMALL,))
+    (study,) = short.measure(PROGRAMS, tmp_path)
+    assert sections.store_series.title("batchkv-replicated-4", study) == "batchkv, 4 partitions"
+    assert study["summary"]["cluster"]["partitions"] == 4
+
+
+@needs_programs
+@needs_redis
+@pytest.mark.full
+def test_each_generator_has_a_rate(tmp_path: Path) -> None:
+    installed = (generators.OURS, generators.REDIS_BENCHMARK)
+    short = replace(sections.GENERATORS, stores={"redis": (generators.Load(2, 4, 10_000),)}, generators=installed, rounds=1)
+    (row,) = table_of(short, tmp_path)
+    assert row["C x D"] == "2 x 4" and all(number(row[generator.program]) > 0 for generator in installed)
 
 
 def test_the_fake_store_follows_its_schedule() -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import socket
+import ssl
 import subprocess
 import time
 from pathlib import Path
@@ -201,3 +203,29 @@ def test_a_running_cluster_gets_tls_and_users_without_a_failed_operation(tmp_pat
         assert "this server speaks TLS only" in plain
     finally:
         cluster.kill()
+
+
+def encoded(lines: list[str]) -> bytes:
+    commands = [line.split() for line in lines]
+    return "".join(f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words) for words in commands).encode()
+
+
+def test_a_readers_pipeline_has_its_reads_and_none_of_its_writes(keys: Keys) -> None:
+    reads = {"GET k": ["$1", "7"], "MGET k none k": ["*3", "$1", "7", "$-1", "$1", "7"], "EXISTS k": [":1"]}
+    writes = ["SET k 8", "SET k 8 EX 99", "MSET k 8", "DEL k", "INCR k", "GETDEL k"]
+    lines = [line for first in [*reads, *writes] for second in [*reads, *writes] for line in (first, second)]
+    stream = encoded([f"AUTH {keys.token('root')}", "SET k 7", f"AUTH {keys.token('reader')}", *lines, "QUIT"])
+    expected = [*["+OK"] * 3, *(reply for line in lines for reply in reads.get(line, ["-NOPERM"])), "+OK"]
+    command = [PROGRAMS / "batchkv-server", "--listen", "127.0.0.1:0", "--resp-listen", "127.0.0.1:0", *keys.server]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            host, port = dict(server.stdout.readline().split() for _ in range(2))["redis"].split(":")
+            context = ssl.create_default_context(cafile=keys.path / "ca.pem")
+            for piece_bytes in (1, 37, len(stream)):
+                with context.wrap_socket(socket.create_connection((host, port), timeout=60), server_hostname=host) as tls:
+                    for at in range(0, len(stream), piece_bytes):
+                        tls.sendall(stream[at : at + piece_bytes])
+                    with tls.makefile() as replies:
+                        assert [reply.split()[0] for reply in replies] == expected
+        finally:
+            server.kill()

@@ -35,6 +35,7 @@ class Store:
     follower: str = ""
     has_sentinels: bool = False
     name: str = ""  # as --store takes it
+    partitions: int | None = None  # of a native cluster, in place of the default
 
     @property
     def is_batchkv(self) -> bool:
@@ -142,6 +143,13 @@ _UNNAMED = {
         "batchkv-server", NATIVE, NATIVE_CLIENT, "", "three replicas",
         f"{MAJORITY}; all members lead partitions; {OWN_CLIENT}", members=3,
     ),
+    **{
+        f"batchkv-replicated-{partitions}": Store(
+            "batchkv-server", f"{NATIVE} --partitions {partitions}", NATIVE_CLIENT, "", "three replicas; fewer partitions need fewer rounds of consensus",
+            f"{MAJORITY}; {OWN_CLIENT}", members=3, partitions=partitions,
+        )
+        for partitions in (4, 1)
+    },
     "batchkv-resp-replicated": Store(
         "batchkv-server", BATCHKV_RESP + CLUSTER, REDIS_CLIENT, "batchkv",
         "the same cluster, over the Redis protocol", f"{MAJORITY}; one member forwards all commands", joinings=REDIS_JOININGS,

@@ -1,7 +1,8 @@
 """Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws its charts and README's.
 
-It takes about an hour on two cores, in which nothing else should run. It needs Redis, Valkey and memcached in PATH, and asks
-sudo for the emulated links. The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
+It takes about an hour on two cores, in which nothing else should run. It needs Redis, Valkey, memcached and memtier_benchmark in PATH,
+and asks sudo for the emulated links.
+The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ class ClientSeries:
 def redis_benchmark(address: str, flags: list[str]) -> dict[str, str]:
     """The figures of its only test."""
     host, _, port = address.rpartition(":")
-    said = _output(["redis-benchmark", "-h", host, "-p", port, "--csv", *flags])
+    said = output(["redis-benchmark", "-h", host, "-p", port, "--csv", *flags])
     (test,) = csv.DictReader(said.splitlines())
     return test
 
@@ -98,7 +98,7 @@ def redis_benchmark_rate(flags: list[str], target: Target) -> float:
 
 
 def library_rate(flags: list[str], target: Target) -> float:
-    said = _output([str(target.programs / "batchkv-bench"), *flags, "--host", target.address])
+    said = output([str(target.programs / "batchkv-bench"), *flags, "--host", target.address])
     found = re.search(r"([\d.]+) ops/s", said)
     if not found:
         raise LaunchError(f"batchkv-bench has printed no rate: {said}")
@@ -109,7 +109,15 @@ def hit_rate(flags: list[str], target: Target) -> float:
     return measurement.run_client(target.programs, [*target.server.words, *flags], target.files)["hit_rate"]
 
 
-def _output(command: list[str]) -> str:
+def server_nanos(flags: list[str], target: Target) -> float:
+    """The CPU time of the store's only thread for an operation. The flags name the store as HOST."""
+    words = [flag.replace("HOST", target.address) for flag in flags]
+    summary = measurement.run_client(target.programs, words, target.files)
+    return 1e9 * summary["per_server"][0]["told"]["busiest_thread"] / summary["ops_per_sec"]
+
+
+def output(command: list[str]) -> str:
+    """Raises a LaunchError if the command fails or hangs."""
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=CLIENT_SECS_MAX, check=False)
     except subprocess.TimeoutExpired as error:

@@ -1,4 +1,4 @@
-"""Pure: the measurements of bench/RESULTS.md. Together they must stay below an hour on two cores."""
+"""Pure: the measurements of bench/RESULTS.md. Together they take little more than an hour on two cores."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import replace
 from bench.launcher.study.store_catalog import STORES, Store
 from bench.results import client_series, run_series, store_series
 from bench.results.client_series import ClientSeries
+from bench.results.generators import GeneratorSeries, Load
 from bench.results.known_delays import KNOWN_DELAYS
 from bench.results.run_series import RunSeries
 from bench.results.section import Section
@@ -18,6 +19,7 @@ from plots.units import ops_text
 PROGRAMS = {
     "redis-server": "sudo apt-get install redis-server",
     "redis-benchmark": "sudo apt-get install redis-tools",
+    "memtier_benchmark": "build it from https://github.com/RedisLabs/memtier_benchmark",
     "valkey-server": "micromamba install --channel conda-forge valkey-server",
     "memcached": "sudo apt-get install memcached",
 }
@@ -91,6 +93,30 @@ REDIS_BENCHMARK_REPLICATED = replace(
     stores={"batchkv": STORES["batchkv-resp-replicated"], "Redis": STORES["redis-replicated-async"]},
 )
 
+GENERATORS = GeneratorSeries(
+    "generators",
+    {
+        "redis": (Load(1, 1, 40_000), Load(50, 1, 100_000), Load(50, 16, 800_000), Load(32, 512, 2_000_000)),
+        "batchkv-resp": (Load(50, 16, 1_200_000), Load(32, 512, 4_000_000)),
+        "memcached": (Load(50, 1), Load(50, 16)),
+    },
+)
+
+REDIS_COMMANDS = ClientSeries(
+    "redis-commands",
+    "batchkv-client --records 100000 --threads 1 --tasks 32 --connections 32 --batch-size 512 --secs 2 --warmup-secs 0",
+    {
+        "`GET` and `SET`": "--target redis://HOST",
+        "`MGET` and `MSET`": "--target redis://HOST --target-options multi",
+        "database 1": "--target redis://HOST/1",
+        "a time to live": "--target redis://HOST --ttl 1h",
+    },
+    {"server CPU, ns/op": replace(STORES["batchkv-resp"], flags=STORES["batchkv-resp"].flags.replace("{threads}", "1"))},
+    client_series.server_nanos,
+    lambda nanos: f"{nanos:.0f}",
+    rounds=9,
+)
+
 LIBRARY = ClientSeries(
     "library",
     "batchkv-bench library-load --secs 2",
@@ -124,21 +150,15 @@ FULL_CACHE = ClientSeries(
 # The small loads have full batches, because Redis is fastest with these and its trials do not vary the tasks.
 REPLICATED = StoreSeries(
     "replicated",
-    REPLICATED_STORES,
+    f"{REPLICATED_STORES} batchkv-replicated-4 batchkv-replicated-1",
     (SHORT_RUN, f"{SHORT_RUN} --tasks 2 --batch-size 512", f"{SHORT_RUN} --tasks 1 --batch-size 128"),
     store_series.speed,
 )
 
-PARTITIONS = RunSeries(
-    "partitions",
+FULL_ROUNDS = RunSeries(
+    "full-rounds",
     f"--replicas 3 {SHORT_RUN}",
     {
-        "high load, 16 partitions": "--in-flight 16384",
-        "high load, 4 partitions": "--in-flight 16384 --partitions 4",
-        "high load, 1 partition": "--in-flight 16384 --partitions 1",
-        "low load, 16 partitions": "--in-flight 1024",
-        "low load, 4 partitions": "--in-flight 1024 --partitions 4",
-        "low load, 1 partition": "--in-flight 1024 --partitions 1",
         "the default load": "--warmup-secs 2",
         "the same with logs on disk": "--warmup-secs 2 --data-dir DIR",
     },
@@ -169,14 +189,16 @@ SECTIONS: tuple[Section, ...] = (
     M510,
     SHORT_KEYS,
     YCSB_KEYS,
+    GENERATORS,
     REDIS_BENCHMARK,
+    REDIS_COMMANDS,
     ONE_SERVER,
     MEMORY,
     FULL_CACHE,
     LIBRARY,
     REPLICATED,
     REDIS_BENCHMARK_REPLICATED,
-    PARTITIONS,
+    FULL_ROUNDS,
     FAILOVER,
     EVENTS,
     KNOWN_DELAYS,

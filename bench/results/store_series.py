@@ -10,10 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.launcher.errors import LaunchError
+from bench.launcher.known_stores import STORES
 from bench.results.page import Row
 from bench.results.section import Data, run_study
 from plots.units import ops_text
 
+# Of a cluster whose servers have no --partitions.
+PARTITIONS_DEFAULT = 16
 # The columns of a store, from its name and the study's stores.json.
 Columns = Callable[[str, Data], Row]
 
@@ -57,6 +60,7 @@ def speed(store: str, study: Data) -> Row:
         "p99, ms": row["p99, ms"],
         "store CPU, µs/op": row["store CPU, µs/op"],
         "client CPU, µs/op": row["client CPU, µs/op"],
+        "limited by": row["limited by"],
     }
 
 
@@ -71,6 +75,9 @@ def title(store: str, study: Data) -> str:
     """A store's name for readers. Other stores have their version."""
     if not store.startswith("batchkv"):
         return _row(store, study)["version"]
+    if store.startswith("batchkv-replicated"):
+        partitions = STORES[store].partitions or PARTITIONS_DEFAULT
+        return f"batchkv, {partitions} partition{'s' * (partitions != 1)}"
     return "batchkv, Redis protocol" if "-resp" in store else "batchkv"
 
 

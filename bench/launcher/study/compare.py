@@ -39,7 +39,7 @@ from bench.launcher.study.measurement import Summary
 from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.time_slices import ProcessHook
 from bench.launcher.terminal import say
-from plots import caveats
+from plots import caveats, deployment
 from plots.units import ms_text
 
 # As many as a summary has.
@@ -279,6 +279,9 @@ def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
     loads = [median(summary["in_progress_mean"] for summary in summaries) for summaries in own.values()]
     if max(loads) > LOAD_RATIO_MAX * min(loads) and not load_is_labelled(sides, first):
         said.append(f"the load is unequal: A had {loads[0]:,.0f} operations in flight and B {loads[1]:,.0f}; try a lower --in-flight")
+    for name, summaries in own.items():
+        if deployment.common_limit(summaries) == deployment.CLIENT_LIMIT:
+            said.append(f"{name} {deployment.CLIENT_NOTICE}")
     return said
 
 

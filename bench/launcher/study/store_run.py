@@ -66,6 +66,8 @@ def _store_words(store: Store, form: Form, job: Job) -> list[str]:
         words += ["--store", store.name]
     elif store.members > 1:
         words += ["--replicas", str(store.members)]
+    if store.partitions:
+        words += ["--partitions", str(store.partitions)]
     if store.has_sentinels:
         words += ["--down-after-ms", str(job.down_after_millis)]
     server_args = [f"--threads {form.threads}"] if form.threads else []

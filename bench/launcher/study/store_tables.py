@@ -8,7 +8,7 @@ from statistics import median
 
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.store_catalog import Store
-from plots import caveats, workload
+from plots import caveats, deployment, workload
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID")
 # Measured operations in flight that differ by more than this factor are no equal load.
@@ -98,6 +98,10 @@ class Row:
             return "INVALID"
         return max((run.summary["verdict"] for run in self.runs), key=VERDICTS.index)
 
+    @property
+    def limit(self) -> str:
+        return deployment.common_limit([run.summary for run in self.runs])
+
     def median_text(self, read: Callable[[Run], float | None]) -> str:
         """The median with three digits, or more before the point."""
         known = [value for run in self.runs if (value := read(run)) is not None]
@@ -138,6 +142,7 @@ def speed_of(row: Row, first: Row) -> dict[str, str]:
         "service p99, ms": row.median_text(lambda run: run.service_ms("p99")),
         "store CPU, µs/op": row.median_text(Run.store_micros),
         "client CPU, µs/op": row.median_text(Run.client_micros),
+        "limited by": row.limit,
     }
 
 
@@ -211,6 +216,10 @@ def unequal_load(group: list[Row]) -> str | None:
         f"The load was not equal: {most.name} had {most.in_flight:,.0f} operations in flight on average, "
         f"and {least.name} had {least.in_flight:,.0f}."
     )
+
+
+def client_notices(rows: list[Row]) -> list[str]:
+    return [f"{row.name} {deployment.CLIENT_NOTICE}." for row in rows if row.limit == deployment.CLIENT_LIMIT]
 
 
 def speed_sentences(group: list[Row]) -> list[str]:

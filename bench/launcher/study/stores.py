@@ -114,11 +114,11 @@ def main(argv: list[str]) -> int:
 
 
 def chosen(named: dict[str, Store], has_events: bool, machines: Machines) -> dict[str, Store]:
-    """The stores that were named, or else all that are installed and fit the machines."""
+    """The stores that were named, or else all that are installed and fit the machines, with their default partitions."""
     for store in named.values():
         if store.name in STORES and not servers.installed(store.name, machines):
             raise UsageError(f"{store.program} is not installed, or not in PATH, on a machine of its members")
-    fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members)]
+    fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members) and not store.partitions]
     return named or {name: STORES[name] for name in fitting if servers.installed(name, machines)}
 
 
@@ -204,6 +204,7 @@ def write(series: Series, command: str) -> None:
     for table in tables:
         show([{name: text for name, text in row.items() if name not in WIDE_COLUMNS} for row in table])
     notices = [notice for group in groups if (notice := store_tables.unequal_load(group))]
+    notices += store_tables.client_notices(rows)
     notices += [store_tables.failure_notice(row) for row in series.rows if row.failures]
     sentences = [sentence for group in groups for sentence in store_tables.speed_sentences(group)]
     sentences = [store_tables.fault_sentence(row) for row in rows] if has_events else sentences

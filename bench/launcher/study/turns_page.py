@@ -18,7 +18,7 @@ from bench.launcher.study.description import describe, differing
 from bench.launcher.study.measurement import Summary
 from bench.launcher.study.metrics import METRICS
 from bench.launcher.study.report import report
-from plots import caveats
+from plots import caveats, deployment
 
 
 def new_directory(studies: Path, name: str) -> Path:
@@ -60,7 +60,7 @@ def write(
     rows = [
         {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
         | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in run["latency_us"] if has_latencies}
-        | (_service(run) if has_latencies else {})
+        | (_service(run) | {"limited by": deployment.limit(run)} if has_latencies else {})
         | {"verdict": run["verdict"], "in doubt": caveats.doubted([run]) if has_latencies else ""}
         for name, run in runs.items()
     ]

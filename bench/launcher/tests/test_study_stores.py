@@ -137,6 +137,27 @@ def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
 
 
 @pytest.mark.parametrize(
+    ("kind", "worker", "server", "limit"),
+    [
+        ("client-cpu", 0.99, 0.4, "its client"),
+        ("machine-cpu", 0.99, 0.8, "its client"),
+        ("machine-cpu", 0.99, None, "its client"),
+        ("machine-cpu", 0.92, 0.99, "the store"),
+        ("machine-cpu", 0.5, 0.5, "shared cores"),
+        ("link", 0.99, 0.4, "a link"),
+        ("unknown", 0.2, None, "not known"),
+    ],
+)
+def test_a_row_says_if_its_client_limits_the_store(kind: str, worker: float, server: float | None, limit: str) -> None:
+    redis = row("redis", 1, 2, 3)
+    for run in redis.runs[1:]:
+        run.summary.update(bottleneck={"kind": kind}, busiest_worker=worker)
+        run.summary["per_server"][0]["told"] = {"busiest_thread": server}
+    assert store_tables.table_row(redis, redis, has_events=False)["limited by"] == limit
+    assert len(store_tables.client_notices([redis])) == (limit == "its client")
+
+
+@pytest.mark.parametrize(
     ("rates", "words"),
     [
         ((50, 60, 70), "batchkv is 3.00 times as fast."),
