@@ -17,10 +17,10 @@ PLACEMENTS = {
     "stored": "placed as the data directories store",
     "given": "placed as the servers' flags say",
 }
-# A thread that is busy for a larger part of the time cannot do much more.
-THREAD_FULL = 0.9
+# A thread that is busy for a larger part of the time cannot do much more. The summary's bottleneck has the same limit.
+CPU_FULL = 0.85
 CLIENT_LIMIT = "its client"
-CLIENT_NOTICE = "was limited by its client, so it may be faster: give the client more --threads, or a machine of its own"
+CLIENT_NOTICE = "was limited by its client, so it may be faster: give the client more cores and --threads"
 # By the kind of a summary's bottleneck.
 LIMITS = {
     "offered-rate": "the offered rate",
@@ -77,14 +77,18 @@ def bottleneck(summary: dict) -> str:
 
 
 def limit(summary: dict) -> str:
-    """The bottleneck in a few words, for a row of a comparison. On a full machine, a thread that has a whole core decides."""
+    """The bottleneck in a few words, for a row of a comparison. Even on a full machine the store may wait for a thread of the client."""
     kind = (summary.get("bottleneck") or {}).get("kind", "unknown")
-    if kind == "machine-cpu":
-        worker = summary.get("busiest_worker") or 0
-        server = max((server.get("told") or {}).get("busiest_thread") or 0 for server in summary["per_server"])
-        if max(worker, server) > THREAD_FULL:
-            kind = "client-cpu" if worker > server else "server-cpu"
+    if kind == "machine-cpu" and _store_thread_use(summary) <= CPU_FULL < (summary.get("busiest_worker") or 0):
+        return CLIENT_LIMIT
     return LIMITS.get(kind, "not known")
+
+
+def _store_thread_use(summary: dict) -> float:
+    """The most that the store's busiest thread can have used of a core. Only some stores report their threads."""
+    threads = [use for server in summary["per_server"] if (use := (server.get("told") or {}).get("busiest_thread")) is not None]
+    usages = [node["usage"] for node in summary["nodes"] if node["role"] == "server"]
+    return float(max(threads or [usage["process_cpu_secs"] / usage["secs"] for usage in usages], default=1))
 
 
 def common_limit(summaries: Sequence[dict]) -> str:

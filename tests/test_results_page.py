@@ -160,9 +160,8 @@ def test_a_run_that_fails_ends_the_measurement(tmp_path: Path) -> None:
         (sections.REDIS_BENCHMARK_REPLICATED, "-t set -n 100"),
         (replace(sections.LIBRARY, command="batchkv-bench library-load --secs 1", stores={"one": sections.STORES["batchkv"]}), "--tasks 2"),
         (replace(sections.FULL_CACHE, stores={"one": sections.FULL_CACHE.stores["batchkv"]}), f"{SMALL} --rate 1000"),
-        (sections.REDIS_COMMANDS, f"--target redis://HOST/1 {SMALL} --connections 2"),
     ],
-    ids=["redis-benchmark", "library", "cache", "commands"],
+    ids=["redis-benchmark", "library", "cache"],
 )
 def test_a_client_has_a_figure_for_each_store(section: ClientSeries, flags: str, tmp_path: Path) -> None:
     (row,) = table_of(replace(section, loads={"small": flags}, rounds=1), tmp_path)
@@ -196,7 +195,14 @@ def test_each_generator_has_a_rate(tmp_path: Path) -> None:
     installed = (generators.OURS, generators.REDIS_BENCHMARK)
     short = replace(sections.GENERATORS, stores={"redis": (generators.Load(2, 4, 10_000),)}, generators=installed, rounds=1)
     (row,) = table_of(short, tmp_path)
-    assert row["C x D"] == "2 x 4" and all(number(row[generator.program]) > 0 for generator in installed)
+    assert row["connections x depth"] == "2 x 4" and all(number(row[generator.program]) > 0 for generator in installed)
+
+
+@needs_programs
+@pytest.mark.full
+def test_each_kind_of_command_has_a_cpu_time(tmp_path: Path) -> None:
+    short = replace(sections.REDIS_COMMANDS, flags="--records 1000 --tasks 2 --batch-size 64 --warmup-secs 0", operations=100_000, rounds=1)
+    assert [number(row["server CPU, ns/op"]) > 0 for row in table_of(short, tmp_path)] == [True] * len(short.loads)
 
 
 def test_the_fake_store_follows_its_schedule() -> None:

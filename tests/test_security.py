@@ -210,7 +210,8 @@ def encoded(lines: list[str]) -> bytes:
     return "".join(f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words) for words in commands).encode()
 
 
-def test_a_readers_pipeline_has_its_reads_and_none_of_its_writes(keys: Keys) -> None:
+def test_a_readers_pipeline_has_its_reads_and_none_of_its_writes(tmp_path: Path) -> None:
+    keys = Keys(tmp_path / "keys")
     reads = {"GET k": ["$1", "7"], "MGET k none k": ["*3", "$1", "7", "$-1", "$1", "7"], "EXISTS k": [":1"]}
     writes = ["SET k 8", "SET k 8 EX 99", "MSET k 8", "DEL k", "INCR k", "GETDEL k"]
     lines = [line for first in [*reads, *writes] for second in [*reads, *writes] for line in (first, second)]

@@ -145,7 +145,7 @@ _UNNAMED = {
     ),
     **{
         f"batchkv-replicated-{partitions}": Store(
-            "batchkv-server", f"{NATIVE} --partitions {partitions}", NATIVE_CLIENT, "", "three replicas; fewer partitions need fewer rounds of consensus",
+            "batchkv-server", f"{NATIVE} --partitions {partitions}", NATIVE_CLIENT, "", "three replicas, fewer rounds of consensus",
             f"{MAJORITY}; {OWN_CLIENT}", members=3, partitions=partitions,
         )
         for partitions in (4, 1)

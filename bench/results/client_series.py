@@ -109,13 +109,6 @@ def hit_rate(flags: list[str], target: Target) -> float:
     return measurement.run_client(target.programs, [*target.server.words, *flags], target.files)["hit_rate"]
 
 
-def server_nanos(flags: list[str], target: Target) -> float:
-    """The CPU time of the store's only thread for an operation. The flags name the store as HOST."""
-    words = [flag.replace("HOST", target.address) for flag in flags]
-    summary = measurement.run_client(target.programs, words, target.files)
-    return 1e9 * summary["per_server"][0]["told"]["busiest_thread"] / summary["ops_per_sec"]
-
-
 def output(command: list[str]) -> str:
     """Raises a LaunchError if the command fails or hangs."""
     try:

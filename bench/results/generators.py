@@ -80,6 +80,9 @@ class Load:
         return generator.reading.format(C=self.connections, D=self.depth, N=self.operations)
 
 
+SHORT_PIPELINES = Load(50, 16, 800_000)
+
+
 @dataclass(frozen=True)
 class GeneratorSeries:
     name: str
@@ -88,7 +91,8 @@ class GeneratorSeries:
     rounds: int = 5
 
     def commands(self) -> list[str]:
-        return [f"{each.program} {each.common} {each.reading.format(C='C', D='D', N='N')}" for each in self.generators]
+        """Each generator's commands that load the records and read them, for one of the loads."""
+        return [f"{each.program} {each.common} {flags}" for each in self.generators for flags in (each.loading, SHORT_PIPELINES.flags(each))]
 
     def measure(self, programs: Path, files: Path) -> Data:
         return {store: self._measure_store(store, programs, files / store) for store in self.stores}
@@ -104,7 +108,8 @@ class GeneratorSeries:
 
     def _take_turns(self, generators: list[Generator], programs: Path, url: str, load: Load) -> dict[str, list[float]]:
         rates: dict[str, list[float]] = {generator.program: [] for generator in generators}
-        for generator in generators * self.rounds:
+        turns = [generators[(first + at) % len(generators)] for first in range(self.rounds) for at in range(len(generators))]
+        for generator in turns:
             rate = generator.run(programs, url, load.flags(generator))
             say(f"{url}, {load.connections} x {load.depth}, {generator.program}: {ops_text(rate)}")
             rates[generator.program].append(rate)
@@ -112,7 +117,7 @@ class GeneratorSeries:
 
     def rows(self, data: Data) -> list[Row]:
         return [
-            {"store": f"`{store}`", "C x D": f"{load.connections} x {load.depth}"}
+            {"store": f"`{store}`", "connections x depth": f"{load.connections} x {load.depth}"}
             | {generator.program: "" for generator in self.generators}
             | {program: spread(each, ops_text) for program, each in rates.items()}
             for store, loads in self.stores.items()

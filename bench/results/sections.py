@@ -7,8 +7,9 @@ from dataclasses import replace
 from bench.launcher.study.store_catalog import STORES, Store
 from bench.results import client_series, run_series, store_series
 from bench.results.client_series import ClientSeries
-from bench.results.generators import GeneratorSeries, Load
+from bench.results.generators import SHORT_PIPELINES, GeneratorSeries, Load
 from bench.results.known_delays import KNOWN_DELAYS
+from bench.results.redis_commands import CommandSeries
 from bench.results.run_series import RunSeries
 from bench.results.section import Section
 from bench.results.store_series import StoreSeries
@@ -96,25 +97,23 @@ REDIS_BENCHMARK_REPLICATED = replace(
 GENERATORS = GeneratorSeries(
     "generators",
     {
-        "redis": (Load(1, 1, 40_000), Load(50, 1, 100_000), Load(50, 16, 800_000), Load(32, 512, 2_000_000)),
+        "redis": (Load(1, 1, 40_000), Load(50, 1, 100_000), SHORT_PIPELINES, Load(32, 512, 2_000_000)),
         "batchkv-resp": (Load(50, 16, 1_200_000), Load(32, 512, 4_000_000)),
         "memcached": (Load(50, 1), Load(50, 16)),
     },
 )
 
-REDIS_COMMANDS = ClientSeries(
+REDIS_COMMANDS = CommandSeries(
     "redis-commands",
-    "batchkv-client --records 100000 --threads 1 --tasks 32 --connections 32 --batch-size 512 --secs 2 --warmup-secs 0",
+    "--records 100000 --threads 1 --tasks 32 --connections 32 --batch-size 512 --warmup-secs 0",
     {
         "`GET` and `SET`": "--target redis://HOST",
         "`MGET` and `MSET`": "--target redis://HOST --target-options multi",
         "database 1": "--target redis://HOST/1",
         "a time to live": "--target redis://HOST --ttl 1h",
+        "only reads, by TLS": "--target rediss://WRITER@HOST --workload C",
+        "the same by a read-only user": "--target rediss://READER@HOST --workload C",
     },
-    {"server CPU, ns/op": replace(STORES["batchkv-resp"], flags=STORES["batchkv-resp"].flags.replace("{threads}", "1"))},
-    client_series.server_nanos,
-    lambda nanos: f"{nanos:.0f}",
-    rounds=9,
 )
 
 LIBRARY = ClientSeries(

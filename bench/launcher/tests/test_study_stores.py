@@ -141,8 +141,9 @@ def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
     [
         ("client-cpu", 0.99, 0.4, "its client"),
         ("machine-cpu", 0.99, 0.8, "its client"),
-        ("machine-cpu", 0.99, None, "its client"),
-        ("machine-cpu", 0.92, 0.99, "the store"),
+        ("machine-cpu", 0.99, None, "shared cores"),
+        ("machine-cpu", 0.92, 0.99, "shared cores"),
+        ("server-cpu", 0.5, 0.99, "the store"),
         ("machine-cpu", 0.5, 0.5, "shared cores"),
         ("link", 0.99, 0.4, "a link"),
         ("unknown", 0.2, None, "not known"),
@@ -155,6 +156,14 @@ def test_a_row_says_if_its_client_limits_the_store(kind: str, worker: float, ser
         run.summary["per_server"][0]["told"] = {"busiest_thread": server}
     assert store_tables.table_row(redis, redis, has_events=False)["limited by"] == limit
     assert len(store_tables.client_notices([redis])) == (limit == "its client")
+
+
+@pytest.mark.parametrize(("cpu_secs", "limit"), [(7, "its client"), (10, "shared cores")])
+def test_a_stores_process_stands_for_threads_that_it_does_not_report(cpu_secs: int, limit: str) -> None:
+    memcached = row("memcached", 1)
+    nodes = [{"role": "server", "usage": {"process_cpu_secs": cpu_secs, "secs": 10}}]
+    memcached.runs[0].summary.update(bottleneck={"kind": "machine-cpu"}, busiest_worker=0.99, nodes=nodes)
+    assert memcached.limit == limit
 
 
 @pytest.mark.parametrize(

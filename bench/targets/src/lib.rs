@@ -20,7 +20,7 @@
 
 mod access;
 pub mod address;
-mod connection;
+mod control_frames;
 mod endpoint;
 mod held_answers;
 mod pipe;

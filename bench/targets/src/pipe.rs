@@ -29,9 +29,9 @@ impl PipeBuffers {
 
 /// The relay's end of a pipe. Nobody ever waits for its lock, which only lets the pipe move between threads.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct DriverStream(Arc<Mutex<PipeBuffers>>);
+pub(crate) struct DriverLink(Arc<Mutex<PipeBuffers>>);
 
-impl DriverStream {
+impl DriverLink {
     pub(crate) fn lock(&self) -> MutexGuard<'_, PipeBuffers> {
         self.0.lock().expect("a panic of the relay ends its pipe")
     }
@@ -39,15 +39,15 @@ impl DriverStream {
 
 /// The driver's end of a pipe. Dropping it ends the relay, and closes the connections to the store.
 pub(crate) struct Pipe {
-    buffers: DriverStream,
+    buffers: DriverLink,
     /// `None` after its end.
     relay: Option<BoxFuture<()>>,
     waiting_writer: Option<Waker>,
 }
 
 impl Pipe {
-    pub(crate) fn new(relay: impl FnOnce(DriverStream) -> BoxFuture<()>) -> Self {
-        let buffers = DriverStream::default();
+    pub(crate) fn new(relay: impl FnOnce(DriverLink) -> BoxFuture<()>) -> Self {
+        let buffers = DriverLink::default();
         Self {
             relay: Some(relay(buffers.clone())),
             buffers,
@@ -63,9 +63,12 @@ impl AsyncRead for Pipe {
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let pipe = self.get_mut();
-        if pipe.buffers.lock().answers.is_empty() {
-            pipe.relay
-                .take_if(|relay| relay.as_mut().poll(context).is_ready());
+        let has_answers = !pipe.buffers.lock().answers.is_empty();
+        if !has_answers
+            && let Some(relay) = &mut pipe.relay
+            && relay.as_mut().poll(context).is_ready()
+        {
+            pipe.relay = None;
         }
         let has_ended = pipe.relay.is_none();
         let mut buffers = pipe.buffers.lock();

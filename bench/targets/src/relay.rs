@@ -27,7 +27,7 @@ use batchkv_protocol::{
 pub(crate) use self::redirects::Opener;
 use self::sent_frames::SentFrames;
 pub(crate) use self::store_connection::StoreConnection;
-use crate::pipe::{DriverStream, PipeBuffers};
+use crate::pipe::{DriverLink, PipeBuffers};
 use crate::store::{Fault, Reply, StoreProtocol};
 
 /// The store's own reason for its latest refusal, on any connection.
@@ -62,7 +62,7 @@ pub(crate) enum Pause {
 
 /// See the module.
 pub(crate) struct Relay<'a, P> {
-    driver: &'a DriverStream,
+    driver: &'a DriverLink,
     /// Knows the store's servers and their keys. It has sent nothing, so new connections get copies of it.
     router: P,
     /// First those to the servers of `router`, in their order.
@@ -86,7 +86,7 @@ pub(crate) struct Relay<'a, P> {
 impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// `stores` has at least one connection.
     pub(crate) fn new(
-        driver: &'a DriverStream,
+        driver: &'a DriverLink,
         stores: Vec<StoreConnection<P>>,
         last_refusal: &'a LastRefusal,
     ) -> Self {

@@ -10,7 +10,7 @@ use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionM
 use tokio::time::timeout;
 
 use crate::access::StoreAccess;
-use crate::pipe::DriverStream;
+use crate::pipe::DriverLink;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::run_settings::RunSettings;
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
@@ -85,7 +85,7 @@ pub(crate) async fn check<P: StoreProtocol>(
 /// See [`Target::connect`](crate::Target::connect).
 pub(crate) async fn serve<P: StoreProtocol>(
     target: Arc<TargetState>,
-    driver: DriverStream,
+    driver: DriverLink,
     client_id: [u8; 16],
 ) {
     let Err(fault) = converse::<P>(&target, &driver, client_id).await;
@@ -95,7 +95,7 @@ pub(crate) async fn serve<P: StoreProtocol>(
 /// Serves a connection until it fails, or the driver drops it. One that may ask for the status has no operations.
 async fn converse<P: StoreProtocol>(
     target: &TargetState,
-    driver: &DriverStream,
+    driver: &DriverLink,
     client_id: [u8; 16],
 ) -> Result<Infallible, Fault> {
     let offered = driver.take_hello(client_id).await?;
@@ -183,7 +183,7 @@ async fn relay_until_pause<P: StoreProtocol>(
 
 async fn send_status<P: StoreProtocol>(
     target: &TargetState,
-    driver: &DriverStream,
+    driver: &DriverLink,
     mut stores: Vec<StoreConnection<P>>,
 ) -> Result<Infallible, Fault> {
     loop {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batchkv_security::Credentials;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
@@ -20,6 +20,8 @@ use crate::store::Fault;
 
 /// The option that says which name the store's certificate has.
 const TLS_NAME: &str = "tls-name=";
+/// Time for a client to read the reason of a failure. Closing a socket with unread input would discard it.
+const FAREWELL_TIME: Duration = Duration::from_secs(2);
 /// Pause after a connection could not be accepted, which happens when this process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
@@ -201,14 +203,22 @@ impl Target {
 }
 
 /// Copies in both directions. Both peers see a failure as the end of their connection.
-async fn forward(
-    mut socket: TcpStream,
-    mut pipe: impl AsyncRead + AsyncWrite + Unpin,
-) -> std::io::Result<()> {
+async fn forward(mut socket: TcpStream, pipe: impl AsyncRead + AsyncWrite) -> std::io::Result<()> {
     socket.set_nodelay(true)?;
-    // Each poll copies from the first to the second, and then back. So a read follows each write to the pipe.
-    copy_bidirectional(&mut socket, &mut pipe).await?;
-    Ok(())
+    let (mut from_client, mut to_client) = socket.split();
+    let (mut from_relay, mut to_relay) = split(pipe);
+    let answering = async {
+        copy(&mut from_relay, &mut to_client).await?;
+        to_client.shutdown().await?;
+        sleep(FAREWELL_TIME).await;
+        Ok(())
+    };
+    tokio::select! {
+        // In this order a read follows each write to the pipe.
+        biased;
+        ended = copy(&mut from_client, &mut to_relay) => ended.map(drop),
+        ended = answering => ended,
+    }
 }
 
 impl fmt::Display for Target {

@@ -13,20 +13,20 @@ use crate::net::system::TcpStream;
 pub(crate) enum Transport {
     Socket(SecureStream<TcpStream>),
     /// The mutex is never locked. It keeps the public types that hold a transport `Sync`.
-    Pipe(Mutex<Box<dyn Pipe>>),
+    Pipe(Mutex<Box<dyn ByteStream>>),
 }
 
-pub(crate) trait Pipe: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Pipe for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 impl Transport {
-    pub(crate) fn pipe(pipe: impl Pipe + 'static) -> Self {
+    pub(crate) fn pipe(pipe: impl ByteStream + 'static) -> Self {
         Self::Pipe(Mutex::new(Box::new(pipe)))
     }
 }
 
-fn pinned(pipe: &mut Mutex<Box<dyn Pipe>>) -> Pin<&mut Box<dyn Pipe>> {
+fn pinned(pipe: &mut Mutex<Box<dyn ByteStream>>) -> Pin<&mut Box<dyn ByteStream>> {
     Pin::new(pipe.get_mut().unwrap_or_else(PoisonError::into_inner))
 }
 

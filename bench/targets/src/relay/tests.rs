@@ -19,7 +19,7 @@ use crate::stores::redis::Redis;
 const REQUESTS: usize = 4_000;
 const VALUE: [u8; 8_000] = [7; _];
 
-/// What a relay knows when the store has closed its connection.
+/// The state of a relay after the store has closed its connection.
 #[derive(Debug)]
 struct Ending {
     answered: u64,

@@ -7,7 +7,7 @@ pub(crate) mod redis;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pipe::{BoxFuture, DriverStream};
+use crate::pipe::{BoxFuture, DriverLink};
 use crate::session::{self, TargetState};
 use crate::store::{Fault, StoreProtocol};
 
@@ -22,7 +22,7 @@ pub(crate) struct StoreKind {
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) ping: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
-    pub(crate) serve: fn(Arc<TargetState>, DriverStream, [u8; 16]) -> BoxFuture<()>,
+    pub(crate) serve: fn(Arc<TargetState>, DriverLink, [u8; 16]) -> BoxFuture<()>,
 }
 
 const fn kind<P: StoreProtocol>() -> StoreKind {

@@ -1,6 +1,6 @@
 //! The protocols of all stores: their commands, replies that arrive in pieces, and replies that are wrong.
 
-use batchkv_protocol::{Operation, Refusal};
+use batchkv_protocol::{Answer, Operation, Refusal};
 use proptest::prelude::{any, prop, proptest};
 
 use super::etcd::Etcd;
@@ -48,6 +48,11 @@ fn answers(protocol: &mut impl StoreProtocol, pieces: &[&[u8]]) -> Result<Vec<St
                 Reply::Confirmed => answers.push("confirmed".into()),
                 Reply::Nothing | Reply::Redirected => {}
             }
+            received.drain(..used);
+            let used = protocol.take_values(&received, |value| {
+                answers.push(format!("{:?}", Answer::Value(value)));
+                true
+            });
             received.drain(..used);
         }
     }
@@ -262,6 +267,10 @@ fn gets_are_joined_across_the_puts_of_other_keys() {
     while let Some(Reply::Answer(answer)) = regrouping.reply(&mut memcached, &mut received).unwrap()
     {
         told.push(format!("{answer:?}"));
+        regrouping.take_values(|value| {
+            told.push(format!("{:?}", Answer::Value(value)));
+            true
+        });
     }
     let deleted = "Deleted { existed: true }";
     assert_eq!(

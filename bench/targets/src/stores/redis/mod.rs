@@ -468,7 +468,7 @@ impl StoreProtocol for Redis {
             return 0;
         };
         let used = due.take_values(received, take);
-        // A batch without writes is confirmed with no operation left, and by no bytes.
+        // The `Wait` of a batch without writes has nothing left either, but `reply` must still confirm it.
         if used > 0 && due.left == 0 {
             self.due.pop_front();
         }

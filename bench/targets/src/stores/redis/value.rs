@@ -127,7 +127,7 @@ pub(super) fn put_word<'a>(word: impl Into<Key<'a>>, commands: &mut Vec<u8>) {
     commands.extend_from_slice(b"\r\n");
 }
 
-/// Most keys are words of up to 8 `bytes`. One copy of a fixed length writes them with their framing.
+/// Appends a word of up to 8 `bytes`, like a default key, by copies of fixed lengths.
 #[inline(always)]
 fn put_short_word(padded: u64, bytes: usize, commands: &mut Vec<u8>) {
     let start = commands.len();

@@ -9,10 +9,10 @@ use batchkv_protocol::control::{
 use batchkv_protocol::limits::ERROR_TEXT_BYTES_MAX;
 use batchkv_protocol::{Control, ErrorFrame, Hello, PartitionMap, Role, ServerHello, ServerLimits};
 
-use crate::pipe::DriverStream;
+use crate::pipe::DriverLink;
 use crate::store::Fault;
 
-impl DriverStream {
+impl DriverLink {
     /// The next frame, which must not have operations.
     pub(crate) async fn control(&self) -> Result<Control, Fault> {
         poll_fn(|_| {
