@@ -20,7 +20,7 @@ PLACEMENTS = {
 # A thread that is busy for a larger part of the time cannot do much more. The summary's bottleneck has the same limit.
 CPU_FULL = 0.85
 CLIENT_LIMIT = "its client"
-CLIENT_NOTICE = "was limited by its client, so it may be faster: give the client more cores and --threads"
+EITHER_LIMIT = "its client or the store"
 # By the kind of a summary's bottleneck.
 LIMITS = {
     "offered-rate": "the offered rate",
@@ -79,8 +79,8 @@ def bottleneck(summary: dict) -> str:
 def limit(summary: dict) -> str:
     """The bottleneck in a few words, for a row of a comparison. Even on a full machine the store may wait for a thread of the client."""
     kind = (summary.get("bottleneck") or {}).get("kind", "unknown")
-    if kind == "machine-cpu" and _store_thread_use(summary) <= CPU_FULL < (summary.get("busiest_worker") or 0):
-        return CLIENT_LIMIT
+    if kind in ("machine-cpu", "client-cpu") and (summary.get("busiest_worker") or 0) > CPU_FULL:
+        return CLIENT_LIMIT if _store_thread_use(summary) <= CPU_FULL else EITHER_LIMIT
     return LIMITS.get(kind, "not known")
 
 
@@ -94,6 +94,12 @@ def _store_thread_use(summary: dict) -> float:
 def common_limit(summaries: Sequence[dict]) -> str:
     """The limit of most runs."""
     return mode(map(limit, summaries))
+
+
+def client_notice(name: str, summaries: Sequence[dict]) -> str | None:
+    """A warning without a full stop, if the client may have held this store back."""
+    verb = {CLIENT_LIMIT: "was", EITHER_LIMIT: "may have been"}.get(common_limit(summaries))
+    return f"{name} {verb} limited by its client: give the client more cores and --threads" if verb else None
 
 
 def load(runs: Sequence[dict]) -> str:

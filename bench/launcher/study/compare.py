@@ -279,9 +279,7 @@ def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
     loads = [median(summary["in_progress_mean"] for summary in summaries) for summaries in own.values()]
     if max(loads) > LOAD_RATIO_MAX * min(loads) and not load_is_labelled(sides, first):
         said.append(f"the load is unequal: A had {loads[0]:,.0f} operations in flight and B {loads[1]:,.0f}; try a lower --in-flight")
-    for name, summaries in own.items():
-        if deployment.common_limit(summaries) == deployment.CLIENT_LIMIT:
-            said.append(f"{name} {deployment.CLIENT_NOTICE}")
+    said += [notice for name, summaries in own.items() if (notice := deployment.client_notice(name, summaries))]
     return said
 
 

@@ -219,7 +219,7 @@ def unequal_load(group: list[Row]) -> str | None:
 
 
 def client_notices(rows: list[Row]) -> list[str]:
-    return [f"{row.name} {deployment.CLIENT_NOTICE}." for row in rows if row.limit == deployment.CLIENT_LIMIT]
+    return [f"{notice}." for row in rows if (notice := deployment.client_notice(row.name, [run.summary for run in row.runs]))]
 
 
 def speed_sentences(group: list[Row]) -> list[str]:

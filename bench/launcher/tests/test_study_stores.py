@@ -141,8 +141,8 @@ def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
     [
         ("client-cpu", 0.99, 0.4, "its client"),
         ("machine-cpu", 0.99, 0.8, "its client"),
-        ("machine-cpu", 0.99, None, "shared cores"),
-        ("machine-cpu", 0.92, 0.99, "shared cores"),
+        ("machine-cpu", 0.99, None, "its client or the store"),
+        ("machine-cpu", 0.92, 0.99, "its client or the store"),
         ("server-cpu", 0.5, 0.99, "the store"),
         ("machine-cpu", 0.5, 0.5, "shared cores"),
         ("link", 0.99, 0.4, "a link"),
@@ -155,10 +155,10 @@ def test_a_row_says_if_its_client_limits_the_store(kind: str, worker: float, ser
         run.summary.update(bottleneck={"kind": kind}, busiest_worker=worker)
         run.summary["per_server"][0]["told"] = {"busiest_thread": server}
     assert store_tables.table_row(redis, redis, has_events=False)["limited by"] == limit
-    assert len(store_tables.client_notices([redis])) == (limit == "its client")
+    assert len(store_tables.client_notices([redis])) == ("client" in limit)
 
 
-@pytest.mark.parametrize(("cpu_secs", "limit"), [(7, "its client"), (10, "shared cores")])
+@pytest.mark.parametrize(("cpu_secs", "limit"), [(7, "its client"), (10, "its client or the store")])
 def test_a_stores_process_stands_for_threads_that_it_does_not_report(cpu_secs: int, limit: str) -> None:
     memcached = row("memcached", 1)
     nodes = [{"role": "server", "usage": {"process_cpu_secs": cpu_secs, "secs": 10}}]
