@@ -29,6 +29,7 @@ METHOD = [
     "An operation's latency runs from its start to its answer, so it includes the wait for its batch. "
     "Service is its time on the wire and in the store. "
     "In flight is the measured mean of operations that were generated and not yet answered.",
+    "Limited by is the bottleneck of most runs. If it names the client or shared cores, the store may be faster.",
     "Store CPU is the user and kernel time of all members. "
     "For other protocols than batchkv's own, client CPU includes the translation of each batch.",
 ]
