@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
+from documents import code_lines
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 from bench.launcher.errors import LaunchError, UsageError
@@ -59,7 +60,7 @@ def test_the_page_has_the_commands_and_flags_of_every_section() -> None:
     assert sorted(blocks) == sorted(["machine", *(section.name for section in sections.SECTIONS)])
     for section in sections.SECTIONS:
         block = blocks[section.name]
-        assert re.findall(r"^    (.*)", block, re.MULTILINE) == section.commands()
+        assert code_lines(block) == section.commands()
         rows = getattr(section, "variants", None) or getattr(section, "loads", None)
         if isinstance(rows, dict):
             assert re.findall(r"\| `(-.*?)` \|", block) == [flags for flags in rows.values() if flags]

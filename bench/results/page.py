@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from statistics import median
 
 from bench.launcher.errors import LaunchError
 
 BLOCK = re.compile(r"^<!-- (?!end )([a-z0-9-]+) -->\n(.*?)^<!-- end -->$", re.DOTALL | re.MULTILINE)
+# With its backslash, a line of a command has at most 140 characters.
+COMMAND_COLUMNS_MAX = 138
 # The texts of a table's row, by column.
 Row = dict[str, str]
 
@@ -34,8 +37,13 @@ def block(commands: Sequence[str], rows: Sequence[Row]) -> list[str]:
     """The lines of some commands, and of the table with their figures."""
     columns = list(rows[0])
     cells = [columns, ["---"] * len(columns), *([row[column] for column in columns] for row in rows)]
-    code = [f"    {command}" for command in commands]
+    code = [_continued(command) for command in commands]
     return ["", *code, *([""] if code else []), *(f"| {' | '.join(line)} |" for line in cells), ""]
+
+
+def _continued(command: str) -> str:
+    lines = textwrap.wrap(command, COMMAND_COLUMNS_MAX, initial_indent=" " * 4, subsequent_indent=" " * 8, break_on_hyphens=False)
+    return " \\\n".join(lines)
 
 
 def spread(values: Sequence[float], write: Callable[[float], str]) -> str:
