@@ -1,8 +1,8 @@
 //! Batches to a cluster: each write takes effect once, however often its group is sent.
 
 use super::execution::Execution;
-use super::group_request::GroupRequest;
 use super::group_sender::GroupSender;
+use super::group_sender::request::GroupRequest;
 use super::outbox::{Caller, filling_bytes};
 use super::shared_group::{PartSender, SharedGroup};
 use super::wave_sender::WaveSender;

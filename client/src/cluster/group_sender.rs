@@ -11,7 +11,9 @@
 //!    cluster answers, the deadline moves.
 //! 3. A leader that has lost its partition, and does not say so, loses its connection: then its groups go to the next leader.
 
-use super::group_request::{GroupRequest, InFlightGroup, RequestKind, SessionOpening};
+pub(super) mod request;
+
+use self::request::{GroupRequest, InFlightGroup, RequestKind, SessionOpening};
 use super::partition_group::{PartitionGroup, Sending};
 use super::partition_session::{NoNumber, PartitionSession};
 use super::retry_policy::{RetryDecision, RetryPolicy};
@@ -254,7 +256,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         }
     }
 
-    pub(super) fn deliver_later(&self, group: Box<InFlightGroup<G>>) {
+    fn deliver_later(&self, group: Box<InFlightGroup<G>>) {
         (self.spawn)(SenderTask(Work::Deliver(group)));
     }
 
@@ -268,7 +270,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         &self.partitions[partition as usize]
     }
 
-    pub(super) fn newest(&self, partition: u32) -> &AtomicU64 {
+    fn newest(&self, partition: u32) -> &AtomicU64 {
         &self.newest[partition as usize]
     }
 
@@ -371,7 +373,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         number
     }
 
-    pub(super) fn remove_in_flight(&self, number: u64) {
+    fn remove_in_flight(&self, number: u64) {
         lock(&self.in_flight).groups.remove(&number);
     }
 
@@ -531,7 +533,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         Ok(session.is_open())
     }
 
-    pub(super) fn count_settled(&self) {
+    fn count_settled(&self) {
         self.settled.fetch_add(1, Ordering::Relaxed);
     }
 

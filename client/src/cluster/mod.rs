@@ -6,7 +6,7 @@
 //!             -> the parts of a wave share groups                            shared_group
 //!             -> GroupSender: sends a PartitionGroup until it is settled     group_sender, partition_group
 //!                  -> number in the partition's client session               partition_session, client_session
-//!                  -> request over a connection                              group_request
+//!                  -> request over a connection                              group_sender::request
 //!                  <- what an answer means: settled, or sent again           retry_policy
 //! ```
 //!
@@ -18,7 +18,6 @@ mod batch_split;
 pub mod client_session;
 mod exactly_once;
 mod execution;
-mod group_request;
 pub mod group_sender;
 mod memory_need;
 mod outbox;
@@ -33,8 +32,8 @@ pub mod waves;
 
 pub use crate::api::options::Reads;
 pub(crate) use exactly_once::ExactlyOnce;
-pub use group_request::GroupRequest;
 pub use group_sender::GroupSender;
+pub use group_sender::request::GroupRequest;
 pub(crate) use outbox::Caller;
 pub use partition_group::PartitionGroup;
 

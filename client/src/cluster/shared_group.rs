@@ -5,7 +5,7 @@
 
 use super::batch_split::{GroupKind, fits};
 use super::execution::DuePart;
-use super::group_request::GroupRequest;
+use super::group_sender::request::GroupRequest;
 use super::group_sender::{GroupSender, SenderTask};
 use super::memory_need::MemoryNeed;
 use super::partition_group::{GroupRequirements, PartitionGroup};

@@ -381,3 +381,26 @@ impl From<Hello> for Control {
         }
     }
 }
+
+impl OperatorAnswer {
+    /// An answer with this status, or a refusal if the status is too large for a frame.
+    #[must_use]
+    pub fn status(status: ClusterStatus) -> Self {
+        let (servers, partitions) = (status.servers.len(), status.partitions.len());
+        let answer = Self::Status(status);
+        match answer.body_bytes() + LENGTH_BYTES <= FRAME_BYTES_MAX {
+            true => answer,
+            false => Self::Refused {
+                reason: format!(
+                    "a status of {servers} servers and {partitions} partitions is too large for a frame"
+                ),
+            },
+        }
+    }
+
+    fn body_bytes(&self) -> usize {
+        let mut out = SendBuffer::default();
+        Control::OperatorAnswer(self.clone()).write(&mut out);
+        out.pending().len() - LENGTH_BYTES
+    }
+}

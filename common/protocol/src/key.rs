@@ -6,7 +6,7 @@
 
 use std::ops::Deref;
 
-use crate::wire::ONE_BYTE_MAX;
+use crate::limits::ONE_BYTE_MAX;
 
 /// Length of the word, in bytes.
 const WORD_BYTES: usize = 8;

@@ -123,3 +123,6 @@ const _: () = {
     // A group's length has 24 bits.
     assert!(FRAME_BYTES_MAX < 1 << 24);
 };
+
+/// Largest integer that takes one byte on the wire.
+pub(crate) const ONE_BYTE_MAX: u8 = 250;

@@ -30,10 +30,9 @@
 //!
 //! Any server answers the requests that it can. For the others it names the server that can.
 
-use crate::frame::{LENGTH_BYTES, Malformed};
+use crate::frame::Malformed;
 use crate::limits::{
-    ADDRESS_BYTES_MAX, ERROR_TEXT_BYTES_MAX, FRAME_BYTES_MAX, MEMBERS_MAX, PARTITIONS_MAX,
-    SERVERS_MAX,
+    ADDRESS_BYTES_MAX, ERROR_TEXT_BYTES_MAX, MEMBERS_MAX, PARTITIONS_MAX, SERVERS_MAX,
 };
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -317,27 +316,6 @@ pub enum ServerState {
 }
 
 impl OperatorAnswer {
-    /// An answer with this status, or a refusal if the status is too large for a frame.
-    #[must_use]
-    pub fn status(status: ClusterStatus) -> Self {
-        let (servers, partitions) = (status.servers.len(), status.partitions.len());
-        let answer = Self::Status(status);
-        match answer.body_bytes() + LENGTH_BYTES <= FRAME_BYTES_MAX {
-            true => answer,
-            false => Self::Refused {
-                reason: format!(
-                    "a status of {servers} servers and {partitions} partitions is too large for a frame"
-                ),
-            },
-        }
-    }
-
-    fn body_bytes(&self) -> usize {
-        let mut out = crate::SendBuffer::default();
-        crate::Control::OperatorAnswer(self.clone()).write(&mut out);
-        out.pending().len() - LENGTH_BYTES
-    }
-
     pub(crate) fn check(&self) -> Result<(), Malformed> {
         let is_allowed = match self {
             Self::Status(status) => status.is_allowed(),

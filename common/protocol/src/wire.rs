@@ -10,9 +10,6 @@ use crate::key::Key;
 /// Longest variable-length integer, in bytes.
 pub(crate) const VARINT_BYTES_MAX: usize = 9;
 
-/// Largest integer that takes one byte.
-pub(crate) const ONE_BYTE_MAX: u8 = 250;
-
 /// Number of bytes that [`put_varint`] writes for `value`.
 #[inline]
 pub(crate) fn varint_bytes(value: u64) -> usize {

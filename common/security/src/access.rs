@@ -182,12 +182,6 @@ impl AccessControl {
         Ok((stream, PeerAccess::new(rights, self.clone())))
     }
 
-    /// With what this server connects to others of its cluster, and to itself.
-    #[must_use]
-    pub fn credentials(&self) -> crate::Credentials {
-        crate::Credentials::of_server(self.clone())
-    }
-
     /// The present settings for connections to other servers, and whether these may be plain.
     pub(crate) fn to_servers(&self) -> Option<(ClientSide, bool)> {
         let guard = self.0.as_ref()?;

@@ -88,13 +88,6 @@ impl Credentials {
         Ok(Self { source, token })
     }
 
-    pub(crate) fn of_server(access: AccessControl) -> Self {
-        Self {
-            source: Source::Server(access),
-            token: None,
-        }
-    }
-
     /// The same files for a store that is not batchkv. It may speak TLS 1.2, and its certificate may be self-signed or of X.509
     /// version 1, if the authority has signed it. With `name`, the certificate must have that name instead of the host's, and may
     /// have it as its common name.
@@ -236,6 +229,17 @@ fn token(file: Option<&Path>) -> Result<Option<Arc<str>>, FileError> {
         return Err(FileError::new(&path, reason));
     }
     Ok(Some(token.into()))
+}
+
+impl AccessControl {
+    /// With what this server connects to others of its cluster, and to itself.
+    #[must_use]
+    pub fn credentials(&self) -> Credentials {
+        Credentials {
+            source: Source::Server(self.clone()),
+            token: None,
+        }
+    }
 }
 
 #[cfg(test)]

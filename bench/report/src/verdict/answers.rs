@@ -2,11 +2,18 @@
 
 use batchkv_workload::Kind;
 
-use super::causes::misses_a_client;
 use super::facts::{Facts, RunFacts, ServedFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::counts::{Account, Checks, Kinds};
 use crate::text::{counted, grouped};
+
+/// These words begin the failure of a client that only missed another client.
+pub const MISSES_A_CLIENT: &str = "All clients must";
+
+/// Whether a failure only says that another client has failed.
+pub(super) fn misses_a_client(reason: &str) -> bool {
+    reason.contains(MISSES_A_CLIENT)
+}
 
 /// Most examples of faults in one reason.
 const EXAMPLES_MAX: usize = 3;

@@ -14,8 +14,6 @@ const FOLLOW_A_FAILURE: [&str; 8] = [
     "windows-apart",
     "wrong-mix",
 ];
-/// These words begin the failure of a client that only missed another client.
-pub const MISSES_A_CLIENT: &str = "All clients must";
 
 /// The findings that a user should read: the first of each rule, and of an INVALID run only those that made it so.
 pub(crate) fn causes(findings: &[Finding]) -> Vec<&Finding> {
@@ -31,9 +29,4 @@ pub(crate) fn causes(findings: &[Finding]) -> Vec<&Finding> {
         }
     }
     causes
-}
-
-/// Whether a failure only says that another client has failed.
-pub(super) fn misses_a_client(reason: &str) -> bool {
-    reason.contains(MISSES_A_CLIENT)
 }

@@ -47,8 +47,8 @@ mod timing_tests;
 #[cfg(test)]
 pub use client_tests::good;
 
+pub use answers::MISSES_A_CLIENT;
 pub use answers::counts_do_not_fit;
-pub use causes::MISSES_A_CLIENT;
 pub(crate) use causes::causes;
 pub(crate) use facts::LatencyFacts;
 pub use facts::{
@@ -93,7 +93,7 @@ impl Judgement {
             self.find("not-checked", reason);
         }
         self.findings
-            .sort_by_key(|it| (place(&it.rule), causes::misses_a_client(&it.reason)));
+            .sort_by_key(|it| (place(&it.rule), answers::misses_a_client(&it.reason)));
         self.checked.sort_by_key(|checked| place(&checked.rule));
         self
     }

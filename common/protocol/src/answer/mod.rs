@@ -56,10 +56,10 @@ pub use refusal::Refusal;
 
 use crate::buffer::SendBuffer;
 use crate::frame::{LENGTH_BYTES, TAG_ANSWER, TAG_FRESH_ANSWER, TAG_TIMED_ANSWER};
-use crate::limits::{FRAME_BYTES, GROUPS_PER_REQUEST_MAX, VERSIONED_VALUE_BYTES_MAX};
+use crate::limits::{FRAME_BYTES, GROUPS_PER_REQUEST_MAX, ONE_BYTE_MAX, VERSIONED_VALUE_BYTES_MAX};
 use crate::partition_map::Ownership;
 use crate::value_dedup::ValueDedup;
-use crate::wire::{ONE_BYTE_MAX, VARINT_BYTES_MAX, varint_bytes};
+use crate::wire::{VARINT_BYTES_MAX, varint_bytes};
 use std::time::Duration;
 
 const TAG_VALUE: u8 = 0;

@@ -1,7 +1,7 @@
 //! Operations that are encoded before their group is known.
 
 use super::Operation;
-use super::writer::{GROUP_BYTES_MAX, SHORT_GET_BYTES_MAX, write_get, write_key};
+use super::layout::{GROUP_BYTES_MAX, SHORT_GET_BYTES_MAX, write_get, write_key};
 use crate::buffer::SendBuffer;
 use crate::key::Key;
 

@@ -28,11 +28,13 @@
 
 mod encoded;
 mod frame;
+mod layout;
 mod writer;
 
 pub use encoded::EncodedOperations;
 pub use frame::{FrameContent, RequestCursor, RequestFrame};
-pub use writer::{GROUP_BYTES_MAX, RequestWriter};
+pub use layout::GROUP_BYTES_MAX;
+pub use writer::RequestWriter;
 
 use crate::key::Key;
 use crate::record::Update;

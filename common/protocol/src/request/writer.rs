@@ -1,25 +1,19 @@
 //! Writes frames of requests.
 
+use super::layout::{
+    FRAME_HEADER_BYTES_MAX, GROUP_BYTES_MAX, GROUP_HEADER_BYTES_MAX, SHORT_GET_BYTES_MAX,
+    write_get, write_key,
+};
 use super::{
     EncodedOperations, OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_PUT, TAG_UPDATE,
 };
 use crate::buffer::SendBuffer;
-use crate::frame::{LENGTH_BYTES, TAG_REQUEST};
+use crate::frame::TAG_REQUEST;
 use crate::group_options::{GroupOptions, OPENING, OPTIONS_BYTES_MAX};
 use crate::key::Key;
 use crate::limits::{FRAME_OVERHEAD_BYTES_MAX, OPERATIONS_PER_GROUP_MAX, REQUEST_FRAME_BYTES};
-use crate::wire::{ONE_BYTE_MAX, VARINT_BYTES_MAX, varint_bytes};
+use crate::wire::varint_bytes;
 use std::num::NonZeroU64;
-
-/// The tag, the length, and a key of 8 bytes.
-pub(super) const SHORT_GET_BYTES_MAX: usize = 10;
-const GROUP_HEADER_BYTES_MAX: usize = 5 + VARINT_BYTES_MAX + 1 + 2 + 3;
-/// The header of a frame of requests: length, tag, request id, the flag "last", and the number of groups.
-const FRAME_HEADER_BYTES_MAX: usize = LENGTH_BYTES + 1 + VARINT_BYTES_MAX + 1 + 2;
-
-/// Most bytes of operations that a group with options may have and still fit its own frame.
-pub const GROUP_BYTES_MAX: usize =
-    REQUEST_FRAME_BYTES - FRAME_HEADER_BYTES_MAX - GROUP_HEADER_BYTES_MAX - OPTIONS_BYTES_MAX;
 
 const _: () = {
     /// The tag, and the lengths of the longest key and value.
@@ -376,28 +370,4 @@ impl<'a> RequestWriter<'a> {
                 .patch(group.counts_at + 2, &bytes.to_le_bytes()[..3]);
         }
     }
-}
-
-/// Writes the start of an operation into reserved space.
-#[inline(always)]
-pub(super) fn write_key(out: &mut SendBuffer, tag: u8, key: Key<'_>) {
-    out.bytes[out.filled] = tag;
-    out.filled += 1;
-    out.put_varint(key.len() as u64);
-    out.put_key(key);
-}
-
-/// Writes a get at the start of `room`, and returns its length. `None` if the key's length takes more than a byte, or `room` is
-/// shorter than the get or [`SHORT_GET_BYTES_MAX`].
-#[inline(always)]
-pub(super) fn write_get(room: &mut [u8], key: Key<'_>) -> Option<usize> {
-    let get_bytes = 2 + key.len();
-    if key.len() > ONE_BYTE_MAX.into() || room.len() < SHORT_GET_BYTES_MAX || room.len() < get_bytes
-    {
-        return None;
-    }
-    room[0] = TAG_GET;
-    room[1] = key.len() as u8;
-    key.copy_to(&mut room[2..]);
-    Some(get_bytes)
 }

@@ -6,7 +6,7 @@
 //!
 //! So the worker applies everything while the engine compacts, and with the engine `dashmap`. A replica that lags yields between applies.
 
-use super::partition::ProposalContext;
+use super::proposal_context::ProposalContext;
 use crate::proposal::is_of_writes;
 use batchkv_consensus::CommittedEntry;
 

@@ -8,6 +8,7 @@ mod import_memory;
 mod inline_apply;
 mod partition;
 mod partition_slots;
+mod proposal_context;
 mod worker_state;
 #[cfg_attr(feature = "simulation", path = "workers_simulation.rs")]
 mod workers;
@@ -17,9 +18,7 @@ pub use self::directory::{
     DirectoryImport, DirectoryMachine, DirectoryReceiver, DirectorySnapshot,
 };
 pub(crate) use self::import_memory::ImportMemory;
-pub use self::partition::{
-    AppliedPosition, PartitionImport, PartitionMachine, PartitionSnapshot, PartitionView,
-    ProposalContext,
-};
+pub use self::partition::{PartitionImport, PartitionMachine, PartitionSnapshot, PartitionView};
 pub use self::partition_slots::PartitionSlots;
+pub use self::proposal_context::{AppliedPosition, ProposalContext};
 pub use self::workers::Workers;

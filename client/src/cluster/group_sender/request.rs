@@ -1,9 +1,9 @@
 //! What connections to members of a cluster carry: a group that may have been sent before, or the opening of a session.
 
-use super::group_sender::GroupSender;
-use super::partition_group::{GroupRequirements, PartitionGroup, Sending};
-use super::retry_policy::{RetryDecision, RetryPolicy};
+use super::GroupSender;
 use crate::backoff::Backoff;
+use crate::cluster::partition_group::{GroupRequirements, PartitionGroup, Sending};
+use crate::cluster::retry_policy::{RetryDecision, RetryPolicy};
 use crate::error::ConnectionError;
 use crate::wire::operation_kind::AnswerMismatch;
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
