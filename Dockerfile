@@ -20,7 +20,7 @@ COPY --from=files /files/root /
 COPY --from=files --chown=65532:65532 /files/data /data
 ENV PATH=/usr/local/bin
 USER 65532:65532
-EXPOSE 8080 6379 8088 50051 9180
+EXPOSE 8080 6379 26379 8088 50051 9180
 HEALTHCHECK --interval=5s --timeout=5s CMD ["batchkv-admin", "status"]
 ENTRYPOINT ["batchkv-server"]
 CMD ["--listen", ":8080", "--resp-listen", ":6379", "--http-listen", ":8088", "--grpc-listen", ":50051", "--metrics-listen", ":9180", "--data-dir", "/data"]

@@ -164,7 +164,7 @@ check_history() {
 }
 
 check_format() {
-    if cargo fmt --check && rustfmt --check --edition 2024 fuzz/fuzz_targets/*.rs; then return; fi
+    if cargo fmt --check && rustfmt --check --edition 2024 fuzz/fuzz_targets/*.rs tests/redis_rs/src/main.rs; then return; fi
     # Another version may lay the code out differently.
     [ "$rust" != "$tested_rust" ]
 }
@@ -229,6 +229,9 @@ build() {
     beside simulated_checks
     # After those two, so that the programs are those that users have.
     if runs quick system packages deployments; then needed 'build programs and tests' cargo build --workspace "${targets[@]}"; fi
+    if runs system; then
+        step 'build a client with redis-rs' cargo build --locked --manifest-path tests/redis_rs/Cargo.toml --target-dir .cache/redis-rs
+    fi
     # The tests of upgrades would build them, too, but beside tests that have time limits.
     if runs system; then step "build the server of $last_release" tests/released-server.sh "$last_release"; fi
     for commit in $older_releases; do

@@ -103,6 +103,8 @@ def test_compose_keeps_its_data(compose: Compose, tmp_path: Path) -> None:
         inspect = ("podman", "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", f"kv-{server}-1")
         inside = compose.machine.run(*inspect, **compose.variables).split()[-1]
         until(lambda inside=inside, server=server: compose.machine.primary(inside) == f"{server}:6379", "the container's name")
+        until(lambda port=port: compose.machine.primary("127.0.0.1", 20000 + port) == f"127.0.0.1:{port}", "the published sentinel")
+        until(lambda inside=inside, server=server: compose.machine.primary(inside, 26379) == f"{server}:6379", "the container's sentinel")
     results = tmp_path / "results"
     results.mkdir()
     results.chmod(0o777)  # the image's user writes there

@@ -1,4 +1,4 @@
-"""The files of a Rust crate do not import each other in large rings.
+"""The files of a Rust crate do not import each other in rings.
 
 A module and its children may know each other. So the test looks for rings twice: without the imports from a child to its
 parents, and without those from a parent to its children. `.venv/bin/python tests/test_import_rings.py` lists all rings.
@@ -6,13 +6,15 @@ parents, and without those from a parent to its children. `.venv/bin/python test
 
 from __future__ import annotations
 
+import functools
 import re
 from pathlib import Path
 
 import pytest
 
 CHECKOUT = Path(__file__).resolve().parent.parent
-RING_FILES_MAX = 4
+# The types of these files contain each other: a replica takes proposals, and an applied proposal reads from its replica.
+RECURSIVE_TYPES = ["executor/replicated/any_replica_reads", "executor/replicated/writes"]
 CRATE_ROOTS = sorted(
     root
     for pattern in ("*/src/*.rs", "*/*/src/*.rs", "server/src/program/*.rs")
@@ -41,20 +43,30 @@ def paths_of(tree: str) -> list[list[str]]:
     return paths
 
 
+def code_of(text: str) -> str:
+    """Without comments and tests."""
+    return re.sub(r"//.*", "", re.split(r"#\[cfg\(test\)\]\nmod \w+ \{", text)[0])
+
+
+@functools.cache
+def used_paths(text: str) -> list[list[str]]:
+    trees = re.findall(r"^ *(?:pub\S* )?use ([^;]+);", code_of(text), re.MULTILINE)
+    return [path for tree in trees for path in paths_of(tree)]
+
+
 def imports_of(texts: dict[Module, str]) -> Imports:
-    """The modules that each module names, outside comments and tests."""
+    """The modules that each module names."""
     imports: Imports = {}
     for module, text in texts.items():
-        code = re.sub(r"//.*", "", re.split(r"#\[cfg\(test\)\]\nmod \w+ \{", text)[0])
-        trees = re.findall(r"^ *(?:pub\S* )?use ([^;]+);", code, re.MULTILINE)
-        trees += re.findall(r"(?<![:\w])\w+(?:::\w+)+", code)
-        named = {resolved(path, module, texts) for tree in trees for path in paths_of(tree)}
+        inline_paths = [path.split("::") for path in re.findall(r"(?<![:\w])\w+(?:::\w+)+(?![:\w]*\{)", code_of(text))]
+        named = {resolved(path, module, texts) for path in used_paths(text) + inline_paths}
         imports[module] = (named & texts.keys()) - {module, ()}
     return imports
 
 
 def resolved(path: list[str], module: Module, modules: dict[Module, str]) -> Module:
-    """The innermost file on a path; the module itself for a path into another crate."""
+    """The innermost file on a path, also through re-exports; the module itself for a path into another crate."""
+    start = module
     for name in path:
         if name == "crate":
             module = ()
@@ -63,7 +75,8 @@ def resolved(path: list[str], module: Module, modules: dict[Module, str]) -> Mod
         elif (*module, name) in modules:
             module = (*module, name)
         elif name != "self":
-            break
+            origins = [used for used in used_paths(modules.get(module, "")) if used[-1] == name]
+            return resolved(origins[0], module, modules) if origins and module != start else module
     return module
 
 
@@ -96,20 +109,29 @@ def rings_of_crate(root: Path) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("root", CRATE_ROOTS, ids=lambda root: str(root.relative_to(CHECKOUT)))
-def test_no_ring_is_large(root: Path) -> None:
-    assert [ring for ring in rings_of_crate(root) if len(ring) > RING_FILES_MAX] == []
+def test_no_files_make_a_ring(root: Path) -> None:
+    assert [ring for ring in rings_of_crate(root) if ring != RECURSIVE_TYPES] == []
 
 
 def test_siblings_make_a_ring_and_a_parent_with_its_child_does_not() -> None:
     texts = {
         (): "",
         ("a",): "use crate::{b::{B, C as D}, d};",
-        ("b",): "use self::c::C; // use crate::d::D;",
+        ("b",): "use self::c::run; // use crate::d::D;",
         ("b", "c"): "use super::B; fn f() { crate::a::g() }",
         ("d",): "use e::E;",
         ("d", "e"): "use super::D;",
     }
     assert rings(imports_of(texts)) == {frozenset({("a",), ("b",), ("b", "c")})}
+
+
+def test_a_re_export_hides_no_ring() -> None:
+    texts = {(): "pub use a::A;\npub use b::B;", ("a",): "use crate::B;", ("b",): "fn f() { crate::A::g() }"}
+    assert rings(imports_of(texts)) == {frozenset({("a",), ("b",)})}
+
+
+def test_the_code_of_redis_protocol_knows_no_sockets() -> None:
+    assert [file for file in (CHECKOUT / "server/src/resp").rglob("*.rs") if "crate::net" in file.read_text(encoding="utf-8")] == []
 
 
 if __name__ == "__main__":

@@ -214,6 +214,8 @@ def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: 
     assert kubernetes.machine.redis("batchkv.default.svc", "SET fruit apple") == "+OK"
     pod = "batchkv-1.batchkv-peers.default.svc"
     until(lambda: kubernetes.machine.primary(pod) == f"{pod}:6379", "the pod's name in Sentinel mode")
+    until(lambda: kubernetes.machine.primary(pod, 26379) == f"{pod}:6379", "the pod's sentinel port")
+    until(lambda: kubernetes.machine.primary("batchkv.default.svc", 26379).endswith("-peers.default.svc:6379"), "the service's sentinel port")
     results = tmp_path / "results"
     misconfigured = MisconfiguredPods(kubernetes, tmp_path)
     client = load(kubernetes, results)

@@ -8,16 +8,21 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app: batchkv}
-  ports: [{name: kv, port: 8080}, {name: redis, port: 6379}]
+  ports: [{name: kv, port: 8080}, {name: redis, port: 6379}, {name: sentinel, port: 26379}]
 ---
 # Clients connect to batchkv:8080, any server that is ready, and learn the others' names from it. Redis clients use batchkv:6379,
-# HTTP clients batchkv:8088, and gRPC clients batchkv:50051.
+# or batchkv:26379 in Sentinel mode. HTTP clients use batchkv:8088, and gRPC clients batchkv:50051.
 apiVersion: v1
 kind: Service
 metadata: {name: batchkv, labels: {app: batchkv}}
 spec:
   selector: {app: batchkv}
-  ports: [{name: kv, port: 8080}, {name: redis, port: 6379}, {name: http, port: 8088}, {name: grpc, port: 50051}]
+  ports:
+    - {name: kv, port: 8080}
+    - {name: redis, port: 6379}
+    - {name: sentinel, port: 26379}
+    - {name: http, port: 8088}
+    - {name: grpc, port: 50051}
 ---
 # Drained nodes lose one server at a time.
 apiVersion: policy/v1
@@ -65,6 +70,7 @@ spec:
             # A port alone listens on IPv4 or IPv6, whichever the pod has.
             - --listen=:8080
             - --resp-listen=:6379
+            - --sentinel-listen=:26379
             - --http-listen=:8088
             - --grpc-listen=:50051
             - --metrics-listen=:9180
@@ -72,6 +78,7 @@ spec:
           ports:
             - {name: kv, containerPort: 8080}
             - {name: redis, containerPort: 6379}
+            - {name: sentinel, containerPort: 26379}
             - {name: http, containerPort: 8088}
             - {name: grpc, containerPort: 50051}
             - {name: peers, containerPort: 18080}

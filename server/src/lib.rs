@@ -23,6 +23,7 @@
 //! [`config`] has a server's settings, and `startup` chooses its engine. [`handle`] and [`stats`] give access to a running one.
 //! `dyn_executor` and `memory_engine` keep the compiler from copying all this for each executor and engine.
 
+mod buffers;
 pub mod config;
 mod cpu_time;
 #[cfg(feature = "dispatch")]

@@ -13,6 +13,7 @@ use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
 
+use crate::buffers::OutputBuffers;
 use crate::config::Config;
 use crate::dyn_executor::DynExecutor;
 use crate::executor::shared_map::SharedMap;
@@ -22,7 +23,6 @@ use crate::handle::{Handle, Observer};
 use crate::native::session::ServerIdentity;
 use crate::net::accept::Acceptor;
 use crate::net::budget::Budget;
-use crate::net::buffers::OutputBuffers;
 use crate::net::connection::ThreadContext;
 use crate::net::connection_limit::ConnectionLimit;
 use crate::net::listeners::Listeners;
@@ -120,7 +120,7 @@ pub async fn serve_with<X: Executor>(
     let identity = Arc::new(identity(&config, &map));
     let listeners: Listeners = listeners.into();
     #[cfg(feature = "resp")]
-    let resp = crate::resp::ServerState::new(&config, &listeners, executor.member())?;
+    let redis_state = crate::net::redis::server_state(&config, &listeners, executor.member())?;
     let Listeners {
         sockets, access, ..
     } = listeners;
@@ -145,7 +145,9 @@ pub async fn serve_with<X: Executor>(
         budget: budget.clone(),
         native_buffers: OutputBuffers::default(),
         #[cfg(feature = "resp")]
-        resp: crate::resp::ThreadState::new(resp.clone()),
+        redis_buffers: OutputBuffers::default(),
+        #[cfg(feature = "resp")]
+        redis_state: redis_state.clone(),
         scratch: Cell::default(),
         time_limit: config.idle_timeout,
         shutdown: stopped.clone(),

@@ -21,13 +21,19 @@ pub struct RedisAddresses {
     pub internal: String,
     /// For clients that come through a published port.
     pub external: String,
+    /// The same two for its sentinel port, if it has one.
+    pub sentinel: Option<(String, String)>,
 }
 
 impl RedisAddresses {
     /// Both are the same if no port is published.
     #[must_use]
     pub fn new(internal: String, external: String) -> Self {
-        Self { internal, external }
+        Self {
+            internal,
+            external,
+            sentinel: None,
+        }
     }
 }
 
@@ -44,3 +50,7 @@ pub struct AvailabilityView {
     /// The other members that serve and have a Redis port, by rising id.
     pub others: Vec<(u64, RedisAddresses)>,
 }
+
+/// Answers a question of another member's Redis port, if it can. It must not block.
+#[doc(hidden)]
+pub type Responder = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send>;

@@ -1,6 +1,7 @@
 //! The service report: the end of an [announcement](crate::announcement), with the facts for Redis' Sentinel mode and `INFO`.
 //!
 //! Format 1: the fields of [`ServiceReport`] in their order. Servers of earlier releases send none, and ignore it.
+//! The reports of 365a309a lack the last two fields, and its servers ignore them.
 
 use batchkv_store::{DatabaseCounts, Keyspace};
 use wincode::{SchemaRead, SchemaWrite};
@@ -9,6 +10,8 @@ use crate::announcement::ANNOUNCEMENT_BYTES;
 use crate::codec;
 
 const FORMAT: u8 = 1;
+/// The encoded defaults of the fields that a report may lack.
+const ABSENT_FIELDS: [u8; 2] = [0; 2];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(crate) struct ServiceReport {
@@ -27,6 +30,10 @@ pub(crate) struct ServiceReport {
     /// The records that have expired, and that were evicted, under its leadership since its start.
     pub(crate) expired: u64,
     pub(crate) evicted: u64,
+    /// The internal and the external address of its sentinel port.
+    pub(crate) sentinel_addresses: Option<(String, String)>,
+    /// Whether it answers the questions of other members' Redis ports.
+    pub(crate) answers_questions: bool,
 }
 
 /// A database's number with its [`DatabaseCounts`].
@@ -49,7 +56,8 @@ impl ServiceReport {
         let fields = announcement
             .get(ANNOUNCEMENT_BYTES..)?
             .strip_prefix(&[FORMAT])?;
-        wincode::config::deserialize(fields, codec::STANDARD).ok()
+        let fields = [fields, &ABSENT_FIELDS].concat();
+        wincode::config::deserialize(&fields, codec::STANDARD).ok()
     }
 
     pub(crate) fn set_keyspace(&mut self, keyspace: &Keyspace) {
@@ -100,5 +108,20 @@ mod tests {
         let later = [message, vec![9]].concat();
         assert_eq!(ServiceReport::after(&later), Some(report));
         assert_eq!(ServiceReport::after(&announcement.encode()), None);
+    }
+
+    #[test]
+    fn a_report_of_365a309a_has_no_sentinel_port_and_answers_no_questions() {
+        let released = [1, 1, 0, 0, 1, 1, b'a', 1, b'b', 0, 0, 5, 6];
+        let report = ServiceReport {
+            is_serving: true,
+            redis_addresses: Some(("a".into(), "b".into())),
+            expired: 5,
+            evicted: 6,
+            ..ServiceReport::default()
+        };
+        assert!(report.encode().starts_with(&released));
+        let message = [&[0; ANNOUNCEMENT_BYTES][..], &released].concat();
+        assert_eq!(ServiceReport::after(&message), Some(report));
     }
 }

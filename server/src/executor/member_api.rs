@@ -1,9 +1,10 @@
 //! The cluster as a member's Redis port shows it to applications and to monitoring.
 
-use batchkv_protocol::availability::{AvailabilityView, RedisAddresses};
+use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
 use batchkv_store::Keyspace;
 use tokio::sync::watch;
 
+use super::SendFuture;
 use super::confirmed_replicas::ConfirmedReplicas;
 
 /// It hides the engine's type, and the crates that a server without clusters lacks.
@@ -25,4 +26,17 @@ pub trait MemberApi: Send + Sync {
 
     /// The same for evicted records.
     fn evicted(&self) -> Option<u64>;
+
+    /// The least number of followers that have a write when its leader acknowledges it.
+    fn acknowledging_followers(&self) -> u64 {
+        0
+    }
+
+    /// Asks the other members that this one reaches, for up to a second. Returns the first answer, or `None` if none has one.
+    fn ask_members(&self, _question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {
+        Box::pin(async { None })
+    }
+
+    /// Sets the function that answers their questions.
+    fn answer_members(&self, _responder: Responder) {}
 }

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
 use crate::net::connection_limit::{ConnectionLimit, OpenConnection};
-use crate::net::listeners::ProtocolKind;
+use crate::net::listeners::PortKind;
 use crate::net::socket_buffer::{prepare_listener, prepare_unscaled_listener};
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};
@@ -43,7 +43,7 @@ const CONNECTIONS_WAITING_MAX: i32 = 4096;
 
 /// The listener, and the state that new connections need.
 pub(crate) struct Acceptor<'a> {
-    protocol: ProtocolKind,
+    protocol: PortKind,
     listener: TcpListener,
     threads: &'a [ConnectionThread],
     stats: &'a Arc<Stats>,
@@ -63,7 +63,7 @@ fn reserve() -> Option<File> {
 
 impl<'a> Acceptor<'a> {
     pub(crate) fn new(
-        (protocol, listener): (ProtocolKind, std::net::TcpListener),
+        (protocol, listener): (PortKind, std::net::TcpListener),
         threads: &'a [ConnectionThread],
         stats: &'a Arc<Stats>,
         limit: ConnectionLimit,
@@ -80,7 +80,7 @@ impl<'a> Acceptor<'a> {
             threads,
             stats,
             limit: ConnectionLimit {
-                has_reserve: limit.has_reserve && protocol == ProtocolKind::Native,
+                has_reserve: limit.has_reserve && protocol == PortKind::Native,
                 ..limit
             },
             access,
@@ -154,18 +154,18 @@ impl<'a> Acceptor<'a> {
         let (mut stream, _) = self.access.admit(stream, kind).await?;
         let error = match self.protocol {
             #[cfg(feature = "gateway")]
-            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
+            PortKind::Http | PortKind::Grpc { .. } => {
                 let protocol = crate::net::gateway::protocol(self.protocol);
                 batchkv_gateway::refuse(protocol, stream, text).await;
                 return Ok(());
             }
-            ProtocolKind::Native => {
+            PortKind::Native => {
                 let mut out = SendBuffer::default();
                 write_error(&text, &mut out);
                 out.pending().to_vec()
             }
             #[cfg(feature = "resp")]
-            ProtocolKind::Resp => crate::resp::error_line(&text),
+            PortKind::Resp | PortKind::Sentinel => crate::resp::error_line(&text),
         };
         stream.write_all(&error).await?;
         stream.shutdown().await?;

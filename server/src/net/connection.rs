@@ -35,11 +35,11 @@ use tokio::net::TcpStream;
 use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
+use crate::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::net::budget::{Budget, Charge, EXHAUSTED};
-use crate::net::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
 use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
@@ -72,7 +72,9 @@ pub(crate) struct ThreadContext<X: ?Sized> {
     pub(crate) budget: Arc<Budget>,
     pub(crate) native_buffers: OutputBuffers<SendBuffer>,
     #[cfg(feature = "resp")]
-    pub(crate) resp: crate::resp::ThreadState,
+    pub(crate) redis_buffers: OutputBuffers<crate::resp::Bytes>,
+    #[cfg(feature = "resp")]
+    pub(crate) redis_state: Arc<crate::resp::ServerState>,
     /// The buffer for windows of operations, empty between two uses.
     pub(crate) scratch: Cell<WindowBuffer>,
     /// [`Config::idle_timeout`](crate::config::Config::idle_timeout).

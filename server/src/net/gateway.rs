@@ -15,7 +15,7 @@ use crate::handle::Observer;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::budget::EXHAUSTED;
 use crate::net::connection::ThreadContext;
-use crate::net::listeners::ProtocolKind;
+use crate::net::listeners::PortKind;
 use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::CloseReason;
 
@@ -50,12 +50,12 @@ impl Backend for ThisServer {
 /// then, because a member forwards operations to its own port, too.
 pub(crate) fn start<F: Future<Output = ()>>(
     (store, observer): (Arc<dyn Store>, Observer),
-    sockets: &[(ProtocolKind, TcpListener)],
+    sockets: &[(PortKind, TcpListener)],
     idle_timeout: Duration,
     shutdown: F,
 ) -> (Arc<Gateway>, impl Future<Output = ()> + use<F>) {
     let grpc = sockets.iter().find_map(|(protocol, _)| match protocol {
-        ProtocolKind::Grpc { has_reflection } => Some(*has_reflection),
+        PortKind::Grpc { has_reflection } => Some(*has_reflection),
         _ => None,
     });
     let backend = Box::new(ThisServer(store, observer));
@@ -70,9 +70,9 @@ pub(crate) fn start<F: Future<Output = ()>>(
     })
 }
 
-pub(crate) fn protocol(kind: ProtocolKind) -> Protocol {
+pub(crate) fn protocol(kind: PortKind) -> Protocol {
     match kind {
-        ProtocolKind::Grpc { .. } => Protocol::Grpc,
+        PortKind::Grpc { .. } => Protocol::Grpc,
         _ => Protocol::Http,
     }
 }

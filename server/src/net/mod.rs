@@ -3,11 +3,12 @@
 pub(crate) mod accept;
 pub(crate) mod admission;
 pub mod budget;
-pub(crate) mod buffers;
 pub(crate) mod connection;
 pub(crate) mod connection_limit;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;
 pub mod listeners;
+#[cfg(feature = "resp")]
+pub(crate) mod redis;
 pub(crate) mod socket_buffer;
 pub(crate) mod threads;

@@ -19,7 +19,7 @@ use crate::native::session::Session;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::protocol::Protocol;
 use crate::net::connection::{self, ThreadContext};
-use crate::net::listeners::ProtocolKind;
+use crate::net::listeners::PortKind;
 
 /// The prefix of the names of threads that serve connections.
 pub(crate) const THREAD_NAME: &str = "server-";
@@ -102,14 +102,14 @@ async fn serve_connections<X: DynExecutor + ?Sized>(
         let context = context.clone();
         match accepted.protocol {
             #[cfg(feature = "gateway")]
-            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
+            PortKind::Http | PortKind::Grpc { .. } => {
                 connections.spawn_local(crate::net::gateway::serve(accepted, context))
             }
-            ProtocolKind::Native => {
+            PortKind::Native => {
                 connections.spawn_local(serve::<X, Session<X::Resumption>>(accepted, context))
             }
             #[cfg(feature = "resp")]
-            ProtocolKind::Resp => {
+            PortKind::Resp | PortKind::Sentinel => {
                 connections.spawn_local(serve::<X, crate::resp::Session<X>>(accepted, context))
             }
         };

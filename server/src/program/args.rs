@@ -1,31 +1,21 @@
-//! The command line: parses the arguments into [`ServerSettings`], or returns a usage error with exit code 2.
+//! The command line, as it was typed. `settings` validates it.
 
 use batchkv_store::EvictionPolicy;
-use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::access_args::AccessArgs;
-use crate::assignment::MapFlags;
 use crate::cluster_args::ClusterArgs;
-use crate::gateway_args::{GatewayArgs, GatewaySettings};
+use crate::gateway_args::GatewayArgs;
 use crate::logging::LogArgs;
-use crate::member::ClusterSettings;
-use crate::redis_args::{RedisArgs, RedisSettings};
-use crate::{features, help, memory_limit};
+use crate::redis_args::RedisArgs;
+use crate::{features, help};
 use batchkv_cli::listen_address::address_unless_public;
-use batchkv_cli::{parse_with_config, value_parsers};
-use batchkv_protocol::PartitionMap;
-use batchkv_protocol::limits::{BUFFER_BYTES_MAX, PARTITIONS_MAX, SERVERS_MAX};
-use batchkv_security::{PeerSettings, ServerFiles};
-use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::durable::{StoredAssignment, SyncPolicy};
-use batchkv_telemetry::container::Container;
-#[cfg(feature = "lsm")]
-use batchkv_telemetry::memory_bytes;
-use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser, ValueEnum};
+use batchkv_cli::value_parsers;
+use batchkv_protocol::limits::{PARTITIONS_MAX, SERVERS_MAX};
+use batchkv_server::durable::SyncPolicy;
+use clap::{Parser, ValueEnum};
 
 /// A key-value store that is driven by batches.
 #[derive(Debug, Parser)]
@@ -36,19 +26,19 @@ pub(crate) struct Args {
     pub(crate) listen: String,
     /// Changes only the port of --listen
     #[arg(long, help_heading = help::LISTENERS)]
-    port: Option<u16>,
+    pub(crate) port: Option<u16>,
     #[command(flatten)]
-    redis: RedisArgs,
+    pub(crate) redis: RedisArgs,
     #[command(flatten)]
-    gateway: GatewayArgs,
+    pub(crate) gateway: GatewayArgs,
     #[command(flatten)]
-    access: AccessArgs,
+    pub(crate) access: AccessArgs,
     /// Allow listening on public addresses without TLS or users
     #[arg(long, help_heading = help::LISTENERS)]
     pub(crate) allow_public: bool,
     /// Serve metrics for Prometheus on this address, at /metrics; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT", help_heading = help::LISTENERS)]
-    metrics_listen: Option<String>,
+    pub(crate) metrics_listen: Option<String>,
     /// This server's number among --servers, from 0
     #[arg(long, value_name = "I", default_value_t = 0, value_parser = value_parsers::count(0, SERVERS_MAX - 1), help_heading = help::SHARDING)]
     pub(crate) server_index: u32,
@@ -63,16 +53,16 @@ pub(crate) struct Args {
     /// The owner of each partition among --servers, for example 0,1,1,0; the same on every server. `batchkv-client --deal`
     /// prints one that evens a workload's load [default: that of --data-dir; otherwise server p mod N owns partition p]
     #[arg(long, value_name = "OWNER,...", allow_hyphen_values = true, help_heading = help::SHARDING)]
-    assignment: Option<String>,
+    pub(crate) assignment: Option<String>,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// The storage engine
     #[arg(long, value_enum, default_value_t = EngineName::Partitioned, help_heading = help::STORAGE)]
-    engine: EngineName,
+    pub(crate) engine: EngineName,
     /// Memory for --engine lsm: cached blocks of its files, and records that are not in them yet [default: a quarter
     /// of the machine's memory, or of the container's]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(CACHE_BYTES_MIN, u64::MAX), help_heading = help::STORAGE)]
-    cache_bytes: Option<u64>,
+    pub(crate) cache_bytes: Option<u64>,
     /// Keep the records on disk in this directory, and start with the records that it contains
     #[arg(long, value_name = "DIR", help_heading = help::STORAGE)]
     pub(crate) data_dir: Option<PathBuf>,
@@ -81,36 +71,36 @@ pub(crate) struct Args {
     /// lose the writes acknowledged in that time. `none`: once the operating system has it; a power loss can lose any
     /// of them. If only the process ends, no policy loses anything [default: always]
     #[arg(long, value_name = "WHEN", value_parser = sync_policy, help_heading = help::STORAGE)]
-    sync: Option<SyncPolicy>,
+    pub(crate) sync: Option<SyncPolicy>,
     /// Threads that serve connections [default: one per core]
     #[arg(long, value_name = "T", value_parser = value_parsers::count(1_usize, 1024), help_heading = help::CONNECTIONS)]
-    threads: Option<usize>,
+    pub(crate) threads: Option<usize>,
     /// Maximum bytes of slabs and tables; puts that need more are refused [default: in a container with a memory limit, the
     /// part that the program itself does not need; otherwise the engine's maximum: 64 GiB with partitioned, no limit with
     /// dashmap]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(MEMORY_BYTES_MIN, u64::MAX), help_heading = help::STORAGE)]
-    max_memory: Option<u64>,
+    pub(crate) max_memory: Option<u64>,
     /// What the server does with a put when --max-memory is used up
     #[arg(long, value_enum, value_name = "ACTION", default_value = "refuse", help_heading = help::STORAGE)]
-    when_full: WhenFull,
+    pub(crate) when_full: WhenFull,
     /// Maximum number of open connections; lower if the limit of open files requires it (ulimit -n)
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parsers::count(1_u64, 1_000_000), help_heading = help::CONNECTIONS)]
-    max_connections: u64,
+    pub(crate) max_connections: u64,
     /// Time limit for a hello to arrive, for an unfinished frame to end and for a peer to read some of its answers; a
     /// quiet client that has sent its hello is never closed
     #[arg(long, value_name = "SECS", allow_negative_numbers = true, default_value = "30", value_parser = value_parsers::seconds(IDLE_TIME_MIN, IDLE_TIME_MAX), help_heading = help::CONNECTIONS)]
-    idle_timeout: Duration,
+    pub(crate) idle_timeout: Duration,
     /// Write one CSV row of counters per second to this file
     #[arg(long, value_name = "FILE", help_heading = help::DIAGNOSTICS)]
-    stats_file: Option<PathBuf>,
+    pub(crate) stats_file: Option<PathBuf>,
     /// Write one CSV row per second to this file with the resources that the machine and the program use
     #[arg(long, value_name = "FILE", help_heading = help::DIAGNOSTICS)]
-    resources_file: Option<PathBuf>,
+    pub(crate) resources_file: Option<PathBuf>,
     #[command(flatten)]
-    log: LogArgs,
+    pub(crate) log: LogArgs,
     /// Check the flags, read certificates and users, and start nothing; exits 2 for a wrong flag, 1 for an unusable file
     #[arg(long, help_heading = help::DIAGNOSTICS)]
-    check: bool,
+    pub(crate) check: bool,
 }
 
 const CACHE_BYTES_MIN: u64 = 64 << 20;
@@ -121,10 +111,10 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(86_400);
 /// The tables of an empty store, and room for a few records.
 const MEMORY_BYTES_MIN: u64 = 128 << 10;
 /// The same for each partition, if there are many.
-const MEMORY_BYTES_PER_PARTITION_MIN: u64 = 8 << 10;
+pub(crate) const MEMORY_BYTES_PER_PARTITION_MIN: u64 = 8 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum EngineName {
+pub(crate) enum EngineName {
     /// batchkv's own tables
     Partitioned,
     /// DashMap with ahash, as a baseline
@@ -148,7 +138,7 @@ fn sync_policy(text: &str) -> Result<SyncPolicy, String> {
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum WhenFull {
+pub(crate) enum WhenFull {
     /// Refuse the put
     Refuse,
     /// Evict little-used records that have an expiry time; refuse the put if there are none
@@ -158,7 +148,10 @@ enum WhenFull {
 }
 
 impl WhenFull {
-    fn eviction(self, max_bytes: Option<u64>) -> Result<Option<(EvictionPolicy, u64)>, String> {
+    pub(crate) fn eviction(
+        self,
+        max_bytes: Option<u64>,
+    ) -> Result<Option<(EvictionPolicy, u64)>, String> {
         let policy = match self {
             Self::Refuse => return Ok(None),
             Self::EvictExpiring => EvictionPolicy::Expiring,
@@ -168,130 +161,6 @@ impl WhenFull {
             "--when-full: only an engine in memory with a limit evicts: add --max-memory";
         Ok(Some((policy, max_bytes.ok_or(no_limit)?)))
     }
-}
-
-/// The data directory and its sync policy.
-#[derive(Debug)]
-pub(crate) struct DataSettings {
-    pub(crate) directory: PathBuf,
-    pub(crate) sync: SyncPolicy,
-}
-
-impl DataSettings {
-    fn of(args: &Args) -> Result<Option<Self>, String> {
-        match (&args.data_dir, args.sync) {
-            (None, None) => Ok(None),
-            (None, Some(_)) => {
-                Err("--sync applies only to a data directory: add --data-dir".to_owned())
-            }
-            (Some(directory), sync) => Ok(Some(Self {
-                directory: directory.clone(),
-                sync: sync.unwrap_or(SyncPolicy::Always),
-            })),
-        }
-    }
-}
-
-/// The program's settings, validated.
-#[derive(Debug)]
-pub(crate) struct ServerSettings {
-    /// The files by which it decides who may connect; `None`: everybody may.
-    pub(crate) access: Option<(ServerFiles, PeerSettings)>,
-    /// The flags that a server lacks whose addresses others can reach.
-    pub(crate) missing_for_strangers: Option<String>,
-    pub(crate) listen: SocketAddr,
-    /// What a full store evicts, and its limit.
-    pub(crate) eviction: Option<(EvictionPolicy, u64)>,
-    pub(crate) redis: RedisSettings,
-    pub(crate) gateway: GatewaySettings,
-    pub(crate) metrics_listen: Option<SocketAddr>,
-    pub(crate) stats_file: Option<PathBuf>,
-    pub(crate) resources_file: Option<PathBuf>,
-    pub(crate) log: LogArgs,
-    /// Whether the program only checks its flags and files.
-    pub(crate) check: bool,
-    /// Settings for a member of a cluster, if the server is to be one.
-    pub(crate) cluster: Option<ClusterSettings>,
-    /// The data directory, if there is one.
-    pub(crate) data: Option<DataSettings>,
-    pub(crate) config: Config,
-}
-
-/// Parses a command line, which begins with the program's name.
-pub(crate) fn parse(
-    arguments: impl Iterator<Item = OsString>,
-) -> Result<ServerSettings, clap::Error> {
-    let args = parse_with_config::<Args>(arguments)?;
-    validate(args).map_err(|text| Args::command().error(ErrorKind::ValueValidation, text))
-}
-
-fn validate(args: Args) -> Result<ServerSettings, String> {
-    features::check("--cluster", args.cluster.cluster, cfg!(feature = "cluster"))?;
-    let access = args.access.validate(args.cluster.cluster)?;
-    let mut listen = args.address("--listen", &args.listen)?;
-    if let Some(port) = args.port {
-        listen.set_port(port);
-    }
-    let optional = |flag: &str, text: &Option<String>| {
-        let text = text.as_ref();
-        text.map(|text| args.address(flag, text)).transpose()
-    };
-    let metrics_listen = optional("--metrics-listen", &args.metrics_listen)?;
-    let for_all_keys = |flag: &str, text: &Option<String>| {
-        check_has_all_keys(flag, text, args.servers)?;
-        optional(flag, text)
-    };
-    let redis = args.redis.validate(for_all_keys)?;
-    let gateway = args.gateway.validate(for_all_keys)?;
-    let cluster = args.cluster.validate(&args, listen)?;
-    let data = DataSettings::of(&args)?;
-    let engine = engine(&args, cluster.is_some())?;
-    let map = partition_map(&args, cluster.is_some())?;
-    let partitions = map.partitioning().partitions();
-    check_memory(&args, partitions)?;
-    let is_member = cluster.is_some();
-    let limit_bytes = Container::here().memory_limit_bytes();
-    let default_bytes = limit_bytes.map(|limit| memory_limit::of_records(limit, is_member));
-    let max_memory_bytes = args
-        .max_memory
-        .or(default_bytes)
-        .filter(|_| engine.is_in_memory());
-    // With its flushes and compactions, `lsm` may take twice its cache.
-    let cache_bytes = args.cache_bytes.unwrap_or(limit_bytes.unwrap_or(0) / 4);
-    let record_bytes = max_memory_bytes.unwrap_or(cache_bytes.saturating_mul(2));
-    let buffer_bytes_max =
-        limit_bytes.map(|limit| memory_limit::of_connections(limit, is_member, record_bytes));
-    let threads = match args.threads {
-        Some(threads) => threads,
-        None => std::thread::available_parallelism().map_or(1, usize::from),
-    };
-    let missing_for_strangers = args.access.missing_for_strangers();
-    Ok(ServerSettings {
-        access,
-        missing_for_strangers: missing_for_strangers.filter(|_| !args.allow_public),
-        listen,
-        redis,
-        gateway,
-        metrics_listen,
-        stats_file: args.stats_file,
-        resources_file: args.resources_file,
-        eviction: args.when_full.eviction(max_memory_bytes)?,
-        log: args.log,
-        check: args.check,
-        cluster,
-        data,
-        config: Config {
-            server_index: args.server_index,
-            map,
-            addresses: Vec::new(),
-            engine,
-            threads,
-            max_memory_bytes,
-            buffer_bytes_max: buffer_bytes_max.unwrap_or(BUFFER_BYTES_MAX),
-            max_connections: args.max_connections,
-            idle_timeout: args.idle_timeout,
-        },
-    })
 }
 
 impl Args {
@@ -305,278 +174,5 @@ impl Args {
         });
         let address = address_unless_public(text, cure.as_deref());
         address.map_err(|reason| format!("{flag} {text}: {reason}"))
-    }
-}
-
-/// The engine, if the other flags are compatible with it.
-fn engine(args: &Args, is_member: bool) -> Result<EngineKind, String> {
-    let kind = match args.engine {
-        EngineName::Partitioned => EngineKind::Partitioned,
-        EngineName::Dashmap => EngineKind::Dashmap,
-        EngineName::Lsm => return lsm_engine(args, is_member),
-    };
-    match args.cache_bytes {
-        Some(_) => Err("--cache-bytes is the memory of --engine lsm: add that".to_owned()),
-        None => Ok(kind),
-    }
-}
-
-#[cfg(feature = "lsm")]
-fn lsm_engine(args: &Args, is_member: bool) -> Result<EngineKind, String> {
-    let refused = match (&args.data_dir, is_member, args.max_memory) {
-        (None, ..) => "it keeps its records in files: add --data-dir",
-        (_, true, _) => "it cannot run in a cluster: leave --cluster out",
-        (.., Some(_)) => "its memory is --cache-bytes, and not --max-memory",
-        _ => {
-            let limit = Container::here().memory_limit_bytes();
-            let memory = limit.unwrap_or(u64::MAX).min(memory_bytes());
-            let bytes = args.cache_bytes.unwrap_or(memory / 4);
-            return Ok(EngineKind::Lsm(batchkv_store::LsmMemory::within(bytes)));
-        }
-    };
-    Err(format!("--engine lsm: {refused}"))
-}
-
-#[cfg(not(feature = "lsm"))]
-fn lsm_engine(_: &Args, _: bool) -> Result<EngineKind, String> {
-    Err(features::absent("--engine lsm"))
-}
-
-/// The first owner of each partition.
-fn partition_map(args: &Args, is_member: bool) -> Result<PartitionMap, String> {
-    let flags = MapFlags {
-        servers: args.servers,
-        partitions: args.partitions,
-        assignment: args.assignment.as_deref(),
-    };
-    let map = match (is_member, &args.data_dir) {
-        (true, _) => flags.of_member(),
-        (false, Some(directory)) => flags.of_server(&StoredAssignment::of(directory)),
-        (false, None) => flags.of_server(&StoredAssignment::Unknown),
-    }?;
-    if args.server_index >= args.servers {
-        let last = args.servers - 1;
-        return Err(format!(
-            "--server-index {}: with --servers {} allowed are 0 to {last}",
-            args.server_index, args.servers
-        ));
-    }
-    Ok(map)
-}
-
-/// Checks that a server can answer for all keys, if the `flag` with the address `listen` needs that.
-fn check_has_all_keys(flag: &str, listen: &Option<String>, servers: u32) -> Result<(), String> {
-    match (listen, servers) {
-        (None, _) | (_, 1) => Ok(()),
-        (Some(_), servers) => Err(format!(
-            "{flag}: with --servers {servers} this server has only a part of the keys, and does not know the others' \
-             addresses: use --servers 1 or --cluster"
-        )),
-    }
-}
-
-/// Checks that --max-memory has room for the tables of this many partitions.
-fn check_memory(args: &Args, partitions: u32) -> Result<(), String> {
-    let memory_bytes_min = MEMORY_BYTES_PER_PARTITION_MIN * u64::from(partitions);
-    match args.max_memory {
-        Some(bytes) if bytes < memory_bytes_min => Err(format!(
-            "--max-memory {bytes}: with --partitions {partitions} allowed are {memory_bytes_min} bytes and more"
-        )),
-        _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use batchkv_protocol::limits::FRAME_TIME_MAX;
-
-    fn parse_line(line: &str) -> Result<ServerSettings, clap::Error> {
-        parse(
-            std::iter::once("batchkv-server")
-                .chain(line.split_whitespace())
-                .map(OsString::from),
-        )
-    }
-
-    #[test]
-    #[cfg(unix)]
-    fn an_argument_that_is_no_text_is_a_usage_error_or_a_path() {
-        use std::os::unix::ffi::OsStringExt as _;
-        let line = |flag: &str| {
-            let odd = OsString::from_vec(vec![b'o', 0xFF]);
-            parse(["batchkv-server".into(), flag.into(), odd].into_iter())
-        };
-        assert_eq!(line("--listen").unwrap_err().exit_code(), 2);
-        assert!(line("-stats-file").unwrap().stats_file.is_some());
-    }
-
-    #[test]
-    fn the_default_is_loopback() {
-        let settings = parse_line("").unwrap();
-        assert_eq!(settings.listen, "127.0.0.1:8080".parse().unwrap());
-        assert_eq!(settings.config.map, PartitionMap::fixed(1, 1).unwrap());
-    }
-
-    #[test]
-    fn numbers_are_taken_in_every_clear_form() {
-        let config = |line| parse_line(line).unwrap().config;
-        let defaults = config("");
-        assert_eq!(defaults.idle_timeout, FRAME_TIME_MAX);
-        assert_eq!(
-            config("--idle-timeout 500ms").idle_timeout,
-            Duration::from_millis(500)
-        );
-        assert_eq!(
-            config("--idle-timeout 1.5").idle_timeout,
-            Duration::from_millis(1500)
-        );
-        assert_eq!(
-            config("--max-memory 1.5GB").max_memory_bytes,
-            Some(1_500_000_000)
-        );
-        assert_eq!(
-            config("--max-memory 1e9").max_memory_bytes,
-            Some(1_000_000_000)
-        );
-        assert_eq!(config("--max-connections 1_000").max_connections, 1000);
-        assert_eq!(config("-max-connections 1e5").max_connections, 100_000);
-    }
-
-    #[test]
-    fn a_data_directory_is_synced_always_unless_told_otherwise() {
-        let sync = |line| parse_line(line).unwrap().data.map(|data| data.sync);
-        assert_eq!(sync(""), None);
-        assert_eq!(sync("--data-dir d"), Some(SyncPolicy::Always));
-        assert_eq!(sync("--data-dir d --sync none"), Some(SyncPolicy::None));
-        let interval = Some(SyncPolicy::Interval(Duration::from_millis(100)));
-        assert_eq!(sync("--data-dir d --sync interval:100ms"), interval);
-    }
-
-    #[test]
-    #[cfg(feature = "lsm")]
-    fn the_engine_on_disk_needs_a_directory_and_no_cluster() {
-        let engine = |line| parse_line(line).map(|settings| settings.config.engine);
-        let given = engine("--engine lsm --data-dir d --cache-bytes 1GiB").unwrap();
-        let memory = batchkv_store::LsmMemory {
-            cache_bytes: 960 << 20,
-            unflushed_bytes: 64 << 20,
-        };
-        assert_eq!(given, EngineKind::Lsm(memory));
-        for (line, named) in [
-            ("--engine lsm", "add --data-dir"),
-            (
-                "--engine lsm --data-dir d --max-memory 1GB",
-                "--cache-bytes",
-            ),
-            (
-                "--engine lsm --data-dir d --cluster --bootstrap",
-                "--cluster",
-            ),
-        ] {
-            let error = engine(line).unwrap_err().to_string();
-            assert!(error.contains(named), "{line}: {error}");
-        }
-    }
-
-    #[test]
-    fn one_dash_and_port_work_as_in_the_course() {
-        assert_eq!(
-            parse_line("-port 9000").unwrap().listen,
-            "127.0.0.1:9000".parse().unwrap()
-        );
-        assert_eq!(
-            parse_line("--listen 10.1.2.3:1 -port 2").unwrap().listen,
-            "10.1.2.3:2".parse().unwrap()
-        );
-    }
-
-    #[test]
-    fn a_public_address_must_be_asked_for() {
-        // A wildcard is as public as the machine's addresses, see `batchkv_cli::listen_address`.
-        for address in ["8.8.8.8:1", "[2001:db8::1]:1"] {
-            let error = parse_line(&format!("--listen {address}"))
-                .unwrap_err()
-                .to_string();
-            assert!(error.contains("--allow-public"), "{error}");
-            assert!(error.contains("add --tls-cert and --auth-file"), "{error}");
-            assert!(parse_line(&format!("--listen {address} --allow-public")).is_ok());
-            #[cfg(feature = "tls")]
-            {
-                let tls = format!("--listen {address} --tls-cert c --tls-key k --tls-ca a");
-                let error = parse_line(&tls).unwrap_err().to_string();
-                assert!(error.contains("add --auth-file,"), "{error}");
-                let locked = format!("{tls} --auth-file u");
-                assert!(parse_line(&locked).is_ok());
-                assert!(parse_line(&format!("{locked} --tls-mode optional")).is_err());
-            }
-            let error = parse_line(&format!("--metrics-listen {address}")).unwrap_err();
-            assert!(error.to_string().contains("--metrics-listen"), "{error}");
-            let error = parse_line(&format!("--resp-listen {address}")).unwrap_err();
-            assert!(error.to_string().contains("--resp-listen"), "{error}");
-            #[cfg(feature = "gateway")]
-            assert!(parse_line(&format!("--http-listen {address}")).is_err());
-        }
-        for address in [
-            "127.0.0.1:1",
-            "192.168.1.1:1",
-            "10.10.1.1:1",
-            "[::1]:1",
-            "[fd00::1]:1",
-        ] {
-            assert!(parse_line(&format!("--listen {address}")).is_ok());
-        }
-    }
-
-    #[test]
-    fn invalid_arguments_are_named() {
-        for (line, named) in [
-            ("--partitions 3", "power of two"),
-            ("--partitions 0", "whole numbers from 1 to 4096"),
-            ("--servers 0", "whole numbers from 1 to 1024"),
-            ("--partitions 256 --servers 300", "1 to 256"),
-            ("--servers 2 --server-index 2", "0 to 1"),
-            ("--threads 0", "1 to 1024"),
-            ("--idle-timeout -1", "10ms to 86400s"),
-            ("--max-memory 0", "131072 bytes and more"),
-            (
-                "--partitions 256 --max-memory 1MiB",
-                "allowed are 2097152 bytes",
-            ),
-            ("--max-memory 64M", "64MiB"),
-            ("--when-full lru", "evict-expiring"),
-            ("--when-full evict --engine lsm --data-dir d", "--when-full"),
-            ("--max-memory -1", "--max-memory"),
-            ("--engine redis", "partitioned"),
-            ("--listen nowhere", "HOST:PORT"),
-            ("--frobnicate", "--frobnicate"),
-            ("--sync always", "add --data-dir"),
-            #[cfg(feature = "tls")]
-            ("--tls-cert c --tls-ca a", "add --tls-key, too"),
-            #[cfg(feature = "tls")]
-            ("--auth-file u", "add --tls-cert and --tls-key and --tls-ca"),
-            #[cfg(feature = "tls")]
-            ("--tls-peer-ca p", "add --tls-cert"),
-            #[cfg(feature = "tls")]
-            (
-                "--tls-cert c --tls-key k --tls-ca a --tls-peer-cert p",
-                "name both",
-            ),
-            ("--data-dir d --sync sometimes", "interval:100ms"),
-            ("--data-dir d --sync interval:2h", "1ms to 3600s"),
-            ("--cluster", "--data-dir"),
-            ("--cache-bytes 1GB", "add that"),
-            ("--resp-listen 127.0.0.1:0 --servers 2", "--servers 1"),
-            #[cfg(feature = "gateway")]
-            (
-                "--http-listen 127.0.0.1:0 --servers 2",
-                "--http-listen: with",
-            ),
-            ("--cache-bytes 1M", "64MiB"),
-        ] {
-            let error = parse_line(line).unwrap_err();
-            assert!(error.to_string().contains(named), "{line}: {error}");
-            assert_eq!(error.exit_code(), 2);
-        }
     }
 }

@@ -18,6 +18,7 @@ mod metrics;
 mod open_file_limit;
 mod redis_args;
 mod report;
+mod settings;
 mod settings_list;
 
 use std::io;
@@ -39,10 +40,10 @@ use batchkv_server::stats::Snapshot;
 use batchkv_server::{Observer, run};
 use batchkv_telemetry::container::Container;
 
-use args::{DataSettings, ServerSettings};
 use metrics::metrics;
 use nix::sys::resource::{Resource, setrlimit};
 use report::{Rates, Report, ReportThread};
+use settings::{DataSettings, ServerSettings};
 use settings_list::settings_list;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -52,7 +53,7 @@ use tokio::time::timeout;
 const START_AGAIN: u8 = 75;
 
 fn main() -> ExitCode {
-    let settings = match args::parse(std::env::args_os()) {
+    let settings = match settings::parse(std::env::args_os()) {
         Ok(settings) => settings,
         Err(said) => return terminal::end_in_log("batchkv-server", &said),
     };
@@ -261,10 +262,22 @@ fn bind_others(
     let (mut listeners, mut lines) = (Listeners::from(native), Vec::new());
     listeners.has_single_key_transactions = redis.has_single_key_transactions;
     listeners.redis_address = redis.advertise.clone();
+    listeners.sentinel_address = redis.sentinel_advertise.clone();
+    listeners.sentinel_name = redis.sentinel_name.clone();
     for &(protocol, address, flag, label) in ports {
         if let Some((listener, bound)) = bind_optional(address, &format!("--{flag}-listen"))? {
             listeners = listeners.and(protocol, listener);
             lines.push(format!("{label}{bound}"));
+        }
+    }
+    #[cfg(feature = "resp")]
+    for (address, flag) in [
+        (redis.sentinel_listen, "sentinel"),
+        (redis.sentinel_external_listen, "sentinel-external"),
+    ] {
+        if let Some((listener, bound)) = bind_optional(address, &format!("--{flag}-listen"))? {
+            listeners = listeners.and_sentinel(listener);
+            lines.push(format!("{flag} {bound}"));
         }
     }
     Ok((listeners, lines))

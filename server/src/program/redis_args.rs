@@ -1,10 +1,13 @@
 //! The flags of the port for Redis' clients.
 
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
 use batchkv_cli::listen_address::host_and_port;
 
 use crate::features;
+
+const NAME_BYTES_MAX: usize = 128;
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = crate::help::LISTENERS)]
@@ -23,6 +26,18 @@ pub(crate) struct RedisArgs {
     /// Refuse Redis transactions on several keys, which are atomic only for each key
     #[arg(long, requires = "resp_listen")]
     resp_single_key_transactions: bool,
+    /// Answer as a Redis sentinel on this address, usually with port 26379. Libraries ask there for a server that works
+    #[arg(long, value_name = "HOST:PORT", requires = "resp_listen")]
+    sentinel_listen: Option<String>,
+    /// Address of the sentinel port for clients that use --resp-advertise
+    #[arg(long, value_name = "HOST:PORT", requires_all = ["sentinel_listen", "resp_advertise"])]
+    sentinel_advertise: Option<String>,
+    /// Second sentinel port, for the clients of --resp-external-listen
+    #[arg(long, value_name = "HOST:PORT", requires_all = ["sentinel_advertise", "resp_external_listen"])]
+    sentinel_external_listen: Option<String>,
+    /// Name by which Redis clients in Sentinel mode ask for the primary; the same on all members [default: batchkv]
+    #[arg(long, value_name = "NAME", requires = "resp_listen", value_parser = service_name)]
+    sentinel_name: Option<String>,
 }
 
 #[derive(Debug)]
@@ -31,6 +46,10 @@ pub(crate) struct RedisSettings {
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) external_listen: Option<SocketAddr>,
     pub(crate) advertise: Option<String>,
+    pub(crate) sentinel_listen: Option<SocketAddr>,
+    pub(crate) sentinel_external_listen: Option<SocketAddr>,
+    pub(crate) sentinel_advertise: Option<String>,
+    pub(crate) sentinel_name: Option<String>,
     pub(crate) has_single_key_transactions: bool,
 }
 
@@ -45,26 +64,53 @@ impl RedisArgs {
             self.resp_listen.is_some(),
             cfg!(feature = "resp"),
         )?;
-        if let Some(text) = &self.resp_advertise {
-            check_advertise(text).map_err(|reason| format!("--resp-advertise {text}: {reason}"))?;
+        for (flag, text) in [
+            ("--resp-advertise", &self.resp_advertise),
+            ("--sentinel-advertise", &self.sentinel_advertise),
+        ] {
+            if let Some(text) = text {
+                check_advertise(text).map_err(|reason| format!("{flag} {text}: {reason}"))?;
+            }
         }
-        let listen = address("--resp-listen", &self.resp_listen)?;
-        let external_listen = address("--resp-external-listen", &self.resp_external_listen)?;
-        if let Some(external) = external_listen
-            && external.port() != 0
-            && listen.is_some_and(|it| it.port() == external.port())
-        {
-            return Err(format!(
-                "--resp-external-listen {external}: choose another port than that of --resp-listen"
-            ));
-        }
+        // The server tells these listeners apart by their ports.
+        let mut flags_by_port = HashMap::new();
+        let mut listener = |flag, text| {
+            let address = address(flag, text)?;
+            if let Some(address) = address
+                && address.port() != 0
+                && let Some(other) = flags_by_port.insert(address.port(), flag)
+            {
+                return Err(format!(
+                    "{flag} {address}: choose another port than that of {other}"
+                ));
+            }
+            Ok(address)
+        };
         Ok(RedisSettings {
-            listen,
-            external_listen,
+            listen: listener("--resp-listen", &self.resp_listen)?,
+            external_listen: listener("--resp-external-listen", &self.resp_external_listen)?,
+            sentinel_listen: listener("--sentinel-listen", &self.sentinel_listen)?,
+            sentinel_external_listen: listener(
+                "--sentinel-external-listen",
+                &self.sentinel_external_listen,
+            )?,
+            sentinel_advertise: self.sentinel_advertise.clone(),
+            sentinel_name: self.sentinel_name.clone(),
             advertise: self.resp_advertise.clone(),
             has_single_key_transactions: self.resp_single_key_transactions,
         })
     }
+}
+
+/// Blanks and commas separate the fields of Sentinel's events and of `INFO`.
+fn service_name(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_graphic() && byte != b',';
+    if (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
+        return Ok(text.to_owned());
+    }
+    Err(format!(
+        "use 1 to {NAME_BYTES_MAX} ASCII characters without blanks and commas, such as mymaster"
+    ))
 }
 
 /// Checks an address at which others are to reach this server.

@@ -4,7 +4,7 @@ use batchkv_server::config::EngineKind;
 use batchkv_server::durable::SyncPolicy;
 use batchkv_telemetry::file_system;
 
-use crate::args::ServerSettings;
+use crate::settings::ServerSettings;
 
 /// Each setting with its name. The last two are there if the server has a data directory.
 pub(crate) fn settings_list(settings: &ServerSettings) -> Vec<(String, String)> {

@@ -2,13 +2,13 @@
 
 use batchkv_security::Rights;
 
+use self::SubscriptionKind::{Channel, Pattern};
 use self::Time::{AtMillis, AtSecs, Millis, Secs};
 use super::parse::{self, Fault};
 use super::replies::{Error, IN_PART};
 use super::reply_tag::Format::{
     self, DeadlineMillis, DeadlineSecs, Length, Plain, TtlMillis, TtlSecs, Type,
 };
-use super::sentinel::SubscriptionKind::{self, Channel, Pattern};
 
 /// Most arguments of a command that is executed as a whole. An error names no more either.
 const ARGUMENTS_MAX: usize = 48;
@@ -24,6 +24,12 @@ pub(super) enum Time {
     Millis,
     AtSecs,
     AtMillis,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SubscriptionKind {
+    Channel,
+    Pattern,
 }
 
 /// A command's job.
@@ -78,6 +84,7 @@ pub(super) enum Job {
     Unwatch,
     Sentinel,
     Role,
+    Wait,
     Subscribe(SubscriptionKind),
     Unsubscribe(SubscriptionKind),
 }
@@ -195,6 +202,7 @@ pub(super) static COMMANDS: &[Command] = &[
     command("reset", Job::Reset, 1, FAST, NO_KEYS),
     command("sentinel", Job::Sentinel, -2, FAST, NO_KEYS),
     command("role", Job::Role, 1, FAST, NO_KEYS),
+    command("wait", Job::Wait, 3, FAST, NO_KEYS),
     command("subscribe", Job::Subscribe(Channel), -2, FAST, NO_KEYS),
     command("psubscribe", Job::Subscribe(Pattern), -2, FAST, NO_KEYS),
     command("unsubscribe", Job::Unsubscribe(Channel), -1, FAST, NO_KEYS),
@@ -279,6 +287,16 @@ impl Command {
     /// Whether a client may send the command before it has logged in.
     pub(super) fn is_for_strangers(&self) -> bool {
         matches!(self.job, Job::Auth | Job::Hello | Job::Quit | Job::Reset)
+    }
+
+    /// Whether the sentinel port knows the command.
+    pub(super) fn is_for_sentinels(&self) -> bool {
+        use Job::{Client, Command, Info, Ping, Role, Sentinel, Subscribe, Unsubscribe};
+        self.is_for_strangers()
+            || matches!(
+                self.job,
+                Client | Command | Info | Ping | Role | Sentinel | Subscribe(_) | Unsubscribe(_)
+            )
     }
 
     /// Whether the arguments are executed while they arrive.

@@ -33,6 +33,8 @@ pub(super) struct ClientState {
     pub(super) database: Database,
     /// Whether the last `SELECT` has failed. Pipelined commands after it must not run in the earlier database.
     pub(super) is_database_refused: bool,
+    /// Whether the client has come to the sentinel port, which serves no records.
+    pub(super) is_at_sentinel: bool,
     /// What the client may do.
     pub(super) peer: PeerAccess,
 }
@@ -45,6 +47,7 @@ impl ClientState {
             is_resp3: false,
             database: Database::default(),
             is_database_refused: false,
+            is_at_sentinel: false,
             peer: PeerAccess::full(),
         }
     }
@@ -178,7 +181,12 @@ impl ClientState {
             self.is_resp3 = version == 3;
             replies.is_resp3 = self.is_resp3;
         }
-        replies.map(7);
+        self.greet(replies);
+        Ok(())
+    }
+
+    fn greet(&self, replies: &mut Replies<'_>) {
+        replies.map(if self.is_at_sentinel { 6 } else { 7 });
         replies.text(b"server");
         replies.text(b"redis");
         replies.text(b"version");
@@ -188,12 +196,15 @@ impl ClientState {
         replies.text(b"id");
         replies.integer(self.id);
         replies.text(b"mode");
-        replies.text(b"standalone");
-        replies.text(b"role");
-        replies.text(b"master");
+        if self.is_at_sentinel {
+            replies.text(b"sentinel");
+        } else {
+            replies.text(b"standalone");
+            replies.text(b"role");
+            replies.text(b"master");
+        }
         replies.text(b"modules");
         replies.array(0);
-        Ok(())
     }
 
     fn client(&mut self, subcommand: &[u8], arguments: &[&[u8]], replies: &mut Replies<'_>) {

@@ -36,6 +36,8 @@ pub(super) struct Figures {
     pub(super) expired: Option<u64>,
     pub(super) evicted: Option<u64>,
     pub(super) availability: Availability,
+    /// Only on the sentinel port: the service's state.
+    pub(super) service: Option<String>,
 }
 
 impl Settings {
@@ -122,16 +124,24 @@ type Section = fn(&Figures) -> Lines;
 
 /// The sections that are asked for, each with its heading. The keyspace's follows them.
 pub(super) fn sections(arguments: &[&[u8]], figures: &Figures) -> Vec<String> {
-    let sections: [(&str, Section); 6] = [
-        ("Server", server),
-        ("Clients", clients),
-        ("Memory", memory),
-        ("Persistence", persistence),
-        ("Stats", stats),
-        ("Replication", replication),
-    ];
+    let sections: &[(&str, Section)] = if figures.service.is_some() {
+        &[
+            ("Server", server),
+            ("Clients", clients),
+            ("Sentinel", sentinel),
+        ]
+    } else {
+        &[
+            ("Server", server),
+            ("Clients", clients),
+            ("Memory", memory),
+            ("Persistence", persistence),
+            ("Stats", stats),
+            ("Replication", replication),
+        ]
+    };
     let asked = sections
-        .into_iter()
+        .iter()
         .filter(|(name, _)| is_asked(name, arguments));
     asked
         .map(|(name, lines)| format!("# {name}\r\n{}", lines(figures).0))
@@ -139,15 +149,27 @@ pub(super) fn sections(arguments: &[&[u8]], figures: &Figures) -> Vec<String> {
 }
 
 fn server(figures: &Figures) -> Lines {
+    let mode = if figures.service.is_some() {
+        "sentinel"
+    } else {
+        "standalone"
+    };
     Lines::default()
         .with("redis_version", REDIS_VERSION)
-        .with("redis_mode", "standalone")
+        .with("redis_mode", mode)
         .with("batchkv_version", VERSION)
         .with("batchkv_commit", COMMIT)
         .with("process_id", std::process::id())
         .with_known("tcp_port", figures.port)
         .with("uptime_in_seconds", figures.uptime.as_secs())
         .with("uptime_in_days", figures.uptime.as_secs() / 86_400)
+}
+
+fn sentinel(figures: &Figures) -> Lines {
+    Lines::default()
+        .with("sentinel_masters", 1)
+        .with("sentinel_tilt", 0)
+        .with_known("master0", figures.service.as_ref())
 }
 
 fn clients(figures: &Figures) -> Lines {

@@ -40,6 +40,7 @@ mod operations;
 mod parse;
 mod replies;
 mod reply_tag;
+mod script_sharing;
 mod scripts;
 mod sentinel;
 mod server_state;
@@ -54,120 +55,11 @@ pub use bytes::Bytes;
 #[doc(hidden)]
 pub use glob::{matches as glob_matches, prefix as glob_prefix};
 
+pub(crate) use sentinel::{PortPair, RedisPorts};
 pub(crate) use server_state::ServerState;
 pub use session::Session;
-
-use std::sync::Arc;
-
-use crate::dyn_executor::DynExecutor;
-use crate::native::session::{Progress, WindowBuffer};
-use crate::net::buffers::OutputBuffers;
-use crate::net::connection::ThreadContext;
-use crate::net::connection::protocol::Protocol;
-use batchkv_protocol::Counters;
-use batchkv_security::{PeerAccess, SecureStream};
-use tokio::net::TcpStream;
-
-/// The state that the connections of one thread share.
-pub(crate) struct ThreadState {
-    buffers: OutputBuffers<Bytes>,
-    server: Arc<ServerState>,
-}
-
-impl ThreadState {
-    pub(crate) fn new(server: Arc<ServerState>) -> Self {
-        Self {
-            buffers: OutputBuffers::default(),
-            server,
-        }
-    }
-}
 
 /// An error reply, for a peer that is not served.
 pub(crate) fn error_line(text: &str) -> Vec<u8> {
     format!("-ERR {text}\r\n").into_bytes()
-}
-
-impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X> {
-    type Input = Bytes;
-    type Output = Bytes;
-    const REQUEST: &'static str = "command";
-    const IS_PIPELINED: bool = true;
-
-    fn new(context: &ThreadContext<X>) -> Self {
-        let server = Arc::clone(&context.resp.server);
-        let mut session = Self::on_thread(context.dispatcher.clone(), server, context.thread);
-        session.identity = Some(context.identity.clone());
-        session
-    }
-
-    fn has_pending(&self) -> bool {
-        self.has_pending()
-    }
-
-    fn ruled_out(&self) -> u64 {
-        self.ruled_out()
-    }
-
-    fn held_bytes(&self) -> usize {
-        self.held_bytes()
-    }
-
-    fn completed(&self) -> impl Future<Output = ()> + use<X> {
-        self.completed()
-    }
-
-    fn let_in(&mut self, peer: PeerAccess) {
-        self.let_in(peer);
-    }
-
-    fn connected(&mut self, stream: &SecureStream<TcpStream>) {
-        // A socket without an address is closed already.
-        if let (Some(ports), Ok(local)) = (&self.server.ports, stream.socket().local_addr()) {
-            self.sentinel.route = ports.route(local, stream.requested_name());
-        }
-    }
-
-    fn is_denied(&self) -> bool {
-        self.is_denied()
-    }
-
-    fn buffers(context: &ThreadContext<X>) -> &OutputBuffers<Bytes> {
-        &context.resp.buffers
-    }
-
-    fn write_error(text: &str, out: &mut Bytes) {
-        out.push(&error_line(text));
-    }
-
-    fn advance(
-        &mut self,
-        executor: &X,
-        scratch: &mut WindowBuffer,
-        input: &mut Bytes,
-        out: &mut Bytes,
-        bytes: usize,
-    ) -> Progress {
-        self.advance(executor, scratch, input, out, bytes)
-    }
-
-    fn counters(&self) -> Counters {
-        self.counters()
-    }
-
-    fn frames(&self) -> u64 {
-        self.frames()
-    }
-
-    fn is_mid_frame(&self) -> bool {
-        self.is_mid_command()
-    }
-
-    fn has_quit(&self) -> bool {
-        self.has_quit()
-    }
-
-    fn may_read_ahead(&self) -> bool {
-        !self.is_stranger()
-    }
 }

@@ -146,6 +146,19 @@ impl<'o> Replies<'o> {
         self.raw(b"\r\n");
     }
 
+    /// Writes a text with a format of up to three bytes, which RESP2 leaves out.
+    pub(super) fn verbatim(&mut self, format: &[u8], text: &[u8]) {
+        if !self.is_resp3 {
+            return self.text(text);
+        }
+        let mut prefix = *b"   :";
+        prefix[..format.len()].copy_from_slice(format);
+        self.number_line(b'=', (prefix.len() + text.len()) as u64);
+        self.raw(&prefix);
+        self.raw(text);
+        self.raw(b"\r\n");
+    }
+
     pub(super) fn array(&mut self, items: usize) {
         self.number_line(b'*', items as u64);
     }

@@ -16,7 +16,16 @@ const SOURCE_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Scripts(BoundedMap<Arc<Script>>);
 
 impl Scripts {
-    fn load(&self, source: &[u8]) -> Result<Arc<Script>, Error> {
+    /// `sha` is in lower case.
+    pub(super) fn get(&self, sha: &[u8]) -> Option<Arc<Script>> {
+        self.0.get(sha)
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.clear();
+    }
+
+    pub(super) fn load(&self, source: &[u8]) -> Result<Arc<Script>, Error> {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(format!(
                 "ERR the script has {} bytes; allowed are up to {SOURCE_BYTES_MAX}",
@@ -25,7 +34,7 @@ impl Scripts {
             .into());
         }
         let sha = lua::sha(source);
-        if let Some(script) = self.0.get(sha.as_bytes()) {
+        if let Some(script) = self.get(sha.as_bytes()) {
             return Ok(script);
         }
         let script = Arc::new(Script::new(sha, source)?);
@@ -54,8 +63,7 @@ impl Scripts {
             self.load(&arguments[0])?
         } else {
             arguments[0].make_ascii_lowercase();
-            self.0
-                .get(&arguments[0])
+            self.get(&arguments[0])
                 .ok_or("NOSCRIPT No matching script. Please use EVAL.")?
         };
         arguments.drain(..2);
@@ -78,11 +86,11 @@ impl Scripts {
             (b"exists", [_, ..]) => {
                 replies.array(arguments.len());
                 for sha in arguments {
-                    replies.integer(self.0.get(&sha.to_ascii_lowercase()).is_some().into());
+                    replies.integer(self.get(&sha.to_ascii_lowercase()).is_some().into());
                 }
             }
             (b"flush", _) if commands::are_flush_options(arguments) => {
-                self.0.clear();
+                self.clear();
                 replies.ok();
             }
             (b"flush", _) => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),

@@ -1,29 +1,31 @@
 //! The state that all Redis connections of a server share.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::client_counters::ClientCounters;
 use super::key_queues::KeyQueues;
 use super::keyspace::Cursors;
+use super::script_sharing;
 use super::scripts::Scripts;
-use super::sentinel::RedisPorts;
+use super::sentinel::{Discoveries, RedisPorts};
 use crate::config::Config;
 use crate::executor::member_api::MemberApi;
-use crate::net::listeners::Listeners;
 
 /// Queues of keys, scripts, cursors, counters and settings.
 pub(crate) struct ServerState {
     pub(super) queues: Arc<KeyQueues>,
-    pub(super) scripts: Scripts,
+    pub(super) scripts: Arc<Scripts>,
     pub(super) cursors: Cursors,
     /// One for each thread.
     pub(super) counters: Vec<Arc<ClientCounters>>,
     pub(super) started: Instant,
     pub(super) ports: Option<RedisPorts>,
     pub(super) max_connections: Option<u64>,
-    pub(super) has_single_key_transactions: bool,
+    pub(super) discoveries: Discoveries,
+    /// The name by which clients in Sentinel mode ask for the primary.
+    pub(crate) service_name: Arc<str>,
+    pub(crate) has_single_key_transactions: bool,
 }
 
 /// For a session without a socket.
@@ -31,11 +33,13 @@ impl Default for ServerState {
     fn default() -> Self {
         Self {
             queues: Arc::default(),
-            scripts: Scripts::default(),
+            scripts: Arc::default(),
             cursors: Cursors::default(),
             counters: vec![Arc::default()],
             started: Instant::now(),
             ports: None,
+            discoveries: Discoveries::default(),
+            service_name: "batchkv".into(),
             max_connections: None,
             has_single_key_transactions: false,
         }
@@ -43,22 +47,26 @@ impl Default for ServerState {
 }
 
 impl ServerState {
-    /// A member also announces its Redis port to the others.
+    /// A member also offers its ports and its scripts to the others.
     pub(crate) fn new(
         config: &Config,
-        listeners: &Listeners,
+        ports: Option<RedisPorts>,
         member: Option<&dyn MemberApi>,
-    ) -> io::Result<Arc<Self>> {
-        let ports = RedisPorts::of(listeners)?;
+    ) -> Self {
+        let scripts = Arc::<Scripts>::default();
         if let Some((member, ports)) = member.zip(ports.as_ref()) {
             member.announce_redis(ports.addresses());
+            let scripts = Arc::clone(&scripts);
+            member.answer_members(Box::new(move |question| {
+                script_sharing::answer(&scripts, question)
+            }));
         }
-        Ok(Arc::new(Self {
+        Self {
             counters: (0..config.threads).map(|_| Arc::default()).collect(),
             ports,
+            scripts,
             max_connections: Some(config.max_connections),
-            has_single_key_transactions: listeners.has_single_key_transactions,
             ..Self::default()
-        }))
+        }
     }
 }

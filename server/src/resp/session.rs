@@ -14,9 +14,11 @@
 
 mod execute;
 mod input;
+mod other_members;
 mod server_commands;
 mod window_reader;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use batchkv_protocol::Counters;
@@ -30,7 +32,7 @@ use super::key_job::KeyJob;
 use super::operations::Operations;
 use super::parse::Fault;
 use super::replies::{Replies, ValueHeader};
-use super::sentinel::Sentinel;
+use super::sentinel::{Discovery, Sentinel};
 use super::server_state::ServerState;
 use super::task::Task;
 use super::transaction::{Transaction, Watch};
@@ -52,6 +54,8 @@ pub struct Session<X: ?Sized> {
     input_state: InputState,
     /// An inline command in the other form, as far as it is not used yet.
     inline: Bytes,
+    /// Whether the other members were asked about the next command's scripts.
+    has_asked_members: bool,
 
     operations: Operations<X>,
     /// Commands for the queues of their keys. They start when all operations are answered, and none is added before they end.
@@ -63,10 +67,11 @@ pub struct Session<X: ?Sized> {
     header: ValueHeader,
 
     client: ClientState,
-    pub(super) sentinel: Sentinel,
+    sentinel: Sentinel,
+    discovery: Discovery,
     dispatcher: Arc<Dispatcher<X>>,
-    pub(super) identity: Option<Arc<ServerIdentity>>,
-    pub(super) server: Arc<ServerState>,
+    pub(crate) identity: Option<Arc<ServerIdentity>>,
+    server: Arc<ServerState>,
 
     counted: CountedConnection,
     /// The commands that `counted` lacks.
@@ -126,7 +131,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         Self::on_thread(dispatcher, Arc::default(), 0)
     }
 
-    pub(super) fn on_thread(
+    pub(crate) fn on_thread(
         dispatcher: Arc<Dispatcher<X>>,
         server: Arc<ServerState>,
         thread: usize,
@@ -135,6 +140,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             phase: Phase::Reading,
             input_state: InputState::Command,
             inline: Bytes::default(),
+            has_asked_members: false,
             operations: Operations::new(&dispatcher),
             jobs: Vec::new(),
             transaction: None,
@@ -142,7 +148,12 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             queued_bytes: 0,
             header: ValueHeader::of(0),
             client: ClientState::new(),
-            sentinel: Sentinel::new(dispatcher.member().map(|it| it.availability())),
+            sentinel: Sentinel::new(
+                Arc::clone(&server.service_name),
+                dispatcher.member().map(|it| it.availability()),
+                server.discoveries.is_any_open(),
+            ),
+            discovery: Discovery::No,
             counted: CountedConnection::new(Arc::clone(&server.counters[thread])),
             dispatcher,
             identity: None,
@@ -164,6 +175,14 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         self.client.peer = peer;
     }
 
+    /// Tells the session the connection's own address, and the name in the client's TLS handshake.
+    pub(crate) fn arrived_at(&mut self, local: SocketAddr, tls_name: Option<&str>) {
+        if let Some(ports) = &self.server.ports {
+            self.sentinel.route = ports.route(local, tls_name);
+            self.client.is_at_sentinel = self.sentinel.route.is_at_sentinel();
+        }
+    }
+
     /// Whether the session has ended because of a wrong token.
     #[must_use]
     pub fn is_denied(&self) -> bool {
@@ -171,7 +190,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     }
 
     /// Whether commands wait for their replies.
-    pub(super) fn has_pending(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         let has_task = matches!(
             self.phase,
             Phase::Running(_) | Phase::Ended(SessionEnd::CutOff { had_task: true })
@@ -180,11 +199,11 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     }
 
     /// Leaders count the refusals of forwarded operations themselves.
-    pub(super) fn ruled_out(&self) -> u64 {
+    pub(crate) fn ruled_out(&self) -> u64 {
         self.operations.tally.ruled_out.min(self.counters().refused)
     }
 
-    pub(super) fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.operations.held_bytes() + self.queued_bytes
     }
 
@@ -337,7 +356,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     }
 
     /// Whether the client must log in first.
-    pub(super) fn is_stranger(&self) -> bool {
+    pub(crate) fn is_stranger(&self) -> bool {
         self.client.peer.rights() == Rights::NONE
     }
 
@@ -363,7 +382,9 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             };
             context.replies.raw(replies);
             context.tasks += 1;
-            self.queued_bytes = 0;
+            if self.transaction.is_none() {
+                self.queued_bytes = 0;
+            }
         }
         self.phase = Phase::Reading;
         Drained::All

@@ -79,9 +79,19 @@ impl Contacts<'_> {
         let serving = self.reached(SILENCE_MAX).filter_map(|peer| {
             let report = peer.report.filter(|report| report.is_serving)?;
             let (internal, external) = report.redis_addresses.clone()?;
-            Some((peer.id, RedisAddresses::new(internal, external)))
+            let mut addresses = RedisAddresses::new(internal, external);
+            addresses.sentinel.clone_from(&report.sentinel_addresses);
+            Some((peer.id, addresses))
         });
         serving.collect()
+    }
+
+    pub(super) fn answering_peers(&self) -> BTreeSet<u64> {
+        let answers = |peer: &&PeerState<'_>| peer.report.is_some_and(|it| it.answers_questions);
+        self.reached(SILENCE_MAX)
+            .filter(answers)
+            .map(|peer| peer.id)
+            .collect()
     }
 }
 

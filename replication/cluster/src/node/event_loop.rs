@@ -105,6 +105,11 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
                         return self.fail(fault.map_or_else(ended, disk_fault_reason));
                     }
                 },
+                () = shared.service.asked.notified() => {}
+            }
+            let outgoing = shared.service.questions.lock().take_messages(self.now());
+            for (to, message) in outgoing {
+                let _ended = shared.consensus.send_message(to, message);
             }
         }
     }
@@ -136,6 +141,9 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         if let Some(announcement) = Announcement::decode(message) {
             self.reporter.receive(from, ServiceReport::after(message));
             return self.announcer.receive(from, announcement);
+        }
+        if shared.service.questions.lock().receive(from, message) {
+            return;
         }
         let Ok(message) = GossipMessage::decode(message) else {
             // The sender runs another version of the program. It is alive, and still leads its groups.

@@ -19,7 +19,7 @@
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts | `room` |
 //! | agree on time and features | `announcer`, `member_clocks`, `upgrade` |
-//! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts` |
+//! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts`, `questions` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
 //! | stop | `drain`, `leader_transfer` |
 
@@ -48,6 +48,7 @@ mod local_groups;
 mod member_clocks;
 mod own_name;
 pub mod peer_liveness;
+mod questions;
 mod readiness;
 pub mod reconcile;
 mod restore;

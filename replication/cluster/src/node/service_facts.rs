@@ -2,12 +2,18 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
-use batchkv_protocol::availability::{AvailabilityView, RedisAddresses};
+use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
 use batchkv_store::Keyspace;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
+use super::questions::Questions;
 use crate::mutex::Mutex;
+
+/// Only a lost message takes this long, because a silent member is given up earlier.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Shared by the event loop and all connections.
 #[derive(Default)]
@@ -17,9 +23,12 @@ pub struct ServiceFacts {
     pub(super) redis_addresses: OnceLock<RedisAddresses>,
     pub(super) has_failover_clients: AtomicBool,
     pub(super) evicted: AtomicU64,
+    pub(super) questions: Mutex<Questions>,
+    /// Wakes the event loop for a new question.
+    pub(super) asked: Notify,
 }
 
-/// The whole cluster's figures, by its leaders' last reports. Each is `None` while this member lacks reports.
+/// The whole cluster's figures, by its leaders' last reports. A count is `None` while this member lacks reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterTotals {
@@ -29,6 +38,8 @@ pub struct ClusterTotals {
     pub expired: Option<u64>,
     /// The same for evicted records.
     pub evicted: Option<u64>,
+    /// The least number of followers that have a write when its leader acknowledges it.
+    pub acknowledging_followers: u64,
 }
 
 impl ServiceFacts {
@@ -52,6 +63,18 @@ impl ServiceFacts {
     /// A client has asked for the primary. From now on a member that stops serving dismisses its clients.
     pub fn note_failover_client(&self) {
         self.has_failover_clients.store(true, Relaxed);
+    }
+
+    /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
+    pub async fn ask_members(&self, question: Vec<u8>) -> Option<Vec<u8>> {
+        let answer = self.questions.lock().ask(question);
+        self.asked.notify_one();
+        timeout(ANSWER_TIME_MAX, answer).await.ok()?.ok()
+    }
+
+    /// Sets the function that answers their questions.
+    pub fn answer_members(&self, responder: Responder) {
+        self.questions.lock().responder = Some(responder);
     }
 
     /// Counts records that this member has evicted as their leader.

@@ -13,7 +13,7 @@ use super::availability::{AvailabilityTracker, Contacts, PeerState, SILENCE_MAX}
 use super::cluster_view::ClusterView;
 use super::service_facts::ClusterTotals;
 use super::shared::NodeShared;
-use crate::gossip::is_alone;
+use crate::gossip::{LeaderReport, is_alone};
 use crate::placement::ServerState;
 use crate::service_report::ServiceReport;
 use crate::state_machines::ProposalContext;
@@ -135,6 +135,9 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
         self.own.is_serving = decided.own == Availability::Serving;
         let addresses = facts.redis_addresses.get();
         self.own.redis_addresses = addresses.map(|it| (it.internal.clone(), it.external.clone()));
+        self.own.sentinel_addresses = addresses.and_then(|it| it.sentinel.clone());
+        self.own.answers_questions = addresses.is_some();
+        facts.questions.lock().peers = contacts.answering_peers();
         if *facts.view.borrow() != *decided {
             facts.view.send_replace(decided.clone());
         }
@@ -160,12 +163,26 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
             .filter(|it| it.id != view.me);
         let do_all_report =
             others.all(|it| self.reports.contains_key(&it.id) || !view.is_alive(it.id));
-        *self.shared.service.totals.lock() = ClusterTotals {
+        let leaders = view.known_leaders().into_iter();
+        let followers = leaders.map(|known| known.map(|it| acknowledging_followers(&it.led)));
+        let mut totals = self.shared.service.totals.lock();
+        *totals = ClusterTotals {
+            // While a partition has no leader, the last number stands.
+            acknowledging_followers: followers
+                .map(|it| it.unwrap_or(totals.acknowledging_followers))
+                .min()
+                .unwrap_or(0),
             keyspace: self.keyspace.map(|(keyspace, _)| keyspace),
             expired: do_all_report.then_some(self.own.expired + self.expired_elsewhere),
             evicted: do_all_report.then_some(self.own.evicted + self.evicted_elsewhere),
         };
     }
+}
+
+/// A majority of the voters, less the leader. During a change of membership the smaller configuration counts.
+fn acknowledging_followers(report: &LeaderReport) -> u64 {
+    let voters = report.members.iter().filter(|it| it.votes).count() as u64;
+    voters.saturating_sub(report.changing.into()) / 2
 }
 
 /// The sum of the reports, if they cover each partition exactly once.
@@ -181,4 +198,34 @@ fn whole_keyspace<'a>(
     }
     covered.sort_unstable();
     covered.into_iter().eq(0..partitions).then_some(keyspace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::MemberProgress;
+
+    #[test]
+    fn only_the_smallest_majority_counts_as_acknowledging() {
+        for (voters, changing, followers) in [
+            (1, false, 0),
+            (2, true, 0),
+            (2, false, 1),
+            (3, true, 1),
+            (4, true, 1),
+            (5, false, 2),
+        ] {
+            let member = |server| MemberProgress {
+                server,
+                votes: server < voters,
+                behind: Some(0),
+            };
+            let report = LeaderReport {
+                changing,
+                members: (0..7).map(member).collect(),
+                ..LeaderReport::default()
+            };
+            assert_eq!(acknowledging_followers(&report), followers, "{report:?}");
+        }
+    }
 }

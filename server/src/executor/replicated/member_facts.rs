@@ -1,10 +1,11 @@
 //! Answers the Redis port's questions about the cluster.
 
-use batchkv_protocol::availability::{AvailabilityView, RedisAddresses};
+use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
 use batchkv_store::{Exportable, Keyspace};
 use tokio::sync::watch;
 
 use super::ReplicatedShared;
+use crate::executor::SendFuture;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 use crate::executor::member_api::MemberApi;
 
@@ -42,5 +43,17 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
 
     fn evicted(&self) -> Option<u64> {
         self.service.totals().evicted
+    }
+
+    fn acknowledging_followers(&self) -> u64 {
+        self.service.totals().acknowledging_followers
+    }
+
+    fn ask_members(&self, question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {
+        Box::pin(self.service.ask_members(question))
+    }
+
+    fn answer_members(&self, responder: Responder) {
+        self.service.answer_members(responder);
     }
 }

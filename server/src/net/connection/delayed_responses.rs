@@ -3,10 +3,10 @@
 use super::protocol::Protocol;
 use super::response_queue::{ServedFrames, keep};
 use super::{Connection, ConnectionEnd};
+use crate::buffers::OutputBuffer;
 use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::native::session::Progress;
-use crate::net::buffers::OutputBuffer;
 use crate::stats::CloseReason;
 
 impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {

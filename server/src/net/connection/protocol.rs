@@ -1,7 +1,7 @@
 //! The interface between a connection's socket and the protocol that its peer speaks.
 //!
 //! To add a protocol, implement [`Protocol`] in a folder of its own, and add the protocol to
-//! [`ProtocolKind`](crate::listeners::ProtocolKind). The [`connection`](crate::net::connection) then gives it the rules that
+//! [`PortKind`](crate::net::listeners::PortKind). The [`connection`](crate::net::connection) then gives it the rules that
 //! hold for all: back-pressure, bounds on memory, timeouts, delayed answers, counters and a graceful end.
 
 use std::time::Instant;
@@ -10,11 +10,11 @@ use batchkv_protocol::{Counters, ReceiveBuffer, SendBuffer};
 use batchkv_security::{PeerAccess, SecureStream};
 use tokio::net::TcpStream;
 
+use crate::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::dyn_executor::DynExecutor;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{Progress, Session, WindowBuffer};
-use crate::net::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::net::connection::ThreadContext;
 use crate::net::connection_limit::TooManyConnections;
 

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use batchkv_protocol::limits::FRAME_BYTES;
 
+use crate::buffers::{OutputBuffer, SpareBuffers};
 use crate::executor::commit_wait::{CommitWait, ReleaseDecision};
 use crate::net::budget::Budget;
-use crate::net::buffers::{OutputBuffer, SpareBuffers};
 
 /// Upper bound on the memory of a connection's delayed answers. The connection produces them while the disk syncs.
 /// Their buffers are mostly a quarter full.

@@ -49,7 +49,9 @@ thread_local! {
 #[derive(Default)]
 pub(super) struct Script {
     pub(super) sha: String,
-    code: Vec<u8>,
+    pub(super) source: Vec<u8>,
+    /// The length of the source's `#!lua` line.
+    code_start: usize,
     writes: Writes,
 }
 
@@ -59,7 +61,8 @@ impl Script {
         let (writes, code) = shebang::split(source)?;
         let script = Self {
             sha,
-            code: code.to_vec(),
+            source: source.to_vec(),
+            code_start: source.len() - code.len(),
             writes,
         };
         with_interpreter(|interpreter| interpreter.compile(&script).map(drop))?;
@@ -281,7 +284,7 @@ impl Interpreter {
         }
         let chunk = self
             .lua
-            .load(&script.code[..])
+            .load(&script.source[script.code_start..])
             .set_name(SCRIPT_NAME)
             .set_mode(ChunkMode::Text);
         let function = chunk

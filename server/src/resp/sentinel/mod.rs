@@ -5,21 +5,24 @@
 //! - They ask the next member after their connection has failed.
 //! - A member that stops serving closes its connections, so they ask again.
 //! - Some never ask again, but subscribe to `+switch-master`. Each member publishes that when another one stops serving.
+//!
+//! The Redis port answers as a sentinel, too. But some libraries check each port's role, and need the separate sentinel port.
 
+mod discoveries;
 mod own_address;
 mod subscriptions;
+
+use std::sync::Arc;
 
 use batchkv_protocol::availability::{Availability, AvailabilityView, RedisAddresses};
 use tokio::sync::watch;
 
-pub(crate) use self::own_address::RedisPorts;
+pub(super) use self::discoveries::{Discoveries, Discovery};
 use self::own_address::{ClientRoute, Endpoint};
-pub(super) use self::subscriptions::SubscriptionKind;
+pub(crate) use self::own_address::{PortPair, RedisPorts};
 use self::subscriptions::Subscriptions;
-use super::commands;
+use super::commands::{self, SubscriptionKind};
 use super::replies::{Error, Replies};
-
-const SERVICE_NAME: &str = "batchkv";
 
 /// A member with its address for this client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,11 +34,14 @@ struct Instance {
 /// One connection's part in failovers.
 #[derive(Default)]
 pub(super) struct Sentinel {
+    pub(super) service_name: Arc<str>,
     pub(super) route: ClientRoute,
     /// `None` outside a cluster.
     changes: Option<watch::Receiver<AvailabilityView>>,
     /// The member's count when the connection began.
     dismissals: u64,
+    /// Whether the connection may be the result of one of the [`Discoveries`]. It is then dismissed even if that count does not rise.
+    follows_discovery: bool,
     is_dismissed: bool,
     subscriptions: Subscriptions,
     /// For a subscriber: the other members that have served at its last look.
@@ -43,13 +49,23 @@ pub(super) struct Sentinel {
 }
 
 impl Sentinel {
-    pub(super) fn new(mut changes: Option<watch::Receiver<AvailabilityView>>) -> Self {
-        Self {
-            dismissals: changes
-                .as_mut()
-                .map_or(0, |it| it.borrow_and_update().dismissals),
-            changes,
+    pub(super) fn new(
+        service_name: Arc<str>,
+        mut changes: Option<watch::Receiver<AvailabilityView>>,
+        has_discovery: bool,
+    ) -> Self {
+        let mut sentinel = Self {
+            service_name,
             ..Self::default()
+        };
+        if let Some(changes) = &mut changes {
+            let view = changes.borrow_and_update();
+            sentinel.dismissals = view.dismissals;
+            sentinel.follows_discovery = has_discovery && view.own == Availability::Serving;
+        }
+        Self {
+            changes,
+            ..sentinel
         }
     }
 
@@ -67,7 +83,8 @@ impl Sentinel {
             if view.own == Availability::Serving {
                 self.dismissals = view.dismissals;
             }
-            self.is_dismissed = view.dismissals != self.dismissals;
+            self.is_dismissed = view.dismissals != self.dismissals
+                || self.follows_discovery && view.own != Availability::Serving;
         }
         self.is_dismissed.then(|| self.availability())
     }
@@ -87,12 +104,23 @@ impl Sentinel {
 
     /// The other members that serve, as far as this client can tell them from this one.
     fn others(&self) -> Vec<Instance> {
+        self.others_at(ClientRoute::primary_at)
+    }
+
+    fn other_sentinels(&self) -> Vec<Instance> {
+        self.others_at(ClientRoute::sentinel_at)
+    }
+
+    fn others_at(
+        &self,
+        port: fn(&ClientRoute, &RedisAddresses) -> Option<Endpoint>,
+    ) -> Vec<Instance> {
         let Some(changes) = &self.changes else {
             return Vec::new();
         };
         let instance = |(id, addresses): &(u64, RedisAddresses)| {
-            let address = self.route.address_of(addresses)?;
-            (address != self.route.own).then_some(Instance { id: *id, address })
+            let address = port(&self.route, addresses)?;
+            Some(Instance { id: *id, address })
         };
         changes
             .borrow()
@@ -131,7 +159,7 @@ impl Sentinel {
         };
         match lower.as_slice() {
             b"get-master-addr-by-name" | b"get-primary-addr-by-name" => {
-                let is_ours = name()? == SERVICE_NAME.as_bytes();
+                let is_ours = name()? == self.service_name.as_bytes();
                 match self.primary().filter(|_| is_ours) {
                     Some(Instance { address, .. }) => {
                         replies.array(2);
@@ -149,15 +177,15 @@ impl Sentinel {
                     .for_each(|it| self.describe_primary(it, replies));
             }
             b"master" | b"primary" => {
-                check_name(name()?)?;
+                self.check_name(name()?)?;
                 let primary = self.primary().ok_or(
                     "ERR No such master with that name: this member does not serve at present; ask another one",
                 )?;
                 self.describe_primary(&primary, replies);
             }
             b"sentinels" => {
-                check_name(name()?)?;
-                let others = self.others();
+                self.check_name(name()?)?;
+                let others = self.other_sentinels();
                 replies.array(others.len());
                 for other in others {
                     describe(&other, &run_id(other.id), "sentinel", &[], replies);
@@ -165,7 +193,7 @@ impl Sentinel {
             }
             // The other members are no read-only copies.
             b"replicas" | b"slaves" => {
-                check_name(name()?)?;
+                self.check_name(name()?)?;
                 replies.array(0);
             }
             _ => return Err(commands::unknown_subcommand(subcommand, "SENTINEL")),
@@ -178,15 +206,48 @@ impl Sentinel {
             ("role-reported", "master"),
             ("config-epoch", "0"),
             ("num-slaves", "0"),
-            ("num-other-sentinels", &self.others().len().to_string()),
+            (
+                "num-other-sentinels",
+                &self.other_sentinels().len().to_string(),
+            ),
             ("quorum", "1"),
         ];
-        describe(primary, SERVICE_NAME, "master", &fields, replies);
+        describe(primary, &self.service_name, "master", &fields, replies);
+    }
+
+    fn check_name(&self, name: &[u8]) -> Result<(), Error> {
+        let own = &self.service_name;
+        if name == own.as_bytes() {
+            return Ok(());
+        }
+        Err(format!(
+            "ERR No such master with that name: by --sentinel-name, the service's name is {own}"
+        )
+        .into())
+    }
+
+    /// The service as `INFO` shows it on the sentinel port. `None` on the Redis port.
+    pub(super) fn info_line(&self) -> Option<String> {
+        if !self.route.is_at_sentinel() {
+            return None;
+        }
+        let (status, address) = match self.primary() {
+            Some(primary) => ("ok", primary.address),
+            None => ("sdown", self.route.own.clone()),
+        };
+        let sentinels = 1 + self.other_sentinels().len();
+        Some(format!(
+            "name={},status={status},address={address},slaves=0,sentinels={sentinels}",
+            self.service_name
+        ))
     }
 
     /// Answers `ROLE`. Libraries leave a server that calls itself a replica, here one without a primary.
     pub(super) fn role(&self, replies: &mut Replies<'_>) {
-        if self.availability() == Availability::Serving {
+        if self.route.is_at_sentinel() {
+            replies.raw(b"*2\r\n$8\r\nsentinel\r\n*1\r\n");
+            replies.text(self.service_name.as_bytes());
+        } else if self.availability() == Availability::Serving {
             replies.raw(b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n");
         } else {
             replies.raw(b"*5\r\n$5\r\nslave\r\n$1\r\n?\r\n:0\r\n$7\r\nconnect\r\n:-1\r\n");
@@ -232,20 +293,13 @@ impl Sentinel {
         let others = self.others();
         for Instance { address: old, .. } in self.known.iter().filter(|it| !others.contains(it)) {
             let message = format!(
-                "{SERVICE_NAME} {} {} {} {}",
-                old.host, old.port, new.host, new.port
+                "{} {} {} {} {}",
+                self.service_name, old.host, old.port, new.host, new.port
             );
             self.subscriptions.publish_switch(&message, replies);
         }
         self.known = others;
     }
-}
-
-fn check_name(name: &[u8]) -> Result<(), Error> {
-    if name == SERVICE_NAME.as_bytes() {
-        return Ok(());
-    }
-    Err(format!("ERR No such master with that name: the service's name is {SERVICE_NAME}").into())
 }
 
 fn run_id(id: u64) -> String {
@@ -289,7 +343,7 @@ mod tests {
         view.own = Availability::Serving;
         view.others = vec![other(2), other(3)];
         let (member, changes) = watch::channel(view);
-        let mut sentinel = Sentinel::new(Some(changes));
+        let mut sentinel = Sentinel::new("batchkv".into(), Some(changes), false);
         sentinel.route.own = Endpoint::parse("kv1:6379").unwrap();
         (sentinel, member)
     }
@@ -347,7 +401,7 @@ mod tests {
     fn only_earlier_connections_are_dismissed_and_only_while_the_member_does_not_serve() {
         let (mut earlier, member) = connect();
         member.send_modify(|view| (view.own, view.dismissals) = (Availability::Draining, 1));
-        let mut later = Sentinel::new(Some(member.subscribe()));
+        let mut later = Sentinel::new("batchkv".into(), Some(member.subscribe()), true);
         assert_eq!(earlier.dismissal(), Some(Availability::Draining));
         assert_eq!(later.dismissal(), None);
         member.send_modify(|view| view.own = Availability::Serving);

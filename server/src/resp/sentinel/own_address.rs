@@ -6,14 +6,13 @@
 //! 2. the host of a member's `--advertise`, unless the Redis port listens on another interface
 //! 3. the name that the client has sent in its TLS handshake
 //! 4. the IP address at which the client has arrived
+//!
+//! The sentinel port follows the same rules with its own flags.
 
 use std::fmt;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use batchkv_protocol::availability::RedisAddresses;
-
-use crate::net::listeners::{Listeners, ProtocolKind};
 
 /// A host and a port. An IPv6 address has no brackets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,99 +40,143 @@ impl fmt::Display for Endpoint {
 /// The way by which a client has come.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct ClientRoute {
+    /// This server's Redis port.
     pub(super) own: Endpoint,
+    /// Its sentinel port, if the client has come there.
+    own_sentinel: Option<Endpoint>,
     is_external: bool,
     /// The port on which the server has accepted it.
     pub(in crate::resp) local_port: Option<u16>,
 }
 
 impl ClientRoute {
-    /// Another member's address for this client.
-    pub(super) fn address_of(&self, addresses: &RedisAddresses) -> Option<Endpoint> {
-        Endpoint::parse(if self.is_external {
-            &addresses.external
-        } else {
-            &addresses.internal
-        })
+    pub(in crate::resp) fn is_at_sentinel(&self) -> bool {
+        self.own_sentinel.is_some()
+    }
+
+    /// Another member's Redis port. `None` if this client could not tell it from this server's.
+    pub(super) fn primary_at(&self, member: &RedisAddresses) -> Option<Endpoint> {
+        self.choose(&member.internal, &member.external)
+            .filter(|it| *it != self.own)
+    }
+
+    /// Likewise its port of the kind at which the client has arrived.
+    pub(super) fn sentinel_at(&self, member: &RedisAddresses) -> Option<Endpoint> {
+        let Some(own) = &self.own_sentinel else {
+            return self.primary_at(member);
+        };
+        let (internal, external) = member.sentinel.as_ref()?;
+        self.choose(internal, external).filter(|it| it != own)
+    }
+
+    fn choose(&self, internal: &str, external: &str) -> Option<Endpoint> {
+        Endpoint::parse(if self.is_external { external } else { internal })
     }
 }
 
-/// A server's ports for Redis' clients.
+/// A server's ports for Redis' clients. Their numbers differ.
 #[derive(Debug, Clone)]
 pub(crate) struct RedisPorts {
-    native_ip: IpAddr,
-    bound: SocketAddr,
-    external_port: Option<u16>,
-    advertised: Option<Endpoint>,
-    member_host: Option<String>,
+    pub(crate) data: PortPair,
+    pub(crate) sentinel: Option<PortPair>,
 }
 
 impl RedisPorts {
-    /// `None` if there is no such port.
-    pub(crate) fn of(listeners: &Listeners) -> io::Result<Option<Self>> {
-        let sockets = listeners
-            .sockets
-            .iter()
-            .filter(|(kind, _)| *kind == ProtocolKind::Resp);
-        let bound: Vec<_> = sockets
-            .map(|(_, socket)| socket.local_addr())
-            .collect::<io::Result<_>>()?;
-        let (Some(first), Some(last)) = (bound.first(), bound.last()) else {
-            return Ok(None);
-        };
-        let mut advertised = listeners.redis_address.as_deref().and_then(Endpoint::parse);
-        if let Some(Endpoint { port: port @ 0, .. }) = &mut advertised {
-            *port = last.port();
-        }
-        let member = listeners
-            .member_address
-            .as_deref()
-            .and_then(Endpoint::parse);
-        Ok(Some(Self {
-            native_ip: listeners.native().local_addr()?.ip(),
-            bound: *first,
-            external_port: bound.get(1).map(SocketAddr::port),
-            advertised,
-            member_host: member.map(|it| it.host),
-        }))
-    }
-
     /// `local` is the connection's own address.
     pub(in crate::resp) fn route(&self, local: SocketAddr, tls_name: Option<&str>) -> ClientRoute {
-        let is_external = self.external_port.is_none_or(|port| port == local.port());
-        let is_beside_native =
-            self.bound.ip().is_unspecified() || self.bound.ip() == self.native_ip;
-        let name = self
-            .member_host
-            .as_deref()
-            .filter(|_| is_beside_native)
-            .or(tls_name);
-        let derived = Endpoint {
-            host: name.map_or_else(|| local.ip().to_canonical().to_string(), str::to_owned),
-            port: local.port(),
+        let sentinel = self.sentinel.as_ref().filter(|it| it.has(local.port()));
+        let is_external = match sentinel {
+            Some(ports) => ports.advertised.is_some() && ports.external.port() == local.port(),
+            None => self.data.external.port() == local.port(),
         };
+        let name = |ports: &PortPair| ports.name(is_external, local.ip(), tls_name);
         ClientRoute {
-            own: self
-                .advertised
-                .clone()
-                .filter(|_| is_external)
-                .unwrap_or(derived),
+            own: name(&self.data),
+            own_sentinel: sentinel.map(name),
             is_external,
             local_port: Some(local.port()),
         }
     }
 
-    /// The addresses that other members name. Without a better one, clients arrive where those do.
-    pub(crate) fn addresses(&self) -> RedisAddresses {
-        let is_wildcard = self.bound.ip().is_unspecified();
-        let ip = if is_wildcard {
-            self.native_ip
+    /// The addresses that other members name.
+    pub(in crate::resp) fn addresses(&self) -> RedisAddresses {
+        let (internal, external) = self.data.names();
+        let mut addresses = RedisAddresses::new(internal, external);
+        addresses.sentinel = self.sentinel.as_ref().map(PortPair::names);
+        addresses
+    }
+}
+
+/// The listener for clients in the members' network, and the one for clients of a published port. One listener may be both.
+#[derive(Debug, Clone)]
+pub(crate) struct PortPair {
+    internal: SocketAddr,
+    external: SocketAddr,
+    advertised: Option<Endpoint>,
+    native_ip: IpAddr,
+    /// The host of `--advertise`, if it leads to these listeners.
+    member_host: Option<String>,
+}
+
+impl PortPair {
+    /// `None` if nothing is bound. `member` is the member's `--advertise`.
+    pub(crate) fn new(
+        bound: &[SocketAddr],
+        advertised: Option<&str>,
+        native_ip: IpAddr,
+        member: Option<&str>,
+    ) -> Option<Self> {
+        let internal = *bound.first()?;
+        let external = bound.get(1).copied().unwrap_or(internal);
+        let mut advertised = advertised.and_then(Endpoint::parse);
+        if let Some(Endpoint { port: port @ 0, .. }) = &mut advertised {
+            *port = external.port();
+        }
+        let is_beside_native = internal.ip().is_unspecified() || internal.ip() == native_ip;
+        let member = member
+            .filter(|_| is_beside_native)
+            .and_then(Endpoint::parse);
+        Some(Self {
+            internal,
+            external,
+            advertised,
+            native_ip,
+            member_host: member.map(|it| it.host),
+        })
+    }
+
+    fn has(&self, port: u16) -> bool {
+        port == self.internal.port() || port == self.external.port()
+    }
+
+    /// The address for a client that has reached this machine at `arrival`.
+    fn name(&self, is_external: bool, arrival: IpAddr, tls_name: Option<&str>) -> Endpoint {
+        let bound = if is_external {
+            self.external
         } else {
-            self.bound.ip()
+            self.internal
         };
-        let at = |port| self.route(SocketAddr::new(ip, port), None).own.to_string();
-        let port = self.bound.port();
-        RedisAddresses::new(at(port), at(self.external_port.unwrap_or(port)))
+        if let Some(advertised) = &self.advertised
+            && bound == self.external
+        {
+            return advertised.clone();
+        }
+        let ip = if bound.ip().is_unspecified() {
+            arrival
+        } else {
+            bound.ip()
+        };
+        let name = self.member_host.as_deref().or(tls_name);
+        Endpoint {
+            host: name.map_or_else(|| ip.to_canonical().to_string(), str::to_owned),
+            port: bound.port(),
+        }
+    }
+
+    /// The internal and the external address. Without a better one, clients arrive where the other members do.
+    fn names(&self) -> (String, String) {
+        let name = |is_external| self.name(is_external, self.native_ip, None).to_string();
+        (name(false), name(true))
     }
 }
 
@@ -142,12 +185,16 @@ mod tests {
     use super::*;
 
     fn ports(native_ip: &str, bound: &str, member_host: Option<&str>) -> RedisPorts {
+        let member = member_host.map(|host| format!("{host}:8080"));
+        let data = PortPair::new(
+            &[bound.parse().unwrap()],
+            None,
+            native_ip.parse().unwrap(),
+            member.as_deref(),
+        );
         RedisPorts {
-            native_ip: native_ip.parse().unwrap(),
-            bound: bound.parse().unwrap(),
-            external_port: None,
-            advertised: None,
-            member_host: member_host.map(str::to_owned),
+            data: data.unwrap(),
+            sentinel: None,
         }
     }
 
@@ -181,12 +228,47 @@ mod tests {
     #[test]
     fn a_published_port_has_its_own_address() {
         let mut container = ports("0.0.0.0", "0.0.0.0:6379", Some("kv2"));
-        container.advertised = Endpoint::parse("127.0.0.1:7002");
+        container.data.advertised = Endpoint::parse("127.0.0.1:7002");
         assert_eq!(named(&container, "10.0.0.2:6379", None), "127.0.0.1:7002");
-        container.external_port = Some(6380);
+        container.data.external.set_port(6380);
         assert_eq!(named(&container, "10.0.0.2:6379", None), "kv2:6379");
         assert_eq!(named(&container, "10.0.0.2:6380", None), "127.0.0.1:7002");
         let both = RedisAddresses::new("kv2:6379".into(), "127.0.0.1:7002".into());
         assert_eq!(container.addresses(), both);
+    }
+
+    #[test]
+    fn a_sentinel_port_names_the_ports_of_its_own_side() {
+        let container = |id: u16| {
+            let pair = |port: u16, published: u16| {
+                let bound = [port, port + 1].map(|port| SocketAddr::from(([0; 4], port)));
+                let advertised = format!("localhost:{}", published + id);
+                PortPair::new(
+                    &bound,
+                    Some(&advertised),
+                    bound[0].ip(),
+                    Some(&format!("kv{id}:8080")),
+                )
+            };
+            RedisPorts {
+                data: pair(6379, 7000).unwrap(),
+                sentinel: pair(26379, 27000),
+            }
+        };
+        let mut other = container(2).addresses();
+        let route = |port| container(1).route(SocketAddr::from(([10, 0, 0, 1], port)), None);
+        for (port, expected) in [
+            (6379, "kv1:6379 kv2:6379 kv2:6379"),
+            (6380, "localhost:7001 localhost:7002 localhost:7002"),
+            (26379, "kv1:6379 kv2:6379 kv2:26379"),
+            (26380, "localhost:7001 localhost:7002 localhost:27002"),
+        ] {
+            let route = route(port);
+            let primary = route.primary_at(&other).unwrap();
+            let sentinel = route.sentinel_at(&other).unwrap();
+            assert_eq!(format!("{} {primary} {sentinel}", route.own), expected);
+        }
+        other.sentinel = None;
+        assert_eq!(route(26379).sentinel_at(&other), None);
     }
 }

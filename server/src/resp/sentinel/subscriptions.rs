@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::resp::commands::SubscriptionKind;
 use crate::resp::glob;
 use crate::resp::replies::{Error, Replies};
 
@@ -9,12 +10,6 @@ use crate::resp::replies::{Error, Replies};
 const SWITCH: &[u8] = b"+switch-master";
 const SUBSCRIPTIONS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 128;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::resp) enum SubscriptionKind {
-    Channel,
-    Pattern,
-}
 
 impl SubscriptionKind {
     /// The start of its commands' names.

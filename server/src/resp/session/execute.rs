@@ -28,6 +28,9 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     /// Checks that the client may now send this command with `count` words.
     #[inline]
     pub(super) fn admit(&self, command: &Command, count: usize) -> Result<(), Error> {
+        if self.client.is_at_sentinel && !command.is_for_sentinels() {
+            return Err(format!("ERR unknown command '{}' on the sentinel port: send it to the port of --resp-listen", command.name).into());
+        }
         if !command.takes(count) {
             return Err(commands::wrong_count(command.name));
         }
@@ -192,6 +195,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                 self.start(async move { search.scan(&server.cursors, cursor, count).await });
             }
             Job::Info => self.info(executor, arguments),
+            Job::Wait => self.wait(arguments, replies)?,
             Job::Config | Job::Sentinel | Job::Role | Job::Subscribe(_) | Job::Unsubscribe(_) => {
                 self.describe_server(executor, job, arguments, replies)?;
             }

@@ -104,6 +104,11 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         let command = name.within(held).and_then(Command::named);
         let admitted = command.map(|command| self.admit(command, count).map(|()| command));
         if let Some(Ok(command)) = admitted
+            && let Some(step) = self.ask_members(context, command.job, &held[begin..], count)?
+        {
+            return Ok(step);
+        }
+        if let Some(Ok(command)) = admitted
             && let Some(state) = self.piecewise(command, count - 1)
         {
             if matches!(state, InputState::Arguments(_)) && !self.jobs.is_empty() {

@@ -6,16 +6,19 @@ use batchkv_protocol::availability::Availability;
 
 use super::{Phase, Session, SessionEnd};
 use crate::dyn_executor::DynExecutor;
+use crate::executor::member_api::MemberApi;
 use crate::resp::client_counters::ClientTotals;
 use crate::resp::commands::Job;
 use crate::resp::info::{self, Figures, Settings};
 use crate::resp::replies::{Error, Replies, SYNTAX};
+use crate::resp::sentinel::Discovery;
+use crate::resp::{parse, strings};
 
 impl<X: DynExecutor + ?Sized> Session<X> {
     /// Answers `INFO`. It may wait for a new count of the records.
     pub(super) fn info(&mut self, executor: &X, arguments: &[&[u8]]) {
         let (mut sections, now) = self.info_sections(executor, arguments);
-        let has_keyspace = info::is_asked("keyspace", arguments);
+        let has_keyspace = info::is_asked("keyspace", arguments) && !self.client.is_at_sentinel;
         let dispatcher = Arc::clone(&self.dispatcher);
         self.start(async move {
             if has_keyspace && let Some(keyspace) = dispatcher.keyspace().await {
@@ -60,6 +63,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             expired: self.dispatcher.expired(),
             evicted: self.dispatcher.evicted(),
             availability: self.sentinel.availability(),
+            service: self.sentinel.info_line(),
         };
         (info::sections(arguments, &figures), executor.now(None))
     }
@@ -87,10 +91,16 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                 info::config(subcommand, rest, &self.settings(executor), replies)?;
             }
             (Job::Sentinel, [subcommand, rest @ ..]) => {
-                if let Some(member) = executor.member() {
-                    member.note_failover_client();
-                }
                 self.sentinel.command(subcommand, rest, replies)?;
+                if self.client.is_at_sentinel || rest == [self.sentinel.service_name.as_bytes()] {
+                    if let Some(member) = executor.member() {
+                        member.note_failover_client();
+                    }
+                } else if rest.is_empty() {
+                    self.discovery = Discovery::Perhaps {
+                        frames: self.frames + 1,
+                    };
+                }
             }
             (Job::Role, _) => self.sentinel.role(replies),
             (Job::Subscribe(kind), _) => self.sentinel.subscribe(kind, arguments, replies)?,
@@ -103,6 +113,22 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             }
             _ => return Err(SYNTAX.into()),
         }
+        Ok(())
+    }
+
+    /// Answers `WAIT` at once, with the replicas that every acknowledged write has reached beside its leader.
+    pub(super) fn wait(&self, arguments: &[&[u8]], replies: &mut Replies<'_>) -> Result<(), Error> {
+        strings::integer(arguments[0])?;
+        let timeout =
+            parse::integer(arguments[1]).ok_or("ERR timeout is not an integer or out of range")?;
+        if timeout < 0 {
+            return Err("ERR timeout is negative".into());
+        }
+        replies.integer(
+            self.dispatcher
+                .member()
+                .map_or(0, MemberApi::acknowledging_followers),
+        );
         Ok(())
     }
 
@@ -130,6 +156,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     #[inline]
     pub(super) fn follow_cluster(&mut self, replies: &mut Replies<'_>) {
         let dismissal = self.sentinel.dismissal();
+        self.discovery.pause(self.frames, &self.server.discoveries);
         if self.sentinel.is_subscribed() {
             self.sentinel.publish(replies);
         }

@@ -30,7 +30,8 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             _ => return None,
         };
         let has_queue = self.transaction.is_some() || !self.jobs.is_empty();
-        if input.held().is_empty() || has_queue || self.client.is_database_refused {
+        let lacks_records = self.client.is_database_refused || self.client.is_at_sentinel;
+        if input.held().is_empty() || has_queue || lacks_records {
             return None;
         }
         MEMORY.with_borrow_mut(|memory| {

@@ -1,7 +1,7 @@
 //! Sentinels, which watch primaries and name them: <https://redis.io/docs/latest/develop/reference/sentinel-clients/>.
 
 use super::optional::{INFO_SENTINEL, ask_optional};
-use super::value::ask;
+use super::value::{Value, ask};
 use crate::store::{Fault, StoreStream};
 
 /// The address of the primary that this server watches under a name; `None` if it is no sentinel. The name may be left out if
@@ -13,6 +13,8 @@ pub(super) async fn primary(
     let info = ask_optional(store, INFO_SENTINEL, &[]).await?;
     let watched = watched(info.text());
     let name = match (name, &watched[..]) {
+        // The Redis port of batchkv answers as a sentinel, but `INFO` does not say so. A database would have a number.
+        (Some(name), []) if name.parse::<i64>().is_err() => name,
         (_, []) => return Ok(None),
         (Some(name), names) if names.contains(&name) => name,
         (None, [only]) => only,
@@ -27,6 +29,7 @@ pub(super) async fn primary(
     let told = ask(store, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]).await?;
     match told.items() {
         [host, port] => Ok(Some(format!("{}:{}", host.text(), port.text()))),
+        _ if watched.is_empty() && matches!(told, Value::Error(_)) => Ok(None),
         _ => Err(Fault::new(format!(
             "its sentinels know no primary of {name}"
         ))),

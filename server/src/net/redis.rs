@@ -1,0 +1,140 @@
+//! Connects `resp` with the listeners and with each connection's socket.
+
+use std::io;
+use std::sync::Arc;
+
+use batchkv_protocol::Counters;
+use batchkv_security::{PeerAccess, SecureStream};
+use tokio::net::TcpStream;
+
+use crate::buffers::OutputBuffers;
+use crate::config::Config;
+use crate::dyn_executor::DynExecutor;
+use crate::executor::member_api::MemberApi;
+use crate::native::session::{Progress, WindowBuffer};
+use crate::net::connection::ThreadContext;
+use crate::net::connection::protocol::Protocol;
+use crate::net::listeners::{Listeners, PortKind};
+use crate::resp::{Bytes, PortPair, RedisPorts, ServerState, Session, error_line};
+
+pub(crate) fn server_state(
+    config: &Config,
+    listeners: &Listeners,
+    member: Option<&dyn MemberApi>,
+) -> io::Result<Arc<ServerState>> {
+    let mut state = ServerState::new(config, ports(listeners)?, member);
+    state.has_single_key_transactions = listeners.has_single_key_transactions;
+    if let Some(name) = &listeners.sentinel_name {
+        state.service_name = name.as_str().into();
+    }
+    Ok(Arc::new(state))
+}
+
+/// `None` if the server has no Redis port.
+fn ports(listeners: &Listeners) -> io::Result<Option<RedisPorts>> {
+    let native_ip = listeners.native().local_addr()?.ip();
+    let pair = |wanted, advertised| {
+        let sockets = listeners.sockets.iter().filter(|(kind, _)| *kind == wanted);
+        let bound = sockets
+            .map(|(_, socket)| socket.local_addr())
+            .collect::<io::Result<Vec<_>>>()?;
+        io::Result::Ok(PortPair::new(
+            &bound,
+            advertised,
+            native_ip,
+            listeners.member_address.as_deref(),
+        ))
+    };
+    let data = pair(PortKind::Resp, listeners.redis_address.as_deref())?;
+    let sentinel = pair(PortKind::Sentinel, listeners.sentinel_address.as_deref())?;
+    if data.is_none() && sentinel.is_some() {
+        let reason =
+            "a sentinel port has no Redis port to name: add a listener for ProtocolKind::Resp";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+    }
+    Ok(data.map(|data| RedisPorts { data, sentinel }))
+}
+
+impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X> {
+    type Input = Bytes;
+    type Output = Bytes;
+    const REQUEST: &'static str = "command";
+    const IS_PIPELINED: bool = true;
+
+    fn new(context: &ThreadContext<X>) -> Self {
+        let server = Arc::clone(&context.redis_state);
+        let mut session = Self::on_thread(context.dispatcher.clone(), server, context.thread);
+        session.identity = Some(context.identity.clone());
+        session
+    }
+
+    fn has_pending(&self) -> bool {
+        self.has_pending()
+    }
+
+    fn ruled_out(&self) -> u64 {
+        self.ruled_out()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes()
+    }
+
+    fn completed(&self) -> impl Future<Output = ()> + use<X> {
+        self.completed()
+    }
+
+    fn let_in(&mut self, peer: PeerAccess) {
+        self.let_in(peer);
+    }
+
+    fn connected(&mut self, stream: &SecureStream<TcpStream>) {
+        // A socket without an address is closed already.
+        if let Ok(local) = stream.socket().local_addr() {
+            self.arrived_at(local, stream.requested_name());
+        }
+    }
+
+    fn is_denied(&self) -> bool {
+        self.is_denied()
+    }
+
+    fn buffers(context: &ThreadContext<X>) -> &OutputBuffers<Bytes> {
+        &context.redis_buffers
+    }
+
+    fn write_error(text: &str, out: &mut Bytes) {
+        out.push(&error_line(text));
+    }
+
+    fn advance(
+        &mut self,
+        executor: &X,
+        scratch: &mut WindowBuffer,
+        input: &mut Bytes,
+        out: &mut Bytes,
+        bytes: usize,
+    ) -> Progress {
+        self.advance(executor, scratch, input, out, bytes)
+    }
+
+    fn counters(&self) -> Counters {
+        self.counters()
+    }
+
+    fn frames(&self) -> u64 {
+        self.frames()
+    }
+
+    fn is_mid_frame(&self) -> bool {
+        self.is_mid_command()
+    }
+
+    fn has_quit(&self) -> bool {
+        self.has_quit()
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        !self.is_stranger()
+    }
+}

@@ -1,0 +1,53 @@
+//! Lets a command about scripts wait for the other members of a cluster.
+
+use std::sync::Arc;
+
+use super::{AdvanceContext, Session, Step};
+use crate::dispatch::Drained;
+use crate::dyn_executor::DynExecutor;
+use crate::resp::commands::{Job, Words};
+use crate::resp::parse::Fault;
+use crate::resp::script_sharing::{self, Question};
+
+impl<X: DynExecutor + ?Sized> Session<X> {
+    /// `held` begins with the `count` words of an admitted command. Returns `None` if the command may now be executed.
+    /// Otherwise it stays in the input, and is read again.
+    pub(super) fn ask_members(
+        &mut self,
+        context: &mut AdvanceContext<'_, '_, X>,
+        job: Job,
+        held: &[u8],
+        count: usize,
+    ) -> Result<Option<Step>, Fault> {
+        let needed_words = match job {
+            Job::EvalSha => 2,
+            Job::Script => count,
+            _ => return Ok(None),
+        };
+        if self.dispatcher.member().is_none() || std::mem::take(&mut self.has_asked_members) {
+            return Ok(None);
+        }
+        let Some(words) = &Words::read(held, 0, needed_words)? else {
+            return Ok(Some(Step::Starved));
+        };
+        let questions = script_sharing::questions(&self.server.scripts, job, words.arguments());
+        // A transaction may still be discarded.
+        let is_early = self.transaction.is_some() && questions == [Question::Flush];
+        if questions.is_empty() || words.is_cut || is_early {
+            return Ok(None);
+        }
+        if self.drain(context) != Drained::All {
+            return Ok(Some(Step::Blocked));
+        }
+        self.has_asked_members = true;
+        let dispatcher = Arc::clone(&self.dispatcher);
+        let scripts = Arc::clone(&self.server.scripts);
+        self.start(async move {
+            if let Some(member) = dispatcher.member() {
+                script_sharing::ask(member, &scripts, questions).await;
+            }
+            Ok(Vec::new())
+        });
+        Ok(Some(Step::Done))
+    }
+}
