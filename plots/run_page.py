@@ -144,9 +144,11 @@ def _loop(summary: dict) -> str:
     flags = summary["flags"]
     if flags.get("rate"):
         return f"The offered rate was {ops_text(float(flags['rate']))} ops/s."
+    tasks = flags.get("tasks", "?")
+    waiting = "1 task waits" if str(tasks) == "1" else f"{tasks} tasks wait"
     return (
-        f"The loop is closed: {flags.get('tasks', '?')} tasks with {flags.get('batch-size', '?')} "
-        "operations per request wait for their answers, so more load means higher latency."
+        f"The loop is closed: {waiting} for the answers to requests of up to {flags.get('batch-size', '?')} "
+        "operations, so more load means higher latency."
     )
 
 

@@ -11,12 +11,14 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from documents import fenced_block
 from source_trees import packages
 from support import CHECKOUT
 
 PAGES = sorted((CHECKOUT / "docs").glob("*.md"))
 DOCUMENTS = (*(CHECKOUT / name for name in ("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "bench/RESULTS.md")), *PAGES)
 LINE_CHARACTERS_MAX = 140
+PICTURE_BYTES_MAX = 80_000
 # Directories that programs create.
 MADE = (".cache", ".venv", "build", "dist", "logs", "studies", "target")
 SOURCE_PATH = re.compile(r"/(src|tests)/|\.(rs|py|sh)$")
@@ -95,6 +97,17 @@ def test_the_architecture_has_each_crate_with_its_dependencies() -> None:
         folder = Path(package["manifest_path"]).parent.relative_to(CHECKOUT)
         found[str(folder)] = {it["name"].removeprefix("batchkv-"): it["optional"] for it in own}
     assert listed == found
+
+
+def test_the_whole_rust_program_is_one_that_cargo_compiles() -> None:
+    example = (CHECKOUT / "client/examples/first_steps.rs").read_text(encoding="utf-8")
+    assert example.endswith(fenced_block("docs/client-library.md", "rust", "fn main"))
+
+
+@each_document
+def test_pictures_are_small(document: Path) -> None:
+    pictures = re.findall(r"!\[.*\]\((.*)\)", document.read_text(encoding="utf-8"))
+    assert [name for name in pictures if (document.parent / name).stat().st_size > PICTURE_BYTES_MAX] == []
 
 
 def test_readme_lists_every_page() -> None:

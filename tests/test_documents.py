@@ -7,6 +7,7 @@ test_readme.py has README's runs and studies, which keep their default load.
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import subprocess
@@ -16,7 +17,7 @@ from pathlib import Path
 from threading import Timer
 
 import pytest
-from documents import BY_HAND, DOCUMENTS, commands, readme_runs
+from documents import BY_HAND, DOCUMENTS, commands, fenced_block, readme_runs
 from source_trees import packages
 from support import BY_COUNT, CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
@@ -94,7 +95,7 @@ def cluster_as_root(command: str, tmp_path: Path) -> None:
 def study(command: str, tmp_path: Path) -> None:
     """The plan of a study: the program parses all flags and executes no run."""
     words = shlex.split(with_example(command))[1:]
-    (tmp_path / "study.toml").write_text("[axes]\ntasks = [1, 2]\n")
+    (tmp_path / "study.toml").write_text(configurations()["study.toml"])
     (tmp_path / "nodes").write_text("a\nb\n")
     if words[0] in ("report", "--help"):
         run("./run-study.sh", *words, "--studies", tmp_path, code=int(words[0] == "report"))
@@ -155,6 +156,7 @@ def ignored(_command: str, _tmp_path: Path) -> None:
 # The function that executes each command: the longest matching prefix decides.
 KNOWN = {
     "cargo add": crate,
+    "cargo add tokio": ignored,
     "cargo install --locked": ignored,  # tests/test_crates.py
     **dict.fromkeys(("pip install git+URL", "batchkv --version", "batchkv report logs/latest"), ignored),  # tests/test_package.py
     "batchkv example": ignored,  # tests/test_package.py
@@ -261,6 +263,14 @@ def test_a_page_by_hand(name: str, tmp_path: Path) -> None:
                 assert said == stored.get(key, said)
 
 
+@pytest.mark.full
+def test_three_members_on_one_machine(tmp_path: Path) -> None:
+    ports = local_ports(3)
+    lines = re.sub(r":808(\d)", lambda found: f":{ports[int(found[1]) - 1]}", fenced_block("docs/cluster.md", "sh"))
+    script = f"set -e\ntrap 'kill -KILL $(jobs -pr)' EXIT\n{lines}"
+    assert "apple" in run("env", f"PATH={PROGRAMS}:{os.environ['PATH']}", "bash", "-c", script, cwd=tmp_path)
+
+
 def _here(words: list[str], ports: list[int], tmp_path: Path) -> list[str]:
     """A line of the documents with this machine's programs and addresses, and small values."""
     flag = "--listen" if "server" in words[0] else "--hosts"
@@ -345,7 +355,7 @@ def configurations() -> dict[str, str]:
 
 def test_configuration_files_are_valid(tmp_path: Path) -> None:
     found = configurations()
-    assert sorted(found) == ["run.toml", "server.toml"]
+    assert sorted(found) == ["run.toml", "server.toml", "study.toml"]
     for name, text in found.items():
         (tmp_path / name).write_text(text)
     # This machine may have a public address.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,7 @@ def test_the_first_builds_and_runs(tmp_path: Path) -> None:
     environment = {name: value for name, value in os.environ.items() if not OF_TESTS.fullmatch(name)}
     compiled = []
     for command, servers in zip(readme_runs(), (1, 3)):
-        said = output_of(*command.split(), "--local", cwd=tree, env=environment)
+        said = output_of(*shlex.split(command), "--local", cwd=tree, env=environment)
         files = tree / "logs/latest"
         assert len(read_json(files / "summary.json")["per_server"]) == servers
         check_course_lines(said, files)

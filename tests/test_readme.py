@@ -9,9 +9,11 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
+from pathlib import Path
 
 import pytest
 from documents import commands, readme_commands, readme_runs
+from test_own_store import example
 from user_shell import FEW_RECORDS, UserShell, check_course_lines, check_grid, check_report, check_summary, read_json
 
 from bench.launcher.study import arguments
@@ -27,9 +29,13 @@ def test_each_command_has_a_test() -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("command", [pytest.param(it, marks=[pytest.mark.loaded_cluster] if "--replicas" in it else []) for it in readme_runs()])
-def test_a_command_works_with_its_defaults(command: str, shell: UserShell) -> None:
+def test_a_command_works_with_its_defaults(command: str, shell: UserShell, tmp_path: Path) -> None:
     if command.startswith("sudo ") and (os.geteuid() != 0 or not shutil.which("tc")):
         pytest.skip("needs root and iproute2")
+    if "mine.toml" in command:
+        if not shutil.which("go"):
+            pytest.skip("needs go")
+        command = command.replace("mine.toml", example(tmp_path))
     script, *words = shlex.split(command.removeprefix("sudo "))
     if script == "./run-cluster.sh":
         run_cluster(shell, words)
@@ -41,7 +47,10 @@ def run_cluster(shell: UserShell, words: list[str]) -> None:
     if "--replicas" in words:
         # The default load grows with the partitions. With all 16 it is too much for unoptimised programs.
         words = [*words, "--partitions", "2"]
-    output = shell.run("./run-cluster.sh", *words, "--secs", 3, "--warmup-secs", 1, *FEW_RECORDS, "--local", "--logs", shell.logs)
+    if "--rate" in words:
+        words = [*words, "--rate", "1000", "--in-flight", "10000"]
+    secs = 12 if "--event" in words else 3
+    output = shell.run("./run-cluster.sh", *words, "--secs", secs, "--warmup-secs", 1, *FEW_RECORDS, "--local", "--logs", shell.logs)
     files = shell.logs / "latest"
     check_summary(read_json(files / "summary.json"))
     check_course_lines(output, files)

@@ -50,7 +50,7 @@ class Peer:
         """The next reply, as it is on the wire; empty at the end of the stream."""
         line = self._replies.readline()
         kind, rest = line[:1], line[1:-2]
-        if kind == b"$" and rest != b"-1":
+        if kind in (b"$", b"=") and rest != b"-1":
             return line + self._replies.read(int(rest) + 2)
         items = {b"*": 1, b"~": 1, b"%": 2}.get(kind, 0) * int(rest if kind in b"*~%" and kind else 0)
         return line + b"".join(self.reply() for _ in range(items))

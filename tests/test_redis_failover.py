@@ -78,7 +78,7 @@ class Cluster:
             files = {"tls-cert": f"{name}.pem", "tls-key": f"{name}.key", "tls-ca": "ca.pem", "auth-file": "users"}
             flags = [f"--{flag}={keys / file}" for flag, file in files.items()]
             flags += ["--cluster", "--join=kv1:8080,kv2:8080,kv3:8080", f"--advertise={name}:8080", "--partitions=4"]
-            flags += ["--listen=0.0.0.0:8080", "--resp-listen=0.0.0.0:6379"]
+            flags += ["--listen=0.0.0.0:8080", "--resp-listen=0.0.0.0:6379", "--sentinel-listen=0.0.0.0:26379"]
             # Detached, because nsenter would stop with its child, and never continue.
             detached = ("setsid", "--fork", "ip", "netns", "exec", name)
             machine.start(keys / f"{name}.log", *detached, PROGRAMS / "batchkv-server", *flags).wait()
@@ -109,15 +109,20 @@ class Cluster:
 
     @contextmanager
     def applications(self) -> Iterator[None]:
-        """Both libraries write at kv1 before the block, and must write again after it."""
+        """Both libraries, with either port as their sentinel, write at kv1 before the block, and must write again after it."""
         self.wait_for_all()
         python = f"token = {self.token!r}\n" + fenced_block(PAGE, "python", "Sentinel").replace("{}  # ", "") + PYTHON_WRITES
         node = f"const token = {self.token!r};\n" + fenced_block(PAGE, "js").replace("{}; // ", "") + NODE_WRITES
-        with self.running(sys.executable, "-c", python) as first, self.running("node", "--eval", node) as second:
-            assert first.stdout.readline() and second.stdout.readline()
+        with ExitStack() as stack:
+            applications = [
+                stack.enter_context(self.running(*program, source.replace("26379", port)))
+                for *program, source in ((sys.executable, "-c", python), ("node", "--eval", node))
+                for port in ("26379", "6379")
+            ]
+            assert all(application.stdout.readline() for application in applications)
             yield
             since = time.time()
-            for application in (first, second):
+            for application in applications:
                 assert any(float(began) > since for began in application.stdout), application.args
 
 

@@ -30,6 +30,8 @@ SCRIPTS = [
     "return redis.pcall(unpack(ARGV))",
     "local it = redis.call(unpack(ARGV))\nreturn {type(it), it, true, -3.7, redis.status_reply('A'), nil, 1}",
     "redis.pcall(unpack(ARGV))\nreturn unknown",
+    "return {{double = 1.5}, {double = -3}, {double = 1 / 0}, {double = 'x'}, {map = {a = {set = {b = true}}}}, {big_number = '12'}}",
+    "return {verbatim_string = {format = 'md', string = 'text'}}",
     "return {string.match('a:12', '(%a+):(%d+)'), (('a-b'):gsub('-', '+')), redis.error_reply('MY fault')}",
 ]
 
@@ -82,6 +84,7 @@ def test_scripts_keep_their_limits(peer: Peer) -> None:
         "local function deeper() return (('a'):gsub('a', deeper)) end return deeper()": b"stack overflow",
         "redis.call('set', KEYS[1], 1) redis.call('hset', KEYS[1], 1, 2)": b"'hset'",
         "local t = {} t[1] = t return t": b"levels",
+        "local t = {} t.map = {a = t} return t": b"levels",
         "string.len = nil": b"readonly",
         "return loadfile": b"nonexistent",
         "redis.call('set', KEYS[1], 1) pcall(redis.call, 'get', 'other')": b"one key",
@@ -132,6 +135,11 @@ def test_scripts_search_long_values_and_leave_garbage(peer: Peer) -> None:
         "redis.call('set', KEYS[1], 7) return redis.call('incrby', KEYS[1], -tonumber('0'))": b":7\r\n",
     }.items():
         assert peer.ask("EVAL", script, 1, "k") == reply, script
+
+
+def test_a_double_has_the_digits_of_redis_7_2(peer: Peer) -> None:
+    for text in ("0.1", "0.000001", "1e-7", "1.2345e-4", "1000000000000000000", "1e+19", "1234.5678901", "1.23456789012e+4", "-inf"):
+        assert peer.ask("EVAL", "return {double = tonumber(ARGV[1])}", 0, text).split()[1].decode() == text
 
 
 def test_nested_replacements_end_at_a_limit(peer: Peer) -> None:

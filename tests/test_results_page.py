@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 from documents import code_lines
+from PIL import Image
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 from bench.launcher.errors import LaunchError, UsageError
 from bench.results import __main__ as script
-from bench.results import generators, page, run_series, sections
+from bench.results import generators, page, pictures, run_series, sections
 from bench.results.__main__ import common_commit, measured
 from bench.results.client_series import ClientSeries
 from bench.results.fake_store import Delays
@@ -72,8 +73,7 @@ def test_the_page_has_no_table_of_another_origin() -> None:
 
 def test_the_rates_in_readme_are_on_the_page() -> None:
     readme = (CHECKOUT / "README.md").read_text(encoding="utf-8")
-    speed = readme.partition("\n## Speed\n")[2].partition("\n## ")[0]
-    rates = re.findall(r"[\d.]+ [Mk]\b", speed)
+    rates = re.findall(r"[\d.]+ [Mk]\b", readme)
     assert len(rates) > 4
     # The course's record is no measurement of ours.
     assert [rate for rate in rates if not re.search(rf"[ (]{re.escape(rate)}\b", RESULTS)] == ["31.3 M"]
@@ -204,6 +204,18 @@ def test_each_generator_has_a_rate(tmp_path: Path) -> None:
 def test_each_kind_of_command_has_a_cpu_time(tmp_path: Path) -> None:
     short = replace(sections.REDIS_COMMANDS, flags="--records 1000 --tasks 2 --batch-size 64 --warmup-secs 0", operations=100_000, rounds=1)
     assert [number(row["server CPU, ns/op"]) > 0 for row in table_of(short, tmp_path)] == [True] * len(short.loads)
+
+
+@needs_programs
+@pytest.mark.full
+@pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is not installed")
+def test_a_report_and_a_chart_become_pictures(tmp_path: Path) -> None:
+    of_the_run = next(iter(sections.PICTURES.sources.values()))
+    data = replace(sections.PICTURES, sources={f"./run-cluster.sh {SMALL}": of_the_run}).measure(PROGRAMS, tmp_path)
+    pictures.publish(data, tmp_path)
+    with Image.open(tmp_path / "report.png") as report, Image.open(tmp_path / "latency-over-time.png") as chart:
+        assert (report.width, chart.width) == (pictures.WIDE_PIXELS, pictures.NARROW_PIXELS)
+        assert report.height > 400, "the picture ends above the results"
 
 
 def test_the_fake_store_follows_its_schedule() -> None:

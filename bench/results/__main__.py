@@ -1,7 +1,7 @@
-"""Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws its charts and README's.
+"""Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws the pictures of all documents.
 
-It takes about an hour on two cores, in which nothing else should run. It needs Redis, Valkey, memcached and memtier_benchmark in PATH,
-and asks sudo for the emulated links.
+It takes about 90 minutes on two cores, in which nothing else should run.
+It needs Redis, Valkey, memcached, memtier_benchmark and Chromium in PATH, and asks sudo for the emulated links.
 The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
 """
 
@@ -24,9 +24,9 @@ from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.run_record import write_whole
 from bench.launcher.study import logout
 from bench.launcher.terminal import say, warn
-from bench.results import page, store_series
+from bench.results import page, pictures, store_series
 from bench.results.section import Data, Section
-from bench.results.sections import M510, PROGRAMS, SECTIONS, SHORT_KEYS, YCSB_KEYS
+from bench.results.sections import M510, PICTURES, PROGRAMS, SECTIONS, SHORT_KEYS, YCSB_KEYS
 
 NAME = "bench/results.sh"
 PAGE = installation.SOURCES / "bench" / "RESULTS.md"
@@ -68,7 +68,7 @@ def _publish(bin_dir: Path | None) -> None:
     text = page.filled(PAGE.read_text(encoding="utf-8"), blocks)
     _draw_charts(data, files)
     write_whole(PAGE, text)
-    say(f"{PAGE} and the charts in {CHARTS} are new. Check the sentences around the tables, and the figures that README repeats.")
+    say(f"{PAGE} and the pictures are new. Check the sentences around the tables, and the figures that README repeats.")
 
 
 def _version(program: Path) -> str:
@@ -121,11 +121,10 @@ def _draw_charts(data: dict[str, Data], files: Path) -> None:
         (study,) = data[section.name]
         panels[title] = {store_series.title(store, study): rates for store, *rates in study["bars"]}
     write_whole(files / "headline.json", json.dumps(panels))
-    drawing = [str(tools.plot_python()), "-m", "plots.headline", str(files / "headline.json")]
-    if subprocess.run(drawing, cwd=installation.SOURCES, check=False).returncode != 0:
-        raise LaunchError("the chart could not be drawn: see above")
-    shutil.copyfile(files / "headline.png", CHARTS / "stores.png")
-    shutil.copyfile(M510.chart(files / M510.name), CHARTS / "record.png")
+    pictures.draw("headline", files / "headline.json")
+    pictures.draw("picture", files / "headline.png", CHARTS / "stores.png", pictures.WIDE_PIXELS)
+    pictures.draw("picture", M510.chart(files / M510.name), CHARTS / "record.png", pictures.WIDE_PIXELS)
+    pictures.publish(data[PICTURES.name])
 
 
 if __name__ == "__main__":

@@ -66,7 +66,7 @@ class CommandSeries:
                 "load": load,
                 "further flags": f"`{flags}`",
                 "server CPU, ns/op": spread(data[load], "{:.0f}".format),
-                "times the first": f"{median(own / other for own, other in zip(data[load], first)):.2f}",
+                "median of the paired ratios": f"{median(own / other for own, other in zip(data[load], first)):.2f}",
             }
             for load, flags in self.loads.items()
         ]

@@ -70,7 +70,6 @@ def memory(runs: Sequence[Summary]) -> Row:
     stored_bytes = tables.data_bytes(int(workload["records"]), int(workload["value_bytes"]))
     resident_bytes = tables.median_of(tables.SERVER_MEMORY, list(runs))
     return {
-        "ops/s": _rate(runs),
         "resident, MiB": f"{resident_bytes / 2**20:,.0f}",
         "times keys and values": f"{resident_bytes / stored_bytes:.2f}",
     }

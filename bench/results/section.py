@@ -33,16 +33,19 @@ class Section(Protocol):
 
 
 def run_study(words: Sequence[str], as_root: Sequence[str] = ()) -> None:
-    """Runs run-study.sh with its output on the terminal. Raises a LaunchError if it fails."""
-    command = [*as_root, str(installation.SOURCES / "run-study.sh"), *words]
-    with subprocess.Popen(command) as study:
+    run_script([*as_root, str(installation.SOURCES / "run-study.sh"), *words])
+
+
+def run_script(command: Sequence[str]) -> None:
+    """Makes a run or a study, with its output on the terminal. Raises a LaunchError if it fails."""
+    with subprocess.Popen(command) as script:
         try:
-            code = study.wait()
+            code = script.wait()
         except BaseException as error:
-            # The study must end its stores and remove their files. Ctrl-C has reached it already.
+            # The script must end its stores and remove their files. Ctrl-C has reached it already.
             if not isinstance(error, KeyboardInterrupt):
-                study.terminate()
-            study.wait()
+                script.terminate()
+            script.wait()
             raise
     if code != 0:
         raise LaunchError(f"{shlex.join(command)} ended with {code}: see above")

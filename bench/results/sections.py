@@ -1,4 +1,4 @@
-"""Pure: the measurements of bench/RESULTS.md. Together they take little more than an hour on two cores."""
+"""Pure: the measurements of bench/RESULTS.md."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from bench.results import client_series, run_series, store_series
 from bench.results.client_series import ClientSeries
 from bench.results.generators import SHORT_PIPELINES, GeneratorSeries, Load
 from bench.results.known_delays import KNOWN_DELAYS
+from bench.results.pictures import Pictures
 from bench.results.redis_commands import CommandSeries
 from bench.results.run_series import RunSeries
 from bench.results.section import Section
@@ -23,6 +24,7 @@ PROGRAMS = {
     "memtier_benchmark": "build it from https://github.com/RedisLabs/memtier_benchmark",
     "valkey-server": "micromamba install --channel conda-forge valkey-server",
     "memcached": "sudo apt-get install memcached",
+    "chromium": "sudo apt-get install chromium",
 }
 SINGLE_STORES = "batchkv batchkv-resp redis valkey memcached"
 REPLICATED_STORES = "batchkv-replicated redis-replicated"
@@ -152,6 +154,7 @@ REPLICATED = StoreSeries(
     f"{REPLICATED_STORES} batchkv-replicated-4 batchkv-replicated-1",
     (SHORT_RUN, f"{SHORT_RUN} --tasks 2 --batch-size 512", f"{SHORT_RUN} --tasks 1 --batch-size 128"),
     store_series.speed,
+    ("large", "medium", "small"),
 )
 
 FULL_ROUNDS = RunSeries(
@@ -183,6 +186,20 @@ EVENTS = RunSeries(
     run_series.pauses,
 )
 
+PICTURES = Pictures(
+    "pictures",
+    {
+        "./run-cluster.sh --replicas 3 --partitions 4 --records 100000 --rate 200000 --secs 20 --event '5s kill leader' --event '10s restart'": {
+            "report.png": "latest/report.html",
+            "latency-over-time.png": "latest/latency-over-time.png",
+        },
+        "./run-study.sh sweep 'batch-size=1..4096*8' engine=dashmap,partitioned -- --tasks 4 --secs 2 --warmup-secs 1": {
+            "sweep.png": "sweep/throughput-batch-size.png"
+        },
+        "./run-study.sh knee --p99 5ms -- --store redis --records 100000 --secs 3": {"knee.png": "knee/knee.png"},
+    },
+)
+
 # The rehearsal comes first, because sudo may ask for a password.
 SECTIONS: tuple[Section, ...] = (
     M510,
@@ -201,4 +218,5 @@ SECTIONS: tuple[Section, ...] = (
     FAILOVER,
     EVENTS,
     KNOWN_DELAYS,
+    PICTURES,
 )

@@ -29,6 +29,7 @@ class StoreSeries:
     study: str  # the words before --
     loads: tuple[str, ...]  # the words after it
     columns: Columns
+    titles: tuple[str, ...] = ()  # of the loads, if there are several
 
     def commands(self) -> list[str]:
         return [f"./run-study.sh stores {self.study} -- {load}" for load in self.loads]
@@ -41,7 +42,11 @@ class StoreSeries:
         return studies
 
     def rows(self, data: Data) -> list[Row]:
-        return [self.columns(row["store"], study) for study in data for row in study["table"]]
+        rows = []
+        for number, study in enumerate(data):
+            load = {"load": self.titles[number]} if self.titles else {}
+            rows += [load | self.columns(row["store"], study) for row in study["table"]]
+        return rows
 
 
 def speed(store: str, study: Data) -> Row:

@@ -1,0 +1,55 @@
+"""The runs and studies whose reports and charts the documents show."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.launcher import installation, tools
+from bench.launcher.errors import LaunchError
+from bench.results.page import Row
+from bench.results.section import Data, run_script, run_study
+
+DIRECTORY = installation.SOURCES / "docs" / "pictures"
+WIDE_PIXELS = 1000
+NARROW_PIXELS = 600
+
+
+@dataclass(frozen=True)
+class Pictures:
+    name: str
+    sources: Mapping[str, Mapping[str, str]]  # for each command: its pictures' names, and their files among its results
+
+    def commands(self) -> list[str]:
+        return list(self.sources)
+
+    def measure(self, programs: Path, files: Path) -> Data:
+        here = ["--local", "--bin-dir", str(programs)]
+        for command in self.sources:
+            script, *words = shlex.split(command)
+            if script == "./run-cluster.sh":
+                run_script([str(installation.SOURCES / script), *words, *here, "--logs", str(files)])
+            else:
+                run_study([words[0], "--studies", str(files), *words[1:], *here])
+        return {name: str(files / file) for pictures in self.sources.values() for name, file in pictures.items()}
+
+    def rows(self, data: Data) -> list[Row]:
+        if missing := [file for file in data.values() if not Path(file).is_file()]:
+            raise LaunchError(f"{missing[0]} was not drawn: see above")
+        numbered = enumerate(self.sources.values(), start=1)
+        return [{"picture": f"[{name}](../docs/pictures/{name})", "command": str(number)} for number, names in numbered for name in names]
+
+
+def publish(data: Data, directory: Path = DIRECTORY) -> None:
+    for name, file in data.items():
+        draw("picture", file, directory / name, WIDE_PIXELS if file.endswith(".html") else NARROW_PIXELS)
+
+
+def draw(module: str, *arguments: object) -> None:
+    """Runs a module of plots/ with the Python that has its packages."""
+    command = [str(tools.plot_python()), "-m", f"plots.{module}", *map(str, arguments)]
+    if subprocess.run(command, cwd=installation.SOURCES, check=False).returncode != 0:
+        raise LaunchError(f"{shlex.join(command)} has failed: see above")
