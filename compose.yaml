@@ -4,7 +4,7 @@
 #   docker compose run --rm client put fruit apple
 #   docker compose run --rm client --secs 10            # the benchmark
 #   redis-cli set fruit apple                           # Redis clients connect to the ports 6379 to 6381 of this machine
-#   redis-cli -p 26379 sentinel masters                 # their sentinels have the ports 26379 to 26381
+#   redis-cli -p 26379 role                             # their sentinels have the ports 26379 to 26381
 #   curl localhost:8088/v1/keys/fruit                   # HTTP, and port 50051 for gRPC
 #   docker compose exec kv1 batchkv-admin status
 # Only kv1 builds the image: Docker fails if several services build one tag at once.

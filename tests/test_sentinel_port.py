@@ -26,7 +26,7 @@ def wait_for_contact(members: list[Server]) -> None:
     """It asks `INFO`, which does not count as a client in Sentinel mode."""
     for member in members:
         with closing(member.connect("sentinel")) as peer:
-            expected = f"address={member.addresses['redis']},slaves=0,sentinels={len(members)}".encode()
+            expected = f"address={member.addresses['redis']},slaves={len(members) - 1},sentinels={len(members)}".encode()
             wait_until("the other sentinels", lambda peer=peer, expected=expected: expected in peer.ask("INFO", "sentinel"))
 
 
@@ -97,6 +97,17 @@ def test_redis_rs_survives_a_kill_and_a_rolling_restart(servers: Servers, tmp_pa
         members[number] = start(number, "--join", members[number - 1].host)
         members[number].wait_for_whole_cluster()
     assert members[0].ask("EXISTS", *keys) == b":%d\r\n" % len(keys)
+
+
+@pytest.mark.full
+def test_the_sentinel_port_lists_every_member_that_may_become_the_primary(servers: Servers) -> None:
+    members = first, second, third = servers.three("--partitions", 1, *SENTINEL)
+    wait_for_contact(members)
+    third.kill()
+    expected = {second.addresses["redis"]: False, third.addresses["redis"]: True}
+    with redis.Redis.from_url(f"redis://{first.addresses['sentinel']}") as sentinel:
+        wait_until("the death", lambda: {it["name"]: it["is_sdown"] for it in sentinel.sentinel_slaves("mymaster")} == expected)
+    assert first.ask("SENTINEL", "REPLICAS", "mymaster") == b"*0\r\n"
 
 
 @pytest.mark.full

@@ -49,6 +49,8 @@ pub struct AvailabilityView {
     pub dismissals: u64,
     /// The other members that serve and have a Redis port, by rising id.
     pub others: Vec<(u64, RedisAddresses)>,
+    /// Those that do not serve at present, as far as this member has ever heard them.
+    pub absent: Vec<(u64, RedisAddresses)>,
 }
 
 /// Answers a question of another member's Redis port, if it can. It must not block.

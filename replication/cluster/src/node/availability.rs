@@ -33,6 +33,16 @@ pub(super) struct PeerState<'a> {
     pub(super) report: Option<&'a ServiceReport>,
 }
 
+impl PeerState<'_> {
+    fn addresses(&self) -> Option<(u64, RedisAddresses)> {
+        let report = self.report?;
+        let (internal, external) = report.redis_addresses.clone()?;
+        let mut addresses = RedisAddresses::new(internal, external);
+        addresses.sentinel.clone_from(&report.sentinel_addresses);
+        Some((self.id, addresses))
+    }
+}
+
 /// One look at the cluster.
 pub(super) struct Contacts<'a> {
     pub(super) me: u64,
@@ -76,14 +86,11 @@ impl Contacts<'_> {
     }
 
     fn serving_peers(&self) -> Vec<(u64, RedisAddresses)> {
-        let serving = self.reached(SILENCE_MAX).filter_map(|peer| {
-            let report = peer.report.filter(|report| report.is_serving)?;
-            let (internal, external) = report.redis_addresses.clone()?;
-            let mut addresses = RedisAddresses::new(internal, external);
-            addresses.sentinel.clone_from(&report.sentinel_addresses);
-            Some((peer.id, addresses))
-        });
-        serving.collect()
+        let serves = |peer: &&PeerState<'_>| peer.report.is_some_and(|it| it.is_serving);
+        self.reached(SILENCE_MAX)
+            .filter(serves)
+            .filter_map(PeerState::addresses)
+            .collect()
     }
 
     pub(super) fn answering_peers(&self) -> BTreeSet<u64> {
@@ -128,6 +135,8 @@ impl AvailabilityTracker {
         } else if contacts.has_majority(RECENT) {
             self.view.others = contacts.serving_peers();
         }
+        let known = contacts.peers.iter().filter_map(PeerState::addresses);
+        self.view.absent = known.filter(|it| !self.view.others.contains(it)).collect();
     }
 }
 

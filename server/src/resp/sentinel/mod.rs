@@ -191,21 +191,79 @@ impl Sentinel {
                     describe(&other, &run_id(other.id), "sentinel", &[], replies);
                 }
             }
-            // The other members are no read-only copies.
             b"replicas" | b"slaves" => {
                 self.check_name(name()?)?;
-                replies.array(0);
+                self.describe_replicas(replies);
             }
             _ => return Err(commands::unknown_subcommand(subcommand, "SENTINEL")),
         }
         Ok(())
     }
 
+    /// On the sentinel port: all members but the primary, each with whether it serves.
+    ///
+    /// StackExchange.Redis chooses one primary among the servers that it knows. If it is told a primary that it did not know, it
+    /// uses that beside the old one, and so reorders its commands.
+    fn replicas(&self) -> Vec<(Instance, bool)> {
+        let Some(changes) = self
+            .changes
+            .as_ref()
+            .filter(|_| self.route.is_at_sentinel())
+        else {
+            return Vec::new();
+        };
+        let view = changes.borrow().clone();
+        let own = Instance {
+            id: view.id,
+            address: self.route.own.clone(),
+        };
+        let mut all = vec![(own, view.own == Availability::Serving)];
+        for (members, is_serving) in [(view.others, true), (view.absent, false)] {
+            for (id, addresses) in members {
+                // A new member may have the address of a dead one.
+                let is_new = |address: &Endpoint| all.iter().all(|(it, _)| it.address != *address);
+                if let Some(address) = self.route.primary_at(&addresses).filter(is_new) {
+                    all.push((Instance { id, address }, is_serving));
+                }
+            }
+        }
+        let primary = self.primary();
+        all.retain(|(it, _)| Some(it) != primary.as_ref());
+        all
+    }
+
+    fn describe_replicas(&self, replies: &mut Replies<'_>) {
+        let primary = self
+            .primary()
+            .map_or_else(|| self.route.own.clone(), |it| it.address);
+        let replicas = self.replicas();
+        replies.array(replicas.len());
+        for (replica, is_serving) in replicas {
+            let (flags, link) = if is_serving {
+                ("slave", "ok")
+            } else {
+                ("s_down,slave", "err")
+            };
+            let fields = [
+                ("master-link-status", link),
+                ("master-host", &primary.host),
+                ("master-port", &primary.port.to_string()),
+            ];
+            describe(
+                &replica,
+                &replica.address.to_string(),
+                flags,
+                &fields,
+                replies,
+            );
+        }
+    }
+
     fn describe_primary(&self, primary: &Instance, replies: &mut Replies<'_>) {
         let fields = [
             ("role-reported", "master"),
             ("config-epoch", "0"),
-            ("num-slaves", "0"),
+            ("num-slaves", &self.replicas().len().to_string()),
             (
                 "num-other-sentinels",
                 &self.other_sentinels().len().to_string(),
@@ -235,9 +293,10 @@ impl Sentinel {
             Some(primary) => ("ok", primary.address),
             None => ("sdown", self.route.own.clone()),
         };
+        let replicas = self.replicas().len();
         let sentinels = 1 + self.other_sentinels().len();
         Some(format!(
-            "name={},status={status},address={address},slaves=0,sentinels={sentinels}",
+            "name={},status={status},address={address},slaves={replicas},sentinels={sentinels}",
             self.service_name
         ))
     }
