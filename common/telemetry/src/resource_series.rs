@@ -146,6 +146,27 @@ impl Series {
         Ok(series)
     }
 
+    /// Appends the rows of the same program after its restart. The counters that a program keeps itself began at 0 again.
+    ///
+    /// # Errors
+    /// If the columns differ.
+    pub fn continue_with(&mut self, mut restarted: Self) -> Result<(), String> {
+        if restarted.columns != self.columns {
+            return Err("its columns differ from those before the restart".to_owned());
+        }
+        for (place, column) in self.columns.iter().enumerate() {
+            if matches!(column.as_str(), "process_cpu_secs" | "link_busy_secs") {
+                let before = self.rows.last().map_or(0.0, |row| row[place]);
+                restarted
+                    .rows
+                    .iter_mut()
+                    .for_each(|row| row[place] += before);
+            }
+        }
+        self.rows.extend(restarted.rows);
+        Ok(())
+    }
+
     /// Adds `secs` to all times, to convert them to another clock.
     pub fn shift(&mut self, secs: f64) {
         for row in &mut self.rows {

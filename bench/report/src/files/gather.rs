@@ -86,7 +86,7 @@ pub(super) fn read_nodes(
     let are_replicas = store_name::of(summary).is_some() && summary.per_server.len() == 1;
     let unknown_share = if are_replicas { 1.0 } else { 0.0 };
     for (place, name) in names.iter().enumerate() {
-        let mut samples = match parse(dir, name, Samples::from_csv) {
+        let mut samples = match read_samples(dir, name) {
             Ok(samples) => samples,
             Err(error) => {
                 faults.push(unreadable(name, &error));
@@ -119,6 +119,22 @@ pub(super) fn read_nodes(
         }));
     }
     Ok(nodes)
+}
+
+/// A server's samples, with those of its restarts.
+fn read_samples(dir: &Path, name: &str) -> Result<Samples, ReadError> {
+    let mut samples = parse(dir, name, Samples::from_csv)?;
+    let restarts = (1..).map(|count| format!("again-{count}-{name}"));
+    for name in restarts.take_while(|name| dir.join(name).exists()) {
+        parse(dir, &name, |text| {
+            // A server that ends before it is ready has written nothing.
+            if text.is_empty() {
+                return Ok(());
+            }
+            samples.continue_with(Samples::from_csv(text)?)
+        })?;
+    }
+    Ok(samples)
 }
 
 pub(super) fn read_clients(
@@ -207,4 +223,29 @@ fn served(file: &str, csv: &str) -> Result<ServerTotals, String> {
         client: client.unwrap_or_default().into(),
         has_connections: text("connections").is_some_and(|count| count != "0"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cpu_time_of_a_restarted_server_adds_up() {
+        let dir = std::env::temp_dir().join(format!("batchkv-restarts-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let columns = "unix_time,user_secs,system_secs,softirq_secs,steal_secs,memory_used_bytes,process_memory_bytes,process_cpu_secs,\
+            received_bytes,sent_bytes,received_packets,sent_packets,segments_sent,retransmissions,context_switches,link_busy_secs";
+        let row = |time: u32, cpu: u32| format!("{time},{time},0,0,0,0,0,{cpu},0,0,0,0,0,0,0,0\n");
+        let life = |start| format!("{columns}\n{}{}", row(start, 0), row(start + 4, 3));
+        for (name, text) in [
+            ("r", life(0)),
+            ("again-1-r", String::new()),
+            ("again-2-r", life(6)),
+        ] {
+            std::fs::write(dir.join(name), text).unwrap();
+        }
+        let usage = read_samples(&dir, "r").unwrap().usage(0.0, 10.0).unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
+        assert_eq!((usage.process_cpu_secs, usage.user_cores), (6.0, 1.0));
+    }
 }
