@@ -14,7 +14,7 @@ from pathlib import Path
 
 from PIL import Image
 
-COLOURS = 128
+COLOURS = 256
 BROWSER_HEIGHT_PIXELS = 1000
 MARGIN_PIXELS = 12
 
@@ -22,7 +22,7 @@ MARGIN_PIXELS = 12
 def write_small(source: Path, target: Path, width_pixels: int) -> None:
     picture = _top_of_report(source, width_pixels) if source.suffix == ".html" else Image.open(source).convert("RGB")
     picture.thumbnail((width_pixels, picture.height), Image.Resampling.LANCZOS)
-    picture.quantize(COLOURS, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE).save(target, optimize=True)
+    picture.quantize(COLOURS, Image.Quantize.MEDIANCUT, dither=Image.Dither.NONE).save(target, optimize=True)
 
 
 def _top_of_report(report: Path, width_pixels: int) -> Image.Image:
