@@ -141,6 +141,12 @@ def busy_cores(usage: dict) -> float:
     return sum(float(usage[f"{kind}_cores"]) for kind in ("user", "system", "softirq"))
 
 
+def process_cores(usage: dict, summary: dict) -> float:
+    """A program's CPU time per second of the whole measured window. A server that came or went has samples of only a part of it."""
+    window_secs = max(program["usage"]["secs"] for program in summary["nodes"])
+    return float(usage["process_cpu_secs"] / window_secs)
+
+
 def traffic_bytes(usage: dict, summary: dict) -> tuple[float, float]:
     """The bytes that a node received and sent. A colocated client reaches its own server by loopback, which loads no link."""
     link = "link_" if usage.get("link_sent_bytes") not in (None, "") and not on_loopback(summary) else ""
@@ -168,7 +174,7 @@ def _node_use(programs: list[dict], summary: dict) -> NodeUse:
         busy_cores=None if testbed else busy_cores(machine),
         busiest_core=None if testbed else machine["busiest_core"],
         memory_used_bytes=None if testbed else machine["memory_used_bytes"],
-        process_cores=sum(usage["process_cpu_secs"] / usage["secs"] for usage in usages),
+        process_cores=sum(process_cores(usage, summary) for usage in usages),
         process_memory_bytes=sum(usage["process_memory_bytes"] for usage in usages),
         cpu_ns_per_op=sum(program["cpu_ns_per_op"] or 0 for program in programs),
         received_bits_per_sec=received,

@@ -234,12 +234,9 @@ def usage_figures(summary: dict) -> list[Figure]:
     """CPU, memory and network of all programs together, as far as the run observed them."""
     cores: dict[str, float] = defaultdict(float)
     mebibytes: dict[str, float] = defaultdict(float)
-    programs = summary.get("nodes", ())
-    # A server that came or went has samples of only a part of the window.
-    window_secs = max((program["usage"]["secs"] for program in programs), default=0)
-    for program in programs:
+    for program in summary.get("nodes", ()):
         usage = program["usage"]
-        cores[program["role"]] += usage["process_cpu_secs"] / window_secs
+        cores[program["role"]] += deployment.process_cores(usage, summary)
         mebibytes[program["role"]] += usage["process_memory_bytes"] / 2**20
     made = [_sum_figure("CPU", cores, 2, "cores"), _sum_figure("Memory", mebibytes, 0, "MiB")] if cores else []
     if moved := network(summary):

@@ -101,4 +101,6 @@ def _store_cores(store: Store, summary: Summary) -> float | None:
     usages = [node["usage"] for node in summary["nodes"] if node["role"] == "server"]
     if len(usages) < store.members:
         return None
-    return float(sum(usage["process_cpu_secs"] / usage["secs"] for usage in usages))
+    # A killed member has samples of only a part of the window.
+    window_secs = max(usage["secs"] for usage in usages)
+    return float(sum(usage["process_cpu_secs"] for usage in usages) / window_secs)
