@@ -74,6 +74,7 @@ class Cluster:
         machine.run("sh", "-c", NETWORK)
         run("batchkv-admin", "certificates", keys, "--hosts", ",".join(NAMES))
         self.token = run("batchkv-admin", "user", "add", "alice", "read,write", "--file", keys / "users").strip()
+        self.reader_token = run("batchkv-admin", "user", "add", "bob", "read", "--file", keys / "users").strip()
         for name in NAMES:
             files = {"tls-cert": f"{name}.pem", "tls-key": f"{name}.key", "tls-ca": "ca.pem", "auth-file": "users"}
             flags = [f"--{flag}={keys / file}" for flag, file in files.items()]
@@ -151,6 +152,19 @@ def test_applications_survive_their_member(tmp_path: Path) -> None:
 
         with cluster.applications():
             cluster.signal_first("KILL")
+
+
+@pytest.mark.loaded_cluster
+@pytest.mark.skipif(own_machine.why_not() is not None, reason=str(own_machine.why_not()))
+@pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
+def test_only_a_writer_flushes_the_scripts_of_other_members(tmp_path: Path) -> None:
+    with OwnMachine("scripts") as machine:
+        cluster = Cluster(machine, tmp_path)
+        cluster.wait_for_all()
+        (sha,) = cluster.ask("kv1", "SCRIPT LOAD return")
+        for token, exists in ((cluster.reader_token, "1"), (cluster.token, "0")):
+            assert cluster.ask("kv2", f"-a {token} SCRIPT FLUSH") == ["OK"]
+            assert cluster.ask("kv1", f"SCRIPT EXISTS {sha}") == [exists]
 
 
 def subscriber(member: Server) -> Peer:

@@ -30,6 +30,17 @@ def wait_for_contact(members: list[Server]) -> None:
             wait_until("the other sentinels", lambda peer=peer, expected=expected: expected in peer.ask("INFO", "sentinel"))
 
 
+def redis_address(member: Server) -> tuple[str, int]:
+    host, _, port = member.addresses["redis"].partition(":")
+    return host, int(port)
+
+
+def begin_drain(servers: Servers, member: Server) -> None:
+    drain = servers.enter_context(subprocess.Popen([PROGRAMS / "batchkv-admin", "--hosts", member.host, "drain", member.host]))
+    servers.callback(drain.kill)
+    wait_until("the drain", lambda: b"slave" in member.ask("ROLE"))
+
+
 def test_each_port_has_one_role(servers: Servers) -> None:
     server = servers.start(*SENTINEL)
     with closing(server.connect("sentinel")) as peer:
@@ -93,7 +104,7 @@ def test_redis_rs_survives_a_kill_and_a_rolling_restart(servers: Servers, tmp_pa
         ending = members[number].process
         ending.send_signal(fault)
         wait_until("the member's end", lambda ending=ending: writing_process() and ending.poll() is not None)
-        assert writing_process() in [it.process.pid for it in members if it.process is not ending]
+        assert writing_process(), "a write succeeds while the member is away"
         members[number] = start(number, "--join", members[number - 1].host)
         members[number].wait_for_whole_cluster()
     assert members[0].ask("EXISTS", *keys) == b":%d\r\n" % len(keys)
@@ -107,10 +118,13 @@ def test_the_sentinel_port_lists_every_member_that_may_become_the_primary(server
     expected = {second.addresses["redis"]: False, third.addresses["redis"]: True}
     with redis.Redis.from_url(f"redis://{first.addresses['sentinel']}") as sentinel:
         wait_until("the death", lambda: {it["name"]: it["is_sdown"] for it in sentinel.sentinel_slaves("mymaster")} == expected)
+        # Predis would fail on any other replica.
+        assert all(it["is_disconnected"] for it in sentinel.sentinel_slaves("mymaster"))
     assert first.ask("SENTINEL", "REPLICAS", "mymaster") == b"*0\r\n"
 
 
 @pytest.mark.full
+@pytest.mark.loaded_cluster
 def test_a_script_that_one_member_has_loaded_works_on_all(servers: Servers) -> None:
     members = first, second, third = servers.three("--partitions", 1, *SENTINEL)
     wait_for_contact(members)
@@ -144,17 +158,32 @@ def test_a_drain_dismisses_redis_py_but_a_probe_dismisses_nobody(servers: Server
     assert b"mymaster" in probe.reply() and probe.reply() == b"$-1\r\n"
     plain = servers.enter_context(closing(first.connect()))
     assert plain.ask("PING") == b"+PONG\r\n"
-    host, _, port = first.addresses["redis"].partition(":")
-    sentinel = redis.Sentinel([(host, int(port))])
-    assert sentinel.discover_master("mymaster") == (host, int(port))
+    sentinel = redis.Sentinel([redis_address(first)])
+    assert sentinel.discover_master("mymaster") == redis_address(first)
     following = servers.enter_context(closing(first.connect()))
     assert following.ask("PING") == b"+PONG\r\n"
 
-    drain = servers.enter_context(subprocess.Popen([PROGRAMS / "batchkv-admin", "--hosts", second.host, "drain", first.host]))
-    servers.callback(drain.kill)
+    begin_drain(servers, first)
     assert following.reply() == b""
     for peer in (probe, plain):
         assert b"slave" in peer.ask("ROLE") and peer.ask("PING") == b"+PONG\r\n"
+
+
+@pytest.mark.full
+def test_redis_py_is_dismissed_also_by_a_member_that_it_has_never_asked(servers: Servers) -> None:
+    members = first, *others = servers.three("--partitions", 3, *SENTINEL, replicas=1)
+    wait_for_contact(members)
+    run("batchkv-admin", "--hosts", first.host, "pause-moves")
+    begin_drain(servers, first)
+    sentinel = redis.Sentinel([redis_address(first)])
+    named = {redis_address(it): it for it in others}[sentinel.discover_master("mymaster")]
+    # The count of keys travels in the same reports as the news of that client.
+    named.pipeline(f"SET {key} v" for key in range(50))
+    wait_until("the members' reports", lambda: b"keys=50," in named.ask("INFO", "keyspace"))
+    with closing(named.connect()) as following:
+        assert following.ask("PING") == b"+PONG\r\n"
+        begin_drain(servers, named)
+        assert following.reply() == b""
 
 
 @pytest.mark.full

@@ -46,7 +46,11 @@ pub(super) async fn ask(member: &dyn MemberApi, scripts: &Scripts, questions: Ve
     for question in questions {
         let bytes = match question {
             Question::Source(sha) => [&[SOURCE][..], &sha].concat(),
-            Question::Flush => vec![FLUSH],
+            Question::Flush => {
+                // Otherwise a flushed member could fetch a script from this one again.
+                scripts.clear();
+                vec![FLUSH]
+            }
         };
         if let Some(source) = member.ask_members(bytes).await
             && scripts.load(&source).is_err()

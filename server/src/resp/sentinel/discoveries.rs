@@ -29,18 +29,20 @@ pub(in crate::resp) enum Discovery {
 }
 
 impl Discovery {
-    /// All commands so far are answered.
+    /// All commands so far are answered. Returns whether the connection has become a discovery now.
     #[inline]
-    pub(in crate::resp) fn pause(&mut self, frames_now: u64, all: &Discoveries) {
+    pub(in crate::resp) fn pause(&mut self, frames_now: u64, all: &Discoveries) -> bool {
         match *self {
             Self::Perhaps { frames } if frames == frames_now => {
                 *self = Self::Yes {
                     frames,
                     _counted: Arc::clone(&all.0),
                 };
+                return true;
             }
             Self::Yes { frames, .. } if frames == frames_now => {}
             _ => *self = Self::No,
         }
+        false
     }
 }

@@ -239,10 +239,11 @@ impl Sentinel {
         let replicas = self.replicas();
         replies.array(replicas.len());
         for (replica, is_serving) in replicas {
+            // Without `disconnected`, Predis would choose the member for its reads, and then fail because of its role.
             let (flags, link) = if is_serving {
-                ("slave", "ok")
+                ("slave,disconnected", "ok")
             } else {
-                ("s_down,slave", "err")
+                ("s_down,slave,disconnected", "err")
             };
             let fields = [
                 ("master-link-status", link),

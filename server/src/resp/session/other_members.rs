@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use batchkv_security::Rights;
+
 use super::{AdvanceContext, Session, Step};
 use crate::dispatch::Drained;
 use crate::dyn_executor::DynExecutor;
@@ -31,9 +33,10 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             return Ok(Some(Step::Starved));
         };
         let questions = script_sharing::questions(&self.server.scripts, job, words.arguments());
-        // A transaction may still be discarded.
-        let is_early = self.transaction.is_some() && questions == [Question::Flush];
-        if questions.is_empty() || words.is_cut || is_early {
+        // A transaction may still be discarded, and a reader must not take the scripts of other members' applications.
+        let stays_local = questions == [Question::Flush]
+            && (self.transaction.is_some() || !self.client.peer.rights().include(Rights::WRITE));
+        if questions.is_empty() || words.is_cut || stays_local {
             return Ok(None);
         }
         if self.drain(context) != Drained::All {

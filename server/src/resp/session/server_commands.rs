@@ -156,7 +156,14 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     #[inline]
     pub(super) fn follow_cluster(&mut self, replies: &mut Replies<'_>) {
         let dismissal = self.sentinel.dismissal();
-        self.discovery.pause(self.frames, &self.server.discoveries);
+        let is_new_discovery = self.discovery.pause(self.frames, &self.server.discoveries);
+        // A draining member has named another one, which sees no discovery itself.
+        if is_new_discovery
+            && self.sentinel.availability() == Availability::Draining
+            && let Some(member) = self.dispatcher.member()
+        {
+            member.note_failover_client();
+        }
         if self.sentinel.is_subscribed() {
             self.sentinel.publish(replies);
         }
