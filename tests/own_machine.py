@@ -115,8 +115,8 @@ class OwnMachine:
 
     def primary(self, host: str, port: int = 6379) -> str:
         """The address that a member names in Sentinel mode; empty if it names none."""
-        words = self.run("redis-cli", "-h", host, "-p", port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "batchkv").split()
-        return ":".join(words)
+        done = self._done("redis-cli", "-h", host, "-p", port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "batchkv")
+        return ":".join(done.stdout.split()) if done.returncode == 0 else ""
 
     def succeeds(self, *words: object, **variables: str) -> bool:
         """Whether a command ends with exit code 0 there."""

@@ -146,6 +146,30 @@ def test_a_script_that_one_member_has_loaded_works_on_all(servers: Servers) -> N
 
 
 @pytest.mark.full
+@pytest.mark.loaded_cluster
+def test_the_first_command_after_a_restart_finds_a_script(servers: Servers, tmp_path: Path) -> None:
+    first = servers.start("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 1)
+    sha = first.ask("SCRIPT", "LOAD", "return 7").split()[1].decode()
+    for _ in range(3):
+        second = servers.start("--cluster", "--join", first.host, "--data-dir", tmp_path / "data")
+        assert second.ask("EVALSHA", sha, 0) == b":7\r\n"
+        second.kill()
+
+
+@pytest.mark.full
+def test_a_sentinel_that_knows_no_primary_looks_dead(servers: Servers) -> None:
+    members = first, *others = servers.three("--partitions", 1, *SENTINEL)
+    wait_for_contact(members)
+    for member in others:
+        member.kill()
+    question = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    wait_until("the cut", lambda: first.ask(*question) == b"*-1\r\n")
+    with closing(first.connect("sentinel")) as peer:
+        assert b"status=sdown" in peer.ask("INFO")
+        assert peer.ask(*question) == b""
+
+
+@pytest.mark.full
 def test_a_drain_dismisses_redis_py_but_a_probe_dismisses_nobody(servers: Servers) -> None:
     first = servers.start("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 2, *SENTINEL)
     second = servers.start("--cluster", "--join", first.host, *SENTINEL)
@@ -171,7 +195,7 @@ def test_a_drain_dismisses_redis_py_but_a_probe_dismisses_nobody(servers: Server
 
 @pytest.mark.full
 def test_redis_py_is_dismissed_also_by_a_member_that_it_has_never_asked(servers: Servers) -> None:
-    members = first, *others = servers.three("--partitions", 3, *SENTINEL, replicas=1)
+    members = first, *others = servers.three("--partitions", 4, *SENTINEL, replicas=1)
     wait_for_contact(members)
     run("batchkv-admin", "--hosts", first.host, "pause-moves")
     begin_drain(servers, first)

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
+use batchkv_protocol::availability::{Availability, AvailabilityView, RedisAddresses, Responder};
 use batchkv_store::Keyspace;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -67,6 +67,10 @@ impl ServiceFacts {
 
     /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
     pub async fn ask_members(&self, question: Vec<u8>) -> Option<Vec<u8>> {
+        // A member that has just started accepts clients before it has heard the others.
+        let mut view = self.availability();
+        let contact = view.wait_for(|it| it.own != Availability::CutOff);
+        let _is_still_cut_off = timeout(ANSWER_TIME_MAX, contact).await.is_err();
         let answer = self.questions.lock().ask(question);
         self.asked.notify_one();
         timeout(ANSWER_TIME_MAX, answer).await.ok()?.ok()

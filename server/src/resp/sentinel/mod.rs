@@ -142,6 +142,13 @@ impl Sentinel {
         }
     }
 
+    /// Whether the connection must end in place of a reply, so that the library asks the next sentinel.
+    ///
+    /// Predis takes a null for a wrong name of the service, and gives up. But every library passes over a dead sentinel.
+    pub(super) fn closes_at(&self, subcommand: &[u8]) -> bool {
+        self.route.is_at_sentinel() && asks_for_address(subcommand) && self.primary().is_none()
+    }
+
     /// Answers `SENTINEL`.
     pub(super) fn command(
         &self,
@@ -158,7 +165,7 @@ impl Sentinel {
             ))),
         };
         match lower.as_slice() {
-            b"get-master-addr-by-name" | b"get-primary-addr-by-name" => {
+            word if asks_for_address(word) => {
                 let is_ours = name()? == self.service_name.as_bytes();
                 match self.primary().filter(|_| is_ours) {
                     Some(Instance { address, .. }) => {
@@ -360,6 +367,11 @@ impl Sentinel {
         }
         self.known = others;
     }
+}
+
+fn asks_for_address(subcommand: &[u8]) -> bool {
+    subcommand.eq_ignore_ascii_case(b"get-master-addr-by-name")
+        || subcommand.eq_ignore_ascii_case(b"get-primary-addr-by-name")
 }
 
 fn run_id(id: u64) -> String {

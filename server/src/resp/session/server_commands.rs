@@ -90,6 +90,9 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             (Job::Config, [subcommand, rest @ ..]) => {
                 info::config(subcommand, rest, &self.settings(executor), replies)?;
             }
+            (Job::Sentinel, [subcommand, _]) if self.sentinel.closes_at(subcommand) => {
+                self.phase = Phase::Ended(SessionEnd::Quit);
+            }
             (Job::Sentinel, [subcommand, rest @ ..]) => {
                 self.sentinel.command(subcommand, rest, replies)?;
                 if self.client.is_at_sentinel || rest == [self.sentinel.service_name.as_bytes()] {
