@@ -167,6 +167,8 @@ def test_a_sentinel_that_knows_no_primary_looks_dead(servers: Servers) -> None:
     with closing(first.connect("sentinel")) as peer:
         assert b"status=sdown" in peer.ask("INFO")
         assert peer.ask(*question) == b""
+    command = [PROGRAMS / "batchkv-client", "--target", f"redis://{first.addresses['sentinel']}", "get", "k"]
+    assert "know no primary" in subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False).stderr
 
 
 @pytest.mark.full

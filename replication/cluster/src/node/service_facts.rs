@@ -7,7 +7,7 @@ use std::time::Duration;
 use batchkv_protocol::availability::{Availability, AvailabilityView, RedisAddresses, Responder};
 use batchkv_store::Keyspace;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::questions::Questions;
 use crate::mutex::Mutex;
@@ -26,6 +26,8 @@ pub struct ServiceFacts {
     pub(super) questions: Mutex<Questions>,
     /// Wakes the event loop for a new question.
     pub(super) asked: Notify,
+    /// Until then a question waits for contact with the other members. The first question sets it.
+    contact_deadline: OnceLock<Instant>,
 }
 
 /// The whole cluster's figures, by its leaders' last reports. A count is `None` while this member lacks reports.
@@ -68,9 +70,12 @@ impl ServiceFacts {
     /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
     pub async fn ask_members(&self, question: Vec<u8>) -> Option<Vec<u8>> {
         // A member that has just started accepts clients before it has heard the others.
+        let deadline = self
+            .contact_deadline
+            .get_or_init(|| Instant::now() + ANSWER_TIME_MAX);
         let mut view = self.availability();
         let contact = view.wait_for(|it| it.own != Availability::CutOff);
-        let _is_still_cut_off = timeout(ANSWER_TIME_MAX, contact).await.is_err();
+        let _is_still_cut_off = timeout_at(*deadline, contact).await.is_err();
         let answer = self.questions.lock().ask(question);
         self.asked.notify_one();
         timeout(ANSWER_TIME_MAX, answer).await.ok()?.ok()
@@ -90,5 +95,25 @@ impl ServiceFacts {
 impl std::fmt::Debug for ServiceFacts {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.view.borrow().fmt(formatter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_stays_cut_off_waits_for_contact_only_once() {
+        let facts = ServiceFacts::default();
+        for expected_wait in [ANSWER_TIME_MAX, Duration::ZERO] {
+            let began = Instant::now();
+            let event_loop = async {
+                facts.asked.notified().await;
+                facts.questions.lock().take_messages(Duration::ZERO);
+            };
+            let (answer, ()) = tokio::join!(facts.ask_members(vec![1]), event_loop);
+            assert_eq!(answer, None);
+            assert_eq!(began.elapsed().as_secs(), expected_wait.as_secs());
+        }
     }
 }

@@ -144,7 +144,7 @@ impl Sentinel {
 
     /// Whether the connection must end in place of a reply, so that the library asks the next sentinel.
     ///
-    /// Predis takes a null for a wrong name of the service, and gives up. But every library passes over a dead sentinel.
+    /// Predis takes a null for a wrong name of the service, and gives up. But Sentinel's protocol makes libraries skip a dead sentinel.
     pub(super) fn closes_at(&self, subcommand: &[u8]) -> bool {
         self.route.is_at_sentinel() && asks_for_address(subcommand) && self.primary().is_none()
     }

@@ -26,13 +26,17 @@ pub(super) async fn primary(
             )));
         }
     };
-    let told = ask(store, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]).await?;
+    let no_primary = || Fault::new(format!("its sentinels know no primary of {name}"));
+    let is_down = info.text().contains(&format!("name={name},status=sdown"));
+    let told = match ask(store, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]).await {
+        // A sentinel of batchkv closes the connection if it knows no primary.
+        Err(fault) if fault.is_loss && is_down => return Err(no_primary()),
+        told => told?,
+    };
     match told.items() {
         [host, port] => Ok(Some(format!("{}:{}", host.text(), port.text()))),
         _ if watched.is_empty() && matches!(told, Value::Error(_)) => Ok(None),
-        _ => Err(Fault::new(format!(
-            "its sentinels know no primary of {name}"
-        ))),
+        _ => Err(no_primary()),
     }
 }
 
