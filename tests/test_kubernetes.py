@@ -195,14 +195,14 @@ def scale_by_autoscaler(kubernetes: Kubernetes, servers: int) -> None:
 def test_the_flags_of_a_pod_serve_a_network_without_ipv4(tmp_path: Path) -> None:
     """The node of the other test has IPv4 only, so a network namespace stands in for the pod."""
     flags = re.findall(r"- (--[a-z-]*listen=.*)", (DEPLOY / "batchkv.yaml").read_text())
-    assert len(flags) == 5
+    assert len(flags) == 6
     with OwnMachine("ipv6") as machine:
         machine.run("ip", "address", "add", "fd00::7/64", "dev", "lo", "nodad")
         member = ("--cluster", "--bootstrap", "--replicas=1", "--partitions=1", "--advertise=[fd00::7]:8080")
         server = machine.start(tmp_path / "log", PROGRAMS / "batchkv-server", *member, *flags)
         until(lambda: server.poll() is not None or "ready " in (tmp_path / "log").read_text(), "the server")
         assert machine.redis("fd00::7", "SET fruit apple") == "+OK"
-        for port in (8080, 8088, 50051, 9180, 18080):
+        for port in (8080, 26379, 8088, 50051, 9180, 18080):
             machine.run("bash", "-c", f"exec 3<>/dev/tcp/fd00::7/{port}")
         # Commands in the pod use 127.0.0.1.
         machine.run(PROGRAMS / "batchkv-admin", "status")
