@@ -32,7 +32,7 @@ pub trait MemberApi: Send + Sync {
         0
     }
 
-    /// Asks the other members that this one reaches, for up to a second. Returns the first answer, or `None` if none has one.
+    /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
     fn ask_members(&self, _question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {
         Box::pin(async { None })
     }

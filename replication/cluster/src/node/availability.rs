@@ -93,6 +93,11 @@ impl Contacts<'_> {
             .collect()
     }
 
+    /// Whether this member has contact with all others.
+    pub(super) fn are_complete(&self) -> bool {
+        self.reached(SILENCE_MAX).count() == self.peers.len()
+    }
+
     pub(super) fn answering_peers(&self) -> BTreeSet<u64> {
         let answers = |peer: &&PeerState<'_>| peer.report.is_some_and(|it| it.answers_questions);
         self.reached(SILENCE_MAX)
@@ -241,6 +246,27 @@ mod tests {
             cluster.views(),
             [(Serving, 1, 2), (Serving, 0, 2), (Serving, 0, 2)]
         );
+    }
+
+    #[test]
+    fn a_majority_is_no_complete_contact() {
+        let heard = Some(Duration::ZERO);
+        for (silences, are_complete) in [([heard, None], false), ([heard, heard], true)] {
+            let peers = (1..).zip(silences).map(|(id, silence)| PeerState {
+                id,
+                silence,
+                report: None,
+            });
+            let contacts = Contacts {
+                me: 0,
+                peers: peers.collect(),
+                leaders: vec![Some(0)],
+                is_draining: false,
+                has_failover_clients: false,
+            };
+            assert!(!contacts.is_isolated());
+            assert_eq!(contacts.are_complete(), are_complete);
+        }
     }
 
     #[test]

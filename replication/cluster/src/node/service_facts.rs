@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use batchkv_protocol::availability::{Availability, AvailabilityView, RedisAddresses, Responder};
+use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
 use batchkv_store::Keyspace;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -14,6 +14,8 @@ use crate::mutex::Mutex;
 
 /// Only a lost message takes this long, because a silent member is given up earlier.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+/// A member that has just started hears the others within a few heartbeats, unless they are down.
+const CONTACT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Shared by the event loop and all connections.
 #[derive(Default)]
@@ -26,7 +28,9 @@ pub struct ServiceFacts {
     pub(super) questions: Mutex<Questions>,
     /// Wakes the event loop for a new question.
     pub(super) asked: Notify,
-    /// Until then a question waits for contact with the other members. The first question sets it.
+    /// Whether this member has ever had contact with all others at once.
+    pub(super) has_met_all: watch::Sender<bool>,
+    /// Until then a question waits for that contact. The first question sets it.
     contact_deadline: OnceLock<Instant>,
 }
 
@@ -69,13 +73,13 @@ impl ServiceFacts {
 
     /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
     pub async fn ask_members(&self, question: Vec<u8>) -> Option<Vec<u8>> {
-        // A member that has just started accepts clients before it has heard the others.
+        // A member that has just started accepts clients before it has heard the others. Any one of them may have the answer.
         let deadline = self
             .contact_deadline
-            .get_or_init(|| Instant::now() + ANSWER_TIME_MAX);
-        let mut view = self.availability();
-        let contact = view.wait_for(|it| it.own != Availability::CutOff);
-        let _is_still_cut_off = timeout_at(*deadline, contact).await.is_err();
+            .get_or_init(|| Instant::now() + CONTACT_TIME_MAX);
+        let mut has_met_all = self.has_met_all.subscribe();
+        let contact = has_met_all.wait_for(|it| *it);
+        let _misses_a_member = timeout_at(*deadline, contact).await.is_err();
         let answer = self.questions.lock().ask(question);
         self.asked.notify_one();
         timeout(ANSWER_TIME_MAX, answer).await.ok()?.ok()
@@ -100,12 +104,31 @@ impl std::fmt::Debug for ServiceFacts {
 
 #[cfg(test)]
 mod tests {
+    use batchkv_protocol::availability::Availability;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_member_that_stays_cut_off_waits_for_contact_only_once() {
+    async fn a_first_question_also_goes_to_the_member_that_is_heard_last() {
         let facts = ServiceFacts::default();
-        for expected_wait in [ANSWER_TIME_MAX, Duration::ZERO] {
+        facts.view.send_modify(|it| it.own = Availability::Serving);
+        facts.questions.lock().peers = [1].into();
+        let event_loop = async {
+            tokio::time::sleep(CONTACT_TIME_MAX / 2).await;
+            facts.questions.lock().peers = [1, 2].into();
+            facts.has_met_all.send_replace(true);
+            facts.asked.notified().await;
+            facts.questions.lock().take_messages(Duration::ZERO)
+        };
+        let (_, messages) = tokio::join!(facts.ask_members(vec![1]), event_loop);
+        let receivers: Vec<u64> = messages.iter().map(|(peer, _)| *peer).collect();
+        assert_eq!(receivers, [1, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_misses_another_waits_for_contact_only_once() {
+        let facts = ServiceFacts::default();
+        for expected_wait in [CONTACT_TIME_MAX, Duration::ZERO] {
             let began = Instant::now();
             let event_loop = async {
                 facts.asked.notified().await;

@@ -138,6 +138,10 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
         self.own.sentinel_addresses = addresses.and_then(|it| it.sentinel.clone());
         self.own.answers_questions = addresses.is_some();
         facts.questions.lock().peers = contacts.answering_peers();
+        // A directory that lacks this member may lack others, too.
+        if state.is_some() && contacts.are_complete() {
+            facts.has_met_all.send_replace(true);
+        }
         if *facts.view.borrow() != *decided {
             facts.view.send_replace(decided.clone());
         }
