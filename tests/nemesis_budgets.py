@@ -191,13 +191,14 @@ def main() -> int:
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
     parser.add_argument("--container-mib", type=int, default=256, help="the memory of each server; at least 256")
     parser.add_argument("--bin-dir", type=Path, help="programs that are not to be built")
+    parser.add_argument("--logs", type=Path, default=CHECKOUT / "logs", help="gets a directory for each trial, with its disks")
     args = parser.parse_args()
     programs = (args.bin_dir or build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))).resolve()
-    (CHECKOUT / "logs").mkdir(exist_ok=True)
+    args.logs.mkdir(exist_ok=True)
     has_failed = False
     for seed in range(*map(int, args.seeds.split(".."))):
         for kind in args.kinds:
-            logs = Path(tempfile.mkdtemp(prefix=f"budgets-{kind}-{seed}-", dir=CHECKOUT / "logs"))
+            logs = Path(tempfile.mkdtemp(prefix=f"budgets-{kind}-{seed}-", dir=args.logs.resolve()))
             try:
                 with Trial(kind, seed, args.container_mib, programs, logs) as trial:
                     print(f"seed {seed}, {kind}: {trial.run()}", flush=True)

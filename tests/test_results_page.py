@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
+from confinement import why_not
 from documents import code_lines
 from PIL import Image
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
@@ -216,6 +217,21 @@ def test_a_report_and_a_chart_become_pictures(tmp_path: Path) -> None:
     with Image.open(tmp_path / "report.png") as report, Image.open(tmp_path / "latency-over-time.png") as chart:
         assert (report.width, chart.width) == (pictures.WIDE_PIXELS, pictures.NARROW_PIXELS)
         assert report.height > 400, "the picture ends above the results"
+
+
+@needs_programs
+@pytest.mark.full
+@pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
+@pytest.mark.loaded_cluster
+def test_a_server_has_peaks_within_its_limits(tmp_path: Path) -> None:
+    (row,) = table_of(replace(sections.PEAKS, kinds={256: "single"}), tmp_path)
+    assert (row["kind"], row["container, MiB"], row["the formula allows, MiB"]) == ("`single`", "256", "992")
+    assert 0 < number(row["peak resident, MiB"]) <= 256
+
+
+def test_a_kind_without_peaks_makes_no_table() -> None:
+    with pytest.raises(LaunchError, match="the peaks of each kind"):
+        sections.PEAKS.rows("seed 2, members: memory 768 of 1024 MiB, disk 2051 of 2352 MiB\n")
 
 
 def test_the_fake_store_follows_its_schedule() -> None:

@@ -1,7 +1,7 @@
 """Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws the pictures of all documents.
 
-It takes about 90 minutes on two cores, in which nothing else should run.
-It needs Redis, Valkey, memcached, memtier_benchmark and Chromium in PATH, and asks sudo for the emulated links.
+It takes about two hours on two cores, in which nothing else should run.
+It needs Redis, Valkey, memcached, memtier_benchmark and Chromium in PATH, and asks sudo for emulated links and small disks.
 The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
 """
 
@@ -123,7 +123,7 @@ def _draw_charts(data: dict[str, Data], files: Path) -> None:
     write_whole(files / "headline.json", json.dumps(panels))
     pictures.draw("headline", files / "headline.json")
     pictures.draw("picture", files / "headline.png", CHARTS / "stores.png", pictures.WIDE_PIXELS)
-    pictures.draw("picture", M510.chart(files / M510.name), CHARTS / "record.png", pictures.WIDE_PIXELS)
+    pictures.draw("picture", M510.chart(files / M510.name), CHARTS / "record.png", pictures.NARROW_PIXELS)
     pictures.publish(data[PICTURES.name])
 
 

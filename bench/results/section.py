@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, TextIO
 
 from bench.launcher import installation
 from bench.launcher.errors import LaunchError
@@ -32,13 +33,18 @@ class Section(Protocol):
         """The table."""
 
 
-def run_study(words: Sequence[str], as_root: Sequence[str] = ()) -> None:
-    run_script([*as_root, str(installation.SOURCES / "run-study.sh"), *words])
+def as_root() -> list[str]:
+    """The words before a command that needs root."""
+    return [] if os.geteuid() == 0 else ["sudo"]
 
 
-def run_script(command: Sequence[str]) -> None:
-    """Makes a run or a study, with its output on the terminal. Raises a LaunchError if it fails."""
-    with subprocess.Popen(command) as script:
+def run_study(words: Sequence[str], prefix: Sequence[str] = ()) -> None:
+    run_script([*prefix, str(installation.SOURCES / "run-study.sh"), *words])
+
+
+def run_script(command: Sequence[str], output: TextIO | None = None) -> None:
+    """Makes a run or a study, with its output in this file or on the terminal. Raises a LaunchError if it fails."""
+    with subprocess.Popen(command, stdout=output) as script:
         try:
             code = script.wait()
         except BaseException as error:
@@ -48,4 +54,4 @@ def run_script(command: Sequence[str]) -> None:
             script.wait()
             raise
     if code != 0:
-        raise LaunchError(f"{shlex.join(command)} ended with {code}: see above")
+        raise LaunchError(f"{shlex.join(command)} ended with {code}: see {output.name if output else 'above'}")

@@ -9,6 +9,7 @@ from bench.results import client_series, run_series, store_series
 from bench.results.client_series import ClientSeries
 from bench.results.generators import SHORT_PIPELINES, GeneratorSeries, Load
 from bench.results.known_delays import KNOWN_DELAYS
+from bench.results.peaks import Peaks
 from bench.results.pictures import Pictures
 from bench.results.redis_commands import CommandSeries
 from bench.results.run_series import RunSeries
@@ -31,6 +32,7 @@ REPLICATED_STORES = "batchkv-replicated redis-replicated"
 SHORT_RUN = "--records 100000 --secs 3 --warmup-secs 1"
 
 M510 = Rehearsal("m510", "-- --testbed m510")
+PEAKS = Peaks("peaks", {1024: "members cache", 2560: "members single lsm"})
 SHORT_KEYS = StoreSeries("short-keys", SINGLE_STORES, ("--records 1000000 --secs 10",), store_series.speed)
 YCSB_KEYS = StoreSeries("ycsb-keys", SINGLE_STORES, ("--records 1000000 --secs 10 --keys user",), store_series.speed)
 
@@ -200,9 +202,10 @@ PICTURES = Pictures(
     },
 )
 
-# The rehearsal comes first, because sudo may ask for a password.
+# The sections that need root come first, because sudo may ask for a password.
 SECTIONS: tuple[Section, ...] = (
     M510,
+    PEAKS,
     SHORT_KEYS,
     YCSB_KEYS,
     GENERATORS,

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
 from bench.results.page import Row
-from bench.results.section import Data, run_study
+from bench.results.section import Data, as_root, run_study
 
 COLUMNS = {"step": "deployment", "ops/s": "measured ops/s", "projected ops/s": "projected ops/s", "hottest / mean": "hottest server / mean"}
 
@@ -23,8 +22,7 @@ class Rehearsal:
         return [f"sudo ./run-study.sh record {self.words}"]
 
     def measure(self, programs: Path, files: Path) -> Data:
-        as_root = [] if os.geteuid() == 0 else ["sudo"]
-        run_study(["record", "--studies", str(files), *shlex.split(self.words), "--bin-dir", str(programs)], as_root)
+        run_study(["record", "--studies", str(files), *shlex.split(self.words), "--bin-dir", str(programs)], as_root())
         return json.loads((files / "record" / "study.json").read_text(encoding="utf-8"))
 
     def rows(self, data: Data) -> list[Row]:
