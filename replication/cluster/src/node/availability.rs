@@ -29,7 +29,7 @@ pub(super) struct PeerState<'a> {
     pub(super) id: u64,
     /// `None` if it was never heard.
     pub(super) silence: Option<Duration>,
-    /// `None` for an earlier release.
+    /// `None` for an earlier release, and between the peer's first gossip and its first report.
     pub(super) report: Option<&'a ServiceReport>,
 }
 
@@ -93,9 +93,10 @@ impl Contacts<'_> {
             .collect()
     }
 
-    /// Whether this member has contact with all others.
+    /// Whether this member has contact with all others, and knows which of them answer questions.
     pub(super) fn are_complete(&self) -> bool {
-        self.reached(SILENCE_MAX).count() == self.peers.len()
+        let reports = self.reached(SILENCE_MAX).filter_map(|peer| peer.report);
+        reports.count() == self.peers.len()
     }
 
     pub(super) fn answering_peers(&self) -> BTreeSet<u64> {
@@ -249,13 +250,20 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_is_no_complete_contact() {
-        let heard = Some(Duration::ZERO);
-        for (silences, are_complete) in [([heard, None], false), ([heard, heard], true)] {
-            let peers = (1..).zip(silences).map(|(id, silence)| PeerState {
+    fn contacts_are_complete_only_when_a_question_would_go_to_all() {
+        let report = ServiceReport {
+            answers_questions: true,
+            ..ServiceReport::default()
+        };
+        let unheard = (None, None);
+        let only_gossip = (Some(Duration::ZERO), None);
+        let reported = (Some(Duration::ZERO), Some(&report));
+        for (last, are_complete) in [(unheard, false), (only_gossip, false), (reported, true)] {
+            let states = [reported, last];
+            let peers = (1..).zip(states).map(|(id, (silence, report))| PeerState {
                 id,
                 silence,
-                report: None,
+                report,
             });
             let contacts = Contacts {
                 me: 0,
@@ -266,6 +274,7 @@ mod tests {
             };
             assert!(!contacts.is_isolated());
             assert_eq!(contacts.are_complete(), are_complete);
+            assert_eq!(contacts.answering_peers().len() == 2, are_complete);
         }
     }
 
