@@ -55,7 +55,8 @@ def add_effects(seconds: list[Second], outcomes: list[Outcome]) -> None:
     for (begin, outcome), end in zip(took, ends):
         earlier = [row.ops for row in seconds if quiet_from < row.second <= begin][-BEFORE_SECS:]
         before = _median(earlier) if earlier else before
-        after = [row for row in seconds if begin < row.second and row.second - 1 < end]
+        # The second in which the next event begins shows that event's effect, so it counts only if there is no other.
+        after = [row for row in seconds if begin < row.second <= max(end, begin + 1)]
         if not after:
             continue
         outcome.effect = _trouble(after)

@@ -32,6 +32,15 @@ def test_a_second_event_is_measured_from_what_was_back() -> None:
     assert effects([100, 0, 0, 100], 1, 2) == [(100, 0, None), (100, 0, 1.0)]
 
 
+def test_an_event_is_not_blamed_for_the_second_in_which_the_next_one_begins() -> None:
+    # A real event begins some milliseconds after its planned time.
+    assert effects([100, 100, 100, 100, 30, 100], 2.004, 4.004) == [(100, 100, 0.0), (100, 30, 0.996)]
+
+
+def test_events_that_begin_in_one_second_share_it() -> None:
+    assert effects([100, 100, 30, 100], 2.25, 2.5) == [(100, 30, None), (100, 30, 0.5)]
+
+
 def test_events_at_the_ends_or_that_did_not_take_have_no_effect() -> None:
     assert effects([100, 100], 0.5) == [(None, None, None)]
     assert effects([100, 100], 2.0) == [(None, None, None)]
