@@ -246,7 +246,7 @@ def every_share(data: Study) -> Drawn:
         caption = (
             "A mark is a run. Lines: each server's expected share, from the key distribution and "
             "placement. Short runs deviate from it by the operations in progress at "
-            "both ends of their window."
+            "both ends of their measured window."
         )
         title = titled("Every server's share over theta", name)
         yield Picture(file_name("server-shares", name), title, caption, part), figure

@@ -25,7 +25,7 @@ from bench.launcher.terminal import note, run_shown
 # No run is started with less free space than this: its files need far less.
 FREE_MIB_MIN = 64
 # Scripts search the output for the words "throughput", "median" and "total", so this line has none of them.
-RATES_NOTE = "note        The rate above is the window's mean. Medians of each server's seconds follow, and their sum."
+RATES_NOTE = "note        The rate above is a mean. Medians of each server's seconds follow, and their sum."
 
 
 def check_logs(logs: Path) -> None:

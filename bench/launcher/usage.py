@@ -63,7 +63,7 @@ accept, such as --reads lease, goes to every server. YCSB's property files work 
 
 Faults, in the measured window; events.csv, the plots and the report show their effects:
   --event 'TIME WHAT'  repeatable, or joined by `and`. TIME is 10s, 500ms or plain seconds from the
-                       start of the window. WHAT is kill T, stop T (SIGTERM), restart [T],
+                       start of the measured window. WHAT is kill T, stop T (SIGTERM), restart [T],
                        pause T SECS, transfer, add (one more server joins), drain T (its partitions
                        move, then it stops), cut A|B [SECS], cut A>B [SECS], slow T BYTES_PER_SEC or
                        heal. T is a server's number, leader, follower, directory (its leader) or

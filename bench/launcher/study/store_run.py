@@ -45,7 +45,7 @@ def measure(store: Store, form: Form, job: Job, files: Path) -> Run:
     if missed := [event for event in summary.get("events", ()) if not event["took"]]:
         raise LaunchError(f"the event {missed[0]['event']!r} did not take effect: {missed[0]['detail']}")
     if not summary["latency_us"]:
-        raise LaunchError(f"no operation was answered in the window, see {files}")
+        raise LaunchError(f"no operation was answered in the measured window, see {files}")
     command = shlex.join([*installation.RUN.split(), *map(hidden, words)])
     return Run(summary, form.threads, _server_command(store, form, summary), command, _store_cores(store, summary), files.name)
 

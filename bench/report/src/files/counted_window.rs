@@ -78,7 +78,7 @@ pub(super) fn excuse_short_window(judgement: &mut Judgement, summary: &Summary) 
         if needs_samples(&checked.rule) && checked.outcome != CheckOutcome::NotAsked {
             (checked.outcome, checked.on) = (CheckOutcome::NotMade, TOO_SHORT.into());
         } else if needs_samples(&checked.rule) || checked.rule == "unsteady" {
-            checked.on = "the window had no whole second".into();
+            checked.on = "the measured window had no whole second".into();
         }
     }
 }

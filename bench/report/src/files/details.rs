@@ -56,8 +56,8 @@ fn latency(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     if let Some(offered) = summary.offered {
         let (blocked_us, tardy_us) = offered.waits_us();
         let text = format!(
-            "{} operations arrived: {} were answered after the window, {} had no response, {} were never sent; a full \
-             batch waited {blocked_us:.0} us for room in the window and {tardy_us:.0} us for the client itself",
+            "{} operations arrived: {} were answered after the measured window, {} had no response, {} were never sent; a full \
+             batch waited {blocked_us:.0} us for room in --window and {tardy_us:.0} us for the client itself",
             grouped(offered.arrived),
             grouped(offered.late),
             grouped(offered.unanswered),
@@ -84,7 +84,7 @@ fn histories(summary: &Summary, lines: &mut Lines) {
     };
     let closing = "small batches on the hottest sampled records after it";
     let parts = [
-        ("warm-up and window", &histories.window),
+        ("warm-up and measured window", &histories.window),
         (closing, &histories.closing),
     ];
     for (name, part) in parts {
@@ -162,7 +162,7 @@ fn cluster(summary: &Summary, lines: &mut Lines) {
     let text = format!("{partitions} partitions; writes answered by {ack}, reads {reads}");
     lines.add("cluster", text);
     let ends = [
-        ("when the window began", cluster.at_begin),
+        ("when the measured window began", cluster.at_begin),
         ("when it ended", cluster.at_end),
     ];
     for (when, state) in ends {
@@ -212,7 +212,9 @@ fn nodes(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     }
     let [clients, servers] = [summary.busiest_worker, summary.busiest_server_thread()]
         .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
-    let text = format!("busy for {clients} of the window on the clients, {servers} on the servers");
+    let text = format!(
+        "busy for {clients} of the measured window on the clients, {servers} on the servers"
+    );
     lines.add("threads", text);
     for thread in &extension.busiest_threads {
         lines.add(
@@ -285,7 +287,7 @@ mod tests {
             "closed loop, window 1\n",
             "3,000 operations arrived",
             "30 were never sent",
-            "2 us for room in the window and 1 us for the client itself",
+            "2 us for room in --window and 1 us for the client itself",
         ] {
             assert!(text.contains(words), "{words}: {text}");
         }

@@ -223,7 +223,7 @@ fn lost_words(
         }
     };
     Some(format!(
-        "a write or delete of {client} that was sent {:.3} s after the window's start was acknowledged, but \
+        "a write or delete of {client} that was sent {:.3} s after the measured window's start was acknowledged, but \
          the record has {there}",
         secs(sent)
     ))

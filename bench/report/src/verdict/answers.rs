@@ -44,7 +44,10 @@ pub(super) fn files_do_not_fit(facts: &RunFacts) -> Checked {
 
 /// The window's operations, as text.
 pub(super) fn operations(facts: &Facts) -> String {
-    format!("{} operations of the window", grouped(facts.counts.ops()))
+    format!(
+        "{} operations of the measured window",
+        grouped(facts.counts.ops())
+    )
 }
 
 pub(super) fn nothing_measured(facts: &Facts) -> Checked {
@@ -255,7 +258,7 @@ const SERVED_OFF_MAX: f64 = 0.05;
 pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
     if facts.served.is_empty() {
         return not_asked(
-            "no server reported its counts of the window, it was shorter than 10 s, requests were resent, connections \
+            "no server reported its counts of the measured window, it was shorter than 10 s, requests were resent, connections \
              were lost, or a cache has several servers",
         );
     }
@@ -264,7 +267,7 @@ pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
     };
     let problem = facts.served.iter().find(is_off).map(|it| {
         format!(
-            "In the window clients and servers must count the same operations, but the clients got {} a second from {}, \
+            "In the measured window clients and servers must count the same operations, but the clients got {} a second from {}, \
              which counted {}; another client used the server, or one of them is broken.",
             grouped(it.answered as u64),
             it.address,

@@ -43,7 +43,7 @@ pub(super) fn hidden_stalls(facts: &LatencyFacts<'_>) -> Checked {
             millis_text(reported_nanos as f64 / 1e6),
         ))
     });
-    checked("all latencies of the window", problem)
+    checked("all latencies of the measured window", problem)
 }
 
 /// The formula of the module.

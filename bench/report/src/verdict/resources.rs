@@ -20,14 +20,14 @@ const QUOTA_USED_MAX: f64 = 0.9;
 pub(super) fn clients_limit(facts: &Facts) -> Checked {
     let Some(worker) = facts.busiest_worker else {
         return not_made(
-            "The CPU time of the client's threads is not known at both ends of the window: its machine does not report it \
+            "The CPU time of the client's threads is not known at both ends of the measured window: its machine does not report it \
              (/proc), or the run ended early.",
         );
     };
     let silent = |server: &&ServerFacts| server.busiest_thread.is_none();
     if let Some(server) = facts.servers.iter().find(silent) {
         return not_made(format!(
-            "Server {} did not report the CPU time of its threads at both ends of the window; look at its log.",
+            "Server {} did not report the CPU time of its threads at both ends of the measured window; look at its log.",
             server.address
         ));
     }
@@ -35,7 +35,7 @@ pub(super) fn clients_limit(facts: &Facts) -> Checked {
     let busiest = busiest.fold(0.0, f64::max);
     let problem = (worker > WORKER_BUSY && busiest <= SERVER_BUSY).then(|| {
         format!(
-            "The client is the bottleneck: its busiest worker thread was busy {:.0} % of the window, and no server's thread \
+            "The client is the bottleneck: its busiest worker thread was busy {:.0} % of the measured window, and no server's thread \
              more than {:.0} %. Use more worker threads (--threads) or more clients.",
             100.0 * worker,
             100.0 * busiest
@@ -111,18 +111,18 @@ pub(super) fn missing_replicas(facts: &Facts) -> Checked {
     let problem = ends.into_iter().find_map(|(end, state)| {
         let state = state.filter(|state| state.missing_replicas > 0)?;
         Some(format!(
-            "Each of {} partitions should have {} replicas, but the cluster lacked {} in total at the {end} of the window. \
+            "Each of {} partitions should have {} replicas, but the cluster lacked {} in total at the {end} of the measured window. \
              Writes reached fewer servers than requested; start the missing servers, or lower --replicas.",
             cluster.partitions, state.replicas, state.missing_replicas
         ))
     });
     if problem.is_none() && ends.iter().any(|(_, state)| state.is_none()) {
         return not_made(
-            "No member reported the cluster's replicas at both ends of the window; look at the servers' logs.",
+            "No member reported the cluster's replicas at both ends of the measured window; look at the servers' logs.",
         );
     }
     checked(
-        "the cluster's status at the start and end of the window",
+        "the cluster's status at the start and end of the measured window",
         problem,
     )
 }
@@ -135,8 +135,8 @@ pub(super) fn crowded(facts: &RunFacts) -> Checked {
     let unseen = { facts.machines.iter() }.find(|machine| machine.usage.is_none());
     if let (true, Some(machine)) = (problems.is_empty(), unseen) {
         return not_made(format!(
-            "The resources that {} used in the window are not known; start the servers with `batchkv run` or run-cluster.sh, which \
-             collects them.",
+            "The resources that {} used in the measured window are not known; start the servers with `batchkv run` or \
+             run-cluster.sh, which collects them.",
             machine.name
         ));
     }

@@ -91,7 +91,10 @@ pub(super) fn stalled(facts: &Facts) -> Checked {
         format!("The run stalled: {seen}; {cause}.")
     });
     match facts.latency_us {
-        Some(_) => checked("every second of the window, and the longest wait", problem),
+        Some(_) => checked(
+            "every second of the measured window, and the longest wait",
+            problem,
+        ),
         None => not_asked("nothing was measured"),
     }
 }
@@ -201,9 +204,9 @@ pub(super) fn latency_does_not_fit(facts: &RunFacts) -> Checked {
     let problem = ((ratio - 1.0).abs() > off_max).then(|| {
         format!(
             "The operations in progress were {ratio:.3} times throughput (in an open loop the arrival rate) x mean latency; \
-             Little's law requires 1, within {percent:.0} %. Too many operations were unanswered at the start or the end of the window, \
-             so the latencies are incomplete, and the rate may not last. Measure longer (--secs), lower the load (--rate, --tasks, \
-             --batch-size), or look for a stall."
+             Little's law requires 1, within {percent:.0} %. Too many operations were unanswered at the start or the end of the \
+             measured window, so the latencies are incomplete, and the rate may not last. Measure longer (--secs), lower the load \
+             (--rate, --tasks, --batch-size), or look for a stall."
         )
     });
     checked(format!("the latencies of {} s", facts.ops.len()), problem)
@@ -234,7 +237,7 @@ fn halves_that_differ(ops: &[u64], block_secs: usize) -> Option<String> {
     let allowed = (CHANGE_MAX * mean(&means)).max(STANDARD_ERRORS_MAX * standard_error(&means));
     ((second - first).abs() > allowed).then(|| {
         format!(
-            "Throughput was not steady: the median second of the window's first half had {} operations and that of the \
+            "Throughput was not steady: the median second of the measured window's first half had {} operations and that of the \
              second {} ({}); warm up longer (--warmup-secs), measure longer (--secs), or check the machines for other load.",
             grouped(first as u64),
             grouped(second as u64),

@@ -140,7 +140,7 @@ pub(super) fn few_hits(facts: &Facts) -> Checked {
     let problem = mostly_misses(facts)
         .map(|said| format!("{said}; delete less (--mix), or let records live longer (--ttl)."));
     match facts.loaded {
-        true if facts.counts.hit_rate().is_none() => not_asked("the window had no gets"),
+        true if facts.counts.hit_rate().is_none() => not_asked("the measured window had no gets"),
         true => checked(operations(facts), problem),
         false => not_asked("the records were not loaded by this run"),
     }
@@ -191,7 +191,7 @@ pub(super) fn repeated_answers(facts: &Facts) -> Checked {
 
 pub(super) fn ended_by_hand(facts: &Facts) -> Checked {
     let reason =
-        "The run was interrupted, so it may lack seconds of its window, or the checks after it."
+        "The run was interrupted, so it may lack seconds of its measured window, or the checks after it."
             .into();
     checked("the whole run", facts.interrupted.then_some(reason))
 }
@@ -222,7 +222,7 @@ pub(super) fn rate_missed(facts: &Facts) -> Checked {
         let allowed = 0.01_f64.max(4.0 / intended.sqrt());
         (missed > allowed).then(|| {
             format!(
-                "{} operations were to be answered in the window (--rate), but {:.1} % of them were not: {}.",
+                "{} operations were to be answered in the measured window (--rate), but {:.1} % of them were not: {}.",
                 grouped(offered.intended),
                 100.0 * missed,
                 longest_wait(&offered, facts.latency_us.map_or(0.0, |latency| latency.mean)),
@@ -257,7 +257,7 @@ pub(super) fn dropped_arrivals(facts: &Facts) -> Checked {
         let (dropped, unanswered) = (offered.dropped, offered.unanswered);
         (unanswered + dropped > 0).then(|| {
             format!(
-                "Of {} operations {} were never sent and {} not answered, even some seconds after the window, so their \
+                "Of {} operations {} were never sent and {} not answered, even some seconds after the measured window, so their \
                  latencies are at least as high as shown; lower the rate, or look for the bottleneck.",
                 grouped(offered.arrived),
                 grouped(dropped),
