@@ -43,7 +43,7 @@ def run_study(words: Sequence[str], prefix: Sequence[str] = ()) -> None:
 
 
 def run_script(command: Sequence[str], output: TextIO | None = None) -> None:
-    """Makes a run or a study, with its output in this file or on the terminal. Raises a LaunchError if it fails."""
+    """Runs a script, with its output in this file or on the terminal. Raises a LaunchError if it fails."""
     with subprocess.Popen(command, stdout=output) as script:
         try:
             code = script.wait()
