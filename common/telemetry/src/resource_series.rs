@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::csv_table;
 
+/// The time between two rows of a running program.
+const ROW_INTERVAL_SECS: f64 = 1.0;
+
 /// The columns before those of each core.
 pub(crate) const COLUMNS: [&str; 16] = [
     "unix_time",
@@ -163,8 +166,29 @@ impl Series {
                     .for_each(|row| row[place] += before);
             }
         }
+        let missed_time = self.rows.last().map(|row| row[0] + ROW_INTERVAL_SECS);
+        let restart_time = restarted.rows.first().map(|row| row[0]);
         self.rows.extend(restarted.rows);
+        if let (Some(missed_time), Some(restart_time)) = (missed_time, restart_time)
+            && missed_time < restart_time
+        {
+            self.insert_row_without_program(missed_time);
+        }
         Ok(())
+    }
+
+    /// Without this row, the last memory of a dead program would count until its restart.
+    fn insert_row_without_program(&mut self, unix_time: f64) {
+        let Some(mut row) = self.at(unix_time) else {
+            return;
+        };
+        for (column, value) in self.columns.iter().zip(&mut row) {
+            if column == "process_memory_bytes" {
+                *value = 0.0;
+            }
+        }
+        let place = self.rows.partition_point(|row| row[0] < unix_time);
+        self.rows.insert(place, row);
     }
 
     /// Adds `secs` to all times, to convert them to another clock.
@@ -356,6 +380,20 @@ mod tests {
         assert!(running.memory_used_bytes > 0.0);
         let usage = ended.usage(10.0, 12.9).unwrap();
         assert_eq!(usage.memory_used_bytes, running.memory_used_bytes);
+    }
+
+    #[test]
+    fn a_dead_program_has_no_memory_until_its_restart() {
+        for (restart_time, expected) in [(16.0, [2e6, 0.0, 0.0]), (12.75, [2e6, 2e6, 2e6])] {
+            let mut restarted = series();
+            restarted.shift(restart_time - 10.0);
+            let mut whole = series();
+            whole.continue_with(restarted).unwrap();
+            let memory_at = |time| whole.usage(10.0, time).unwrap().process_memory_bytes;
+            assert_eq!([12.5, 13.5, 14.5].map(memory_at), expected);
+            let all = whole.usage(10.0, restart_time + 2.0).unwrap();
+            assert_eq!((all.process_memory_bytes, all.process_cpu_secs), (2e6, 4.0));
+        }
     }
 
     #[test]
