@@ -65,7 +65,7 @@ impl ClusterFigures {
     /// The retries as text.
     pub fn retries_in_words(&self) -> String {
         format!(
-            "{} requests were resent, {} connections were lost; the longest pause was {:.3} s",
+            "{} groups were resent, {} connections were lost; the longest pause was {:.3} s",
             grouped(self.retries.resent),
             grouped(self.connections_lost),
             self.retries.longest_pause_secs,

@@ -157,8 +157,8 @@ impl Audit {
             return format!("{acknowledged} writes were acknowledged, and no record was read back");
         }
         format!(
-            "{covered} of {acknowledged} acknowledged writes are of audited records; of {} that were read back {} do not \
-             hold their last acknowledged write or a later one",
+            "{covered} of {acknowledged} acknowledged writes are of audited records; {} records were read back, \
+             and {} of them have lost a write",
             grouped(records),
             grouped(self.lost),
         )

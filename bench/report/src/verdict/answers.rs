@@ -101,7 +101,7 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
     });
     let on = format!(
         "{} values, every one that was read; {} of them were compared with an earlier write of the same worker, \
-         and {} written records were read back at the end",
+         and {} gets read the written records back at the end",
         grouped(verified),
         grouped(compared),
         grouped(read_back),
