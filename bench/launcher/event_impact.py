@@ -39,7 +39,7 @@ def read_throughput(path: Path) -> list[Second]:
 
 
 def add_effects(seconds: list[Second], outcomes: list[Outcome]) -> None:
-    """Adds to each outcome the throughput before the event, and the event's effect until the next event began.
+    """Adds to each outcome the throughput before the event, and its effect in the seconds before the next event.
 
     `recovery_secs` is the time from the event to the start of the first second that reaches BACK of the earlier
     throughput. It is 0 if no second fell below that. If there is no whole second before or after an event, its effect

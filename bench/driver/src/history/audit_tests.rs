@@ -214,7 +214,7 @@ fn an_older_write_of_another_client_is_a_loss() {
     assert_eq!(
         words,
         [
-            "record 1 (key user1): a write or delete of node2 that was sent 0.050 s after the window's start was \
+            "record 1 (key user1): a write or delete of node2 that was sent 0.050 s after the measured window's start was \
              acknowledged, but the record has write 1 of writer 0 of node1, which had ended by 0.022 s"
         ]
     );

@@ -79,7 +79,7 @@ impl Linearizability {
     pub fn violation(&self) -> Option<String> {
         let parts = [
             ("in the closing batches", &self.closing),
-            ("in the measured window", &self.window),
+            ("in the warm-up or the measured window", &self.window),
         ];
         parts.into_iter().find_map(|(place, part)| {
             let violation = part.as_ref()?.violation.as_ref()?;

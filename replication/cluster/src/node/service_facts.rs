@@ -28,7 +28,7 @@ pub struct ServiceFacts {
     pub(super) questions: Mutex<Questions>,
     /// Wakes the event loop for a new question.
     pub(super) asked: Notify,
-    /// Whether this member has ever had contact with all others at once.
+    /// Whether this member has ever had contact with all others at once, and had their reports.
     pub(super) has_met_all: watch::Sender<bool>,
     /// Until then a question waits for that contact. The first question sets it.
     contact_deadline: OnceLock<Instant>,
