@@ -18,6 +18,7 @@ Start reading at `report`, which chooses one of the pages:
 
     page           the parts of a page                  style          the look of every chart
     bars           charts of named bars                 interrupt      Ctrl-C
+    tuning         settings that save CPU time
 
 These need only the standard library, so that the launcher can import them:
 

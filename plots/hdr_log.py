@@ -137,21 +137,17 @@ def _unpack(text: str) -> bytes:
 
 def _numbers(payload: bytes) -> Iterator[int]:
     """Decodes zigzag LEB128 of at most 9 bytes, the ninth with 8 bits."""
-    position = 0
-    while position < len(payload):
-        value = 0
-        for index in range(9):
-            if position == len(payload):
-                raise LogError("the histogram is cut off in a count")
-            byte = payload[position]
-            position += 1
-            if index == 8:
-                value |= byte << 56
-                break
-            value |= (byte & 0x7F) << (7 * index)
-            if byte < 0x80:
-                break
+    value = shift = 0
+    for byte in payload:
+        if byte >= 0x80 and shift < 56:
+            value |= (byte & 0x7F) << shift
+            shift += 7
+            continue
+        value |= byte << shift
         yield (value >> 1) ^ -(value & 1)
+        value = shift = 0
+    if shift:
+        raise LogError("the histogram is cut off in a count")
 
 
 class _Slots:

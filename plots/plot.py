@@ -9,18 +9,17 @@ cannot be drawn, the program prints a sentence that names the file, draws the ot
 from __future__ import annotations
 
 import csv
-import gc
 import json
 import sys
 from dataclasses import replace
 from pathlib import Path
 
 try:
-    from plots import interrupt
+    from plots import interrupt, tuning
 
     if __name__ == "__main__":
         interrupt.end_quietly()  # before the slow imports
-        gc.set_threshold(100_000)  # matplotlib's many objects live long, so frequent collections find little
+        tuning.tune_process()
     from plots import deployment, events, figures, hdr_log, workload
 except ModuleNotFoundError as error:
     sys.exit(

@@ -8,16 +8,15 @@ ceilings` was saved as ceilings*.json, in the directory or in bench/out/.
 
 from __future__ import annotations
 
-import gc
 import sys
 from pathlib import Path
 
 try:
-    from plots import interrupt
+    from plots import interrupt, tuning
 
     if __name__ == "__main__":
         interrupt.end_quietly()  # before the slow imports
-        gc.set_threshold(100_000)  # matplotlib's many objects live long, so frequent collections find little
+        tuning.tune_process()
     from plots import comparison, page, run_page, stores, study, study_page, turns
 except ModuleNotFoundError as error:
     sys.exit(

@@ -11,6 +11,7 @@ import matplotlib
 
 matplotlib.use("Agg")  # no display
 
+from fontTools import subset
 from matplotlib import pyplot
 from matplotlib.artist import Artist
 from matplotlib.axes import Axes
@@ -57,6 +58,7 @@ matplotlib.rcParams.update(
         "axes.labelsize": FONT_POINTS + 1,
         "axes.titlesize": FONT_POINTS + 1,
         "axes.titlepad": 3,
+        "axes.titley": 1,  # otherwise each drawing measures the axes' labels, to keep the title above them
         "axes.labelpad": 2,
         "lines.linewidth": 1,
         "lines.markersize": 3.5,
@@ -79,6 +81,9 @@ matplotlib.rcParams.update(
         **dict.fromkeys(("xtick.color", "ytick.color"), INK),
     }
 )
+# A PDF has the position of each glyph, so it needs no layout tables. Subsetting them takes a third of its time, and
+# matplotlib has no setting for that. A fontTools without this private list is only slower.
+getattr(subset.Options, "_drop_tables_default", []).extend(("GDEF", "GPOS", "GSUB", "MATH", "kern"))
 
 
 def new_axes() -> tuple[Figure, Axes]:
@@ -122,10 +127,21 @@ def save(figure: Figure, path: Path, warning: str = "") -> None:
         engine.execute(figure)
     # All files get this layout. With "none", savefig would still draw each of them twice.
     figure.set_layout_engine(None)
+    for axes in figure.axes:
+        _pin_labels(axes)
     figure.savefig(path.with_suffix(".png"), dpi=DPI)
     figure.savefig(path.with_suffix(".svg"), metadata={"Date": None})
     figure.savefig(path.with_suffix(".pdf"), metadata={"CreationDate": None})
     pyplot.close(figure)
+
+
+def _pin_labels(axes: Axes) -> None:
+    """Keeps the axis labels where they are now. Otherwise each format measures all tick labels again, to place them."""
+    for axis in (axes.xaxis, axes.yaxis):
+        if axis.label.get_text():
+            axis.get_tightbbox()  # moves the label beside the tick labels
+        to_axes = axis.label.get_transform() - axes.transAxes
+        axis.set_label_coords(*to_axes.transform(axis.label.get_position()))
 
 
 def themed(svg: str) -> str:
