@@ -95,7 +95,7 @@ EOF
 begin() {
     mkdir -p "$out"
     csv=$out/$1-$(date +%Y%m%d-%H%M%S).csv
-    machine="$(awk -F': ' '/^model name/ {print $2; exit}' /proc/cpuinfo), $(nproc) cores, Linux $(uname -r)"
+    machine="$(LC_ALL=C lscpu | awk -F': +' '/^Model name/ && !seen++ {print $2}'), $(nproc) cores, Linux $(uname -r)"
     echo 'round,program,ops_per_sec,bytes_per_sec,hit_rate,server_resident_bytes,latency_us,verdict,commit,machine,command' >"$csv"
     printf '%-6s %-26s %14s %12s %9s  %s\n' round program ops/s MB/s 'hit rate' command
 }

@@ -134,7 +134,15 @@ pub(crate) fn prefetch<T>(items: &[T], offset_bytes: usize) {
         // SAFETY: SSE is part of x86_64, and a prefetch has no effect that a program can observe, whatever the address.
         unsafe { _mm_prefetch::<_MM_HINT_T0>(address) };
     }
-    #[cfg(not(target_arch = "x86_64"))]
+    #[cfg(target_arch = "aarch64")]
+    {
+        let address = items.as_ptr().cast::<u8>().wrapping_add(offset_bytes);
+        // SAFETY: every aarch64 processor has `prfm`. It never faults, and changes neither memory nor registers.
+        unsafe {
+            std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
+        }
+    }
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
     let _ = (items, offset_bytes);
 }
 

@@ -29,7 +29,7 @@ impl Host {
         let container = Container::here();
         let limit_bytes = container.memory_limit_bytes().unwrap_or(u64::MAX);
         Self {
-            cpu_model: cpu_model(&cpus).unwrap_or("unknown").into(),
+            cpu_model: cpu_model(&cpus).unwrap_or_else(|| "unknown".into()),
             cores: thread::available_parallelism().map_or(1, usize::from),
             kernel: kernel.map_or_else(|_| "unknown".into(), |text| text.trim().into()),
             memory_bytes: memory_bytes().min(limit_bytes),
@@ -38,9 +38,18 @@ impl Host {
     }
 }
 
-fn cpu_model(cpus: &str) -> Option<&str> {
-    let line = cpus.lines().find(|line| line.starts_with("model name"))?;
-    line.split_once(':').map(|(_, model)| model.trim())
+fn cpu_model(cpus: &str) -> Option<String> {
+    let field = |name| {
+        let line = cpus.lines().find(|line| line.starts_with(name))?;
+        line.split_once(':').map(|(_, value)| value.trim())
+    };
+    if let Some(model) = field("model name") {
+        return Some(model.into());
+    }
+    // On aarch64 the kernel has only the codes of the maker and the core.
+    let implementer = field("CPU implementer")?;
+    let part = field("CPU part")?;
+    Some(format!("ARM (implementer {implementer}, part {part})"))
 }
 
 #[cfg(test)]
@@ -50,7 +59,13 @@ mod tests {
     #[test]
     fn the_model_is_read_from_cpuinfo() {
         let cpus = "processor\t: 0\nmodel name\t: Xeon D-1548\nflags\t: x\n";
-        assert_eq!(cpu_model(cpus), Some("Xeon D-1548"));
+        assert_eq!(cpu_model(cpus).unwrap(), "Xeon D-1548");
+        let arm =
+            "processor\t: 0\nCPU implementer\t: 0x41\nCPU variant\t: 0x3\nCPU part\t: 0xd0c\n";
+        assert_eq!(
+            cpu_model(arm).unwrap(),
+            "ARM (implementer 0x41, part 0xd0c)"
+        );
         assert_eq!(cpu_model("processor : 0\n"), None);
     }
 }
