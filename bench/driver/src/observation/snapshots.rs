@@ -229,8 +229,9 @@ impl Snapshots {
         // An address of this machine can lead to another one through a tunnel, or the server's report can be wrong.
         let doubtful = !is_here && self.servers[server].is_own;
         let known = machine_told != 0 && machine() != 0 && !doubtful;
+        let is_batchkv = self.servers[server].target.is_none();
         // Another store that was restarted counts from zero.
-        let may_have_restarted = self.has_reconnected && self.servers[server].target.is_some();
+        let may_have_restarted = self.has_reconnected && !is_batchkv;
         let window = self.window_of(server).filter(|_| !may_have_restarted);
         // Some stores do not tell their clock.
         let clocks = whole_run.filter(|(first, ..)| first.told.full.status.unix_nanos > 0);
@@ -242,7 +243,8 @@ impl Snapshots {
                 let of_all = after.busiest_since(before).map(|(_, busy)| busy);
                 of_all.or_else(|| after.busiest_serving_since(before))
             }),
-            served_per_sec: window.and_then(|(before, after)| after.served_since(before)),
+            served_per_sec: window
+                .and_then(|(before, after)| after.served_since(before, is_batchkv)),
             clock: clock.back_to(offset),
             clock_rate: clocks.and_then(|(first, last, secs)| Rate::between(first, last, secs)),
         })

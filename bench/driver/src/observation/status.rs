@@ -188,13 +188,13 @@ impl ServerStatus {
         (now.executed() > 0).then_some(executed)
     }
 
-    /// The operations a second that the server has executed since `before`, by its own counts and clock; `None` if it does not
-    /// tell them.
-    pub(crate) fn served_since(&self, before: &Self) -> Option<f64> {
+    /// The operations a second that the server has executed since `before`, by its own counts; `None` if it does not tell them.
+    /// The seconds are those of the server's clock if that is steady, and otherwise the client's.
+    pub(crate) fn served_since(&self, before: &Self, has_steady_clock: bool) -> Option<f64> {
         let executed = |status: &Self| status.told.counters.executed() as f64;
         let secs = |status: &Self| match status.told.full.status.unix_nanos {
-            0 => status.asked_secs,
-            nanos => nanos as f64 / 1e9,
+            nanos @ 1.. if has_steady_clock => nanos as f64 / 1e9,
+            _ => status.asked_secs,
         };
         // Some stores tell their settings, but do not count their operations.
         let is_told = !self.told.settings.is_empty() && executed(self) > 0.0;

@@ -265,7 +265,7 @@ fn asked_at_the_end(servers: &[ServerFigures], is_cluster: bool) -> Vec<&ServerF
     }
 }
 
-/// The comparisons with other clocks: the servers' and client 0's.
+/// The comparisons with other steady clocks: those of batchkv's servers and of client 0.
 fn clocks(config: &Config, servers: &[&ServerFigures], outcome: &RunOutcome) -> Vec<ClockFacts> {
     let told = |server: &&ServerFigures| ClockFacts {
         name: server.address.clone(),
@@ -276,7 +276,13 @@ fn clocks(config: &Config, servers: &[&ServerFigures], outcome: &RunOutcome) -> 
         rate: outcome.clock_rate,
     };
     let other = (config.member.client > 0).then_some(client_0);
-    servers.iter().map(told).chain(other).collect()
+    // Another store reports only its wall clock, where a step would look like a wrong rate.
+    let steady = if config.targets.is_empty() {
+        servers
+    } else {
+        &[]
+    };
+    steady.iter().map(told).chain(other).collect()
 }
 
 /// The summary, without the resources of the nodes and without the verdict.

@@ -32,6 +32,8 @@ enum Lie {
     IgnoresDeadlines,
     /// Knows only `GET`, `MGET` and `SET`, and does this at any other command.
     Lacks(Unknown),
+    /// Its wall clock jumps ahead by a second at each command.
+    StepsClock,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,7 +165,8 @@ impl Store {
             }
             [b"TIME"] => {
                 let now = std::time::UNIX_EPOCH.elapsed().unwrap();
-                let [secs, micros] = [now.as_secs(), now.subsec_micros().into()]
+                let steps = if lie == Lie::StepsClock { commands } else { 0 };
+                let [secs, micros] = [now.as_secs() + steps, now.subsec_micros().into()]
                     .map(|part| bulk(part.to_string().as_bytes()));
                 [b"*2\r\n".to_vec(), secs, micros].concat()
             }
@@ -221,6 +224,11 @@ fn a_correct_store_is_measured_and_its_version_is_named() {
         "of 2 connections",
     ];
     measured(Lie::No, &words, 0);
+}
+
+#[test]
+fn steps_of_a_stores_wall_clock_do_not_invalidate_a_run() {
+    measured(Lie::StepsClock, &["verdict     QUALIFIED"], 0);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub struct ServerReport {
     /// Add this to the server's times to get the times in the result files.
     pub clock: Offset,
     /// The rate of its clock against the client's, from before the load to after the window. It is null when the clocks were
-    /// not compared at both ends.
+    /// not compared at both ends. For another store it includes the steps of a wall clock, so the verdict ignores it.
     #[serde(default)]
     pub clock_rate: Option<Rate>,
 }

@@ -120,6 +120,9 @@ fn cause(stalls: &Stalls) -> String {
 }
 
 pub(super) fn clock_rates(facts: &Facts) -> Checked {
+    if facts.clocks.is_empty() {
+        return not_asked("the store reports no steady clock");
+    }
     let is_off = |clock: &&ClockFacts| {
         let rate = clock.rate;
         rate.is_some_and(|rate| rate.gains.abs() - rate.bound > RATE_OFF_MAX)
