@@ -237,12 +237,13 @@ def changeable(shells: list[Shell], connections: Connections, planned: Collectio
     with ExitStack() as undone_at_the_end:
         interfaces: dict[str, Interface] = {}
         for shell, address in zip(shells, connections.addresses):
-            if address not in interfaces:
-                interfaces[address] = Interface(shell, address)
-                undone_at_the_end.callback(interfaces[address].root_shell.close)
-        for address, interface in interfaces.items():
+            if address in interfaces:
+                continue
+            # Each node answers before the next login begins, so a jump host has only one unfinished login.
+            interface = interfaces[address] = Interface(shell, address)
+            undone_at_the_end.callback(interface.root_shell.close)
             if any(event.action == "cut" for event in planned):
-                interface.check_routes(other for other in interfaces if other != address)
+                interface.check_routes(sorted(set(connections.addresses[: len(shells)]) - {address}))
             interface.prepare_chain()
         slowed = {target for event in planned if event.action == "slow" for target in event.targets}
         servers = map(int, slowed) if all(map(str.isdigit, slowed)) else range(connections.servers)

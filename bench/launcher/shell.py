@@ -17,6 +17,8 @@ from bench.launcher.signals import postponed
 CONNECT_SECS = 10
 SCRIPT_SECS = 30
 COPY_SECS = 300
+# By default sshd drops connections while 10 logins are unfinished (MaxStartups), and all nodes may share a jump host.
+LOGINS_MAX = 8
 SSH_FAILED = SshFailed.CODE
 # The environment variable with the sockets of `ssh_masters`, while these are open.
 CONTROL_PATH = "BATCHKV_SSH_CONTROL_PATH"
@@ -98,6 +100,8 @@ def _ssh_cure(host: Host, complaint: str) -> str:
             f"{command} must work without a password. On CloudLab the usual cause is a login without agent forwarding: "
             "log in again with `ssh -A`."
         )
+    if "kex_exchange_identification" in complaint:
+        return f"{command} must work: check that the node is up, and `MaxStartups` of its sshd and of any jump host."
     return f"{command} must work: check the node's name and ssh port, and that it is up."
 
 
@@ -131,7 +135,7 @@ def _ssh_flags(host: Host, ssh_options: tuple[str, ...]) -> list[str]:
 
 
 def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T | LaunchError]:
-    """Executes the same action on all nodes at once. Returns the result or the error of each node."""
+    """Executes the same action on all nodes, LOGINS_MAX at a time. Returns the result or the error of each node."""
 
     def attempt(shell: Shell) -> T | LaunchError:
         try:
@@ -141,7 +145,7 @@ def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T 
         except OSError as error:
             return LaunchError(f"{shell.node.label}: {reason(error)}")
 
-    with ThreadPoolExecutor(max_workers=max(1, len(shells))) as pool:
+    with ThreadPoolExecutor(max_workers=LOGINS_MAX) as pool:
         with postponed():
             outcomes = pool.map(attempt, shells)
         return list(outcomes)

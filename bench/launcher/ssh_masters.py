@@ -16,7 +16,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from bench.launcher import scripts
 from bench.launcher.errors import LaunchError, SshFailed
 from bench.launcher.nodes import Node
-from bench.launcher.shell import BEGIN, CONTROL_PATH, SCRIPT_SECS, Shell, on_all, shell_for
+from bench.launcher.shell import BEGIN, CONTROL_PATH, LOGINS_MAX, SCRIPT_SECS, Shell, on_all, shell_for
 from bench.launcher.signals import postponed
 from bench.launcher.terminal import note
 
@@ -51,10 +51,15 @@ def _masters(nodes: list[Node], ssh_options: tuple[str, ...]) -> Iterator[None]:
         os.environ[CONTROL_PATH] = f"{sockets}/%C"
         stack.callback(os.environ.pop, CONTROL_PATH)
         shells = [shell_for(node, (*ssh_options, *MASTER_OPTIONS)) for node in nodes]
-        with postponed():
-            masters = {shell: stack.enter_context(closing(_Master(shell))) for shell in shells}
-        on_all(shells, lambda shell: masters[shell].await_login())
+        for first in range(0, len(shells), LOGINS_MAX):
+            _log_in(shells[first : first + LOGINS_MAX], stack)
         yield
+
+
+def _log_in(shells: list[Shell], stack: ExitStack) -> None:
+    with postponed():
+        masters = {shell: stack.enter_context(closing(_Master(shell))) for shell in shells}
+    on_all(shells, lambda shell: masters[shell].await_login())
 
 
 class _Master:

@@ -25,7 +25,7 @@ from bench.launcher import scripts, seconds
 from bench.launcher.errors import SSH_FAILURE, LaunchError, reason
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Program, again
-from bench.launcher.shell import SSH_FAILED, Shell
+from bench.launcher.shell import LOGINS_MAX, SCRIPT_SECS, SSH_FAILED, Shell
 from bench.launcher.signals import postponed
 
 # Longer than the time after which the node itself sends SIGKILL, so that the node acts first.
@@ -33,6 +33,7 @@ STOP_SECS = scripts.KILL_AFTER_SECS + 5
 # Begins the error with which a client ends. The lines before it are only its progress.
 CLIENT_ERROR = "batchkv-client: "
 TAIL_LINES = 15
+LOGIN_POLL_SECS = 0.01
 # The start of the line by which a server announces that it serves.
 READY = "ready "
 SUSPENDED = f"{scripts.SUSPENDED}\n".encode()
@@ -104,6 +105,7 @@ class _Running:
         self.crash: str | None = None  # the first line of another store's crash
         self._runs_store = program.runs_store
         self.exit_code: int | None = None
+        self.is_logging_in = True
         self.is_ready = False
         self.suspensions = 0  # how often its node has seen it stopped after SIGSTOP
         self.told_to_end: str | None = None  # the signal by which the launcher ended it
@@ -135,6 +137,7 @@ class _Running:
     def _read(self, output: IO[bytes]) -> None:
         try:
             before = self._skip_login(output)
+            self.is_logging_in = False
             for raw in before or output:
                 if raw.endswith(SUSPENDED):
                     self.suspensions += 1
@@ -214,18 +217,31 @@ class Supervisor:
         self._events: queue.SimpleQueue[Line | Exit] = queue.SimpleQueue()
         self._running: dict[Node, _Running] = {}
 
-    @postponed()
     def start(self, shell: Shell, program: Program) -> None:
         """Starts a program. Its output goes to kvsserver-nodeK.log or kvsclient-nodeK.log; for later programs of the
         same node, to a file of their own.
         """
         node = program.node
         log = self._log_dir / f"{again(program.restarts)}kvs{node.role}-{node.name}.log"
+        self._await_logins()
         try:
-            self._running[node] = _Running(shell, program, log, self._events)
+            with postponed():
+                self._running[node] = _Running(shell, program, log, self._events)
         except (OSError, RuntimeError) as error:  # no process, no thread
             said = reason(error) if isinstance(error, OSError) else error
             raise LaunchError(f"{node.label} cannot be started: {said}") from None
+
+    def _await_logins(self) -> None:
+        """Waits until one more login is allowed. Raises a NodeFailed if the earlier logins hang."""
+        deadline = time.monotonic() + SCRIPT_SECS
+        while True:
+            # The threads of events may add programs meanwhile.
+            pending = [running.node for running in list(self._running.values()) if running.is_logging_in]
+            if len(pending) < LOGINS_MAX:
+                return
+            if time.monotonic() > deadline:
+                raise self.failure(pending[0], f"did not finish its login within {SCRIPT_SECS} s")
+            time.sleep(LOGIN_POLL_SECS)
 
     def next_event(self, deadline: float | None = None) -> Line | Exit | None:
         """Waits for the next event; None once `deadline` (time.monotonic) has passed."""
