@@ -11,7 +11,7 @@ from pathlib import Path
 
 from support import CHECKOUT
 
-RELEASE = "365a309a"
+RELEASE = "4441fbbd"
 (VERSION,) = re.findall(r'^version = "(.+)"$', (CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"), re.MULTILINE)
 
 
@@ -49,7 +49,7 @@ def copy_checkout(tree: Path) -> Path:
 
 
 def copy_release(tree: Path) -> Path:
-    archive = subprocess.run(["git", "archive", RELEASE], cwd=CHECKOUT, capture_output=True, check=False)
+    archive = subprocess.run(["git", "-c", "core.autocrlf=false", "archive", RELEASE], cwd=CHECKOUT, capture_output=True, check=False)
     assert archive.returncode == 0, f"this checkout lacks commit {RELEASE}: git fetch --unshallow"
     tree.mkdir(exist_ok=True)
     subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)

@@ -22,6 +22,8 @@ CHECKED = (
     "server --engine lsm --data-dir data --cache-bytes 64MiB --sync interval:1s",
     "server --cluster --bootstrap --replicas 3 --partitions 16 --reads lease --data-dir data --dead-secs 30",
     "server --cluster --join 127.0.0.1:1 --advertise 127.0.0.1:2 --listen 127.0.0.1:2 --drain-on-exit --drain-secs 60",
+    "server --cluster --bootstrap --resp-listen 127.0.0.1:0 --sentinel-listen 127.0.0.1:0 --sentinel-name mymaster",
+    "client --target redis://127.0.0.1:1,127.0.0.1:2 --shards modulo --overwrite --fail-on-doubt",
     "client --config /dev/null --verify --no-strict --no-scatter -theta 0.99 -workload YCSB-B -numClients 128 -batchSize 8192",
     "client --mix read=0.5,incr=0.5 --ttl 30s --rate 50000 --arrivals poisson --linger 1ms --ack leader --reads any",
     "client --target redis://127.0.0.1:1 --target-options multi,wait=1 --in-flight 1024 -p recordcount=1000",
@@ -40,19 +42,22 @@ OF_RUNS = (
     "--replicas 3 --isolate --event '10s kill leader and 15s restart' --event '1s cut 0|rest 2s'",
     "--testbed m510 --placement load --bin-dir bin --logs out --no-plots --details --strict --list-nodes -p recordcount=10",
     "--kubernetes kubectl --tools-image busybox --config /dev/null",
+    "--store redis-replicated --down-after-ms 500 --fail-on-doubt",
+    f"2 1 --store {shlex.quote(str(CHECKOUT / 'examples/go-store/store.toml'))}",
 )
 STUDIES = "course record scaling load skew knobs data-sizes durability replication faults elastic kills large-cluster kubernetes honest-runs"
 OF_STUDIES = (
     *STUDIES.split(),
     "report course --studies out",
     "sweep theta=0..1.2+0.2 'tasks=1..256*2' split=1+1,2+6 --repetitions 2 --secs 1 --warmup-secs 0 --order-seed 2 --pause 0.5",
+    "sweep store=redis,memcached",
     "sweep tasks=1 --run-limit 60 --launcher other.sh --name mine --on-failure stop --file /dev/null",
     "course --server-args '--threads 1' --client-args '--window 1' --quick --retry-failed --dry-run --no-report -- --local",
 )
 OF_STUDIES_IN_TURNS = {
     "compare": "--rounds=5 --fail-on-regression=3% --fail-on-latency=0.25 --interleaved",
     "idle": "--servers=3 --replicas=3 --partitions=16",
-    "knee": "--p99=5ms",
+    "knee": "--p99=5ms --quick --repetitions=1 --secs=1 --warmup-secs=0 --name=mine --server-args=--threads=1 --client-args=--audit",
     "replication-cost": "--rounds=1 --secs=1 --programs=bin",
     "stores": "--rounds=1 --no-trials --hosts-file=nodes --ssh-option=Port=22 '--event=3s kill leader' --down-after-ms=500",
 }

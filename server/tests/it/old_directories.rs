@@ -7,9 +7,9 @@
 //! 2. Every third key was put again as `second N`, and `key 1`, `key 8`, `key 15`, `key 22` and `key 29` were deleted.
 //! 3. The server was killed; or it was stopped and started again, and `key 30` was put as `third 30`.
 //!
-//! 33a2a93 and 365a309a also wrote these records, with the prefix `early ` in step 1 and `late ` in step 2: `lasting` expires in the year
+//! 33a2a93 and later releases also wrote these records, with the prefix `early ` in step 1 and `late ` in step 2: `lasting` expires in the year
 //! 2100, `version` holds the version of `lasting`, `expired` lived for up to five minutes, and `counter` was incremented by 5.
-//! 365a309a also read the version of the record `plain`, which a single server logs as a row of its own. `plain version` holds it.
+//! From 365a309a on they also read the version of the record `plain`, which a single server logs as a row of its own. `plain version` holds it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -166,6 +166,8 @@ fn a_servers_directory_of_an_earlier_program_is_whole() {
     open("33a2a93-static-backup", &[]);
     open("365a309a-static-killed", &[]);
     open("365a309a-static-backup", &[]);
+    open("4441fbbd-static-killed", &[]);
+    open("4441fbbd-static-backup", &[]);
 }
 
 /// These directories have no checkpoint.
@@ -173,6 +175,7 @@ fn a_servers_directory_of_an_earlier_program_is_whole() {
 fn directories_with_an_assignment_of_an_earlier_program_are_whole() {
     open_assigned("33a2a93-assigned-killed");
     open_assigned("365a309a-assigned-killed");
+    open_assigned("4441fbbd-assigned-killed");
 }
 
 fn open_assigned(name: &str) {
@@ -229,6 +232,10 @@ fn a_members_directory_of_an_earlier_program_is_whole() {
         "365a309a-member-killed",
         &["--cluster", "--listen", "127.83.71.9:8383"],
     );
+    open(
+        "4441fbbd-member-killed",
+        &["--cluster", "--listen", "127.83.71.10:8383"],
+    );
 }
 
 #[cfg(feature = "lsm")]
@@ -240,6 +247,7 @@ fn an_engines_files_of_an_earlier_program_are_whole() {
         "b2cc451-lsm",
         "33a2a93-lsm-killed",
         "365a309a-lsm-killed",
+        "4441fbbd-lsm-killed",
     ] {
         open(name, &["--engine", "lsm", "--cache-bytes", "64MiB"]);
     }
@@ -253,6 +261,8 @@ fn a_backup_of_an_earlier_program_is_restored_into_a_cluster() {
     restore("33a2a93-static-backup", Versions::New);
     restore("365a309a-cluster-backup", Versions::Kept);
     restore("365a309a-static-backup", Versions::New);
+    restore("4441fbbd-cluster-backup", Versions::Kept);
+    restore("4441fbbd-static-backup", Versions::New);
 }
 
 fn restore(name: &str, versions: Versions) {

@@ -186,6 +186,12 @@ fn five_servers_with_disks_are_restarted_by_their_readiness_and_no_operation_fai
 #[test]
 #[ignore = "full tier"]
 fn a_cluster_of_the_last_release_is_upgraded_and_each_increment_counts_once() {
+    upgrade_with_counters("4441fbbd", "0.1.2");
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_cluster_skips_a_release_and_each_increment_counts_once() {
     upgrade_with_counters("365a309a", "0.1.1");
 }
 

@@ -1,4 +1,4 @@
-//! Upgrades from the releases before the last one. test.sh selects these tests by the module's name, for its group `packages`.
+//! Upgrades from the releases before the last two. test.sh selects these tests by the module's name, for its group `packages`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
