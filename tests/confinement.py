@@ -57,12 +57,17 @@ class Confinement(ExitStack):
                 self.peak_disk_mib = max(self.peak_disk_mib, used_mib)
 
 
-def _control_group(stack: ExitStack, memory_mib: int) -> Path | None:
-    """A child of this process's group. With version 2, a group that has processes can have no child with a limit."""
+def own_control_group() -> Path | None:
+    """This process's memory group, if it is writable and of version 1. In version 2 its children could have no limit."""
     own = re.search(r":memory:/(.*)", Path("/proc/self/cgroup").read_text())
-    if not own or not os.access(GROUPS / own[1], os.W_OK):
+    return GROUPS / own[1] if own and os.access(GROUPS / own[1], os.W_OK) else None
+
+
+def _control_group(stack: ExitStack, memory_mib: int) -> Path | None:
+    parent = own_control_group()
+    if not parent:
         return None
-    group = Path(tempfile.mkdtemp(prefix="batchkv-", dir=GROUPS / own[1]))
+    group = Path(tempfile.mkdtemp(prefix="batchkv-", dir=parent))
     stack.callback(group.rmdir)
     (group / "memory.limit_in_bytes").write_text(f"{memory_mib}M")
     (group / "memory.swappiness").write_text("0")

@@ -14,6 +14,7 @@ HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE))
 pytest.register_assert_rewrite("conformance", "user_shell", "logged_servers")
 
+from confinement import own_control_group  # noqa: E402
 from logged_servers import Servers  # noqa: E402
 from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402
 from user_shell import UserShell  # noqa: E402
@@ -30,6 +31,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         elif item.get_closest_marker("loaded_cluster") and not item.get_closest_marker("xdist_group"):
             # Otherwise all test processes could be waiting for the lock.
             item.add_marker(pytest.mark.xdist_group("loaded clusters"))
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("cgroup_v1") and not own_control_group():
+        pytest.skip("needs root and control groups of version 1")
 
 
 @pytest.fixture(autouse=True)

@@ -26,7 +26,7 @@ from pathlib import Path
 CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(CHECKOUT))
 
-from confinement import MIB, Confinement  # noqa: E402
+from confinement import MIB, Confinement, own_control_group  # noqa: E402
 from logged_servers import Server, Servers, wait_until  # noqa: E402
 
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
@@ -195,6 +195,8 @@ def main() -> int:
     args = parser.parse_args()
     programs = (args.bin_dir or build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))).resolve()
     args.logs.mkdir(exist_ok=True)
+    if not own_control_group():
+        print("no control group of version 1 can be made: a flag limits the records, and nothing else", file=sys.stderr)
     has_failed = False
     for seed in range(*map(int, args.seeds.split(".."))):
         for kind in args.kinds:

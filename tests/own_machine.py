@@ -1,6 +1,7 @@
 """A machine of its own for tests that need one: namespaces for mounts, network, processes and control groups.
 
 Container runtimes change bridges, firewalls, mounts and control groups. Here they change only what ends with the test.
+Such a test needs the mark cgroup_v1.
 """
 
 from __future__ import annotations
@@ -40,15 +41,6 @@ done
 # No network leads to the name servers outside: asking them would take seconds.
 touch /run/resolv.conf && mount --bind /run/resolv.conf /etc/resolv.conf
 ip link set lo up"""
-
-
-def why_not() -> str | None:
-    """The reason that this machine cannot have another one in it, or None."""
-    if os.geteuid() != 0:
-        return "a machine of its own needs root"
-    if not (GROUPS / "memory" / "cgroup.procs").exists():
-        return "control groups of version 1 are missing"
-    return None
 
 
 class OwnMachine:

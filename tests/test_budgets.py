@@ -60,7 +60,7 @@ def test_a_small_disk_takes_any_number_of_overwrites_and_always_deletes(servers:
 
 
 @needs_root
-def test_a_directory_that_the_last_release_has_wedged_recovers(servers: Servers, tmp_path: Path) -> None:
+def test_a_directory_that_release_0_1_1_has_wedged_recovers(servers: Servers, tmp_path: Path) -> None:
     released = subprocess.check_output([CHECKOUT / "tests/released-server.sh", "365a309a"], text=True).strip()
     step = re.search(r"^    (cp DIR/journal.*)$", (CHECKOUT / "docs/records-on-disk.md").read_text(), re.M)[1]
     elsewhere = tmp_path / "elsewhere"
@@ -99,6 +99,7 @@ def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_pa
 
 
 @needs_confinement
+@pytest.mark.cgroup_v1
 @pytest.mark.parametrize("kind", ["members", "cache", "lsm"])
 @pytest.mark.loaded_cluster
 def test_full_servers_keep_their_budgets_through_all_faults(tmp_path: Path, kind: str) -> None:
@@ -191,8 +192,6 @@ def confined(servers: Servers, tmp_path: Path) -> Iterator[tuple[Server, list[Pe
     """A nearly full server in 256 MiB, with many clients."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with Confinement(tmp_path / "disk", 256, 64) as place, ExitStack() as stack:
-        if not place.group:
-            pytest.skip("the test needs a control group")
         server = servers.start(wrapper=place.wrapper())
         stack.callback(server.kill)
         assert set(puts(server, range(1400))) == {OK}
@@ -200,6 +199,7 @@ def confined(servers: Servers, tmp_path: Path) -> Iterator[tuple[Server, list[Pe
 
 
 @needs_confinement
+@pytest.mark.cgroup_v1
 def test_many_clients_with_long_values_do_not_end_a_full_server(confined: tuple[Server, list[Peer]]) -> None:
     server, peers = confined
     assert {peer.ask("SET", "long", 10 * VALUE) for peer in peers} == {OK}
@@ -211,6 +211,7 @@ def test_many_clients_with_long_values_do_not_end_a_full_server(confined: tuple[
 
 
 @needs_confinement
+@pytest.mark.cgroup_v1
 def test_idle_http_connections_leave_memory_for_other_clients(confined: tuple[Server, list[Peer]]) -> None:
     server, peers = confined
     with ExitStack() as connections:
@@ -225,11 +226,10 @@ def test_idle_http_connections_leave_memory_for_other_clients(confined: tuple[Se
 
 
 @needs_confinement
+@pytest.mark.cgroup_v1
 @pytest.mark.loaded_cluster
 def test_a_member_that_relays_long_values_stays_in_its_container(servers: Servers, tmp_path: Path) -> None:
     with Confinement(tmp_path / "disk", 256, 800) as place, ExitStack() as stack:
-        if not place.group:
-            pytest.skip("the test needs a control group")
         first = servers.start("--cluster", "--bootstrap")
         servers.start("--cluster", "--join", first.host)
         member = servers.start("--cluster", "--join", first.host, "--data-dir", place.data, wrapper=place.wrapper())

@@ -29,12 +29,13 @@ done"""
 def why_not() -> str | None:
     if programs_absent():
         return PROGRAMS_ABSENT
-    return own_machine.why_not() or own_machine.missing(PODMAN, PATH)
+    return own_machine.missing(PODMAN, PATH)
 
 
 pytestmark = [
     pytest.mark.full,
     pytest.mark.deployments,
+    pytest.mark.cgroup_v1,
     pytest.mark.skipif(why_not() is not None, reason=str(why_not())),
     pytest.mark.loaded_cluster,
 ]

@@ -43,12 +43,13 @@ LOAD_SECS = 90
 def why_not() -> str | None:
     if programs_absent():
         return PROGRAMS_ABSENT
-    return own_machine.why_not() or own_machine.missing(PODMAN | NEEDED, PATH)
+    return own_machine.missing(PODMAN | NEEDED, PATH)
 
 
 pytestmark = [
     pytest.mark.full,
     pytest.mark.deployments,
+    pytest.mark.cgroup_v1,
     pytest.mark.skipif(why_not() is not None, reason=str(why_not())),
     pytest.mark.loaded_cluster,
 ]

@@ -16,7 +16,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-import own_machine
 import pytest
 from documents import fenced_block
 from logged_servers import Server, Servers, wait_until
@@ -127,7 +126,7 @@ class Cluster:
                 assert any(float(began) > since for began in application.stdout), application.args
 
 
-@pytest.mark.skipif(own_machine.why_not() is not None, reason=str(own_machine.why_not()))
+@pytest.mark.cgroup_v1
 @pytest.mark.skipif(
     not (shutil.which("node") and shutil.which("redis-cli") and (NODE_MODULES / "ioredis").exists()),
     reason="needs redis-cli and ioredis: ./test.sh installs that where node and npm are",
@@ -155,7 +154,7 @@ def test_applications_survive_their_member(tmp_path: Path) -> None:
 
 
 @pytest.mark.loaded_cluster
-@pytest.mark.skipif(own_machine.why_not() is not None, reason=str(own_machine.why_not()))
+@pytest.mark.cgroup_v1
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
 def test_only_a_writer_flushes_the_scripts_of_other_members(tmp_path: Path) -> None:
     with OwnMachine("scripts") as machine:

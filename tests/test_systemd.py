@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-import own_machine
 import pytest
 from documents import fenced_block
 from own_machine import OwnMachine, until
@@ -48,10 +47,15 @@ exec env -i container=test SYSTEMD_UNIT_PATH=/etc/systemd/system SYSTEMD_GENERAT
 def why_not() -> str | None:
     if programs_absent():
         return PROGRAMS_ABSENT
-    return own_machine.why_not() or (None if shutil.which(SYSTEMD) else "systemd is missing: apt-get install systemd")
+    return None if shutil.which(SYSTEMD) else "systemd is missing: apt-get install systemd"
 
 
-pytestmark = [pytest.mark.full, pytest.mark.deployments, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.deployments,
+    pytest.mark.cgroup_v1,
+    pytest.mark.skipif(why_not() is not None, reason=str(why_not())),
+]
 
 
 @dataclass

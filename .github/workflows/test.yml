@@ -49,12 +49,14 @@ jobs:
       volumes: [/tmp]
     timeout-minutes: 240
     env:
-      CARGO_INCREMENTAL: "0"
+      # The runners have only control groups of version 2. CONTRIBUTING.md lists the tests that this leaves out.
+      PYTEST_ADDOPTS: -m "not cgroup_v1"
     steps:
       - run: apt-get update && apt-get install -y build-essential curl git python3-venv
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: *prepare
-      - run: ./test.sh --all-seeds --install-system-packages
+      - name: All groups, without the tests that need control groups of version 1
+        run: ./test.sh --all-seeds --install-system-packages
