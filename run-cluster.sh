@@ -5,10 +5,7 @@ set -euo pipefail
 export BATCHKV_CALLED_FROM=${BATCHKV_CALLED_FROM:-$PWD}
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
-    echo "run-cluster.sh: python3 3.10 or newer is missing: sudo apt-get install python3 python3-venv" >&2
-    exit 1
-fi
+source bench/launcher/check-system.sh
 # An interactive tcsh passes the comment of a pasted line on as arguments. Only after these flags can # be a value.
 for ((at = 1; at <= $#; at++)); do
     if [[ ${!at} = '#' && ! ${*:at-1:1} =~ -(key-prefix|name|logs|studies|data-dir)$ ]]; then set -- "${@:1:at-1}"; fi

@@ -5,7 +5,11 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
+
+if sys.platform != "linux":
+    sys.exit("batchkv's programs need Linux: use a Linux virtual machine or container, or node0 on CloudLab")
 
 from setuptools import setup
 from setuptools.command.bdist_wheel import bdist_wheel

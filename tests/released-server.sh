@@ -16,7 +16,7 @@ if [ ! -x "$directory/batchkv-server" ]; then
         exit 1
     fi
     mkdir -p "$directory/source"
-    git archive "$commit" | tar -x -C "$directory/source"
+    git -c core.autocrlf=false archive "$commit" | tar -x -C "$directory/source"
     tests/side-build.sh "$commit" "$directory/source/target" \
         cargo build --quiet --locked --manifest-path "$directory/source/Cargo.toml" \
         --package batchkv-server --no-default-features --features cluster

@@ -172,7 +172,7 @@ def test_a_killed_launcher_leaves_no_server(real: Launcher, tmp_path: Path) -> N
 
 def test_no_directory_of_the_user_is_taken_for_scratch(tmp_path: Path) -> None:
     flags = f"--target redis://127.0.0.1:{local_ports(1)[0]} --ready-secs 1 --resources-file {tmp_path}/a.csv"
-    assert "allowed is /tmp/batchkv-store-" in client(f"run-store {flags} --scratch {tmp_path} -- true", 1)
+    assert "allowed is /DIRECTORY/batchkv-store-" in client(f"run-store {flags} --scratch {tmp_path} -- true", 1)
 
 
 def test_a_server_that_hangs_in_the_run_is_named_with_its_log(real: Launcher, tmp_path: Path) -> None:

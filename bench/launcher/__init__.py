@@ -19,6 +19,7 @@
     ssh_masters connections that outlive a logout
     causes      pure: the failures of several nodes -> each cause once
     preflight   asks every node for the facts that the plan needs, and copies the programs there
+    temp_directory  where a run keeps its files on a node
     hardware    a node's memory and link speed
     supervisor  the started programs: their output as events, their logs, their end
     cluster     a replicated cluster: waits until it is complete, and keeps its status

@@ -31,6 +31,7 @@ from bench.launcher import (
     status_line,
     store_files,
     sudo_user,
+    temp_directory,
     tools,
     unknown_flags,
 )
@@ -167,7 +168,7 @@ def measure_and_conclude(
 ) -> int:
     run_dir = record.run_dir
     progress = Progress()
-    scratch = f"/tmp/batchkv-{run_dir.name}-{secrets.token_hex(4)}"
+    scratch = f"{temp_directory.parent()}/batchkv-{run_dir.name}-{secrets.token_hex(4)}"
     shells = [check.shell for check in checks]
     try:
         sites = preflight.place_all(checks, programs, run_dir, scratch)
@@ -410,8 +411,8 @@ def choose_ports(config: Config, shells: list[Shell], sites: list[Site]) -> tupl
         ports = preflight.local_ports(len(servers))
     else:
         ports = server_ports([site.address for _, site in servers], config.server_port)
-    for (shell, site), port in zip(servers, ports, strict=True):
-        preflight.check_server_port(shell, site.address, port)
+    endpoints = {shell: (site.address, port) for (shell, site), port in zip(servers, ports, strict=True)}
+    on_all(list(endpoints), lambda shell: preflight.check_server_port(shell, *endpoints[shell]))
     return ports, preflight.barrier_port(client_shell, client_site.address)
 
 

@@ -10,7 +10,7 @@ import socket
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.launcher import hardware, scripts
+from bench.launcher import hardware, scripts, temp_directory
 from bench.launcher.errors import LaunchError
 from bench.launcher.hardware import Hardware
 from bench.launcher.nodes import Node
@@ -120,15 +120,17 @@ def _place(check: NodeCheck, programs: Programs, run_dir: Path, scratch: str) ->
     own = node_scratch(scratch, node)
     if check.has_programs:
         there = [str(path) for path in here]
-        shell.run(scripts.make_scratch(own, []))
+        contents = []
     else:
         there = [f"{own}/bin/{path.name}" for path in here]
         contents = [path.read_bytes() for path in here]
-        sizes = [(path.name, len(content)) for path, content in zip(here, contents)]
-        payload = b"".join(contents)
-        shell.run(scripts.make_scratch(own, sizes), payload=payload, timeout_secs=COPY_SECS)
-    for binary in there:
-        shell.run(scripts.check_program(binary))
+    sizes = [(path.name, len(content)) for path, content in zip(here, contents)]
+    with temp_directory.advising(temp_directory.cure()):
+        shell.run(scripts.make_scratch(own, sizes), payload=b"".join(contents), timeout_secs=COPY_SECS)
+    cure = f"Allow programs to run in {programs.directory} on this node." if check.has_programs else temp_directory.cure()
+    with temp_directory.advising(cure, scripts.NOT_EXECUTABLE):
+        for binary in there:
+            shell.run(scripts.check_program(binary))
     return Site(node, check.address, f"{own}/results", there[0], boot_id=check.boot_id)
 
 

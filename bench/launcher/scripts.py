@@ -36,6 +36,10 @@ AT_END = "at-end "
 SUSPEND_SECS = 10
 # How long a program may take to end after SIGTERM, before SIGKILL; its drain limit is shorter.
 KILL_AFTER_SECS = 15
+# A port that is silent for this long is free. WSL2's mirrored network and some firewalls never refuse a connection.
+PROBE_SECS = 1
+# bash's exit code for a file that it may not execute.
+NOT_EXECUTABLE = 126
 
 
 def _script(body: str) -> str:
@@ -193,7 +197,7 @@ def free_port(address: str, ports: list[int]) -> str:
     candidates = " ".join(str(port) for port in ports)
     return _script(f"""\
   for port in {candidates}; do
-    if ! (exec 3<>/dev/tcp/{address}/$port) 2>/dev/null; then
+    if ! timeout {PROBE_SECS} bash -c "exec 3<>/dev/tcp/{address}/$port" </dev/null 2>/dev/null; then
       printf '\\n{ANSWER} port %s\\n' "$port"
       exit 0
     fi

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from bench.launcher import preflight, scripts
+from bench.launcher import preflight, scripts, temp_directory
 from bench.launcher.errors import LaunchError, UsageError
 from bench.launcher.nodes import Node
 from bench.launcher.plan import Site
@@ -86,12 +86,14 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
     site_of = dict(zip(shells, sites))
     servers = [shell for shell in shells if shell.node.role == "server"]
     archive = _archive(paths(store, programs))
-    parent = "/dev/shm" if store.has_files_in_memory else "/tmp"
+    parent = "/dev/shm" if store.has_files_in_memory else temp_directory.parent()
+    cure = f"{parent} must be writable and have free space." if store.has_files_in_memory else temp_directory.cure()
     scratch = f"{parent}/batchkv-store-{secrets.token_hex(8)}"
 
     def provide(shell: Shell) -> Site:
         site = replace(site_of[shell], store_directory=preflight.node_scratch(scratch, shell.node))
-        shell.run(scripts.unpack_store(site.store_directory), archive, COPY_SECS)
+        with temp_directory.advising(cure):
+            shell.run(scripts.unpack_store(site.store_directory), archive, COPY_SECS)
         if store.uses("threads"):
             site = replace(site, threads=store.threads or site.threads or preflight.cores(shell))
         if store.replication or store.uses("peer", "peer_host"):

@@ -99,6 +99,9 @@ Input and output:
                        prints nothing if all programs would run on this machine
   -h, --help           a summary, or this text
 
+Environment:
+  BATCHKV_TMPDIR       the nodes' directory for copied programs and a store's files (default: /tmp)
+
 Examples:
   {RUN} --workload A --secs 60 --theta 0.9
   {RUN} 4 4 "" "-numClients 128 -batchSize 8192"

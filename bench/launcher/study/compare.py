@@ -120,7 +120,8 @@ def side(text: str, programs: Callable[[], Path], studies: Path, has_properties:
 
 def checkout(revision: str, studies: Path) -> Path:
     """A directory with the sources of a commit."""
-    git = ["git", "-C", str(tools.CHECKOUT)]
+    # Commits before 0.1.3 have no .gitattributes, so their scripts would get the line ends of Windows.
+    git = ["git", "-C", str(tools.CHECKOUT), "-c", "core.autocrlf=false"]
     found = subprocess.run(
         [*git, "rev-parse", "--verify", "--quiet", f"{revision}^{{commit}}"], capture_output=True, text=True, check=False
     )

@@ -22,6 +22,16 @@ class Machine:
         asked = scripts.ask_programs([("sh", "-c", 'command -v "$0" || true', program)])
         return bool(scripts.parse_output(self.shell.run(asked))[0].strip())
 
+    def require(self, program: str) -> None:
+        """Raises a UsageError with the node's PATH, which over ssh may lack the directories of a login."""
+        if self.has(program):
+            return
+        (path,) = scripts.parse_output(self.shell.run(scripts.ask_programs([("printenv", "PATH")])))
+        raise UsageError(
+            f"{self.shell.node.label}: {program} is not in the PATH that commands get there ({path.strip()}): "
+            "install it, or link it into one of these directories"
+        )
+
 
 @dataclass(frozen=True)
 class Machines:

@@ -116,8 +116,9 @@ def main(argv: list[str]) -> int:
 def chosen(named: dict[str, Store], has_events: bool, machines: Machines) -> dict[str, Store]:
     """The stores that were named, or else all that are installed and fit the machines, with their default partitions."""
     for store in named.values():
-        if store.name in STORES and not servers.installed(store.name, machines):
-            raise UsageError(f"{store.program} is not installed, or not in PATH, on a machine of its members")
+        if store.name in STORES and not store.is_batchkv:
+            for machine in machines.members[: store.members]:
+                machine.require(store.program)
     fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members) and not store.partitions]
     return named or {name: STORES[name] for name in fitting if servers.installed(name, machines)}
 

@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.launcher import causes, preflight, scripts
-from bench.launcher.errors import LaunchError, SshFailed
+from bench.launcher import causes, preflight, scripts, temp_directory
+from bench.launcher.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.nodes import Host, Node
 from bench.launcher.preflight import NodeCheck
 from bench.launcher.shell import Shell, on_all, shell_for
+from bench.launcher.study.store_nodes import Machine
 
 HERE = Shell(Node(0, "server", None), ("bash", "-s"))
 
@@ -156,6 +157,7 @@ def test_each_cause_is_printed_once() -> None:
         ("Permission denied (publickey).", "log in again with `ssh -A`"),
         ("REMOTE HOST IDENTIFICATION HAS CHANGED! Host key verification failed.", "`ssh-keygen -R '[far]:2201'`"),
         ("Host key verification failed.", "accept it with `ssh -p 2201 far`"),
+        ("kex_exchange_identification: read: Connection reset by peer", "`MaxStartups` of its sshd and of any jump host"),
         ("Connection refused", "check the node's name and ssh port"),
     ],
 )
@@ -170,3 +172,16 @@ def test_an_ssh_failure_has_its_own_cure(complaint: str, cure: str) -> None:
 def test_a_silent_node_times_out() -> None:
     with pytest.raises(LaunchError, match="no answer within 1 s"):
         HERE.run("exec tail -f /dev/null\n", timeout_secs=1)
+
+
+def test_a_relative_temporary_directory_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("BATCHKV_TMPDIR", "scratch")
+    with pytest.raises(UsageError, match="BATCHKV_TMPDIR is 'scratch', but must be an absolute path"):
+        temp_directory.parent()
+
+
+def test_a_study_shows_the_path_that_lacks_a_store() -> None:
+    machine = Machine(behind("PATH=/usr/bin:/bin"))
+    machine.require("ls")
+    with pytest.raises(UsageError, match=r"absent-server is not in the PATH .*\(/usr/bin:/bin\)"):
+        machine.require("absent-server")

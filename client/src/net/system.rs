@@ -1,7 +1,7 @@
 //! The system's services that connections use: sockets and random numbers. With the feature `simulation` the module
 //! `system_simulation` replaces this one.
 
-use batchkv_protocol::limits::{SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES};
+use batchkv_protocol::limits;
 use socket2::SockRef;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -18,8 +18,10 @@ pub(crate) async fn lookup(host: &str) -> io::Result<Vec<SocketAddr>> {
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    socket.set_send_buffer_size(SOCKET_SEND_BYTES)?;
-    socket.set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES)
+    // socket2 has this option only for Linux. Elsewhere the send buffer alone bounds the unsent bytes.
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    socket.set_tcp_notsent_lowat(limits::SOCKET_UNSENT_BYTES)?;
+    socket.set_send_buffer_size(limits::SOCKET_SEND_BYTES)
 }
 
 /// A random 64-bit number.

@@ -3,6 +3,11 @@
 //! Only the crates of programs depend on this one, because each commit compiles its dependants again.
 #![forbid(unsafe_code)]
 
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+compile_error!(
+    "batchkv's programs need Linux: use a Linux virtual machine or container, or node0 on CloudLab"
+);
+
 /// The version of all crates and of the Python package.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 

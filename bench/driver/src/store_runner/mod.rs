@@ -35,8 +35,8 @@ const READY: &str = "batchkv-answer ready";
 const SUSPENDED: &str = "batchkv-answer suspended";
 const NOTICE: &str = "batchkv notice: ";
 const CHECK: &str = "CHECK";
-/// The starts of the launcher's directories. No other is ever removed.
-const SCRATCH: [&str; 2] = ["/tmp/batchkv-store-", "/dev/shm/batchkv-store-"];
+/// The names of the launcher's directories begin with this. No other directory is ever removed.
+const SCRATCH_PREFIX: &str = "batchkv-store-";
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
 
@@ -49,15 +49,11 @@ pub(crate) async fn run_store(args: &RunStoreArgs) -> ExitCode {
 }
 
 async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
-    let scratch = args.scratch.to_string_lossy();
-    let is_own = SCRATCH
-        .iter()
-        .find_map(|start| scratch.strip_prefix(start))
-        .is_some_and(|name| !name.contains('/'));
+    let name = args.scratch.file_name().unwrap_or_default();
     ensure!(
-        is_own,
-        "--scratch is {scratch}; allowed is {}NAME",
-        SCRATCH.join("NAME or ")
+        args.scratch.is_absolute() && name.to_string_lossy().starts_with(SCRATCH_PREFIX),
+        "--scratch is {}; allowed is /DIRECTORY/{SCRATCH_PREFIX}NAME",
+        args.scratch.display()
     );
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let path = &args.resources_file;

@@ -1,5 +1,6 @@
 //! A store's processes. This process adopts their orphans, so they all stay its descendants, even those of a daemon.
 
+use std::env;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -10,6 +11,7 @@ use anyhow::{Context, anyhow, ensure};
 use batchkv_telemetry::Descendants;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use tokio::signal::unix::{self, SignalKind};
@@ -18,16 +20,52 @@ use tokio::time::sleep;
 /// The time limit for the effect of a signal. Two of them and a last check end before the launcher stops waiting.
 const SIGNAL_TIME: Duration = Duration::from_secs(7);
 const POLL_PAUSE: Duration = Duration::from_millis(5);
+/// A shell's exit codes for a program that it may not execute, and for one that it does not find.
+const NOT_EXECUTABLE: i32 = 126;
+const NOT_FOUND: i32 = 127;
+const NOEXEC_CURE: &str = "the store's files are in a directory that is mounted with `noexec`: \
+    name another one in the environment variable BATCHKV_TMPDIR";
 
 pub(super) struct StoreProcesses {
     first: Pid,
     child_ends: unix::Signal,
 }
 
+/// What the user can do about a program that did not start.
+fn start_cure(cause: io::ErrorKind) -> String {
+    match cause {
+        io::ErrorKind::NotFound => format!(
+            "install it and its interpreter on this node, give its whole path, or copy it by writing ./NAME. \
+             The PATH here is {}",
+            env::var_os("PATH").unwrap_or_default().display()
+        ),
+        io::ErrorKind::PermissionDenied if is_noexec() => NOEXEC_CURE.into(),
+        io::ErrorKind::PermissionDenied => "make it executable with chmod +x".into(),
+        _ => "build it for this node's system".into(),
+    }
+}
+
+/// The exit code, with a cure if a start script could not run the server.
+fn exit_text(code: i32) -> String {
+    let cause = match code {
+        NOT_EXECUTABLE => io::ErrorKind::PermissionDenied,
+        NOT_FOUND => io::ErrorKind::NotFound,
+        _ => return format!("with exit code {code}"),
+    };
+    format!(
+        "with exit code {code}, as a script does that cannot start a program; {}",
+        start_cure(cause)
+    )
+}
+
+/// Whether the working directory, which has the copy of the store's files, forbids programs.
+fn is_noexec() -> bool {
+    statvfs(".").is_ok_and(|mount| mount.flags().contains(FsFlags::ST_NOEXEC))
+}
+
 impl StoreProcesses {
     /// `command` is not empty.
     pub(super) fn start(command: &[OsString]) -> anyhow::Result<Self> {
-        #[cfg(target_os = "linux")]
         nix::sys::prctl::set_child_subreaper(true).context("cannot adopt the store's processes")?;
         let child_ends = unix::signal(SignalKind::child())?;
         let program = &command[0];
@@ -38,13 +76,7 @@ impl StoreProcesses {
             .process_group(0)
             .spawn();
         let child = started.map_err(|error| {
-            let cure = match error.kind() {
-                io::ErrorKind::NotFound => {
-                    "install it and its interpreter on this node, or copy it by writing ./NAME"
-                }
-                io::ErrorKind::PermissionDenied => "make it executable with chmod +x",
-                _ => "build it for this node's system",
-            };
+            let cure = start_cure(error.kind());
             anyhow!("{} cannot be started: {error}; {cure}", program.display())
         })?;
         Ok(Self {
@@ -63,7 +95,7 @@ impl StoreProcesses {
                 Err(error) => return anyhow!("cannot wait for the store: {error}"),
             };
             match status {
-                WaitStatus::Exited(_, code) => last_end = format!("with exit code {code}"),
+                WaitStatus::Exited(_, code) => last_end = exit_text(code),
                 WaitStatus::Signaled(_, signal, _) => last_end = format!("by {signal}"),
                 _ => {
                     self.child_ends.recv().await;

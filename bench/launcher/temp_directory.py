@@ -1,0 +1,39 @@
+"""The directory on each node that gets a run's copied programs, its results and a store's files."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from bench.launcher.errors import ScriptFailed, SshFailed, UsageError
+
+# Not TMPDIR, which often names a directory that only this machine or this login has.
+VARIABLE = "BATCHKV_TMPDIR"
+DEFAULT = "/tmp"
+
+
+def parent() -> str:
+    """Raises a UsageError for a relative path, whose meaning would differ between the nodes."""
+    directory = os.environ.get(VARIABLE) or DEFAULT
+    if not os.path.isabs(directory):
+        raise UsageError(f"{VARIABLE} is {directory!r}, but must be an absolute path, like /var/tmp")
+    return os.path.normpath(directory)
+
+
+def cure() -> str:
+    return (
+        f"{parent()} must be writable, have free space and allow programs to run (no `noexec`). "
+        f"To use another directory on all nodes, set the environment variable {VARIABLE}."
+    )
+
+
+@contextmanager
+def advising(advice: str, exit_code: int | None = None) -> Iterator[None]:
+    """Adds the advice to the error of a script that fails with this exit code, by default with any."""
+    try:
+        yield
+    except ScriptFailed as error:
+        if isinstance(error, SshFailed) or exit_code not in (None, error.code):
+            raise
+        raise ScriptFailed(f"{error}\n{advice}", error.code) from None
