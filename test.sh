@@ -2,6 +2,7 @@
 # Says whether a change may go in: format, lints, types and tests, in groups. Each test belongs to one group.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
+source bench/launcher/check-system.sh
 
 usage='Usage: ./test.sh [--full | --only GROUP,...] [--without GROUP,...] [--all-seeds]
                  [--install-system-packages] [-- COMMAND...] | --audit
@@ -10,12 +11,12 @@ Groups:
   quick         the default: format, lints, types, the quick tests, one real run and each
                 protocol. It needs no root, no git and no other server
   system        the slow tests of real programs: faults, studies, the stand-in for CloudLab,
-                the commands of the documents, the upgrade from the last release
+                the commands of the documents, the upgrades from the last two releases
   simulation    whole clusters in one thread: the scenarios and 8 seeds
   interfaces    the released interfaces, rustdoc, the minimal server, the Python pins
   models        loom, the mutants, and the simulation up to 40 seeds
   packages      a real first build and run, the wheel, the crates, the fuzz targets, the
-                upgrades from older releases
+                upgrades from older releases, ARM under QEMU, the library for macOS
   deployments   Kubernetes, Compose, systemd, the studies of large clusters
 
 Options:
@@ -25,10 +26,11 @@ Options:
   --all-seeds                 --full, with 200 seeds in the group models
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
-                              go, npm, tcsh, sudo, pgrep, faketime, systemd, containerd; and, with
-                              their services masked, Prometheus, redis_exporter, HAProxy and
-                              nutcracker. With micromamba, into .cache/: podman,
-                              Kubernetes, geni-lib and actionlint. A skipped test then fails
+                              go, npm, tcsh, sudo, pgrep, faketime, systemd, containerd, QEMU, gcc
+                              for ARM; and, with their services masked, Prometheus, redis_exporter,
+                              HAProxy and nutcracker. With micromamba, into .cache/: podman,
+                              Kubernetes, geni-lib, actionlint, and Rust for ARM and macOS.
+                              A skipped test then fails
                               --only and --without also narrow these two options
 
 Instead of the tests:
@@ -38,7 +40,7 @@ Instead of the tests:
                               share one build: ./test.sh -- cargo test --workspace'
 
 all_groups='quick system simulation interfaces models packages deployments'
-last_release=365a309a
+recent_releases='4441fbbd 365a309a'
 older_releases='b2cc451 33a2a93'
 
 refuse() {
@@ -137,19 +139,12 @@ fi
 source tests/steps.sh
 source tests/install.sh
 
-lacks() {
-    echo "test.sh: $1" >&2
-    exit 1
-}
-
 check_tools() {
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null ||
-        lacks 'python3 3.10 or newer is missing: sudo apt-get install python3 python3-venv'
     python3 -m bench.launcher.tools
     clippy-driver --version &>/dev/null || lacks 'clippy is missing: rustup component add clippy rustfmt'
     cargo fmt --version &>/dev/null || lacks 'rustfmt is missing: rustup component add rustfmt'
     if runs system interfaces packages; then check_history; fi
-    if [ "$install" = yes ] && runs system deployments && ! command -v micromamba >/dev/null; then
+    if [ "$install" = yes ] && runs system packages deployments && ! command -v micromamba >/dev/null; then
         lacks 'micromamba is missing: install it, or leave out --install-system-packages'
     fi
 }
@@ -158,7 +153,7 @@ check_history() {
     local commit need='the groups system, interfaces and packages build earlier releases from git'
     [ -e .git ] || lacks "$need, but this is no clone: use git clone, or --without system,interfaces,packages"
     command -v git >/dev/null || lacks "$need, which is missing: sudo apt-get install git"
-    for commit in $last_release $older_releases; do
+    for commit in $recent_releases $older_releases; do
         git cat-file -e "$commit^{commit}" || lacks "$need, but this clone lacks $commit: git fetch --unshallow"
     done
 }
@@ -198,7 +193,7 @@ check_fuzz_targets() {
 
 # python_tests GROUP [FLAG...]: each skipped test is named, with its reason, just above the last line.
 python_tests() {
-    local flags=(-n 4 --dist loadgroup -rsfE --no-fold-skipped -p tests.groups --group "$@")
+    local flags=(-n 4 --dist loadgroup -rsfE --no-fold-skipped -p tests.cpu_times -p tests.groups --group "$@")
     if [ "$install" = yes ]; then flags+=(-p tests.no_skips); fi
     # The tests start python3 some thousand times, and a version manager's shim takes longer than the launcher's own start.
     mkdir "$records/python-$1"
@@ -206,8 +201,13 @@ python_tests() {
     PATH=$records/python-$1:$PATH .venv/bin/python -m pytest "${flags[@]}" plots/tests bench/launcher/tests tests
 }
 
+# Ends with the CPU time of each test program.
 rust_tests() {
-    cargo test --workspace --no-fail-fast "$@"
+    local times=$records/programs-$BASHPID code=0
+    touch "$times"
+    cargo --config="target.'cfg(unix)'.runner=['tests/timed-runner.sh', '$times']" test --workspace --no-fail-fast "$@" || code=$?
+    awk '{ secs[$3 " " $4] += $1 + $2 } END { for (name in secs) printf "%7.1f CPU s  %s\n", secs[name], name }' "$times" | sort -rn
+    return "$code"
 }
 
 prepare() {
@@ -216,6 +216,7 @@ prepare() {
         needed 'install geni-lib' install_geni_lib
         needed 'install actionlint' install_actionlint
     fi
+    if [ "$install" = yes ] && runs packages; then needed 'install cross compilers' install_cross_compilers; fi
     if [ "$install" = yes ] && runs deployments; then needed 'install podman and Kubernetes' install_containers; fi
     if runs system; then step 'install clients for Node.js' install_node_clients; fi
     if runs quick system interfaces packages deployments; then needed 'install Python packages' install_python_packages; fi
@@ -233,7 +234,9 @@ build() {
         step 'build a client with redis-rs' cargo build --locked --manifest-path tests/redis_rs/Cargo.toml --target-dir .cache/redis-rs
     fi
     # The tests of upgrades would build them, too, but beside tests that have time limits.
-    if runs system; then step "build the server of $last_release" tests/released-server.sh "$last_release"; fi
+    for commit in $recent_releases; do
+        if runs system; then step "build the server of $commit" tests/released-server.sh "$commit"; fi
+    done
     for commit in $older_releases; do
         if runs packages; then step "build the server of $commit" tests/released-server.sh "$commit"; fi
     done

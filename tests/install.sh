@@ -44,6 +44,14 @@ install_containers() {
         podman=5 netavark aardvark-dns conmon runc docker-compose
 }
 
+# A Rust of its own, so that the user's toolchain gets no further targets.
+install_cross_compilers() {
+    install_packages aarch64-linux-gnu-gcc:crossbuild-essential-arm64 qemu-aarch64-static:qemu-user-static
+    [ -x .cache/cross/bin/cargo ] && return
+    micromamba create --yes --quiet --prefix "$PWD/.cache/cross" --channel conda-forge \
+        rust=1.94.0 rust-std-aarch64-unknown-linux-gnu rust-std-aarch64-apple-darwin
+}
+
 # The library of CloudLab's profiles, which runs only on Python 2.7. A profile needs few of its dependencies.
 install_geni_lib() {
     [ -d .cache/geni/lib/python2.7/site-packages/geni ] && return
