@@ -27,8 +27,8 @@ PLOT_REQUIREMENTS = CHECKOUT / "plots" / "requirements.txt"
 # The packages whose name differs from their program's.
 PACKAGES = {"batchkv-client": "batchkv-driver"}
 # The time that the first build of client and server takes on one core, with a minimal server and with a whole one.
-# Estimated for a Zen 3, from the builds in bench/RESULTS.md.
-FIRST_BUILD_CPU_SECS = {True: 250, False: 600}
+# These are the times of a 2 GHz Xeon, as in bench/RESULTS.md. A Zen 3 needs about half.
+FIRST_BUILD_CPU_SECS = {True: 500, False: 1100}
 # What a server's version says if the server lacks its optional parts, and its error for a flag that needs one.
 MINIMAL = "(minimal)"
 PART_IS_MISSING = "was built without"
@@ -140,7 +140,8 @@ def _is_whole(server: Path) -> bool:
 def first_build_text(cores: int, minimal: bool) -> str:
     """A message for users who wait for the first build."""
     minutes = _first_build_secs(cores, minimal) / 60
-    return f"compiling batchkv, once; with {cores} core(s) this takes about {math.ceil(minutes)} min"
+    span = f"{round(minutes / 2)} to {math.ceil(minutes)}"
+    return f"compiling batchkv, once; with {cores} core(s) this takes about {span} min"
 
 
 def _first_build_secs(cores: int, minimal: bool) -> float:

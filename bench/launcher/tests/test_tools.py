@@ -100,9 +100,9 @@ def test_a_server_is_built_with_what_flags_need_and_keeps_it(cargo: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("cores", "minimal", "minutes"), [(1, True, 5), (2, True, 3), (2, False, 5), (64, True, 1)]
+    ("cores", "minimal", "minutes"), [(1, True, "4 to 9"), (2, True, "2 to 5"), (2, False, "5 to 10"), (64, True, "1 to 2")]
 )
-def test_the_first_build_says_how_long_it_takes(cores: int, minimal: bool, minutes: int) -> None:
+def test_the_first_build_says_how_long_it_takes(cores: int, minimal: bool, minutes: str) -> None:
     assert tools.first_build_text(cores, minimal).endswith(f"takes about {minutes} min")
 
 
