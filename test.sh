@@ -120,17 +120,20 @@ export RUSTFLAGS="--cfg tokio_unstable $lints -C lto=off" RUSTDOCFLAGS=$lints
 export CARGO_PROFILE_DEV_DEBUG=false
 # Incremental data take time and over a gigabyte, and pay only after an edit.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
-# As `cargo clippy` does it; but the linted code is also the tested code, and nothing is read twice.
-export RUSTC_WORKSPACE_WRAPPER=clippy-driver
+export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lint-and-compile.sh
+# With huge pages, rustc's allocator saves a tenth of the compile time. Redis reads MALLOC_CONF too, so only cargo gets it.
+export huge_pages=thp:always,metadata_thp:always
 # The same cases for every change; PROPTEST_RNG_SEED=$RANDOM searches for others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-42}
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 # The tests start the launcher some hundred times.
 unset PYTHONDONTWRITEBYTECODE
-# Optimising these two crates takes longer than all their quick tests. Only the other groups gain by it.
-if [ "$groups" = quick ]; then
-    cargo() { command cargo --config=profile.dev.package.batchkv-{consensus,cluster}.opt-level=0 "$@"; }
-fi
+cargo() {
+    local profile=()
+    # Other commands generate no code, and share their dependencies with the cargo that Python tests call.
+    if [ "$groups" != quick ] && is_among "${1:-}" 'build test run'; then profile=(--config=tests/full-profile.toml); fi
+    MALLOC_CONF=$huge_pages command cargo "${profile[@]}" "$@"
+}
 if [ $# != 0 ]; then
     "$@"
     exit
@@ -205,7 +208,8 @@ python_tests() {
 rust_tests() {
     local times=$records/programs-$BASHPID code=0
     touch "$times"
-    cargo --config="target.'cfg(unix)'.runner=['tests/timed-runner.sh', '$times']" test --workspace --no-fail-fast "$@" || code=$?
+    export "CARGO_TARGET_$(rustc --print host-tuple | tr a-z- A-Z_)_RUNNER=tests/timed-runner.sh" BATCHKV_TIMES_FILE=$times
+    cargo test --workspace --no-fail-fast "$@" || code=$?
     awk '{ secs[$3 " " $4] += $1 + $2 } END { for (name in secs) printf "%7.1f CPU s  %s\n", secs[name], name }' "$times" | sort -rn
     return "$code"
 }
@@ -231,7 +235,8 @@ build() {
     # After those two, so that the programs are those that users have.
     if runs quick system packages deployments; then needed 'build programs and tests' cargo build --workspace "${targets[@]}"; fi
     if runs system; then
-        step 'build a client with redis-rs' cargo build --locked --manifest-path tests/redis_rs/Cargo.toml --target-dir .cache/redis-rs
+        step 'build a client with redis-rs' \
+            command cargo build --locked --manifest-path tests/redis_rs/Cargo.toml --target-dir .cache/redis-rs
     fi
     # The tests of upgrades would build them, too, but beside tests that have time limits.
     for commit in $recent_releases; do

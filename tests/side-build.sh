@@ -9,11 +9,13 @@ export RUSTC_WORKSPACE_WRAPPER=$checkout/.cache/compilers/$1
 mkdir -p "$checkout/.cache/compilers"
 # Today's lints do not apply to these sources. sh would drop cargo's variables that have a hyphen in their names.
 # shellcheck disable=SC2016
-printf '#!/usr/bin/env bash\nexec "$1" --cap-lints allow "${@:2}"\n' >"$RUSTC_WORKSPACE_WRAPPER.$$"
+printf '#!/usr/bin/env bash\nexec %q "$1" --cap-lints allow "${@:2}"\n' "$checkout/tests/compile.sh" >"$RUSTC_WORKSPACE_WRAPPER.$$"
 chmod +x "$RUSTC_WORKSPACE_WRAPPER.$$"
 mv "$RUSTC_WORKSPACE_WRAPPER.$$" "$RUSTC_WORKSPACE_WRAPPER"
 
 # The programs in target/debug stay as they are. Cargo 1.90 lacks this setting, and compiles the dependencies again.
 export CARGO_BUILD_BUILD_DIR=${CARGO_BUILD_BUILD_DIR:-${CARGO_TARGET_DIR:-$checkout/target}}
 export CARGO_TARGET_DIR=$2 CARGO_INCREMENTAL=0
+# test.sh sets this variable, and has the reason.
+export MALLOC_CONF=${huge_pages:-}
 exec "${@:3}"
