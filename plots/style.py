@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import textwrap
 from collections.abc import Sequence
@@ -129,9 +130,11 @@ def save(figure: Figure, path: Path, warning: str = "") -> None:
     figure.set_layout_engine(None)
     for axes in figure.axes:
         _pin_labels(axes)
-    figure.savefig(path.with_suffix(".png"), dpi=DPI)
     figure.savefig(path.with_suffix(".svg"), metadata={"Date": None})
-    figure.savefig(path.with_suffix(".pdf"), metadata={"CreationDate": None})
+    # Most tests read only the page, which embeds the SVG.
+    if not os.environ.get("BATCHKV_SVG_ONLY"):
+        figure.savefig(path.with_suffix(".png"), dpi=DPI)
+        figure.savefig(path.with_suffix(".pdf"), metadata={"CreationDate": None})
     pyplot.close(figure)
 
 

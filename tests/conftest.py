@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import gc
 import shutil
 import sys
 from collections.abc import Iterator
@@ -18,6 +19,9 @@ from confinement import own_control_group  # noqa: E402
 from logged_servers import Servers  # noqa: E402
 from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402
 from user_shell import UserShell  # noqa: E402
+
+# Each process imports all test files. Their objects live long, so frequent collections find little.
+gc.set_threshold(50_000)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -47,6 +51,13 @@ def one_loaded_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
     with (PROGRAMS / "loaded-cluster.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
+
+
+@pytest.fixture(autouse=True)
+def chart_formats(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """PNG and PDF take half of a report's time, and the same code draws them for every chart."""
+    if not any(map(request.node.get_closest_marker, ("all_formats", "packages"))):
+        monkeypatch.setenv("BATCHKV_SVG_ONLY", "1")
 
 
 @pytest.fixture

@@ -22,6 +22,8 @@ SHORT = ("--secs", "2", "--warmup-secs", "1", "--records", "20000", "--batch-siz
 NO_TIME_LIMIT = ("--secs", str(RUN_SECS_MAX), "--warmup-secs", "0")
 ANSWERS = ("--operations", "5000")
 BY_COUNT = (*NO_TIME_LIMIT, *ANSWERS)
+# A light load for a run by time, unless the test is about saturation. A closed loop takes all CPU time that it can get.
+PACED = ("--rate", "2000", "--linger", "100", "--tasks", "2")
 # The environment of members that wait 5 s and more for a silent leader.
 SLOW_ELECTIONS = {"BATCHKV_SLOW_ELECTIONS": "1"}
 NAMES = ("server", "client", "admin", "bench")

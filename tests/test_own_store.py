@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import test_ssh
-from support import ANSWERS, BY_COUNT, CHECKOUT, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, Launcher, wait_for_end
+from support import ANSWERS, BY_COUNT, CHECKOUT, NO_TIME_LIMIT, PACED, PROGRAMS, RUN_SECS_MAX, Launcher, wait_for_end
 from test_deployments import hottest, needs_root, rules
 from test_target_refusals import MEMCACHED, REDIS, client, store
 
@@ -29,7 +29,7 @@ LOAD = ("--records", "1000", "--tasks", "8", "--batch-size", "16")
 LOCAL = ("--local", "--no-plots", *LOAD)
 SMALL = (*LOCAL, *BY_COUNT)
 # A run must last a while to have samples of its resources.
-BY_TIME = ("--secs", "2", "--warmup-secs", "1")
+BY_TIME = ("--secs", "2", "--warmup-secs", "1", *PACED)
 CHECKS = ("--workload", "A", "--audit", "--check-linearizability", "1")
 SERVER = "redis-server --bind {address} --port {port} --dir {dir}"
 # Replacements in the example's source. None depends on timing.

@@ -29,6 +29,7 @@ def test_each_command_has_a_test() -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("command", [pytest.param(it, marks=[pytest.mark.loaded_cluster] if "--replicas" in it else []) for it in readme_runs()])
+@pytest.mark.all_formats
 def test_a_command_works_with_its_defaults(command: str, shell: UserShell, tmp_path: Path) -> None:
     if command.startswith("sudo ") and (os.geteuid() != 0 or not shutil.which("tc")):
         pytest.skip("needs root and iproute2")

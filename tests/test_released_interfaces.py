@@ -6,13 +6,14 @@ exports from another. So the compiler also checks each released path, and the re
 
 from __future__ import annotations
 
+import hashlib
 import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from source_trees import copy_checkout, copy_release, output_of, packages, side_build
+from source_trees import RELEASE, copy_checkout, copy_release, output_of, packages, side_build
 from support import CHECKOUT
 from user_shell import write_script
 
@@ -52,8 +53,14 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def interfaces(release: Path) -> dict[str, Path]:
-    """The file of each released library."""
-    found = {path.stem: path for path in sorted(describe("release", release, "--workspace").glob("batchkv_*.json"))}
+    """The file of each released library. The files are kept until rustdoc or this module changes."""
+    key = hashlib.sha256(output_of("rustdoc", "--version").encode() + Path(__file__).read_bytes()).hexdigest()[:12]
+    kept = CHECKOUT / ".cache/released" / RELEASE / f"interfaces-{key}"
+    if not kept.exists():
+        partial = kept.with_suffix(".partial")
+        shutil.copytree(describe("release", release, "--workspace"), partial, dirs_exist_ok=True)
+        partial.rename(kept)
+    found = {path.stem: path for path in sorted(kept.glob("batchkv_*.json"))}
     assert {"batchkv_client", "batchkv_protocol", "batchkv_server"} <= set(found)
     return found
 

@@ -13,7 +13,7 @@ import pytest
 from confinement import why_not
 from documents import code_lines
 from PIL import Image
-from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
+from support import BY_COUNT, CHECKOUT, PACED, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
 from bench.launcher.errors import LaunchError, UsageError
 from bench.results import __main__ as script
@@ -27,6 +27,8 @@ from bench.results.section import Section
 RESULTS = (CHECKOUT / "bench/RESULTS.md").read_text(encoding="utf-8")
 PAGE = "before\n<!-- a -->\nold\n<!-- end -->\nbetween\n<!-- b -->\n<!-- end -->\nafter\n"
 SMALL = "--secs 5 --warmup-secs 0 --records 1000 --tasks 2 --batch-size 64 --in-flight 256"
+PACED_SMALL = " ".join((SMALL, *PACED))
+COUNTED_SMALL = " ".join((SMALL, *BY_COUNT))
 
 needs_programs = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 needs_redis = pytest.mark.skipif(not shutil.which("redis-server") or not shutil.which("redis-benchmark"), reason="Redis is not installed")
@@ -141,7 +143,7 @@ def number(text: str) -> float:
 )
 @pytest.mark.loaded_cluster
 def test_runs_make_a_row(section: RunSeries, title: str, column: str, tmp_path: Path) -> None:
-    short = replace(section, flags=f"{section.flags} {SMALL}", variants={title: section.variants[title]}, rounds=1)
+    short = replace(section, flags=f"{section.flags} {PACED_SMALL}", variants={title: section.variants[title]}, rounds=1)
     (row,) = table_of(short, tmp_path)
     assert row["run"] == title and number(row[column]) > 0
 
@@ -184,7 +186,7 @@ def test_the_comparison_names_the_threads_of_each_store(tmp_path: Path) -> None:
 @pytest.mark.full
 @pytest.mark.loaded_cluster
 def test_a_row_has_the_partitions_of_its_label(tmp_path: Path) -> None:
-    short = replace(sections.REPLICATED, study="batchkv-replicated-4 --no-trials --rounds 1", loads=(SMALL,))
+    short = replace(sections.REPLICATED, study="batchkv-replicated-4 --no-trials --rounds 1", loads=(COUNTED_SMALL,))
     (study,) = short.measure(PROGRAMS, tmp_path)
     assert sections.store_series.title("batchkv-replicated-4", study) == "batchkv, 4 partitions"
     assert study["summary"]["cluster"]["partitions"] == 4
@@ -210,9 +212,10 @@ def test_each_kind_of_command_has_a_cpu_time(tmp_path: Path) -> None:
 @needs_programs
 @pytest.mark.full
 @pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is not installed")
+@pytest.mark.all_formats
 def test_a_report_and_a_chart_become_pictures(tmp_path: Path) -> None:
     of_the_run = next(iter(sections.PICTURES.sources.values()))
-    data = replace(sections.PICTURES, sources={f"./run-cluster.sh {SMALL}": of_the_run}).measure(PROGRAMS, tmp_path)
+    data = replace(sections.PICTURES, sources={f"./run-cluster.sh {PACED_SMALL}": of_the_run}).measure(PROGRAMS, tmp_path)
     pictures.publish(data, tmp_path)
     with Image.open(tmp_path / "report.png") as report, Image.open(tmp_path / "latency-over-time.png") as chart:
         assert (report.width, chart.width) == (pictures.WIDE_PIXELS, pictures.NARROW_PIXELS)

@@ -15,7 +15,7 @@ import grpc
 import pytest
 from documents import fenced_block
 from restarts import Cluster, judge, load
-from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, SHORT, programs_absent, run
+from support import PACED, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, SHORT, programs_absent, run
 
 from bench.launcher.preflight import local_ports
 
@@ -139,7 +139,7 @@ def test_clients_with_certificates_talk_to_each_other_by_tls(tmp_path: Path) -> 
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         try:
             barrier = f"127.0.0.1:{local_ports(1)[0]}"
-            words = ("--hosts", server.stdout.readline().split()[1], "--barrier", barrier, *SHORT)
+            words = ("--hosts", server.stdout.readline().split()[1], "--barrier", barrier, *SHORT, *PACED)
             first = [PROGRAMS / "batchkv-client", *words, *own, "--client", "0/2", "--metrics-listen", "127.0.0.1:0"]
             with subprocess.Popen(first, stdout=subprocess.PIPE, text=True) as client:
                 refused = run("batchkv-client", *words, *keys.client("root"), "--client", "1/2", code=1)
@@ -174,7 +174,7 @@ def test_members_use_one_authority_for_clients_and_another_for_peers(tmp_path: P
 
 def change(cluster: Cluster, flags: list[str], output: Path) -> str:
     """Restarts the servers with other flags, one after the other and under load."""
-    client = load(cluster, output, PHASE_SECS)
+    client = load(cluster, output, PHASE_SECS, *PACED)
     try:
         cluster.flags = flags
         for number in range(cluster.servers):

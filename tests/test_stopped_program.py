@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
-from support import RUN_SECS_MAX, Launcher
+from support import PACED, RUN_SECS_MAX, Launcher
 
 STOPPED_SECS = 2.5
 FLAGS = ("--local", "--no-plots", "--warmup-secs", "1", "--secs", "8")
@@ -55,7 +55,7 @@ def test_a_stopped_program_is_reported(
 
 @pytest.mark.full
 def test_a_client_that_hangs_is_named_instead_of_the_server(real: Launcher) -> None:
-    with real.running("1", "2", *FLAGS, until="measuring") as launcher:
+    with real.running("1", "2", *FLAGS, *PACED, until="measuring") as launcher:
         for pid in real.processes():
             words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
             if words[0].endswith("batchkv-client") and "1/2" in words:

@@ -30,6 +30,7 @@ def check_closing_lines(stdout: str, summary: dict) -> None:
 
 
 @pytest.mark.parametrize(("servers", "clients"), [(1, 1), pytest.param(2, 2, marks=pytest.mark.full)])
+@pytest.mark.all_formats
 def test_a_run_leaves_the_whole_tree(real: Launcher, servers: int, clients: int) -> None:
     done = real.run(str(servers), str(clients), "--local", *SHORT)
     assert done.returncode == 0, done.stdout + done.stderr

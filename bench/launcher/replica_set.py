@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import socket
 import time
-import urllib.request
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -63,6 +62,9 @@ class ReplicaSet:
 
 
 def _leads_etcd(host: str) -> bool:
+    # This import would take a sixth of the launcher's start, and only etcd needs it.
+    import urllib.request
+
     # A proxy of the environment does not reach data addresses.
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with direct.open(f"http://{host}/v3/maintenance/status", b"{}", ANSWER_SECS) as answer:

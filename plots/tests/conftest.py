@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 import statistics
+import subprocess
 import sys
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ import pytest
 CHECKOUT = Path(__file__).resolve().parent.parent.parent
 sys.path[:0] = [str(CHECKOUT), str(CHECKOUT / "tests")]
 
-from support import PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402
+from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent  # noqa: E402
 
 TINY = ("--local", "--no-plots", "--secs", "1", "--warmup-secs", "0", "--records", "20000")
 # Even barely optimized programs on a busy machine answer this load many times a second.
@@ -143,6 +144,15 @@ def study_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     recorder.run("load", GRID[2], 1, "--client-args", "--no-such-flag")
     recorder.write()
     return recorder.directory
+
+
+@pytest.fixture(scope="session")
+def made(study_dir: Path) -> Path:
+    """The study's directory, with its report in all formats."""
+    command = [sys.executable, "-m", "plots.report", study_dir]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    return study_dir
 
 
 @pytest.fixture(scope="session")

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,9 +12,7 @@ from selenium import webdriver
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import WebDriverWait
-from support import RUN_SECS_MAX
 
-CHECKOUT = Path(__file__).resolve().parent.parent.parent
 CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 WAIT_SECS = 20
 
@@ -49,10 +45,8 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chro
 
 
 @pytest.fixture(scope="module")
-def page(study_dir: Path) -> Path:
-    command = [sys.executable, "-m", "plots.report", study_dir]
-    subprocess.run(command, cwd=CHECKOUT, check=True, timeout=RUN_SECS_MAX)
-    return study_dir / "report.html"
+def page(made: Path) -> Path:
+    return made / "report.html"
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -19,18 +20,10 @@ CHECKOUT = Path(__file__).resolve().parent.parent.parent
 
 def report(directory: Path) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "plots.report", directory]
+    environment = os.environ | {"BATCHKV_SVG_ONLY": "1"}
     return subprocess.run(
-        command, cwd=CHECKOUT, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False
+        command, cwd=CHECKOUT, env=environment, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False
     )
-
-
-@pytest.fixture(scope="module")
-def made(study_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    directory = tmp_path_factory.mktemp("made") / "study"
-    shutil.copytree(study_dir, directory)
-    done = report(directory)
-    assert (done.returncode, done.stderr) == (0, "")
-    return directory
 
 
 @pytest.fixture
