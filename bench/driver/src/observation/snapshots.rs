@@ -46,6 +46,8 @@ struct ObservedServer {
     is_own: bool,
     /// `None` if the server does not answer status requests.
     lines: Option<StatusLines>,
+    /// Whether it has answered on a new connection, and so may be a new process.
+    has_returned: bool,
 }
 
 #[derive(Debug)]
@@ -86,6 +88,7 @@ impl Snapshots {
                 is_own: target.is_none() && is_own(&host).await,
                 lines,
                 host,
+                has_returned: false,
             });
         }
     }
@@ -100,6 +103,7 @@ impl Snapshots {
             host,
             target,
             lines,
+            has_returned,
             ..
         } in &mut self.servers
         {
@@ -112,6 +116,7 @@ impl Snapshots {
                         .await;
                     if let Some(asked) = lines {
                         said = status::status(asked).await;
+                        *has_returned = true;
                     }
                 }
             }
@@ -216,6 +221,13 @@ impl Snapshots {
             .collect()
     }
 
+    /// Whether the server's times are free of the wall clock's steps. Another store reports its wall clock, and batchkv's server
+    /// sets its steady clock by the wall clock at each start.
+    pub(crate) fn has_steady_clock(&self, server: usize) -> bool {
+        let server = self.servers.get(server);
+        server.is_none_or(|it| it.target.is_none() && !it.has_returned)
+    }
+
     /// The report of server `server`. `offset` is from this client's clock to client 0's. The report remains available when the
     /// server no longer answers.
     pub(crate) fn report_of(&self, server: usize, offset: Offset) -> Option<ServerReport> {
@@ -229,9 +241,9 @@ impl Snapshots {
         // An address of this machine can lead to another one through a tunnel, or the server's report can be wrong.
         let doubtful = !is_here && self.servers[server].is_own;
         let known = machine_told != 0 && machine() != 0 && !doubtful;
-        let is_batchkv = self.servers[server].target.is_none();
+        let has_steady_clock = self.has_steady_clock(server);
         // Another store that was restarted counts from zero.
-        let may_have_restarted = self.has_reconnected && !is_batchkv;
+        let may_have_restarted = self.has_reconnected && self.servers[server].target.is_some();
         let window = self.window_of(server).filter(|_| !may_have_restarted);
         // Some stores do not tell their clock.
         let clocks = whole_run.filter(|(first, ..)| first.told.full.status.unix_nanos > 0);
@@ -244,7 +256,7 @@ impl Snapshots {
                 of_all.or_else(|| after.busiest_serving_since(before))
             }),
             served_per_sec: window
-                .and_then(|(before, after)| after.served_since(before, is_batchkv)),
+                .and_then(|(before, after)| after.served_since(before, has_steady_clock)),
             clock: clock.back_to(offset),
             clock_rate: clocks.and_then(|(first, last, secs)| Rate::between(first, last, secs)),
         })

@@ -214,7 +214,7 @@ fn facts(
         cluster: cluster(config, outcome),
         wall_strayed_secs: wall_strayed_secs(),
         stalls: stalls(outcome),
-        clocks: clocks(config, &asked, outcome),
+        clocks: clocks(config, servers, outcome),
         failures: outcome.failures.clone(),
         interrupted: outcome.interrupted,
         offered: config.offer.map(|offer| Offered {
@@ -266,7 +266,7 @@ fn asked_at_the_end(servers: &[ServerFigures], is_cluster: bool) -> Vec<&ServerF
 }
 
 /// The comparisons with other steady clocks: those of batchkv's servers and of client 0.
-fn clocks(config: &Config, servers: &[&ServerFigures], outcome: &RunOutcome) -> Vec<ClockFacts> {
+fn clocks(config: &Config, servers: &[ServerFigures], outcome: &RunOutcome) -> Vec<ClockFacts> {
     let told = |server: &&ServerFigures| ClockFacts {
         name: server.address.clone(),
         rate: server.told.and_then(|told| told.clock_rate),
@@ -276,13 +276,13 @@ fn clocks(config: &Config, servers: &[&ServerFigures], outcome: &RunOutcome) -> 
         rate: outcome.clock_rate,
     };
     let other = (config.member.client > 0).then_some(client_0);
-    // Another store reports only its wall clock, where a step would look like a wrong rate.
-    let steady = if config.targets.is_empty() {
-        servers
-    } else {
-        &[]
-    };
-    steady.iter().map(told).chain(other).collect()
+    let steady = servers
+        .iter()
+        .enumerate()
+        .filter(|(number, _)| outcome.snapshots.has_steady_clock(*number));
+    let steady: Vec<_> = steady.map(|(_, server)| server.clone()).collect();
+    let asked = asked_at_the_end(&steady, outcome.roster.is_of_cluster());
+    asked.iter().map(told).chain(other).collect()
 }
 
 /// The summary, without the resources of the nodes and without the verdict.

@@ -5,9 +5,11 @@ use batchkv_client::protocol::control::FEATURE_STATUS;
 use batchkv_client::protocol::frame::{self, Kind};
 use batchkv_client::protocol::{Control, Status};
 use batchkv_fakes::server as fake_server;
+use batchkv_report::measurement::clock_offset::READINGS;
 use std::net::TcpListener;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A run on a server; exit status and summary.
 fn measured(name: &str, address: &str) -> (i32, serde_json::Value) {
@@ -60,8 +62,11 @@ fn a_server_without_status_is_not_taken_for_a_machine_of_its_own() {
     assert_eq!(machine.unwrap()["outcome"], "not-made");
 }
 
-/// A run on a server whose clock is this many times as fast; exit status and summary.
-fn run_with_clock(name: &str, speed: f64) -> (i32, serde_json::Value) {
+/// Exit status and summary of a run. `clock` turns the true time into the server's; at `None` the server closes the connection.
+fn run_with_clock(
+    name: &str,
+    clock: impl Fn(Duration) -> Option<Duration> + Send + Sync + 'static,
+) -> (i32, serde_json::Value) {
     let (store, begin) = (fake_server::Store::default(), Instant::now());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = fake_server::start_with(listener, move |mut peer| {
@@ -74,7 +79,9 @@ fn run_with_clock(name: &str, speed: f64) -> (i32, serde_json::Value) {
         while let Some(body) = peer.frame()? {
             let is_control = frame::kind(&body).unwrap() == Kind::Control;
             if is_control && Control::decode(&body).unwrap() == Control::StatusRequest {
-                let elapsed = begin.elapsed().mul_f64(speed);
+                let Some(elapsed) = clock(begin.elapsed()) else {
+                    break;
+                };
                 peer.say(&Control::Status(Status {
                     unix_nanos: elapsed.as_nanos() as u64,
                     machine: 1,
@@ -89,16 +96,31 @@ fn run_with_clock(name: &str, speed: f64) -> (i32, serde_json::Value) {
     measured(name, &address)
 }
 
+#[test]
+#[ignore = "full tier"]
+fn a_server_that_restarts_after_a_step_of_the_wall_clock_has_no_wrong_rate() {
+    let requests = AtomicUsize::new(0);
+    // The first comparison of the clocks takes at most READINGS requests.
+    let (code, summary) = run_with_clock("restarted", move |time| {
+        match requests.fetch_add(1, Ordering::Relaxed) {
+            ..READINGS => Some(time),
+            READINGS => None,
+            _ => Some(time + Duration::from_secs(10)),
+        }
+    });
+    assert_eq!(code, 0, "{summary}");
+}
+
 /// A client whose clock runs at half speed sees all other clocks run at double speed.
 #[test]
 #[ignore = "full tier"]
 fn clocks_of_other_speeds_are_found() {
     for (name, speed) in [("double", 2.0), ("half", 0.5)] {
-        let (code, summary) = run_with_clock(name, speed);
+        let (code, summary) = run_with_clock(name, move |time| Some(time.mul_f64(speed)));
         assert_eq!(code, 1, "{summary}");
         assert_eq!(reasons(&summary, "clock-rates").len(), 1, "{summary}");
     }
-    let (code, honest) = run_with_clock("right", 1.0);
+    let (code, honest) = run_with_clock("right", Some);
     assert_eq!(code, 0, "{honest}");
     // The server reports another machine, but listens on this one.
     let unchecked = reasons(&honest, "not-checked").join(" ");

@@ -17,7 +17,8 @@ pub struct ServerReport {
     /// Add this to the server's times to get the times in the result files.
     pub clock: Offset,
     /// The rate of its clock against the client's, from before the load to after the window. It is null when the clocks were
-    /// not compared at both ends. For another store it includes the steps of a wall clock, so the verdict ignores it.
+    /// not compared at both ends. The verdict ignores it for other stores and restarted servers, where it includes the wall
+    /// clock's steps.
     #[serde(default)]
     pub clock_rate: Option<Rate>,
 }

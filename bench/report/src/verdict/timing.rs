@@ -121,7 +121,7 @@ fn cause(stalls: &Stalls) -> String {
 
 pub(super) fn clock_rates(facts: &Facts) -> Checked {
     if facts.clocks.is_empty() {
-        return not_asked("the store reports no steady clock");
+        return not_asked("no server had a steady clock for the whole run");
     }
     let is_off = |clock: &&ClockFacts| {
         let rate = clock.rate;
