@@ -44,7 +44,8 @@ def cargo(target: str, line: str, code: int = 0) -> str:
 
 
 def emulated(program: Path | str, page_bytes: int) -> list[str]:
-    return [QEMU, "-L", "/usr/aarch64-linux-gnu", "-p", str(page_bytes), str(program)]
+    # With larger pages than the host's, any Rust program crashes in QEMU 7.2 when it prints a backtrace.
+    return [QEMU, "-E", "RUST_BACKTRACE=0", "-L", "/usr/aarch64-linux-gnu", "-p", str(page_bytes), str(program)]
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +67,7 @@ def test_the_engines_tests_pass_on_arm(page_bytes: int) -> None:
     tests = [json.loads(path) for path in re.findall(r'"executable":(".*?")', built)]
     assert tests
     for test in tests:
-        said = output_of(*emulated(test, page_bytes), cwd=CHECKOUT / "storage/store")
+        said = output_of(*emulated(test, page_bytes), "--include-ignored", cwd=CHECKOUT / "storage/store")
         assert "test result: ok." in said
 
 

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     /// Whether the kernel may not use a huge page for the first word.
-    fn is_forbidden(words: &Words) -> bool {
+    fn is_forbidden<T>(words: &[T]) -> bool {
         let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
         let has_words = |line: &str| {
             let mut ends = line
@@ -242,7 +242,10 @@ mod tests {
 
     #[test]
     fn huge_pages_are_forbidden_only_while_they_have_holes() {
-        let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+        // A kernel without huge pages refuses the advice, and QEMU ignores it.
+        let probe = memmap2::MmapMut::map_anon(HUGE_PAGE_BYTES).unwrap();
+        let has_huge_pages =
+            probe.advise(memmap2::Advice::NoHugePage).is_ok() && is_forbidden(&probe);
         let words = Words::zeroed(2 * HUGE_PAGE_UNITS * UNIT_WORDS).unwrap();
         // On other CPUs, huge pages may be too large for the engine.
         let are_all_forbidden = !cfg!(target_arch = "x86_64") && is_forbidden(&words);
