@@ -172,7 +172,8 @@ def test_a_killed_launcher_leaves_no_server(real: Launcher, tmp_path: Path) -> N
 
 def test_no_directory_of_the_user_is_taken_for_scratch(tmp_path: Path) -> None:
     flags = f"--target redis://127.0.0.1:{local_ports(1)[0]} --ready-secs 1 --resources-file {tmp_path}/a.csv"
-    assert "allowed is /DIRECTORY/batchkv-store-" in client(f"run-store {flags} --scratch {tmp_path} -- true", 1)
+    for directory in (tmp_path, tmp_path / "batchkv-store-0.1.3"):
+        assert "allowed is /DIRECTORY/batchkv-store-" in client(f"run-store {flags} --scratch {directory} -- true", 1)
 
 
 def test_a_server_that_hangs_in_the_run_is_named_with_its_log(real: Launcher, tmp_path: Path) -> None:
@@ -250,6 +251,7 @@ def test_stores_takes_descriptions_and_shows_why_one_failed(real: Launcher, tmp_
     assert {run.point["store"] for run in saved_results.read(tmp_path / "stores")} == {"redis", "go-map"}
 
 
+@pytest.mark.all_formats
 def test_a_sweep_over_stores_takes_more_repetitions_and_is_compared(real: Launcher, tmp_path: Path) -> None:
     def study(*words: str, code: int = 0) -> str:
         command = [CHECKOUT / "run-study.sh", words[0], "--studies", tmp_path, *words[1:]]

@@ -94,6 +94,7 @@ def run(config: Config, command: str) -> int:
     `command` is the command line; it is kept with the results, so that the run can be repeated.
     """
     results.check_logs(config.logs)
+    temp_directory.check()
     nodes = choose_nodes(config)
     fit_open_files(len(nodes))
     servers = sum(node.role == "server" for node in nodes)

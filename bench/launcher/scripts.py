@@ -38,6 +38,8 @@ SUSPEND_SECS = 10
 KILL_AFTER_SECS = 15
 # A port that is silent for this long is free. WSL2's mirrored network and some firewalls never refuse a connection.
 PROBE_SECS = 1
+# The exit code of `timeout` at its limit.
+TIMED_OUT = 124
 # bash's exit code for a file that it may not execute.
 NOT_EXECUTABLE = 126
 
@@ -197,10 +199,12 @@ def free_port(address: str, ports: list[int]) -> str:
     candidates = " ".join(str(port) for port in ports)
     return _script(f"""\
   for port in {candidates}; do
-    if ! timeout {PROBE_SECS} bash -c "exec 3<>/dev/tcp/{address}/$port" </dev/null 2>/dev/null; then
-      printf '\\n{ANSWER} port %s\\n' "$port"
-      exit 0
-    fi
+    said=$(BASH_ENV= timeout {PROBE_SECS} bash --norc -c "exec 3<>/dev/tcp/{address}/$port" </dev/null 2>&1)
+    case $? in
+      0) ;;
+      1 | {TIMED_OUT}) printf '\\n{ANSWER} port %s\\n' "$port"; exit 0 ;;
+      *) echo "cannot probe port $port: $said" >&2; exit 1 ;;
+    esac
   done""")
 
 

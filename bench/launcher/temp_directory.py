@@ -14,11 +14,15 @@ DEFAULT = "/tmp"
 
 
 def parent() -> str:
+    check()
+    return os.path.normpath(os.environ.get(VARIABLE) or DEFAULT)
+
+
+def check() -> None:
     """Raises a UsageError for a relative path, whose meaning would differ between the nodes."""
-    directory = os.environ.get(VARIABLE) or DEFAULT
-    if not os.path.isabs(directory):
+    directory = os.environ.get(VARIABLE)
+    if directory and not os.path.isabs(directory):
         raise UsageError(f"{VARIABLE} is {directory!r}, but must be an absolute path, like /var/tmp")
-    return os.path.normpath(directory)
 
 
 def cure() -> str:

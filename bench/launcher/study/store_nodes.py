@@ -23,7 +23,7 @@ class Machine:
         return bool(scripts.parse_output(self.shell.run(asked))[0].strip())
 
     def require(self, program: str) -> None:
-        """Raises a UsageError with the node's PATH, which over ssh may lack the directories of a login."""
+        """Raises a UsageError if the program is missing. The error shows PATH, which may differ from a login's."""
         if self.has(program):
             return
         (path,) = scripts.parse_output(self.shell.run(scripts.ask_programs([("printenv", "PATH")])))

@@ -35,8 +35,9 @@ const READY: &str = "batchkv-answer ready";
 const SUSPENDED: &str = "batchkv-answer suspended";
 const NOTICE: &str = "batchkv notice: ";
 const CHECK: &str = "CHECK";
-/// The names of the launcher's directories begin with this. No other directory is ever removed.
+/// The names of the launcher's directories begin with this prefix and a random hexadecimal token.
 const SCRATCH_PREFIX: &str = "batchkv-store-";
+const TOKEN_DIGITS: usize = 16;
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
 
@@ -49,10 +50,9 @@ pub(crate) async fn run_store(args: &RunStoreArgs) -> ExitCode {
 }
 
 async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
-    let name = args.scratch.file_name().unwrap_or_default();
     ensure!(
-        args.scratch.is_absolute() && name.to_string_lossy().starts_with(SCRATCH_PREFIX),
-        "--scratch is {}; allowed is /DIRECTORY/{SCRATCH_PREFIX}NAME",
+        is_launchers(&args.scratch),
+        "--scratch is {}; allowed is /DIRECTORY/{SCRATCH_PREFIX}TOKEN, with {TOKEN_DIGITS} hexadecimal digits",
         args.scratch.display()
     );
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
@@ -74,6 +74,20 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
         ));
     }
     watched
+}
+
+/// Whether the directory's name shows that the launcher made it. This process removes no other directory.
+fn is_launchers(directory: &Path) -> bool {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let Some(token) = name.strip_prefix(SCRATCH_PREFIX) else {
+        return false;
+    };
+    // Release 0.1.2 takes any token in these two.
+    let is_temporary = matches!(
+        directory.parent().and_then(Path::to_str),
+        Some("/tmp" | "/dev/shm")
+    );
+    is_temporary || token.bytes().take_while(u8::is_ascii_hexdigit).count() == TOKEN_DIGITS
 }
 
 /// Returns when the store is to be stopped, or has failed.

@@ -35,12 +35,12 @@ pub(super) struct StoreProcesses {
 fn start_cure(cause: io::ErrorKind) -> String {
     match cause {
         io::ErrorKind::NotFound => format!(
-            "install it and its interpreter on this node, give its whole path, or copy it by writing ./NAME. \
+            "install the program and its interpreter on this node, give its whole path, or copy it by writing ./NAME. \
              The PATH here is {}",
             env::var_os("PATH").unwrap_or_default().display()
         ),
         io::ErrorKind::PermissionDenied if is_noexec() => NOEXEC_CURE.into(),
-        io::ErrorKind::PermissionDenied => "make it executable with chmod +x".into(),
+        io::ErrorKind::PermissionDenied => "make the program executable with chmod +x".into(),
         _ => "build it for this node's system".into(),
     }
 }
@@ -53,7 +53,7 @@ fn exit_text(code: i32) -> String {
         _ => return format!("with exit code {code}"),
     };
     format!(
-        "with exit code {code}, as a script does that cannot start a program; {}",
+        "with exit code {code}, which usually means that a script could not start a program; {}",
         start_cure(cause)
     )
 }
