@@ -2,6 +2,7 @@
 # Says whether a change may go in: format, lints, types and tests, in groups. Each test belongs to one group.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
+# It also defines `lacks`.
 source bench/launcher/check-system.sh
 
 usage='Usage: ./test.sh [--full | --only GROUP,...] [--without GROUP,...] [--all-seeds]
@@ -121,8 +122,8 @@ export CARGO_PROFILE_DEV_DEBUG=false
 # Incremental data take time and over a gigabyte, and pay only after an edit.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lint-and-compile.sh
-# With huge pages, rustc's allocator saves a tenth of the compile time. Redis reads MALLOC_CONF too, so only cargo gets it.
-export huge_pages=thp:always,metadata_thp:always
+# With huge pages, rustc's allocator saves a tenth of the compile time. Redis reads MALLOC_CONF too, so the Python tests do not get it.
+export RUSTC_MALLOC_CONF=thp:always,metadata_thp:always
 # The same cases for every change; PROPTEST_RNG_SEED=$RANDOM searches for others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-42}
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
@@ -130,9 +131,9 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 unset PYTHONDONTWRITEBYTECODE
 cargo() {
     local profile=()
-    # Other commands generate no code, and share their dependencies with the cargo that Python tests call.
+    # Without the profile, `cargo check` and `cargo doc` share their dependencies with the builds of the Python tests.
     if [ "$groups" != quick ] && is_among "${1:-}" 'build test run'; then profile=(--config=tests/full-profile.toml); fi
-    MALLOC_CONF=$huge_pages command cargo "${profile[@]}" "$@"
+    MALLOC_CONF=$RUSTC_MALLOC_CONF command cargo "${profile[@]}" "$@"
 }
 if [ $# != 0 ]; then
     "$@"

@@ -20,7 +20,7 @@ from logged_servers import Servers  # noqa: E402
 from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402
 from user_shell import UserShell  # noqa: E402
 
-# Each process imports all test files. Their objects live long, so frequent collections find little.
+# Each process imports all test files. Their objects live long, so frequent garbage collections free little.
 gc.set_threshold(50_000)
 
 

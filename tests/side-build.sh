@@ -16,6 +16,5 @@ mv "$RUSTC_WORKSPACE_WRAPPER.$$" "$RUSTC_WORKSPACE_WRAPPER"
 # The programs in target/debug stay as they are. Cargo 1.90 lacks this setting, and compiles the dependencies again.
 export CARGO_BUILD_BUILD_DIR=${CARGO_BUILD_BUILD_DIR:-${CARGO_TARGET_DIR:-$checkout/target}}
 export CARGO_TARGET_DIR=$2 CARGO_INCREMENTAL=0
-# test.sh sets this variable, and has the reason.
-export MALLOC_CONF=${huge_pages:-}
+if [ "${RUSTC_MALLOC_CONF:-}" ]; then export MALLOC_CONF=$RUSTC_MALLOC_CONF; fi
 exec "${@:3}"

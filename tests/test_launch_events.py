@@ -135,7 +135,7 @@ def test_a_follower_that_is_paused_is_found_in_the_real_cluster(real: Launcher) 
 @pytest.mark.loaded_cluster
 def test_a_leader_that_is_killed_and_comes_back_costs_no_operation(real: Launcher) -> None:
     kill = ("--event", "1s kill leader", "--event", "2s restart")
-    done = real.run("--replicas", "3", *kill, *LOCAL, *SHORT, *PACED, "--secs", "5")
+    done = real.run("--replicas", "3", *kill, *LOCAL, *SHORT, "--secs", "5")
     assert done.returncode == 0, done.stdout + done.stderr
     assert [event["took"] for event in events(real)] == [True, True]
     summary = json.loads((real.latest / "summary.json").read_text())
@@ -153,7 +153,7 @@ def test_the_drain_of_a_killed_server_does_not_fail_the_run(real: Launcher) -> N
 @pytest.mark.loaded_cluster
 def test_a_server_that_joins_and_one_that_is_drained_cost_no_operation(real: Launcher) -> None:
     moves = ("--event", "1s add", "--event", "2s drain 1")
-    done = real.run("--replicas", "3", *moves, *LOCAL, *SHORT, *PACED, "--secs", "5")
+    done = real.run("--replicas", "3", *moves, *LOCAL, *SHORT, "--secs", "5")
     assert done.returncode == 0, done.stdout + done.stderr
     assert [(event["server"], event["took"]) for event in events(real)] == [(3, True), (1, True)]
     summary = json.loads((real.latest / "summary.json").read_text())

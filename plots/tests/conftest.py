@@ -147,7 +147,7 @@ def study_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
-def made(study_dir: Path) -> Path:
+def study_with_report(study_dir: Path) -> Path:
     """The study's directory, with its report in all formats."""
     command = [sys.executable, "-m", "plots.report", study_dir]
     done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)

@@ -45,8 +45,8 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chro
 
 
 @pytest.fixture(scope="module")
-def page(made: Path) -> Path:
-    return made / "report.html"
+def page(study_with_report: Path) -> Path:
+    return study_with_report / "report.html"
 
 
 @pytest.fixture

@@ -36,9 +36,9 @@ def small(study_dir: Path, tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_every_kind_of_picture_is_there(made: Path) -> None:
-    names = {path.stem for path in made.glob("*.svg")}
-    assert names == {path.stem for path in made.glob("*.png")} == {path.stem for path in made.glob("*.pdf")}
+def test_every_kind_of_picture_is_there(study_with_report: Path) -> None:
+    names = {path.stem for path in study_with_report.glob("*.svg")}
+    assert names == {path.stem for path in study_with_report.glob("*.png")} == {path.stem for path in study_with_report.glob("*.pdf")}
     assert {
         "throughput-batch-size-load",
         "throughput-tasks-load",
@@ -52,15 +52,15 @@ def test_every_kind_of_picture_is_there(made: Path) -> None:
     } <= names
 
 
-def test_the_page_loads_nothing(made: Path) -> None:
-    page = (made / "report.html").read_text()
+def test_the_page_loads_nothing(study_with_report: Path) -> None:
+    page = (study_with_report / "report.html").read_text()
     assert "http://" not in page and "https://" not in page
     sources = re.findall(r'<(?:img|script|link)[^>]*?(?:src|href)="([^"]*)"', page)
     assert len(sources) > 7 and all(source.startswith("data:") for source in sources)
 
 
-def test_the_page_says_what_is_not_in_the_curves(made: Path) -> None:
-    page = (made / "report.html").read_text()
+def test_the_page_says_what_is_not_in_the_curves(study_with_report: Path) -> None:
+    page = (study_with_report / "report.html").read_text()
     assert "batch size 1,024, tasks 1, repetition 2: " in page and "--no-such-flag" in page
     assert "The study is not complete: 10 of 11 runs are done." in page
     assert "9 runs, unsteady. The check for steady throughput needs ten seconds" in page

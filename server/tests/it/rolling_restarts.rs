@@ -191,7 +191,7 @@ fn a_cluster_of_the_last_release_is_upgraded_and_each_increment_counts_once() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_cluster_skips_a_release_and_each_increment_counts_once() {
+fn a_cluster_is_upgraded_by_two_releases_and_each_increment_counts_once() {
     upgrade_with_counters("365a309a", "0.1.1");
 }
 
