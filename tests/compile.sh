@@ -9,7 +9,9 @@ arguments=" $* "
 # Cargo passes this flag only for optimised crates of a debug build.
 if [[ $arguments = *' debug-assertions=on '* && ($arguments = *' opt-level=1 '* || $arguments = *' --test '*) ]]; then
     passes='function(sroa,simplifycfg),cgscc(inline,function(sroa,early-cse,simplifycfg)),globaldce'
+    # At level 0, inlined functions share no stack slots. Without this limit in bytes, nested Lua calls overflow a thread's stack.
+    options='-optimize-regalloc -inline-max-stacksize=16'
     # LLVM inlines only within a codegen unit.
-    exec "$@" -C opt-level=0 -C codegen-units=1 -C "passes=$passes" -C llvm-args=-optimize-regalloc
+    exec "$@" -C opt-level=0 -C codegen-units=1 -C "passes=$passes" -C "llvm-args=$options"
 fi
 exec "$@"
