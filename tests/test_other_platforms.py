@@ -23,6 +23,7 @@ ARM = "aarch64-unknown-linux-gnu"
 MAC = "aarch64-apple-darwin"
 LINKER = "aarch64-linux-gnu-gcc"
 QEMU = "qemu-aarch64-static"
+ADDRESS_SPACE_BYTES = 3 << 30
 MISSING = [str(tool) for tool in (TOOLCHAIN / "cargo", LINKER, QEMU) if not shutil.which(tool)]
 
 pytestmark = [
@@ -64,11 +65,14 @@ def test_the_server_prefetches_on_arm(programs: Path) -> None:
 @each_page_size
 def test_the_engines_tests_pass_on_arm(page_bytes: int) -> None:
     built = cargo(ARM, "test --package=batchkv-store --no-run --message-format=json-render-diagnostics")
-    tests = [json.loads(path) for path in re.findall(r'"executable":(".*?")', built)]
+    programs = [emulated(json.loads(path), page_bytes) for path in re.findall(r'"executable":(".*?")', built)]
+    tests = [(it, name) for it in programs for name in re.findall(r"^(\S+): test$", output_of(*it, "--list"), re.MULTILINE)]
     assert tests
-    for test in tests:
-        said = output_of(*emulated(test, page_bytes), "--include-ignored", cwd=CHECKOUT / "storage/store")
-        assert "test result: ok." in said
+    # QEMU keeps a descriptor for each page that was ever mapped, and each store reserves up to 64 GiB. So each test gets a
+    # process of its own, with little address space.
+    for program, name in tests:
+        command = ("prlimit", f"--as={ADDRESS_SPACE_BYTES}", *program, "--include-ignored", "--exact", name)
+        assert "1 passed" in output_of(*command, cwd=CHECKOUT / "storage/store")
 
 
 @each_page_size
