@@ -24,6 +24,8 @@ MAC = "aarch64-apple-darwin"
 LINKER = "aarch64-linux-gnu-gcc"
 QEMU = "qemu-aarch64-static"
 ADDRESS_SPACE_BYTES = 3 << 30
+# Each case of a property test makes a store, which takes QEMU over a second.
+PROPERTY_CASES = 4
 MISSING = [str(tool) for tool in (TOOLCHAIN / "cargo", LINKER, QEMU) if not shutil.which(tool)]
 
 pytestmark = [
@@ -71,8 +73,8 @@ def test_the_engines_tests_pass_on_arm(page_bytes: int) -> None:
     # QEMU keeps a descriptor for each page that was ever mapped, and each store reserves up to 64 GiB. So each test gets a
     # process of its own, with little address space.
     for program, name in tests:
-        command = ("prlimit", f"--as={ADDRESS_SPACE_BYTES}", *program, "--include-ignored", "--exact", name)
-        assert "1 passed" in output_of(*command, cwd=CHECKOUT / "storage/store")
+        command = ("env", f"PROPTEST_CASES={PROPERTY_CASES}", "prlimit", f"--as={ADDRESS_SPACE_BYTES}", *program)
+        assert "1 passed" in output_of(*command, "--include-ignored", "--exact", name, cwd=CHECKOUT / "storage/store")
 
 
 @each_page_size
