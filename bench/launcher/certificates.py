@@ -45,7 +45,7 @@ def provided(programs: Path, shells: list[Shell], sites: list[Site]) -> Iterator
             yield equipped
         finally:
             try:
-                on_all(list(remote), lambda shell: shell.run(scripts.remove_scratch(remote[shell].access)))
+                on_all(list(remote), lambda shell: shell.run(scripts.remove_scratch(remote[shell].access)), is_cleanup=True)
             except LaunchError as error:
                 warn(f"keys of this run may be left on its nodes; they expire in {DAYS} days: {error}")
 

@@ -455,6 +455,7 @@ def clean_up(shells: list[Shell], scratch: str, progress: Progress) -> None:
             lambda shell: shell.run(
                 scripts.remove_scratch(preflight.node_scratch(scratch, shell.node))
             ),
+            is_cleanup=True,
         )
     except LaunchError as error:
         warn(f"files may be left in {scratch}-node*: {error}")

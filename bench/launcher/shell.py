@@ -134,8 +134,11 @@ def _ssh_flags(host: Host, ssh_options: tuple[str, ...]) -> list[str]:
     return flags
 
 
-def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T | LaunchError]:
-    """Executes the same action on all nodes, LOGINS_MAX at a time. Returns the result or the error of each node."""
+def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T], is_cleanup: bool = False) -> list[T | LaunchError]:
+    """Executes the same action on all nodes, LOGINS_MAX at a time. Returns the result or the error of each node.
+
+    A signal cancels the actions that have not begun, unless they are a cleanup.
+    """
 
     def attempt(shell: Shell) -> T | LaunchError:
         try:
@@ -145,15 +148,18 @@ def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T 
         except OSError as error:
             return LaunchError(f"{shell.node.label}: {reason(error)}")
 
-    with ThreadPoolExecutor(max_workers=LOGINS_MAX) as pool:
+    pool = ThreadPoolExecutor(max_workers=LOGINS_MAX)
+    try:
         with postponed():
-            outcomes = pool.map(attempt, shells)
-        return list(outcomes)
+            attempts = [pool.submit(attempt, shell) for shell in shells]
+        return [each.result() for each in attempts]
+    finally:
+        pool.shutdown(cancel_futures=not is_cleanup)
 
 
-def on_all(shells: list[Shell], action: Callable[[Shell], T]) -> list[T]:
+def on_all(shells: list[Shell], action: Callable[[Shell], T], is_cleanup: bool = False) -> list[T]:
     """Like `attempt_on_all`, but raises one LaunchError that names every failed node, and each cause once."""
-    outcomes = attempt_on_all(shells, action)
+    outcomes = attempt_on_all(shells, action, is_cleanup)
     failures = [outcome for outcome in outcomes if isinstance(outcome, LaunchError)]
     if failures:
         message = "\n".join(causes.once_each(failures, [shell.node for shell in shells]))

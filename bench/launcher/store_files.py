@@ -108,5 +108,5 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
     try:
         yield [*on_all(servers, provide), *sites[len(servers) :]]
     finally:
-        for error in filter(None, attempt_on_all(servers, remove)):
+        for error in filter(None, attempt_on_all(servers, remove, is_cleanup=True)):
             warn(f"files may be left in {scratch}-node*: {error}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import signal
 import time
 from pathlib import Path
 
@@ -12,7 +13,7 @@ import pytest
 from bench.launcher import scripts, ssh_masters
 from bench.launcher.nodes import Host, Node
 from bench.launcher.plan import Program
-from bench.launcher.shell import on_all, shell_for
+from bench.launcher.shell import Shell, on_all, shell_for
 from bench.launcher.supervisor import Supervisor
 
 NODES = [Node(index, "server", Host(f"node{index}.invalid")) for index in range(17)]
@@ -37,6 +38,24 @@ def jump_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_script_reaches_all_nodes() -> None:
     outputs = on_all(SHELLS, lambda shell: shell.run(scripts.ask_programs([("echo", shell.node.name)])))
     assert [scripts.parse_output(output) for output in outputs] == [[f"{node.name}\n"] for node in NODES]
+
+
+def test_an_interrupted_cleanup_reaches_all_nodes() -> None:
+    cleaned = set()
+
+    def clean(shell: Shell) -> None:
+        shell.run(scripts.ask_programs([("true",)]))
+        if shell is SHELLS[0]:
+            signal.raise_signal(signal.SIGHUP)
+        cleaned.add(shell)
+
+    handler = signal.signal(signal.SIGHUP, signal.default_int_handler)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            on_all(SHELLS, clean, is_cleanup=True)
+    finally:
+        signal.signal(signal.SIGHUP, handler)
+    assert cleaned == set(SHELLS)
 
 
 def test_a_study_opens_a_master_for_all_nodes() -> None:
