@@ -2,7 +2,6 @@
 # Says whether a change may go in: format, lints, types and tests, in groups. Each test belongs to one group.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
-# It also defines `lacks`.
 source bench/launcher/check-system.sh
 
 usage='Usage: ./test.sh [--full | --only GROUP,...] [--without GROUP,...] [--all-seeds]
@@ -47,6 +46,11 @@ older_releases='b2cc451 33a2a93'
 refuse() {
     echo "test.sh: $1. See ./test.sh --help" >&2
     exit 2
+}
+
+lacks() {
+    echo "test.sh: $1" >&2
+    exit 1
 }
 
 # is_among WORD WORDS

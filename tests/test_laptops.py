@@ -17,7 +17,7 @@ NEEDS_LINUX = "batchkv's programs need Linux: use a Linux virtual machine or con
 DROP_RESETS = 'ip link set lo up && iptables -A OUTPUT -p tcp --tcp-flags RST RST -j DROP && exec "$@"'
 
 
-@pytest.mark.parametrize("script", ["run-cluster.sh", "run-study.sh", "test.sh"])
+@pytest.mark.parametrize("script", ["run-cluster.sh", "run-study.sh", "test.sh", "bench/results.sh", "bench/elastic.sh"])
 @pytest.mark.parametrize("imitation", ["old Python", "new Python"])
 def test_a_script_on_macos_prints_one_sentence(script: str, imitation: str, tmp_path: Path) -> None:
     if imitation == "old Python":
@@ -27,7 +27,12 @@ def test_a_script_on_macos_prints_one_sentence(script: str, imitation: str, tmp_
         (tmp_path / "sitecustomize.py").write_text("import os; del os.sched_getaffinity")
     environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(tmp_path)}
     (line,) = output_of(f"./{script}", "--help", env=environment, code=1).splitlines()
-    assert line.startswith(f"{script}: {NEEDS_LINUX}")
+    assert line.startswith(f"{Path(script).name}: {NEEDS_LINUX}")
+
+
+def test_a_python_that_prints_at_its_start_is_accepted(tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text("print('Welcome')")
+    assert "Usage" in output_of("./test.sh", "--help", env=os.environ | {"PYTHONPATH": str(tmp_path)})
 
 
 def test_the_package_refuses_macos_before_it_compiles() -> None:

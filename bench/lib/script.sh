@@ -2,6 +2,7 @@
 # shellcheck shell=bash disable=SC2154
 
 checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+source "$checkout/bench/launcher/check-system.sh"
 programs=$(realpath -m "${PROGRAMS:-$checkout/target/release}")
 out=$checkout/bench/out
 
@@ -17,7 +18,6 @@ need() {
 
 # need_programs NAME...: of batchkv-NAME.
 need_programs() {
-    need python3 python3
     local name
     for name in "$@"; do
         [ -x "$programs/batchkv-$name" ] || fail "$programs/batchkv-$name is missing: cargo build --release --workspace"
