@@ -2,11 +2,13 @@
 # Compiles a crate of the workspace for the tests: tests/compile.sh COMPILER ARGUMENT...
 #
 # In debug builds, this script replaces opt-level 1 with a few LLVM passes that inline functions and keep values in registers.
-# They need less than half of its compile time. In test programs they replace every level, because these run only once.
+# That halves the compile time. Optimised test programs get the same passes, because a test program runs only once.
 set -euo pipefail
 
 arguments=" $* "
-# Cargo passes this flag only for optimised crates of a debug build.
+# A fault in the engine's unsafe code may show only with the real optimiser.
+if [ "${CARGO_PKG_NAME:-}" = batchkv-store ]; then exec "$@"; fi
+# Cargo passes debug-assertions=on only for optimised crates of a debug build.
 if [[ $arguments = *' debug-assertions=on '* && ($arguments = *' opt-level=1 '* || $arguments = *' --test '*) ]]; then
     passes='function(sroa,simplifycfg),cgscc(inline,function(sroa,early-cse,simplifycfg)),globaldce'
     # At level 0, inlined functions share no stack slots. Without this limit in bytes, nested Lua calls overflow a thread's stack.

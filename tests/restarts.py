@@ -116,10 +116,10 @@ def restart(cluster: Cluster, draw: random.Random) -> str:
     return f"one after the other by {how.name}"
 
 
-def load(cluster: Cluster, output: Path, secs: int, *flags: str) -> subprocess.Popen[str]:
+def load(cluster: Cluster, output: Path, secs: int) -> subprocess.Popen[str]:
     """A client that writes for this long, and then reads back its writes."""
     command = [cluster.programs / "batchkv-client", "--hosts", ",".join(cluster.hosts), "--output", str(output), *LOAD.split(), *cluster.access]
-    client = subprocess.Popen([*command, "--secs", str(secs), *flags], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    client = subprocess.Popen([*command, "--secs", str(secs)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     assert client.stdout
     if not any(line.startswith("measuring") for line in client.stdout):
         raise Failed(f"the client has not begun: exit code {client.wait()}")

@@ -145,7 +145,7 @@ def test_a_leader_that_is_killed_and_comes_back_costs_no_operation(real: Launche
 
 @pytest.mark.loaded_cluster
 def test_the_drain_of_a_killed_server_does_not_fail_the_run(real: Launcher) -> None:
-    done = real.run("--replicas", "3", "--servers", "4", "--event", "1s kill 1 and 1.1s drain 1", *LOCAL, *SHORT, *PACED, "--secs", "5")
+    done = real.run("--replicas", "3", "--servers", "4", "--event", "1s kill 1 and 1.1s drain 1", *LOCAL, *SHORT, "--secs", "5")
     assert done.returncode == 0, done.stdout + done.stderr
     assert [event["server"] for event in events(real)] == [1, 1]
 

@@ -174,7 +174,7 @@ def test_members_use_one_authority_for_clients_and_another_for_peers(tmp_path: P
 
 def change(cluster: Cluster, flags: list[str], output: Path) -> str:
     """Restarts the servers with other flags, one after the other and under load."""
-    client = load(cluster, output, PHASE_SECS, *PACED)
+    client = load(cluster, output, PHASE_SECS)
     try:
         cluster.flags = flags
         for number in range(cluster.servers):
