@@ -13,5 +13,5 @@ def tune_process() -> None:
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     # matplotlib's many objects live long, so frequent collections find little.
     gc.set_threshold(100_000)
-    # Python would collect all of them once more when it exits.
+    # Python's last garbage collection, at its exit, would only take time.
     atexit.register(gc.freeze)

@@ -53,7 +53,7 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def interfaces(release: Path) -> dict[str, Path]:
-    """The file of each released library. The files are kept until rustdoc or this module changes."""
+    """The rustdoc JSON of each released library. The files are kept until rustdoc or this module changes."""
     key = hashlib.sha256(output_of("rustdoc", "--version").encode() + Path(__file__).read_bytes()).hexdigest()[:12]
     kept = CHECKOUT / ".cache/released" / RELEASE / f"interfaces-{key}"
     if not kept.exists():

@@ -169,7 +169,7 @@ def measure_and_conclude(
 ) -> int:
     run_dir = record.run_dir
     progress = Progress()
-    scratch = f"{temp_directory.parent()}/batchkv-{run_dir.name}-{secrets.token_hex(4)}"
+    scratch = f"{temp_directory.path()}/batchkv-{run_dir.name}-{secrets.token_hex(4)}"
     shells = [check.shell for check in checks]
     try:
         sites = preflight.place_all(checks, programs, run_dir, scratch)

@@ -36,7 +36,7 @@ AT_END = "at-end "
 SUSPEND_SECS = 10
 # How long a program may take to end after SIGTERM, before SIGKILL; its drain limit is shorter.
 KILL_AFTER_SECS = 15
-# A port that is silent for this long is free. WSL2's mirrored network and some firewalls never refuse a connection.
+# A port that is silent for this long counts as free. WSL2's mirrored network and some firewalls never refuse a connection.
 PROBE_SECS = 1
 # The exit code of `timeout` at its limit.
 TIMED_OUT = 124

@@ -86,7 +86,7 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
     site_of = dict(zip(shells, sites))
     servers = [shell for shell in shells if shell.node.role == "server"]
     archive = _archive(paths(store, programs))
-    parent = "/dev/shm" if store.has_files_in_memory else temp_directory.parent()
+    parent = "/dev/shm" if store.has_files_in_memory else temp_directory.path()
     cure = f"{parent} must be writable and have free space." if store.has_files_in_memory else temp_directory.cure()
     scratch = f"{parent}/batchkv-store-{secrets.token_hex(8)}"
 

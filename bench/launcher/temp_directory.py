@@ -13,7 +13,7 @@ VARIABLE = "BATCHKV_TMPDIR"
 DEFAULT = "/tmp"
 
 
-def parent() -> str:
+def path() -> str:
     check()
     return os.path.normpath(os.environ.get(VARIABLE) or DEFAULT)
 
@@ -27,7 +27,7 @@ def check() -> None:
 
 def cure() -> str:
     return (
-        f"{parent()} must be writable, have free space and allow programs to run (no `noexec`). "
+        f"{path()} must be writable, have free space and allow programs to run (no `noexec`). "
         f"To use another directory on all nodes, set the environment variable {VARIABLE}."
     )
 

@@ -100,7 +100,7 @@ Input and output:
   -h, --help           a summary, or this text
 
 Environment:
-  BATCHKV_TMPDIR       replaces /tmp on the nodes, which gets the copied programs and files
+  BATCHKV_TMPDIR       the nodes' directory for copied programs and files (default: /tmp)
 
 Examples:
   {RUN} --workload A --secs 60 --theta 0.9

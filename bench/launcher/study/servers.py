@@ -69,7 +69,7 @@ def started(store: Store, form: Form, machines: Machines, logs: Path, down_after
     programs = launch.find_programs(config, minimal=False)
     shells = [machine.shell for machine in (*machines.members[: store.members], machines.client)]
     record = Record(logs.absolute(), "", [])
-    scratch = f"{temp_directory.parent()}/batchkv-stores-{secrets.token_hex(4)}"
+    scratch = f"{temp_directory.path()}/batchkv-stores-{secrets.token_hex(4)}"
     with ExitStack() as undone:
         undone.callback(launch.clean_up, shells, scratch, launch.Progress())
         sites = preflight.place_all(preflight.check_all(shells, programs), programs, record.run_dir, scratch)

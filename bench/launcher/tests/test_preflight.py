@@ -177,7 +177,7 @@ def test_a_silent_node_times_out() -> None:
 def test_a_relative_temporary_directory_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BATCHKV_TMPDIR", "scratch")
     with pytest.raises(UsageError, match="BATCHKV_TMPDIR is 'scratch', but must be an absolute path"):
-        temp_directory.parent()
+        temp_directory.path()
 
 
 def test_a_study_shows_the_path_that_lacks_a_store() -> None:

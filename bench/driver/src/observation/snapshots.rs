@@ -46,8 +46,8 @@ struct ObservedServer {
     is_own: bool,
     /// `None` if the server does not answer status requests.
     lines: Option<StatusLines>,
-    /// Whether it has answered on a new connection, and so may be a new process.
-    has_returned: bool,
+    /// Set when the server answers on a new connection.
+    may_be_new_process: bool,
 }
 
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl Snapshots {
                 is_own: target.is_none() && is_own(&host).await,
                 lines,
                 host,
-                has_returned: false,
+                may_be_new_process: false,
             });
         }
     }
@@ -103,7 +103,7 @@ impl Snapshots {
             host,
             target,
             lines,
-            has_returned,
+            may_be_new_process,
             ..
         } in &mut self.servers
         {
@@ -116,7 +116,7 @@ impl Snapshots {
                         .await;
                     if let Some(asked) = lines {
                         said = status::status(asked).await;
-                        *has_returned = true;
+                        *may_be_new_process = true;
                     }
                 }
             }
@@ -221,11 +221,11 @@ impl Snapshots {
             .collect()
     }
 
-    /// Whether the server's times are free of the wall clock's steps. Another store reports its wall clock, and batchkv's server
-    /// sets its steady clock by the wall clock at each start.
+    /// False if a step of the wall clock can change the server's times. Another store reports its wall clock, and a restarted
+    /// server of batchkv sets its steady clock by the wall clock. True for an unobserved server, so its missing clock is reported.
     pub(crate) fn has_steady_clock(&self, server: usize) -> bool {
         let server = self.servers.get(server);
-        server.is_none_or(|it| it.target.is_none() && !it.has_returned)
+        server.is_none_or(|it| it.target.is_none() && !it.may_be_new_process)
     }
 
     /// The report of server `server`. `offset` is from this client's clock to client 0's. The report remains available when the

@@ -188,8 +188,8 @@ impl ServerStatus {
         (now.executed() > 0).then_some(executed)
     }
 
-    /// The operations a second that the server has executed since `before`, by its own counts; `None` if it does not tell them.
-    /// The seconds are those of the server's clock if that is steady, and otherwise the client's.
+    /// The server's operations per second since `before`; `None` if it reports no counts.
+    /// The server's clock measures the interval if it is steady. Otherwise the client's clock does.
     pub(crate) fn served_since(&self, before: &Self, has_steady_clock: bool) -> Option<f64> {
         let executed = |status: &Self| status.told.counters.executed() as f64;
         let secs = |status: &Self| match status.told.full.status.unix_nanos {

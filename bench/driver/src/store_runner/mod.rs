@@ -51,7 +51,7 @@ pub(crate) async fn run_store(args: &RunStoreArgs) -> ExitCode {
 
 async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     ensure!(
-        is_launchers(&args.scratch),
+        is_launchers_directory(&args.scratch),
         "--scratch is {}; allowed is /DIRECTORY/{SCRATCH_PREFIX}TOKEN, with {TOKEN_DIGITS} hexadecimal digits",
         args.scratch.display()
     );
@@ -77,12 +77,12 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Whether the directory's name shows that the launcher made it. This process removes no other directory.
-fn is_launchers(directory: &Path) -> bool {
+fn is_launchers_directory(directory: &Path) -> bool {
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     let Some(token) = name.strip_prefix(SCRATCH_PREFIX) else {
         return false;
     };
-    // Release 0.1.2 takes any token in these two.
+    // Callers that were written for release 0.1.2 may use any token in /tmp and /dev/shm.
     let is_temporary = matches!(
         directory.parent().and_then(Path::to_str),
         Some("/tmp" | "/dev/shm")
