@@ -134,10 +134,14 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 # The tests start the launcher some hundred times.
 unset PYTHONDONTWRITEBYTECODE
 cargo() {
-    local profile=()
+    local flags=()
     # Without the profile, `cargo check` and `cargo doc` share their dependencies with the builds of the Python tests.
-    if [ "$groups" != quick ] && is_among "${1:-}" 'build test run'; then profile=(--config=tests/full-profile.toml); fi
-    MALLOC_CONF=$RUSTC_MALLOC_CONF command cargo "${profile[@]}" "$@"
+    if [ "$groups" != quick ] && is_among "${1:-}" 'build test run'; then flags=(--config=tests/full-profile.toml); fi
+    # The generator has no quick test.
+    if [ "$groups" = quick ] && is_among "${1:-}" 'build test' && is_among --workspace "$*"; then
+        flags=(--exclude=batchkv-grpc-generator)
+    fi
+    MALLOC_CONF=$RUSTC_MALLOC_CONF command cargo "${@:1:1}" "${flags[@]}" "${@:2}"
 }
 if [ $# != 0 ]; then
     "$@"

@@ -21,6 +21,8 @@ ADMIN = PROGRAMS / "batchkv-admin"
 SERVERS = 3
 
 pytestmark = pytest.mark.skipif(programs_absent() or not ADMIN.exists(), reason=PROGRAMS_ABSENT)
+# One test process runs all tests of the fixture `hosts`, so its cluster starts only once.
+shares_cluster = pytest.mark.xdist_group("hosts")
 
 
 @contextmanager
@@ -107,6 +109,7 @@ def is_whole(seen: dict) -> bool:
     )
 
 
+@shares_cluster
 def test_a_record_is_put_on_condition_and_read_from_any_server(hosts: list[str]) -> None:
     until(hosts[0], "a whole cluster", is_whole)
     # Any member can be named in --hosts.
@@ -123,6 +126,7 @@ def test_a_record_is_put_on_condition_and_read_from_any_server(hosts: list[str])
     assert run("batchkv-client", "get", "17", "--hosts", hosts[1]) == "second"
 
 
+@shares_cluster
 def test_an_operator_sees_the_cluster_and_transfers_leadership(hosts: list[str]) -> None:
     seen = until(hosts[2], "a whole cluster", is_whole)
     shown = run("batchkv-admin", "--hosts", hosts[1], "status")
@@ -141,6 +145,7 @@ def test_an_operator_sees_the_cluster_and_transfers_leadership(hosts: list[str])
     assert said.startswith(f"all replicas are the same: {replicas} replicas of"), said
 
 
+@shares_cluster
 def test_a_run_through_a_load_balancer_counts_each_member(hosts: list[str], tmp_path: Path) -> None:
     until(hosts[0], "a whole cluster", is_whole)
     with load_balancer(hosts) as address:
@@ -247,6 +252,7 @@ def test_a_client_waits_for_servers_that_are_starting() -> None:
             alone.kill()
 
 
+@shares_cluster
 def test_hosts_of_two_clusters_are_refused(hosts: list[str]) -> None:
     with server("--bootstrap", "--replicas", "1") as other:
         for words in (("put", "k", "v"), ("--records", "100", "--operations", "100")):

@@ -31,7 +31,8 @@ def combinations() -> Iterator[object]:
                 continue
             for kind in kinds:
                 if deployment.has_gateway or kind not in (Http, Grpc):
-                    marks = [pytest.mark.xdist_group(name), *([] if kind in QUICK.get(deployment, ()) else [pytest.mark.full])]
+                    is_quick = kind in QUICK.get(deployment, ()) and case is not a_full_store_gives_versions_and_deadlines
+                    marks = [pytest.mark.xdist_group(name), *([] if is_quick else [pytest.mark.full])]
                     yield pytest.param(deployment, kind, case, marks=marks, id=f"{name}-{kind.__name__}-{case.__name__}")
 
 

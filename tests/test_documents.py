@@ -13,6 +13,7 @@ import shlex
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cache
 from pathlib import Path
 from threading import Timer
 
@@ -47,6 +48,11 @@ def run(*words: object, code: int = 0, cwd: Path = CHECKOUT) -> str:
     )
     assert done.returncode == code, f"{words}: {done.stdout}{done.stderr}"
     return done.stdout
+
+
+@cache
+def help_text(*words: object) -> str:
+    return run(*words, "--help")
 
 
 def with_example(command: str) -> str:
@@ -107,7 +113,7 @@ def study(command: str, tmp_path: Path) -> None:
 def study_in_turns(command: str, _tmp_path: Path) -> None:
     """The command exists and has these flags; tests/test_study_named.py runs it."""
     words = shlex.split(command.partition(" -- ")[0])
-    text = run(*words[:2], "--help")
+    text = help_text(*words[:2])
     assert [word for word in words if word.startswith("--") and " " not in word and word not in text] == []
 
 
@@ -128,14 +134,14 @@ def subcommand(command: str, _tmp_path: Path) -> None:
     name, *words = shlex.split(command)
     if words[0] == "--hosts":
         words = words[2:]
-    text = run(PROGRAMS / name, words[0], "--help")
+    text = help_text(PROGRAMS / name, words[0])
     assert [word for word in words if word.startswith("--") and word not in text] == []
 
 
 def measurement(command: str, _tmp_path: Path) -> None:
     """The script exists and has these flags."""
     script, *words = shlex.split(command)
-    text = run(script, "--help")
+    text = help_text(script)
     assert [word for word in words if word.startswith("--") and word not in text] == []
 
 
@@ -167,8 +173,8 @@ KNOWN = {
     "./run-study.sh": study,
     "sudo ./run-study.sh": lambda command, tmp_path: study(command.removeprefix("sudo "), tmp_path),
     **{f"./run-study.sh {name}": study_in_turns for name in OWN_FLAGS},
-    "./run-study.sh durability": lambda *_: run("./run-study.sh", "durability", "--help"),
-    "./test.sh": lambda *_: run("./test.sh", "--help"),
+    "./run-study.sh durability": lambda *_: help_text("./run-study.sh", "durability"),
+    "./test.sh": lambda *_: help_text("./test.sh"),
     "bench/": measurement,
     "env CGO_ENABLED=0 go build": ignored,  # tests/test_own_store.py
     "cargo bench": ignored,
@@ -186,23 +192,17 @@ KNOWN = {
         PROGRAMS / "batchkv-client", "verify-workload", "--records", "1000"
     ),
     "batchkv-admin": subcommand,
-    "batchkv-admin user": lambda command, _: run(PROGRAMS / "batchkv-admin", *shlex.split(command)[1:3], "--help"),
-    "batchkv-admin --help": lambda *_: run(PROGRAMS / "batchkv-admin", "--help"),
+    "batchkv-admin user": lambda command, _: help_text(PROGRAMS / "batchkv-admin", *shlex.split(command)[1:3]),
+    "batchkv-admin --help": lambda *_: help_text(PROGRAMS / "batchkv-admin"),
     "batchkv-bench": subcommand,
-    "target/release/batchkv-bench ceilings": lambda *_: run(PROGRAMS / "batchkv-bench", "--help"),
-    ".venv/bin/python -m plots.report": lambda *_: run(
-        ".venv/bin/python", "-m", "plots.report", "--help"
-    ),
-    ".venv/bin/python -m bench.grpc_batches": lambda command, _: run(*shlex.split(command), "--help"),
+    "target/release/batchkv-bench ceilings": lambda *_: help_text(PROGRAMS / "batchkv-bench"),
+    ".venv/bin/python -m plots.report": lambda *_: help_text(".venv/bin/python", "-m", "plots.report"),
+    ".venv/bin/python -m bench.grpc_batches": lambda command, _: help_text(*shlex.split(command)),
     ".venv/bin/python -m pytest": ignored,
-    ".venv/bin/python tests/restarts.py": lambda *_: run(
-        ".venv/bin/python", "tests/restarts.py", "--help"
-    ),
-    ".venv/bin/python tests/soak.py": lambda *_: run(".venv/bin/python", "tests/soak.py", "--help"),
-    ".venv/bin/python tests/sentinel_pauses.py": lambda *_: run(".venv/bin/python", "tests/sentinel_pauses.py", "--help"),
-    ".venv/bin/python tests/nemesis.py": lambda *_: run(
-        ".venv/bin/python", "tests/nemesis.py", "--help"
-    ),
+    ".venv/bin/python tests/restarts.py": lambda *_: help_text(".venv/bin/python", "tests/restarts.py"),
+    ".venv/bin/python tests/soak.py": lambda *_: help_text(".venv/bin/python", "tests/soak.py"),
+    ".venv/bin/python tests/sentinel_pauses.py": lambda *_: help_text(".venv/bin/python", "tests/sentinel_pauses.py"),
+    ".venv/bin/python tests/nemesis.py": lambda *_: help_text(".venv/bin/python", "tests/nemesis.py"),
 }
 
 
@@ -338,10 +338,10 @@ def test_commands_within_help_work(tmp_path: Path) -> None:
     """The commands in help texts: `batchkv-client --help explains them` in the launcher's, and the example in the
     study's.
     """
-    said = run("./run-cluster.sh", "--help")
+    said = help_text("./run-cluster.sh")
     assert re.findall(r"(batchkv-\w+ --\w+) explains", said) == ["batchkv-client --help"]
     program("batchkv-client --help", tmp_path)
-    said = run("./run-study.sh", "--help")
+    said = help_text("./run-study.sh")
     (example,) = re.findall(r"Any grid: (.*)", said)
     study(f"./run-study.sh {example}", tmp_path)
 
@@ -369,9 +369,9 @@ def test_flags_of_the_documents_exist(tmp_path: Path) -> None:
         if name != "bench":
             run(PROGRAMS / f"batchkv-{name}", "man", tmp_path)
     texts = [page.read_text().replace("\\-", "-") for page in tmp_path.iterdir()]
-    texts += [run(script, "--help") for script in ("./run-cluster.sh", "./run-study.sh", "./test.sh", "bench/link-limit.sh")]
-    texts += [run("./run-study.sh", command, "--help") for command in OWN_FLAGS]
-    texts.append(run(PROGRAMS / "batchkv-bench", "library-load", "--help"))
+    texts += [help_text(script) for script in ("./run-cluster.sh", "./run-study.sh", "./test.sh", "bench/link-limit.sh")]
+    texts += [help_text("./run-study.sh", command) for command in OWN_FLAGS]
+    texts.append(help_text(PROGRAMS / "batchkv-bench", "library-load"))
     known = set(re.findall(r"--[a-z][a-z-]+", " ".join(texts)))
     # Each switch has its opposite.
     known |= {flag.replace("--", "--no-", 1) for flag in known}

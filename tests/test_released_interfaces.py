@@ -122,6 +122,8 @@ def test_the_releases_examples_programs_tests_and_paths_compile(release: Path, i
         if (release / folder).exists():
             shutil.rmtree(tree / folder)
             shutil.copytree(release / folder, tree / folder)
+    # This test of the release uses none of our libraries, and its dependencies belong to server/gateway/generator.
+    (tree / "server/gateway/tests/gateway/generated.rs").write_text("")
     for name, interface in interfaces.items():
         (tree / crates[name] / "tests").mkdir(exist_ok=True)
         (tree / crates[name] / "tests/released_paths.rs").write_text(import_all(interface))

@@ -170,6 +170,7 @@ proptest! {
 
     /// A transaction executes its commands on another path, which has no windows.
     #[test]
+    #[ignore = "full tier"]
     fn windows_reply_as_transactions_do(
         commands in vec(command_of_operations(), 1..100),
         database in 0..2,

@@ -209,6 +209,7 @@ fn assert_near(found: Duration, expected: Duration, case: &str) {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn percentiles_are_those_that_the_store_measures() {
     for delays in [
         Delays::Constant,

@@ -28,6 +28,7 @@ fn imbalance(loads: &[f64]) -> f64 {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn the_load_is_even_for_any_chooser_keys_and_number_of_servers() {
     for (chooser, theta, keys, servers) in [
         ("zipf", 0.99, "decimal", 4),

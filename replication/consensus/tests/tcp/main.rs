@@ -166,6 +166,7 @@ async fn term_bound_proposals_and_node_messages() {
 }
 
 #[tokio::test]
+#[ignore = "full tier"]
 async fn large_proposals_and_a_large_state_cross() {
     let config = Config {
         log_bytes_max: 4 << 20,

@@ -5,7 +5,6 @@
     reason = "a test stops at the first thing that fails"
 )]
 
-mod generated;
 mod grpc;
 mod http;
 mod running;

@@ -64,6 +64,7 @@ impl Drop for EndOnDrop<'_> {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_copy_beside_a_writer_has_all_that_was_acknowledged_before_it_began() {
     let [from, to] = ["copied-from", "copied-to"].map(directory);
     let (acknowledged, ends) = (AtomicU64::new(0), AtomicBool::new(false));

@@ -6,9 +6,10 @@ use std::path::Path;
 use prost::Message as _;
 
 #[test]
+#[ignore = "full tier"]
 fn the_generated_files_are_up_to_date() {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let proto = package.join("../../proto");
+    let gateway = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let proto = gateway.join("../../proto");
     let described = protox::compile(["batchkv/v1/raw_kv.proto"], [proto]).unwrap();
     let generated = Path::new(env!("CARGO_TARGET_TMPDIR"));
     fs::write(generated.join("batchkv.v1.bin"), described.encode_to_vec()).unwrap();
@@ -29,7 +30,7 @@ fn the_generated_files_are_up_to_date() {
         .unwrap();
     let mut outdated = Vec::new();
     for name in ["batchkv.v1.rs", "batchkv.v1.bin"] {
-        let committed = package.join("src/generated").join(name);
+        let committed = gateway.join("src/generated").join(name);
         let current = fs::read(generated.join(name)).unwrap();
         if fs::read(&committed).ok().as_ref() != Some(&current) {
             fs::write(&committed, current).unwrap();
