@@ -1,4 +1,4 @@
-"""A run names the cure for a temporary directory that is small or forbids programs, and for a store outside PATH."""
+"""A run names the cure for a temporary directory that is small or forbids programs, and for a store that cannot start."""
 
 from __future__ import annotations
 
@@ -60,6 +60,20 @@ def test_a_stores_files_need_a_usable_directory(real: Launcher, tmp_path: Path) 
         said = run_on_mount(real, options, *words, code=1)
         assert "BATCHKV_TMPDIR" in said and "chmod" not in said, said
     run_on_mount(real, "defaults", *words, code=0)
+
+
+@needs_root
+def test_a_store_that_fills_its_directory_gets_the_cure(real: Launcher, tmp_path: Path) -> None:
+    write_script(tmp_path / "server", "head -c 2M /dev/zero >log")
+    said = run_on_mount(real, "size=1m", "--local", "--store", description(tmp_path, "./server"), code=1)
+    assert "BATCHKV_TMPDIR" in said and "CR LF" not in said, said
+
+
+def test_a_stores_script_with_windows_line_ends_is_named(real: Launcher, tmp_path: Path) -> None:
+    (tmp_path / "server").write_bytes(b"#!/usr/bin/env python3\r\n")
+    (tmp_path / "server").chmod(0o755)
+    done = real.run("--local", "--no-plots", "--store", description(tmp_path, "./server"))
+    assert done.returncode == 1 and "server has CR LF line ends" in done.stderr, done.stderr
 
 
 @pytest.mark.parametrize("command", ["absent-server", "sh -c absent-server"])

@@ -185,6 +185,7 @@ def measure_and_conclude(
         record.failures += gather_all(shells, scratch, run_dir, progress)
         for message in causes.of_run(without_consequences(record), record.nodes):
             warn(f"FAILED: {message}")
+        advise_on_store(config, programs, record)
     finally:
         clean_up(shells, scratch, progress)
     code = max((failure.exit_code for failure in record.failures), default=0)
@@ -196,6 +197,13 @@ def measure_and_conclude(
     if progress.interrupt:
         raise progress.interrupt
     return code
+
+
+def advise_on_store(config: Config, programs: Programs, record: Record) -> None:
+    of_servers = [str(it) for it in record.failures if isinstance(it, NodeFailed) and it.node.role == "server"]
+    if config.store and of_servers:
+        for line in store_files.advice(config.store, programs.directory, "\n".join(of_servers)):
+            warn(line)
 
 
 def without_consequences(record: Record) -> list[LaunchError]:

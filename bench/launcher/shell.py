@@ -92,7 +92,7 @@ def _ssh_cure(host: Host, complaint: str) -> str:
         known = host.name if host.ssh_port in (None, 22) else f"'[{host.name}]:{host.ssh_port}'"
         return f"The node's host key has changed. If the node was installed anew, remove the old key: `ssh-keygen -R {known}`."
     if "Host key verification failed" in complaint:
-        return f"The node's host key is not known: check and accept it with {command}."
+        return f"The host key of the node or its jump host is not known: check and accept it with {command}."
     if "Permission denied" in complaint and os.geteuid() == 0 and "SUDO_UID" in os.environ:
         return f"{command} must work without a password, but sudo hides your keys. Run the command without sudo."
     if "Permission denied" in complaint:
@@ -101,7 +101,7 @@ def _ssh_cure(host: Host, complaint: str) -> str:
             "log in again with `ssh -A`."
         )
     if "kex_exchange_identification" in complaint:
-        return f"{command} must work: check that the node is up, and `MaxStartups` of its sshd and of any jump host."
+        return f"{command} must work: check that the node and any jump host are up, and `MaxStartups` of their sshd."
     return f"{command} must work: check the node's name and ssh port, and that it is up."
 
 

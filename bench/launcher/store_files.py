@@ -78,6 +78,29 @@ def _archive(files: dict[str, Path]) -> bytes:
     return packed.getvalue()
 
 
+def _parent(store: StoreDescription) -> str:
+    return "/dev/shm" if store.has_files_in_memory else temp_directory.path()
+
+
+def _directory_cure(store: StoreDescription) -> str:
+    return f"{_parent(store)} must be writable and have free space." if store.has_files_in_memory else temp_directory.cure()
+
+
+def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[str]:
+    """Causes in the store's files that may explain this failure of a server."""
+    if "no space left on device" in failure.lower():
+        yield f"the store's directory is full. {_directory_cure(store)}"
+    for name in store.files:
+        path = (store.directory or programs) / name
+        if path.is_file() and _is_windows_script(path):
+            yield f"{path} has CR LF line ends, so Linux cannot start it as a program: save it with LF"
+
+
+def _is_windows_script(path: Path) -> bool:
+    with path.open("rb") as file:
+        return file.read(2) == b"#!" and file.readline().endswith(b"\r\n")
+
+
 @contextmanager
 def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites: list[Site]) -> Iterator[list[Site]]:
     """The sites, with the values of the store's placeholders."""
@@ -86,13 +109,11 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
     site_of = dict(zip(shells, sites))
     servers = [shell for shell in shells if shell.node.role == "server"]
     archive = _archive(paths(store, programs))
-    parent = "/dev/shm" if store.has_files_in_memory else temp_directory.path()
-    cure = f"{parent} must be writable and have free space." if store.has_files_in_memory else temp_directory.cure()
-    scratch = f"{parent}/batchkv-store-{secrets.token_hex(8)}"
+    scratch = f"{_parent(store)}/batchkv-store-{secrets.token_hex(8)}"
 
     def provide(shell: Shell) -> Site:
         site = replace(site_of[shell], store_directory=preflight.node_scratch(scratch, shell.node))
-        with temp_directory.advising(cure):
+        with temp_directory.advising(_directory_cure(store)):
             shell.run(scripts.unpack_store(site.store_directory), archive, COPY_SECS)
         if store.uses("threads"):
             site = replace(site, threads=store.threads or site.threads or preflight.cores(shell))

@@ -157,7 +157,7 @@ def test_each_cause_is_printed_once() -> None:
         ("Permission denied (publickey).", "log in again with `ssh -A`"),
         ("REMOTE HOST IDENTIFICATION HAS CHANGED! Host key verification failed.", "`ssh-keygen -R '[far]:2201'`"),
         ("Host key verification failed.", "accept it with `ssh -p 2201 far`"),
-        ("kex_exchange_identification: read: Connection reset by peer", "`MaxStartups` of its sshd and of any jump host"),
+        ("kex_exchange_identification: read: Connection reset by peer", "any jump host are up, and `MaxStartups`"),
         ("Connection refused", "check the node's name and ssh port"),
     ],
 )

@@ -9,6 +9,8 @@ use crate::text::{counted, grouped};
 
 /// These words begin the failure of a client that only missed another client.
 pub const MISSES_A_CLIENT: &str = "All clients must";
+/// The client allows a record to expire this much early or late.
+pub(super) const EXPIRY_TOLERANCE_SECS: f64 = 0.25;
 
 /// Whether a failure only says that another client has failed.
 pub(super) fn misses_a_client(reason: &str) -> bool {
@@ -83,6 +85,11 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
             "No written record was read back at the end, so lost writes may be unnoticed; let the run finish, or write more.",
         );
     }
+    let cause = if stale > 0 && facts.wall_strayed_secs < -EXPIRY_TOLERANCE_SECS {
+        "the system clock jumped back, so records with --ttl expired late, or the store is broken"
+    } else {
+        "the store is broken, or another client writes to it"
+    };
     let problem = is_wrong.then(|| {
         let replaced = match replaced {
             0 => String::new(),
@@ -90,8 +97,7 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
         };
         format!(
             "Every get must return the last value written to its key, but of {} checked values {} were \
-             damaged or another key's, {} stale and {} another run's{replaced}{}; the store is broken, or \
-             another client writes to it.",
+             damaged or another key's, {} stale and {} another run's{replaced}{}; {cause}.",
             grouped(verified),
             grouped(damaged),
             grouped(stale),

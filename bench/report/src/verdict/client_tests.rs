@@ -224,6 +224,26 @@ fn misses_after_a_complete_load_invalidate() {
     assert_eq!(rules, ["misses", "not-loaded"]);
 }
 
+#[test]
+fn misses_after_a_clock_step_name_the_clock() {
+    for (step_secs, cause) in [(0.4, "clock jumped forward"), (-0.4, "another client")] {
+        provoke("misses", &[cause], |facts| {
+            facts.checks.misses = 6;
+            facts.wall_strayed_secs = step_secs;
+        });
+    }
+}
+
+#[test]
+fn stale_values_after_a_clock_step_name_the_clock() {
+    for (step_secs, cause) in [(-0.4, "clock jumped back"), (0.4, "another client")] {
+        provoke("wrong-values", &[cause], |facts| {
+            facts.checks.stale = 1;
+            facts.wall_strayed_secs = step_secs;
+        });
+    }
+}
+
 /// A mix that deletes what it reads has true figures, which are not those of reads.
 #[test]
 fn few_hits_are_noted() {

@@ -161,7 +161,8 @@ pub(super) fn clock_set(facts: &Facts) -> Checked {
     let problem = (strayed.abs() > STRAYED_SECS_MAX).then(|| {
         format!(
             "This client's system clock jumped {:.2} s {way} during the run. The figures come from a monotonic clock, and \
-             their timestamps follow the earlier setting. Allow for that when you compare them with other logs.",
+             their timestamps follow the earlier setting. Allow for that when you compare them with other logs. \
+             A server that started after the jump has shifted rows in nodes.csv, and wrong rates around its start.",
             strayed.abs()
         )
     });

@@ -212,7 +212,7 @@ fn a_clock_that_was_set_qualifies() {
         (30.0, "30.00 s forward"),
         (-2.0, "2.00 s back"),
     ] {
-        provoke("clock-set", &[words], |facts| {
+        provoke("clock-set", &[words, "nodes.csv"], |facts| {
             facts.wall_strayed_secs = step
         });
     }

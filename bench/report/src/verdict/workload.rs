@@ -2,7 +2,7 @@
 
 use batchkv_workload::{Kind, SkewSample};
 
-use super::answers::{examples, operations};
+use super::answers::{EXPIRY_TOLERANCE_SECS, examples, operations};
 use super::facts::Facts;
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use crate::measurement::counts::Offered;
@@ -102,6 +102,9 @@ pub(super) fn misses(facts: &Facts) -> Checked {
         );
     }
     let cause = match facts.checks.errors {
+        0 if facts.wall_strayed_secs > EXPIRY_TOLERANCE_SECS => {
+            "the system clock jumped forward, so records with --ttl expired early, or the store loses records"
+        }
         0 => "the store loses records, or another client deletes them",
         _ => "the records of refused writes are missing",
     };
