@@ -47,7 +47,7 @@ def server(*words: str) -> Iterator[str]:
 @pytest.fixture(scope="module")
 def hosts() -> Iterator[list[str]]:
     with ExitStack() as servers:
-        first = servers.enter_context(server("--bootstrap", "--replicas", str(SERVERS)))
+        first = servers.enter_context(server("--bootstrap", "--replicas", str(SERVERS), "--partitions=4"))
         others = [servers.enter_context(server("--join", first)) for _ in range(SERVERS - 1)]
         yield [first, *others]
 
