@@ -122,7 +122,7 @@ def test_the_releases_examples_programs_tests_and_paths_compile(release: Path, i
         if (release / folder).exists():
             shutil.rmtree(tree / folder)
             shutil.copytree(release / folder, tree / folder)
-    # This test of the release uses none of our libraries, and its dependencies belong to server/gateway/generator.
+    # The gateway lacks the dependencies of this released test, which uses none of our libraries.
     (tree / "server/gateway/tests/gateway/generated.rs").write_text("")
     for name, interface in interfaces.items():
         (tree / crates[name] / "tests").mkdir(exist_ok=True)

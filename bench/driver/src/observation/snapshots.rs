@@ -222,7 +222,7 @@ impl Snapshots {
     }
 
     /// False if a step of the wall clock can change the server's times. Another store reports its wall clock, and a restarted
-    /// server of batchkv sets its steady clock by the wall clock. True for an unobserved server, so its missing clock is reported.
+    /// server of batchkv sets its steady clock by the wall clock. True for an unobserved server, so `clock-rates` names that server.
     pub(crate) fn has_steady_clock(&self, server: usize) -> bool {
         let server = self.servers.get(server);
         server.is_none_or(|it| it.target.is_none() && !it.may_be_new_process)

@@ -4,13 +4,12 @@ use batchkv_workload::Kind;
 
 use super::facts::{Facts, RunFacts, ServedFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use super::timing::expiry_hint;
 use crate::measurement::counts::{Account, Checks, Kinds};
 use crate::text::{counted, grouped};
 
 /// These words begin the failure of a client that only missed another client.
 pub const MISSES_A_CLIENT: &str = "All clients must";
-/// The client allows a record to expire this much early or late.
-pub(super) const EXPIRY_TOLERANCE_SECS: f64 = 0.25;
 
 /// Whether a failure only says that another client has failed.
 pub(super) fn misses_a_client(reason: &str) -> bool {
@@ -85,11 +84,6 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
             "No written record was read back at the end, so lost writes may be unnoticed; let the run finish, or write more.",
         );
     }
-    let cause = if stale > 0 && facts.wall_strayed_secs < -EXPIRY_TOLERANCE_SECS {
-        "the system clock jumped back, so records with --ttl expired late, or the store is broken"
-    } else {
-        "the store is broken, or another client writes to it"
-    };
     let problem = is_wrong.then(|| {
         let replaced = match replaced {
             0 => String::new(),
@@ -97,12 +91,14 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
         };
         format!(
             "Every get must return the last value written to its key, but of {} checked values {} were \
-             damaged or another key's, {} stale and {} another run's{replaced}{}; {cause}.",
+             damaged or another key's, {} stale and {} another run's{replaced}{}; the store is broken, or \
+             another client writes to it.{}",
             grouped(verified),
             grouped(damaged),
             grouped(stale),
             grouped(foreign),
             examples(facts),
+ expiry_hint(facts),
         )
     });
     let on = format!(

@@ -225,22 +225,14 @@ fn misses_after_a_complete_load_invalidate() {
 }
 
 #[test]
-fn misses_after_a_clock_step_name_the_clock() {
-    for (step_secs, cause) in [(0.4, "clock jumped forward"), (-0.4, "another client")] {
-        provoke("misses", &[cause], |facts| {
-            facts.checks.misses = 6;
-            facts.wall_strayed_secs = step_secs;
-        });
-    }
-}
-
-#[test]
-fn stale_values_after_a_clock_step_name_the_clock() {
-    for (step_secs, cause) in [(-0.4, "clock jumped back"), (0.4, "another client")] {
-        provoke("wrong-values", &[cause], |facts| {
-            facts.checks.stale = 1;
-            facts.wall_strayed_secs = step_secs;
-        });
+fn misses_and_stale_values_after_a_clock_step_name_the_clock() {
+    for (step_secs, hints) in [(2.0, 2), (-2.0, 2), (0.05, 0)] {
+        let mut facts = good();
+        facts.checks.misses = 6;
+        facts.checks.stale = 1;
+        facts.wall_strayed_secs = step_secs;
+        let findings = format!("{:?}", judge(&facts));
+        assert_eq!(findings.matches("clock also jumped").count(), hints);
     }
 }
 

@@ -72,7 +72,7 @@ pub(super) const RULES: [Rule; 43] = [
     rule("served-otherwise", Fault, Run(answers::served_otherwise),
         "in the measured window a server itself counted over 5 % more or fewer operations than the clients"),
     rule("clock-rates", Fault, Client(timing::clock_rates),
-        "the steady clock of a server or another client gains or loses more than 0.1 %; not for other stores, or after a reconnection"),
+        "the steady clock of a server or another client gains or loses more than 0.1 %; other stores and reconnected servers are not checked"),
     rule("windows-apart", Fault, Run(timing::windows_apart),
         "the clients' measured windows start more than 10 ms apart, beyond the error of their clocks"),
     rule("wrong-mix", Fault, Client(workload::wrong_mix),

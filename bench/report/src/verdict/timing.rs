@@ -169,6 +169,14 @@ pub(super) fn clock_set(facts: &Facts) -> Checked {
     checked("the client's system clock against its steady one", problem)
 }
 
+/// A sentence to append to a finding that a wrong expiry time can cause. It is empty unless the system clock was set.
+pub(super) fn expiry_hint(facts: &Facts) -> &'static str {
+    if facts.wall_strayed_secs.abs() <= STRAYED_SECS_MAX {
+        return "";
+    }
+    " This client's system clock also jumped. If the store's clock did too, records with --ttl expired early or late."
+}
+
 pub(super) fn windows_apart(facts: &RunFacts) -> Checked {
     let Some((first, others @ [_, ..])) = facts.windows.split_first() else {
         return not_asked("there is one client");

@@ -2,9 +2,10 @@
 
 use batchkv_workload::{Kind, SkewSample};
 
-use super::answers::{EXPIRY_TOLERANCE_SECS, examples, operations};
+use super::answers::{examples, operations};
 use super::facts::Facts;
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use super::timing::expiry_hint;
 use crate::measurement::counts::Offered;
 use crate::measurement::statistics::chi_squared_sigmas;
 use crate::text::grouped;
@@ -102,18 +103,16 @@ pub(super) fn misses(facts: &Facts) -> Checked {
         );
     }
     let cause = match facts.checks.errors {
-        0 if facts.wall_strayed_secs > EXPIRY_TOLERANCE_SECS => {
-            "the system clock jumped forward, so records with --ttl expired early, or the store loses records"
-        }
         0 => "the store loses records, or another client deletes them",
         _ => "the records of refused writes are missing",
     };
     let problem = (misses > 0).then(|| {
         format!(
             "Every record that was loaded or written, and not deleted, must be found, but {} gets found nothing{}; \
-             {cause}.",
+             {cause}.{}",
             grouped(misses),
             examples(facts),
+            expiry_hint(facts),
         )
     });
     let gets = facts.counts.hits + facts.counts.misses + facts.checks.read_back;

@@ -26,7 +26,7 @@ use crate::store::Store;
 use generated::raw_kv_server::RawKvServer;
 use records::Records;
 
-/// What `proto/batchkv/v1/raw_kv.proto` gives. The test in `server/gateway/generator` writes these files.
+/// The code that the test in `server/gateway/generator` generates from `proto/batchkv/v1/raw_kv.proto`.
 #[allow(clippy::enum_variant_names, reason = "the fields of a oneof name them")]
 mod generated {
     include!("../generated/batchkv.v1.rs");
