@@ -27,7 +27,7 @@ PLOT_REQUIREMENTS = CHECKOUT / "plots" / "requirements.txt"
 # The packages whose name differs from their program's.
 PACKAGES = {"batchkv-client": "batchkv-driver"}
 # The time that the first build of client and server takes on one core, with a minimal server and with a whole one.
-# These are the times of a 2 GHz Xeon, as in bench/RESULTS.md. A Zen 3 needs about half.
+# These are upper estimates: the builds in bench/RESULTS.md, and a third more for a busy host. A fast CPU needs about half.
 FIRST_BUILD_CPU_SECS = {True: 500, False: 1100}
 # What a server's version says if the server lacks its optional parts, and its error for a flag that needs one.
 MINIMAL = "(minimal)"
