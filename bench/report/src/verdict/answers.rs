@@ -98,7 +98,7 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
             grouped(stale),
             grouped(foreign),
             examples(facts),
- expiry_hint(facts),
+            expiry_hint(facts),
         )
     });
     let on = format!(
