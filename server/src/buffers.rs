@@ -14,6 +14,8 @@ pub(crate) trait InputBuffer: Default {
     fn capacity(&self) -> usize;
     /// Frees the memory if no bytes are left.
     fn release(&mut self);
+    /// Frees all memory but that of the bytes that are left.
+    fn shrink(&mut self);
     /// Space for the next read, never empty. The buffer grows beyond `buffer_bytes` only with the received bytes.
     fn spare_within(&mut self, buffer_bytes: usize) -> &mut [u8];
     /// Records that `count` bytes were read into that space.
@@ -74,6 +76,10 @@ impl InputBuffer for ReceiveBuffer {
 
     fn release(&mut self) {
         self.release();
+    }
+
+    fn shrink(&mut self) {
+        self.shrink();
     }
 
     fn spare_within(&mut self, buffer_bytes: usize) -> &mut [u8] {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use batchkv_protocol::{PartitionMap, ServerAddress};
+use batchkv_store::memory_limit::FormerLimit;
 
 /// The store that keeps the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,10 +46,29 @@ pub struct Config {
     pub threads: usize,
     /// Upper bound on the bytes of slabs and tables. Puts that need more are refused.
     pub max_memory_bytes: Option<u64>,
-    /// Upper bound on the bytes in the buffers of all connections. A connection that needs more is closed.
+    /// Upper bound on the bytes in the buffers of all connections. Long requests and answers wait for their part of it.
     pub buffer_bytes_max: u64,
     /// Upper bound on the connections open at a time. Further ones get an error and are closed.
     pub max_connections: u64,
     /// Time limit for a hello to arrive, for a frame to become complete, and for a peer to read some of its answers.
     pub idle_timeout: Duration,
+}
+
+/// A [`Config`], and the settings for which that released type can get no field.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ExtendedConfig {
+    /// The other settings.
+    pub config: Config,
+    /// Replaces [`Config::max_memory_bytes`] if the records that the server finds on its disk or in its cluster need it.
+    pub former_limit: Option<FormerLimit>,
+}
+
+impl From<Config> for ExtendedConfig {
+    fn from(config: Config) -> Self {
+        Self {
+            config,
+            former_limit: None,
+        }
+    }
 }

@@ -5,9 +5,9 @@
 
 #[cfg(feature = "dispatch")]
 use {
+    crate::executor::batch_answers::BatchAnswers,
     crate::executor::confirmed_replicas::ConfirmedReplicas,
     crate::executor::own_operations::WriteResults,
-    batchkv_client::Answers,
     batchkv_protocol::{AnswerSink, Counters},
     batchkv_store::WindowOperation,
 };
@@ -42,7 +42,7 @@ pub trait DynExecutor: Executor {
 
     /// Executes a window of a whole batch.
     #[cfg(feature = "dispatch")]
-    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut Answers) -> usize;
+    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut BatchAnswers) -> usize;
 
     /// Executes a window of a Redis client.
     #[cfg(feature = "resp")]
@@ -76,7 +76,7 @@ impl<X: Executor> DynExecutor for X {
     }
 
     #[cfg(feature = "dispatch")]
-    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut Answers) -> usize {
+    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut BatchAnswers) -> usize {
         apply_window(self, window, answers)
     }
 

@@ -1,5 +1,6 @@
 //! Access to a running server: its counters, its status, and its partition map.
 
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use batchkv_protocol::store_state::StoreState;
@@ -71,6 +72,10 @@ pub struct Observer {
     pub(crate) budget: Arc<Budget>,
     pub(crate) is_memory_full: Arc<dyn Fn() -> bool + Send + Sync>,
     pub(crate) disk_refusal: Arc<dyn Fn() -> Option<Refusal> + Send + Sync>,
+    pub(crate) shortage: Arc<dyn Fn(Refusal) -> Option<String> + Send + Sync>,
+    /// As in [`StoreState`].
+    pub(crate) shortages: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    pub(crate) stalled_copies: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The full servers of the server's cluster, if it is in one.
     pub(crate) full_servers: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
     pub(crate) full_disks: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
@@ -104,6 +109,12 @@ impl Observer {
         (self.disk_refusal)()
     }
 
+    /// See [`Executor::shortage`](crate::executor::Executor::shortage).
+    #[must_use]
+    pub fn shortage(&self, refusal: Refusal) -> Option<String> {
+        (self.shortage)(refusal)
+    }
+
     /// The ids of the servers in the server's cluster whose memory is full. `None` if the server is in no cluster.
     #[must_use]
     pub fn full_servers(&self) -> Option<Vec<u64>> {
@@ -123,6 +134,8 @@ impl Observer {
         state.memory_bytes = usage.memory_bytes;
         state.is_disk_full = self.disk_refusal() == Some(Refusal::DiskFull);
         state.full_disks = self.full_disks().unwrap_or_default();
+        state.shortages = (self.shortages)();
+        state.stalled_copies = (self.stalled_copies)();
         state
     }
 
@@ -138,6 +151,18 @@ impl Observer {
     #[cfg(feature = "gateway")]
     pub(crate) fn is_member(&self) -> bool {
         self.is_ready.is_some()
+    }
+
+    /// Up to `count` addresses with their open connections, the most first.
+    #[must_use]
+    pub fn busiest_addresses(&self, count: usize) -> Vec<(IpAddr, u64)> {
+        self.stats.addresses.busiest(count)
+    }
+
+    /// The memory that all connections together may take.
+    #[must_use]
+    pub fn buffer_bytes_max(&self) -> u64 {
+        self.budget.bytes_max()
     }
 
     /// The present counters.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Instant;
 
-use batchkv_protocol::Status;
+use batchkv_protocol::{Refusal, Status};
 use batchkv_store::{Engine, Exportable, memory_limit};
 use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
@@ -68,7 +68,12 @@ impl Service for InMemory {
         let config = startup.config;
         let engine = engine(config.map.partitioning().partitions());
         let server_index = config.server_index;
-        let executor = |map| ImmediateExecutor::new(engine, map, server_index).listing();
+        let max_bytes = config.max_memory_bytes;
+        let executor = |map| {
+            ImmediateExecutor::new(engine, map, server_index)
+                .within(max_bytes)
+                .listing()
+        };
         serve_with(
             config,
             executor,
@@ -92,7 +97,8 @@ pub async fn serve<E: Engine>(
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<Snapshot> {
     let server_index = config.server_index;
-    let executor = |map| ImmediateExecutor::new(engine, map, server_index);
+    let max_bytes = config.max_memory_bytes;
+    let executor = |map| ImmediateExecutor::new(engine, map, server_index).within(max_bytes);
     serve_with(config, executor, listeners, started, shutdown).await
 }
 
@@ -193,18 +199,48 @@ fn observer<X: Executor + ?Sized>(
         budget: budget.clone(),
         is_memory_full: {
             let (executor, max_bytes) = (executor.clone(), config.max_memory_bytes);
-            let is_full = move |max| memory_limit::is_full(executor.room_bytes(max), max);
-            Arc::new(move || max_bytes.is_some_and(&is_full))
+            Arc::new(move || is_memory_full(&*executor, max_bytes))
+        },
+        shortages: {
+            let executor = executor.clone();
+            Arc::new(move || shortages(&*executor))
+        },
+        stalled_copies: {
+            let executor = executor.clone();
+            Arc::new(move || {
+                executor
+                    .member()
+                    .map_or(Vec::new(), |it| it.stalled_copies())
+            })
         },
         disk_refusal: {
             let executor = executor.clone();
             Arc::new(move || executor.disk_refusal())
+        },
+        shortage: {
+            let executor = executor.clone();
+            Arc::new(move |refusal| executor.shortage(refusal))
         },
         full_servers: None,
         full_disks: None,
         cluster: None,
         is_ready: executor.is_member().then(Arc::default),
     }
+}
+
+fn is_memory_full<X: Executor + ?Sized>(executor: &X, configured_bytes: Option<u64>) -> bool {
+    let max_bytes = executor.max_memory_bytes().or(configured_bytes);
+    max_bytes.is_some_and(|max| memory_limit::is_full(executor.room_bytes(max), max))
+}
+
+/// See [`StoreState::shortages`](batchkv_protocol::store_state::StoreState::shortages).
+fn shortages<X: Executor + ?Sized>(executor: &X) -> Vec<String> {
+    if let Some(member) = executor.member() {
+        return member.shortages();
+    }
+    let memory = is_memory_full(executor, None).then_some(Refusal::OutOfMemory);
+    let refusals = memory.into_iter().chain(executor.disk_refusal());
+    refusals.filter_map(|it| executor.shortage(it)).collect()
 }
 
 /// The way in for the other protocols. `native` accepts native clients.

@@ -11,9 +11,10 @@ use std::io;
 use std::path::Path;
 use std::pin::Pin;
 
-use batchkv_store::{Exportable, memory_limit};
+use batchkv_store::Exportable;
+use batchkv_store::memory_limit::{self, FormerLimit};
 
-use crate::config::{Config, EngineKind};
+use crate::config::{Config, EngineKind, ExtendedConfig};
 use crate::handle::Handle;
 use crate::memory_engine::MemoryEngine;
 use crate::net::listeners::Listeners;
@@ -27,6 +28,7 @@ pub(crate) type Server<'a, S> =
 /// The arguments that every kind of server starts with, without type parameters.
 pub(crate) struct Startup<'a> {
     pub(crate) config: Config,
+    pub(crate) former_limit: Option<FormerLimit>,
     pub(crate) listeners: Listeners,
     /// Called once, when connections are accepted.
     pub(crate) started: Box<dyn FnOnce(Handle) + 'a>,
@@ -66,13 +68,18 @@ pub(crate) trait Service: Sized + 'static {
 
 impl<'a> Startup<'a> {
     pub(crate) fn new(
-        config: Config,
+        config: impl Into<ExtendedConfig>,
         listeners: impl Into<Listeners>,
         started: impl FnOnce(Handle) + 'a,
         shutdown: impl Future<Output = ()> + 'a,
     ) -> Self {
+        let ExtendedConfig {
+            config,
+            former_limit,
+        } = config.into();
         Self {
             config,
+            former_limit,
             listeners: listeners.into(),
             started: Box::new(started),
             shutdown: Box::pin(shutdown),
@@ -81,9 +88,11 @@ impl<'a> Startup<'a> {
 
     /// Runs `service` over the configured engine.
     pub(crate) fn start<S: Service>(self, service: S) -> Server<'a, S> {
-        let max = match S::ADMITS_PUTS {
-            true => memory_limit::engine_limit(self.config.max_memory_bytes),
-            false => self.config.max_memory_bytes,
+        let former_bytes = self.former_limit.as_ref().map(|it| it.max_bytes);
+        let max = if S::ADMITS_PUTS {
+            memory_limit::engine_limit(former_bytes.or(self.config.max_memory_bytes))
+        } else {
+            self.config.max_memory_bytes
         };
         let engine: fn(u32, Option<u64>) -> MemoryEngine = match self.config.engine {
             EngineKind::Partitioned => MemoryEngine::partitioned,

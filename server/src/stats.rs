@@ -9,6 +9,8 @@ use batchkv_protocol::Counters;
 
 use batchkv_store::{Evictor, Usage};
 
+use crate::net::peer_addresses::PeerAddresses;
+
 /// Counters of all threads, cumulative over the server's life.
 #[derive(Debug)]
 pub struct Stats {
@@ -17,6 +19,7 @@ pub struct Stats {
     clients: Mutex<ConnectedClients>,
     /// The open connections that do not count against the limit for clients.
     pub(crate) reserved_connections: AtomicU64,
+    pub(crate) addresses: PeerAddresses,
     pub(crate) evictor: Arc<OnceLock<Evictor>>,
 }
 
@@ -203,6 +206,7 @@ impl Stats {
             closed: Default::default(),
             clients: Mutex::default(),
             reserved_connections: AtomicU64::new(0),
+            addresses: PeerAddresses::default(),
             evictor: Arc::default(),
         }
     }

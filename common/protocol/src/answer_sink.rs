@@ -8,7 +8,8 @@ use crate::answer::{Answer, AnswerWriter, Mark, Position, Refusal};
 
 /// Receives answers one by one, as long as it has space for them.
 ///
-/// All answers without a value need the same space: if one fits, any other fits as well. Any answer fits an empty receiver.
+/// All answers without a value need the same space: if one fits, any other fits as well. Any answer fits an empty receiver,
+/// except that a server may withhold a long value until it has the memory.
 pub trait AnswerSink {
     /// A state to which the receiver can return.
     type Mark: Copy;

@@ -104,6 +104,20 @@ impl ReceiveBuffer {
         self.bytes.capacity()
     }
 
+    /// The length of the first frame, once its start has told a valid one.
+    #[must_use]
+    pub fn first_frame_bytes(&self) -> Option<usize> {
+        let held = &self.bytes[self.start..self.end];
+        frame::frame_bytes(held).unwrap_or(None)
+    }
+
+    /// Frees all memory but that of the bytes that are not consumed yet.
+    pub fn shrink(&mut self) {
+        self.bytes = self.bytes[self.start..self.end].to_vec();
+        self.start = 0;
+        self.end = self.bytes.len();
+    }
+
     /// Frees the memory if the buffer is empty.
     pub fn release(&mut self) {
         if self.is_empty() {

@@ -1,8 +1,10 @@
 //! The state of a server's store, for operators. It travels as a setting of a [`DetailedStatus`], which cannot get more fields.
 //!
 //! ```text
-//! store_state := records=N memory_bytes=N disk_full=0|1 { full_disk=SERVER }        a reader skips unknown words
+//! store_state := records=N memory_bytes=N disk_full=0|1 { full_disk=SERVER } { " \nfull " TEXT | " \nstalled " TEXT }
 //! ```
+//!
+//! A reader skips unknown words and lines.
 
 use crate::control::DetailedStatus;
 
@@ -21,6 +23,10 @@ pub struct StoreState {
     pub is_disk_full: bool,
     /// The ids of all such servers in its cluster.
     pub full_disks: Vec<u64>,
+    /// For each full memory or disk that the server knows of, a sentence: what is free, what is needed, and the cure.
+    pub shortages: Vec<String>,
+    /// The same for each member that has no room for a snapshot, and so does not catch up.
+    pub stalled_copies: Vec<String>,
 }
 
 impl StoreState {
@@ -34,6 +40,9 @@ impl StoreState {
             u8::from(self.is_disk_full)
         );
         text.extend(self.full_disks.iter().map(|id| format!(" full_disk={id}")));
+        text.extend(self.shortages.iter().map(|it| format!(" \nfull {it}")));
+        let stalled = self.stalled_copies.iter();
+        text.extend(stalled.map(|it| format!(" \nstalled {it}")));
         (STORE_STATE_SETTING.to_owned(), text)
     }
 
@@ -45,7 +54,16 @@ impl StoreState {
             .iter()
             .find(|(name, _)| name == STORE_STATE_SETTING)?;
         let mut state = Self::default();
-        for (name, number) in text.split(' ').filter_map(|word| word.split_once('=')) {
+        let mut lines = text.split(" \n");
+        let words = lines.next()?;
+        for line in lines {
+            match line.split_once(' ') {
+                Some(("full", text)) => state.shortages.push(text.to_owned()),
+                Some(("stalled", text)) => state.stalled_copies.push(text.to_owned()),
+                _ => {}
+            }
+        }
+        for (name, number) in words.split(' ').filter_map(|word| word.split_once('=')) {
             match (name, number.parse()) {
                 ("records", Ok(records)) => state.records = records,
                 ("memory_bytes", Ok(bytes)) => state.memory_bytes = bytes,
@@ -69,11 +87,15 @@ mod tests {
             memory_bytes: 9,
             is_disk_full: true,
             full_disks: vec![1, 3],
+            shortages: vec!["one shortage".into(), "another one".into()],
+            stalled_copies: vec!["a copy".into()],
         };
         let mut status = DetailedStatus::default();
         assert_eq!(StoreState::of(&status), None);
         let (name, text) = state.to_setting();
-        status.settings.push((name, text + " later=word"));
+        status
+            .settings
+            .push((name, format!("later=word {text} \nlater line")));
         assert_eq!(StoreState::of(&status), Some(state));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! /proc/self/cgroup            version 2: 0::/pod/app      version 1: 4:memory:/pod/app, 5:cpu,cpuacct:/pod/app
-//! /sys/fs/cgroup/pod/app       memory.max, memory.current, memory.stat; cpu.max, cpu.stat
+//! /sys/fs/cgroup/pod/app       memory.max, memory.high, memory.current, memory.stat; cpu.max, cpu.stat
 //! /sys/fs/cgroup/memory/pod/app                      memory.limit_in_bytes, memory.usage_in_bytes, memory.stat
 //! /sys/fs/cgroup/cpu/pod/app                                cpu.cfs_quota_us, cpu.cfs_period_us, cpuacct.usage
 //! ```
@@ -47,10 +47,18 @@ impl Container {
         }
     }
 
-    /// The most memory that the program may use, in bytes, if there is a limit. The system kills the program if it uses more.
+    /// The most memory that the program may use, in bytes, if there is a limit.
+    /// The system kills or throttles the program if it uses more.
     #[must_use]
     pub fn memory_limit_bytes(&self) -> Option<u64> {
         self.memory_limit().map(|(bytes, _)| bytes)
+    }
+
+    /// The same without the limits at which the system only throttles the program.
+    #[must_use]
+    pub fn hard_memory_limit_bytes(&self) -> Option<u64> {
+        let limit = self.lowest_memory_limit(&["memory.limit_in_bytes", "memory.max"]);
+        limit.map(|(bytes, _)| bytes)
     }
 
     /// The memory in use within that limit, in bytes, without file pages that the kernel can drop.
@@ -67,12 +75,13 @@ impl Container {
 
     /// The limit, and the group that sets it.
     fn memory_limit(&self) -> Option<(u64, &PathBuf)> {
-        let name = match self.memory.is_version_1 {
-            true => "memory.limit_in_bytes",
-            false => "memory.max",
-        };
+        self.lowest_memory_limit(&["memory.limit_in_bytes", "memory.max", "memory.high"])
+    }
+
+    /// A group has only the `files` of its own version.
+    fn lowest_memory_limit(&self, files: &[&str]) -> Option<(u64, &PathBuf)> {
         let limits = self.memory.dirs.iter().filter_map(|dir| {
-            let bytes = number(&dir.join(name))?;
+            let bytes = files.iter().filter_map(|it| number(&dir.join(it))).min()?;
             (bytes < MEMORY_BYTES_UNLIMITED).then_some((bytes, dir))
         });
         limits.min_by_key(|(bytes, _)| *bytes)
@@ -209,6 +218,21 @@ mod tests {
             (container.cores(), container.cpu_secs()),
             (Some(1.5), Some(2.5))
         );
+    }
+
+    #[test]
+    fn a_limit_that_throttles_counts_too() {
+        let system = System::new(
+            "high",
+            &[
+                ("proc/self/cgroup", "0::/app\n"),
+                ("sys/fs/cgroup/app/memory.max", "1000000\n"),
+                ("sys/fs/cgroup/app/memory.high", "800000\n"),
+            ],
+        );
+        let container = Container::under(&system.0);
+        assert_eq!(container.memory_limit_bytes(), Some(800_000));
+        assert_eq!(container.hard_memory_limit_bytes(), Some(1_000_000));
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! The service report: the end of an [announcement](crate::announcement), with the facts for Redis' Sentinel mode and `INFO`.
+//! The service report: the end of an [announcement](crate::announcement), with the facts for Redis' Sentinel mode, `INFO` and `status`.
 //!
 //! Format 1: the fields of [`ServiceReport`] in their order. Servers of earlier releases send none, and ignore it.
-//! The reports of 365a309a lack the last two fields, and its servers ignore them.
+//! The reports of 365a309a lack the last four fields, and those of 4441fbbd the last two. Their servers ignore these fields.
 
 use batchkv_store::{DatabaseCounts, Keyspace};
 use wincode::{SchemaRead, SchemaWrite};
@@ -11,7 +11,7 @@ use crate::codec;
 
 const FORMAT: u8 = 1;
 /// The encoded defaults of the fields that a report may lack.
-const ABSENT_FIELDS: [u8; 2] = [0; 2];
+const ABSENT_FIELDS: [u8; 4] = [0; 4];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(crate) struct ServiceReport {
@@ -34,6 +34,10 @@ pub(crate) struct ServiceReport {
     pub(crate) sentinel_addresses: Option<(String, String)>,
     /// Whether it answers the questions of other members' Redis ports.
     pub(crate) answers_questions: bool,
+    /// While its disk is full: what is free, what is needed, and the cure.
+    pub(crate) disk_shortage: Option<String>,
+    /// The same while it has no room for a snapshot.
+    pub(crate) stalled_copy: Option<String>,
 }
 
 /// A database's number with its [`DatabaseCounts`].

@@ -62,6 +62,8 @@ pub(crate) trait DynStateMachine {
 
     fn snapshot(&mut self) -> Box<dyn DynSnapshot>;
 
+    fn admits_import(&mut self) -> bool;
+
     fn import(&mut self) -> Box<dyn DynSnapshotImport>;
 
     /// `import` must come from [`import`](Self::import).
@@ -108,6 +110,10 @@ impl<S: StateMachine> DynStateMachine for S {
 
     fn snapshot(&mut self) -> Box<dyn DynSnapshot> {
         Box::new(StateMachine::snapshot(self))
+    }
+
+    fn admits_import(&mut self) -> bool {
+        StateMachine::admits_import(self)
     }
 
     fn import(&mut self) -> Box<dyn DynSnapshotImport> {
@@ -161,10 +167,16 @@ impl<I: SnapshotStream> DynSnapshot for I {
 
 /// A [`SnapshotImport`].
 pub(crate) trait DynSnapshotImport: Any {
+    fn check_room(&mut self, bytes: usize) -> Result<(), String>;
+
     fn take(&mut self, chunk: Bytes) -> LocalBoxFuture<'_, Result<(), String>>;
 }
 
 impl<I: SnapshotImport> DynSnapshotImport for I {
+    fn check_room(&mut self, bytes: usize) -> Result<(), String> {
+        SnapshotImport::check_room(self, bytes)
+    }
+
     fn take(&mut self, chunk: Bytes) -> LocalBoxFuture<'_, Result<(), String>> {
         SnapshotImport::take(self, chunk).boxed_local()
     }

@@ -82,6 +82,11 @@ pub trait StateMachine: 'static {
     /// Returns a snapshot of the current state, between two calls of `apply`. Later entries must not change its chunks.
     fn snapshot(&mut self) -> Self::Snapshot;
 
+    /// Whether an [import](Self::import) may begin now. Otherwise the leader asks again soon, and sends no chunk meanwhile.
+    fn admits_import(&mut self) -> bool {
+        true
+    }
+
     /// Begins to receive a snapshot; the present state stays.
     fn import(&mut self) -> Self::Import;
 
@@ -109,6 +114,15 @@ pub trait SnapshotStream: 'static {
 
 /// A snapshot that is being received.
 pub trait SnapshotImport: 'static {
+    /// Called before the journal and [`take`](Self::take) get a chunk of `bytes`.
+    ///
+    /// # Errors
+    /// The reason why the chunk does not fit. It ends the transfer.
+    fn check_room(&mut self, bytes: usize) -> Result<(), String> {
+        let _ = bytes;
+        Ok(())
+    }
+
     /// Takes the next chunk, in the order in which the snapshot yielded them. An error ends the transfer.
     fn take(&mut self, chunk: Bytes) -> impl Future<Output = Result<(), String>>;
 }

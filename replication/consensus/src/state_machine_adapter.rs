@@ -104,8 +104,9 @@ impl StateMachineAdapter {
         self.machine.snapshot()
     }
 
-    pub(crate) fn import(&mut self) -> Box<dyn DynSnapshotImport> {
-        self.machine.import()
+    /// `None` while the machine has no room for a snapshot.
+    pub(crate) fn import(&mut self) -> Option<Box<dyn DynSnapshotImport>> {
+        self.machine.admits_import().then(|| self.machine.import())
     }
 
     fn meta(&self) -> SnapshotMeta {

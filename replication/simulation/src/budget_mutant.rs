@@ -1,4 +1,4 @@
-//! Deliberate faults by which a member exceeds its memory or its disk. The simulation must detect them.
+//! Deliberate faults by which a member exceeds its memory or its disk, or uses them in vain. The simulation must detect them.
 
 use std::cell::Cell;
 
@@ -12,6 +12,8 @@ pub enum BudgetMutant {
     NoRoomForCheckpoint,
     /// A member with a full disk keeps its leaderships, and takes entries.
     FullMemberStays,
+    /// A member forgets that a snapshot did not fit, and receives it again.
+    SnapshotRepeats,
 }
 
 thread_local! {

@@ -63,6 +63,7 @@ struct State {
     capacity_bytes: Option<u64>,
     peak_bytes: u64,
     overflows: u64,
+    written_bytes: u64,
     is_down: bool,
     /// Number of power losses of the machine.
     outages: u64,
@@ -103,6 +104,7 @@ impl Faulty {
             capacity_bytes: None,
             peak_bytes: 0,
             overflows: 0,
+            written_bytes: 0,
             is_down: false,
             outages: 0,
         })
@@ -166,6 +168,11 @@ impl Faulty {
     /// Returns the number of calls that the capacity has failed.
     pub fn overflows(&self) -> u64 {
         self.state().overflows
+    }
+
+    /// Returns the bytes of all writes so far.
+    pub fn written_bytes(&self) -> u64 {
+        self.state().written_bytes
     }
 
     /// Returns the number of calls so far that change something.
@@ -480,6 +487,7 @@ impl File for Open {
             Some(Trouble::Full) => 0,
             Some(_) => below(&mut state.random, bytes.len() as u64 + 1) as usize,
         };
+        state.written_bytes += carried_out as u64;
         if carried_out > 0 {
             state.files[self.1].write(&bytes[..carried_out], offset as usize);
         }

@@ -8,6 +8,7 @@ use batchkv_protocol::operator::{
 use serde_json::{Value, json};
 
 use crate::server_versions::{ServerVersion, ServerVersions};
+use crate::shortages::Shortages;
 use crate::text_output::{cluster_id, state};
 
 /// The status as indented JSON. Node ids stay numbers; an unknown number is null.
@@ -15,7 +16,7 @@ pub(crate) fn status(
     status: &ClusterStatus,
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
-    full_disks: &[u64],
+    shortages: &Shortages,
     versions: &ServerVersions,
 ) -> String {
     let others = other_clusters.iter();
@@ -38,7 +39,8 @@ pub(crate) fn status(
         "servers": servers,
         "partitions": partitions,
         "full_servers": full_servers,
-        "full_disks": full_disks,
+        "full_disks": shortages.full_disks,
+        "shortages": shortages.all_sentences().collect::<Vec<_>>(),
         "other_clusters": others.map(other).collect::<Vec<_>>(),
     });
     format!("{whole:#}")

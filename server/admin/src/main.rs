@@ -26,6 +26,7 @@ mod json_output;
 mod replica_comparison;
 mod restore;
 mod server_versions;
+mod shortages;
 mod snapshot_file;
 mod target;
 mod text_output;
@@ -178,7 +179,7 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
     let others = other_clusters(&status);
     let members = server_versions::details_of_members(&status);
     let mut link = admin_connection::to_any(hosts)?;
-    let full_disks = Vec::from_iter(wait::full_disks(&link.details()?, &members));
+    let shortages = shortages::Shortages::of(&link.details()?, &members);
     // A server that is older than the question knows of none.
     let full = match link.ask(OperatorRequest::FullServers) {
         Ok(OperatorAnswer::FullServers(full)) => full,
@@ -186,8 +187,8 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
     };
     let versions = server_versions::of_members(&members);
     Ok(match json {
-        true => json_output::status(&status, &others, &full, &full_disks, &versions),
-        false => text_output::status(&status, &others, &full, &full_disks, &versions),
+        true => json_output::status(&status, &others, &full, &shortages, &versions),
+        false => text_output::status(&status, &others, &full, &shortages, &versions),
     })
 }
 

@@ -10,13 +10,14 @@ use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
 use crate::server_versions::ServerVersions;
+use crate::shortages::Shortages;
 
 /// The status as lines.
 pub(crate) fn status(
     status: &ClusterStatus,
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
-    full_disks: &[u64],
+    shortages: &Shortages,
     versions: &ServerVersions,
 ) -> String {
     let other = |it: &OtherCluster| {
@@ -43,15 +44,12 @@ pub(crate) fn status(
             cluster_id(status.cluster),
             counted(status.replicas.into(), "replica"),
             counted(status.partitions.len() as u64, "partition"),
-            missing(
-                &health,
-                full_servers.len(),
-                full_disks.len(),
-                status.moves_paused
-            ),
+            missing(&health, full_servers.len(), shortages, status.moves_paused),
             under_way(&health),
             lost(status),
-            full(full_servers) + &without_room(full_disks),
+            full(full_servers)
+                + &without_room(&shortages.full_disks)
+                + &lines(shortages.all_sentences()),
             other_clusters.iter().map(other).collect::<String>(),
         ),
         format!(
@@ -105,14 +103,24 @@ pub(crate) fn state(state: ServerState) -> &'static str {
 }
 
 /// Describes the faults that will not end by themselves soon.
-fn missing(health: &Health, full_servers: usize, full_disks: usize, moves_paused: bool) -> String {
+fn missing(
+    health: &Health,
+    full_servers: usize,
+    shortages: &Shortages,
+    moves_paused: bool,
+) -> String {
     let faults = [
         (health.leaderless, "partition", "without a leader"),
         (health.missing, "replica", "missing"),
         (health.stopped, "replica", "stopped by a fault"),
         (health.silent, "server", "silent"),
         (full_servers as u64, "server", "full"),
-        (full_disks as u64, "disk", "full"),
+        (shortages.full_disks.len() as u64, "disk", "full"),
+        (
+            shortages.stalled_copies.len() as u64,
+            "server",
+            "without room to catch up",
+        ),
     ];
     let paused = moves_paused.then(|| "moves are paused".to_owned());
     let faults: Vec<_> = listed(faults).into_iter().chain(paused).collect();
@@ -167,20 +175,24 @@ fn without_room(servers: &[u64]) -> String {
     )
 }
 
+fn lines<'a>(sentences: impl Iterator<Item = &'a String>) -> String {
+    sentences.map(|it| format!("\n{it}")).collect()
+}
+
 /// The lines about the store of a server outside a cluster. An older server tells none.
 pub(crate) fn single_store(details: &DetailedStatus) -> String {
     let Some(store) = StoreState::of(details) else {
         return String::new();
     };
-    let mut lines = format!(
+    let mut text = format!(
         "\nrecords: {}, in {} MiB of memory",
         store.records,
         mebibytes(store.memory_bytes)
     );
     if store.is_disk_full {
-        lines += "\ndisk full: the server refuses puts; enlarge the disk, or delete records";
+        text += "\ndisk full: the server refuses puts; enlarge the disk, or delete records";
     }
-    lines
+    text + &lines(store.shortages.iter())
 }
 
 /// Names each version once, with its servers.

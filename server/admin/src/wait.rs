@@ -1,14 +1,13 @@
 //! Waits until any one server of the cluster may be stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::health::SILENT_MILLIS;
-use batchkv_protocol::store_state::StoreState;
-use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
+use crate::shortages::Shortages;
 use crate::{admin_connection, server_versions};
 
 /// Time between two status requests.
@@ -49,23 +48,21 @@ pub(crate) fn wait(hosts: &[String], time_limit: Duration) -> anyhow::Result<Clu
     }
 }
 
-/// Fails while a member's disk is full: its vote is worthless, even if it lacks no entry yet.
+/// Fails while a member lacks room. A full disk makes its vote worthless, even if it lacks no entry yet.
 fn status_with_room(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
     let mut link = admin_connection::to_any(hosts)?;
     let status = crate::status(&mut link)?;
     let members = server_versions::details_of_members(&status);
-    if let Some(id) = full_disks(&link.details()?, &members).first() {
-        bail!("the disk of server {id} is full");
+    let shortages = Shortages::of(&link.details()?, &members);
+    if let Some(id) = shortages.full_disks.first() {
+        let details: String = shortages
+            .all_sentences()
+            .map(|it| format!("\n{it}"))
+            .collect();
+        bail!("the disk of server {id} is full{details}");
+    }
+    if let Some(sentence) = shortages.stalled_copies.first() {
+        bail!("{sentence}");
     }
     Ok(status)
-}
-
-/// The servers with full disks that any of these sources knows. An older host knows none, and the members' own addresses may be out
-/// of reach.
-pub(crate) fn full_disks(
-    host: &DetailedStatus,
-    members: &BTreeMap<u64, DetailedStatus>,
-) -> BTreeSet<u64> {
-    let states = members.values().chain([host]).filter_map(StoreState::of);
-    states.flat_map(|state| state.full_disks).collect()
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use batchkv_client::protocol::limits::DRAIN_TIME_MAX;
+use batchkv_client::protocol::limits::{BUFFER_BYTES_MAX, DRAIN_TIME_MAX};
 use batchkv_security::{FAILED_LOGIN_TIME, PeerAccess, Rejected, Rights, SecureStream};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Frame, Incoming};
@@ -30,10 +30,11 @@ use tonic_health::server::HealthReporter;
 use crate::fault::{Fault, FaultKind};
 use crate::grpc::{Services, end_health, report_health};
 use crate::http;
-use crate::memory::{ConnectionMemory, MemoryShare, RequestBody, RequestMemory, exhausted};
+use crate::memory::{ConnectionMemory, MemoryShare, RequestMemory, exhausted};
 use crate::metered_stream::{MeteredStream, ReadMeter};
+use crate::request_body::RequestBody;
 use crate::rights::{NO_USER, RIGHTS};
-use crate::store::{Backend, SendFuture, Store};
+use crate::store::{Backend, SendFuture, Store, TURN};
 
 type Stream = SecureStream<TcpStream>;
 
@@ -42,14 +43,14 @@ const REFUSAL_TIME: Duration = Duration::from_secs(1);
 /// Time between two signs of life of an HTTP/2 client that the gateway asks for, and the time limit for its answer.
 const PING_PERIOD: Duration = Duration::from_secs(60);
 const PING_TIME: Duration = Duration::from_secs(20);
-/// Bytes that an HTTP/2 client may send ahead for a request.
-const REQUEST_WINDOW_BYTES: u32 = 1 << 20;
+/// The n-th open HTTP/2 connection may send ahead the n-th part of one part in this many of the connections' memory.
+const WINDOWS_PART: u64 = 16;
 /// The concurrent calls of the n-th open HTTP/2 connection are the n-th part of the first number, within the other two. Each call
 /// of a client that does not read keeps some KiB, and the server cannot stop reading: flow control arrives between the calls.
 const SHARED_STREAMS: u32 = 1600;
 const STREAMS_MIN: u32 = 8;
 const STREAMS_MAX: u32 = 200;
-/// For each of these calls, the bytes that the connection may send ahead, and that it may leave unread before new calls wait.
+/// For each of these calls, the least bytes that the connection may send ahead, and those that it may leave unread before new calls wait.
 const WINDOW_BYTES_PER_STREAM: u32 = 20 << 10;
 const UNSENT_BYTES_PER_STREAM: usize = 1 << 10;
 /// Most calls that a client may cancel before the gateway has accepted them; one more closes the connection. A cancelled call
@@ -145,11 +146,20 @@ impl Gateway {
             memory: ConnectionMemory::new(share),
             requests: AtomicU64::new(0),
         });
-        let stream = MeteredStream::new(stream, meter);
-        match protocol {
+        let stream = MeteredStream::new(stream, meter, connection.memory.sent_bytes.clone());
+        let memory = connection.memory.clone();
+        let store = connection.gateway.store.clone();
+        let served: SendFuture<'static, ()> = match protocol {
             Protocol::Http => Box::pin(connection.serve_http(stream, stopping)),
             Protocol::Grpc => Box::pin(connection.serve_grpc(stream, stopping)),
-        }
+        };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = served => {}
+                () = memory.stalled(&*store.backend) => {}
+            }
+        })
     }
 }
 
@@ -172,7 +182,8 @@ pub fn refuse(protocol: Protocol, stream: Stream, reason: String) -> SendFuture<
     });
     let stream = TokioIo::new(stream);
     if protocol == Protocol::Grpc {
-        let served = grpc_builder(STREAMS_MIN).serve_connection(stream, service);
+        let served =
+            grpc_builder(STREAMS_MIN, WINDOW_BYTES_PER_STREAM).serve_connection(stream, service);
         return Box::pin(async { drop(timeout(REFUSAL_TIME, served).await) });
     }
     let mut served = http1::Builder::new()
@@ -185,7 +196,8 @@ pub fn refuse(protocol: Protocol, stream: Stream, reason: String) -> SendFuture<
     })
 }
 
-fn grpc_builder(streams: u32) -> http2::Builder<TokioExecutor> {
+/// Each call may send `window_bytes` ahead. The connection's window has room for all of them, so calls that wait stop no other.
+fn grpc_builder(streams: u32, window_bytes: u32) -> http2::Builder<TokioExecutor> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -193,8 +205,8 @@ fn grpc_builder(streams: u32) -> http2::Builder<TokioExecutor> {
         .max_pending_accept_reset_streams(EARLY_RESETS_MAX)
         .keep_alive_interval(PING_PERIOD)
         .keep_alive_timeout(PING_TIME)
-        .initial_stream_window_size(REQUEST_WINDOW_BYTES)
-        .initial_connection_window_size(streams * WINDOW_BYTES_PER_STREAM);
+        .initial_stream_window_size(window_bytes)
+        .initial_connection_window_size(streams * window_bytes);
     builder
 }
 
@@ -258,18 +270,21 @@ impl Connection {
         mut stopping: watch::Receiver<bool>,
     ) {
         let (open, connection) = (self.gateway.grpc_connections.clone(), self.clone());
-        let streams = SHARED_STREAMS / (Arc::strong_count(&open) as u32 - 1);
-        let streams = streams.clamp(STREAMS_MIN, STREAMS_MAX);
+        let number = Arc::strong_count(&open) as u32 - 1;
+        let streams = (SHARED_STREAMS / number).clamp(STREAMS_MIN, STREAMS_MAX);
+        let all_bytes = self.backend().buffer_bytes_max().min(BUFFER_BYTES_MAX) / WINDOWS_PART;
+        let window_bytes = (all_bytes as u32 / number / streams).max(WINDOW_BYTES_PER_STREAM);
         let service = service_fn(move |request| {
             let connection = connection.clone();
             async move {
                 let unsent_bytes_max = streams as usize * UNSENT_BYTES_PER_STREAM;
-                let memory = connection.memory.begin_request(unsent_bytes_max).await;
+                let memory = connection.begin_request(unsent_bytes_max).await;
                 // The box keeps a waiting call small.
                 Ok::<_, Infallible>(Box::pin(connection.respond_grpc(request, memory)).await)
             }
         });
-        let served = grpc_builder(streams).serve_connection(TokioIo::new(stream), service);
+        let served =
+            grpc_builder(streams, window_bytes).serve_connection(TokioIo::new(stream), service);
         let unused = self.unused_for(self.gateway.idle_timeout);
         finish(pin!(served), unused, &mut stopping).await;
     }
@@ -286,8 +301,19 @@ impl Connection {
         Ok(peer.rights())
     }
 
-    fn body(&self, incoming: Incoming, memory: &Arc<RequestMemory>) -> RequestBody {
-        RequestBody::new(incoming, memory.clone(), self.gateway.idle_timeout)
+    fn backend(&self) -> &dyn Backend {
+        &*self.gateway.store.backend
+    }
+
+    async fn begin_request(&self, unsent_bytes_max: usize) -> Arc<RequestMemory> {
+        let backend = self.backend();
+        self.memory.begin_request(unsent_bytes_max, backend).await
+    }
+
+    fn body(&self, incoming: Incoming, is_grpc: bool, memory: &Arc<RequestMemory>) -> RequestBody {
+        let store = self.gateway.store.clone();
+        let time_max = self.gateway.idle_timeout;
+        RequestBody::new(incoming, is_grpc, memory.clone(), store, time_max)
     }
 
     async fn respond_http(
@@ -299,14 +325,15 @@ impl Connection {
             Err(fault) => return Ok(http::fault_response(&fault, request.body()).map(Full::new)),
         };
         // hyper itself reads no request while a response is unsent.
-        let memory = self.memory.begin_request(usize::MAX).await;
+        let memory = self.begin_request(usize::MAX).await;
         let is_write = !request.method().is_safe();
-        let request = request.map(|incoming| self.body(incoming, &memory));
+        let request = request.map(|incoming| self.body(incoming, false, &memory));
         let response = http::respond(request, &self.gateway.store);
+        let response = TURN.scope(memory.turn.clone(), response);
         let (head, data) = RIGHTS.scope(rights, response).await.into_parts();
-        let response = match self.memory.count_until_sent(data) {
+        let response = match self.memory.count_until_sent(data, memory.turn.clone()) {
             Some(data) => Response::from_parts(head, data),
-            None => http::fault_response(&exhausted(is_write), &Body::empty()),
+            None => http::fault_response(&exhausted(is_write, self.backend()), &Body::empty()),
         };
         Ok(response.map(Full::new))
     }
@@ -322,18 +349,20 @@ impl Connection {
         };
         let method = request.uri().path().rsplit('/').next();
         let may_write = !matches!(method, Some("RawGet" | "RawKeys" | "RawScan"));
-        let request = request.map(|incoming| self.body(incoming, &memory));
-        let response = self.gateway.services.respond(request);
+        let request = request.map(|incoming| self.body(incoming, true, &memory));
+        let mut turn = memory.turn.clone();
+        let response = TURN.scope(turn.clone(), self.gateway.services.respond(request));
         let response = RIGHTS.scope(rights, response).await;
         // It holds the connection until the response is sent, see `unused_for`.
         let count = move |frame: Frame<Bytes>| match frame
             .into_data()
-            .map(|it| self.memory.count_until_sent(it))
+            .map(|it| self.memory.count_until_sent(it, turn.take()))
         {
             Ok(Some(data)) => Frame::data(data),
             Ok(None) => {
                 let mut trailers = HeaderMap::new();
-                let _valid = Status::from(exhausted(may_write)).add_header(&mut trailers);
+                let _valid =
+                    Status::from(exhausted(may_write, self.backend())).add_header(&mut trailers);
                 Frame::trailers(trailers)
             }
             Err(trailers) => trailers,

@@ -7,6 +7,8 @@ use hyper::StatusCode;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
+use crate::store::Backend;
+
 /// Why a request failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{text}")]
@@ -77,6 +79,19 @@ impl Fault {
             fault.text = format!("{fault}: {cause}").into();
         }
         fault
+    }
+
+    /// Adds what is free, what is needed and the cure to a lack of memory or disk space.
+    pub(crate) fn with_figures(mut self, backend: &dyn Backend) -> Self {
+        let reason = match self.refusal {
+            Some(Refusal::OutOfMemory) => "the server's memory limit is reached",
+            Some(Refusal::DiskFull) => "the server's disk is full",
+            _ => return self,
+        };
+        if let Some(shortage) = self.refusal.and_then(|it| backend.shortage(it)) {
+            self.text = format!("{reason}: {shortage}").into();
+        }
+        self
     }
 
     /// The status of an HTTP response.

@@ -17,10 +17,11 @@ mod http;
 mod memory;
 mod metered_stream;
 mod operations;
+mod request_body;
 mod rights;
 mod store;
 
 pub use connections::{Gateway, Protocol, refuse};
-pub use memory::MemoryShare;
+pub use memory::{MemoryShare, SHORT_BYTES_MAX};
 pub use metered_stream::ReadMeter;
-pub use store::{Backend, SendFuture};
+pub use store::{Backend, RequestTurn, SendFuture};

@@ -1,19 +1,22 @@
-//! Bounds on the memory of requests and responses, and on the time that a request takes to arrive.
+//! Bounds on the memory of requests and responses. Long ones wait for a [turn](RequestTurn), and the others count in the connection's
+//! share.
 
-use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
-use tokio::sync::watch;
-use tokio::time::{Sleep, sleep};
+use hyper::body::Bytes;
+use tokio::sync::{Notify, watch};
 
 use crate::fault::{Fault, FaultKind};
+use crate::store::{Backend, RequestTurn};
 
 /// The memory of a response beside its data: tonic's buffer. Shorter responses are never withheld.
 const RESPONSE_BYTES: usize = 8 << 10;
+
+/// A request or a response up to this length needs no turn.
+pub const SHORT_BYTES_MAX: usize = 20 << 10;
+/// A client that reads less than this has only received control frames.
+const PROGRESS_BYTES_MIN: u64 = 4 << 10;
 
 /// Tells the server the bytes of a connection's requests and responses. Returns `false` if they grew beyond its share.
 pub type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
@@ -23,7 +26,12 @@ pub(crate) struct ConnectionMemory {
     bytes: Mutex<(usize, MemoryShare)>,
     unsent_bytes: watch::Sender<usize>,
     /// Queues the waiting requests, so that a sent response wakes only one.
-    turn: tokio::sync::Mutex<()>,
+    order: tokio::sync::Mutex<()>,
+    /// The unsent responses that are long, and the signal of a new one.
+    long_responses: AtomicUsize,
+    long_response_began: Notify,
+    /// The bytes that the socket has taken so far.
+    pub(crate) sent_bytes: Arc<AtomicU64>,
 }
 
 impl ConnectionMemory {
@@ -31,7 +39,10 @@ impl ConnectionMemory {
         Arc::new(Self {
             bytes: Mutex::new((0, share)),
             unsent_bytes: watch::Sender::new(0),
-            turn: tokio::sync::Mutex::new(()),
+            order: tokio::sync::Mutex::new(()),
+            long_responses: AtomicUsize::new(0),
+            long_response_began: Notify::new(),
+            sent_bytes: Arc::default(),
         })
     }
 
@@ -39,22 +50,55 @@ impl ConnectionMemory {
     pub(crate) async fn begin_request(
         self: &Arc<Self>,
         unsent_bytes_max: usize,
+        backend: &dyn Backend,
     ) -> Arc<RequestMemory> {
-        let _turn = self.turn.lock().await;
+        let _first = self.order.lock().await;
         let mut unsent = self.unsent_bytes.subscribe();
         drop(unsent.wait_for(|bytes| *bytes <= unsent_bytes_max).await);
         Arc::new(RequestMemory {
             connection: self.clone(),
             bytes: AtomicUsize::new(0),
+            turn: backend.request_turn(),
         })
     }
 
+    /// Ready when the peer has not read a long response, and others need its memory.
+    pub(crate) async fn stalled(&self, backend: &dyn Backend) {
+        let has_long_response = || self.long_responses.load(Ordering::Relaxed) > 0;
+        loop {
+            while !has_long_response() {
+                self.long_response_began.notified().await;
+            }
+            let before = self.sent_bytes.load(Ordering::Relaxed);
+            backend.stall_limit().await;
+            let sent_bytes = self.sent_bytes.load(Ordering::Relaxed) - before;
+            if sent_bytes < PROGRESS_BYTES_MIN && has_long_response() {
+                return backend.count_stalled();
+            }
+        }
+    }
+
     /// Counts `data` of a response until it is sent. `None` if the share has no room for it.
-    pub(crate) fn count_until_sent(self: &Arc<Self>, data: Bytes) -> Option<Bytes> {
-        let (bytes, connection) = (RESPONSE_BYTES + data.len(), self.clone());
-        let fits = self.change(|held| held + bytes) || data.len() <= RESPONSE_BYTES;
+    pub(crate) fn count_until_sent(
+        self: &Arc<Self>,
+        data: Bytes,
+        turn: Option<Arc<dyn RequestTurn>>,
+    ) -> Option<Bytes> {
+        let bytes = RESPONSE_BYTES + data.len();
+        let turn = turn.filter(|turn| turn.cover_response(bytes));
+        let fits =
+            turn.is_some() || self.change(|held| held + bytes) || data.len() <= RESPONSE_BYTES;
         self.unsent_bytes.send_modify(|unsent| *unsent += bytes);
-        fits.then_some(Bytes::from_owner(ResponseData { data, connection }))
+        let response = ResponseData {
+            data,
+            turn,
+            connection: self.clone(),
+        };
+        if response.is_long() {
+            self.long_responses.fetch_add(1, Ordering::Relaxed);
+            self.long_response_began.notify_one();
+        }
+        fits.then_some(Bytes::from_owner(response))
     }
 
     fn change(&self, change: impl FnOnce(usize) -> usize) -> bool {
@@ -65,7 +109,7 @@ impl ConnectionMemory {
 }
 
 /// The fault of a request or a response for which the share has no room.
-pub(crate) fn exhausted(may_have_written: bool) -> Fault {
+pub(crate) fn exhausted(may_have_written: bool, backend: &dyn Backend) -> Fault {
     let (kind, advice) = match may_have_written {
         true => (
             FaultKind::Unknown,
@@ -75,7 +119,12 @@ pub(crate) fn exhausted(may_have_written: bool) -> Fault {
     };
     Fault::new(
         kind,
-        format!("this connection's share of the server's memory is used up: {advice}"),
+        format!(
+            "this connection's share of the server's memory is used up: {advice}. It may hold {} KiB, or less while all connections \
+             have used up their {} KiB. Send fewer requests at a time, or give the server's container more memory",
+            (backend.buffer_bytes_max() / 4) >> 10,
+            backend.buffer_bytes_max() >> 10
+        ),
     )
 }
 
@@ -83,13 +132,14 @@ pub(crate) fn exhausted(may_have_written: bool) -> Fault {
 pub(crate) struct RequestMemory {
     connection: Arc<ConnectionMemory>,
     bytes: AtomicUsize,
+    pub(crate) turn: Option<Arc<dyn RequestTurn>>,
 }
 
 impl RequestMemory {
-    fn receive(&self, bytes: usize) -> Result<(), Fault> {
+    /// Counts bytes of a body without a turn. Returns `false` if the share has no room for them.
+    pub(crate) fn receive(&self, bytes: usize) -> bool {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let fits = self.connection.change(|held| held + bytes);
-        fits.then_some(()).ok_or_else(|| exhausted(false))
+        self.connection.change(|held| held + bytes)
     }
 }
 
@@ -101,13 +151,26 @@ impl Drop for RequestMemory {
 
 struct ResponseData {
     data: Bytes,
+    /// Without a turn the data counts in the connection's share.
+    turn: Option<Arc<dyn RequestTurn>>,
     connection: Arc<ConnectionMemory>,
+}
+
+impl ResponseData {
+    fn is_long(&self) -> bool {
+        self.turn.is_some() || self.data.len() > SHORT_BYTES_MAX
+    }
 }
 
 impl Drop for ResponseData {
     fn drop(&mut self) {
         let (bytes, connection) = (RESPONSE_BYTES + self.data.len(), &self.connection);
-        connection.change(|held| held - bytes);
+        if self.turn.is_none() {
+            connection.change(|held| held - bytes);
+        }
+        if self.is_long() {
+            connection.long_responses.fetch_sub(1, Ordering::Relaxed);
+        }
         connection
             .unsent_bytes
             .send_modify(|unsent| *unsent -= bytes);
@@ -117,61 +180,5 @@ impl Drop for ResponseData {
 impl AsRef<[u8]> for ResponseData {
     fn as_ref(&self) -> &[u8] {
         &self.data
-    }
-}
-
-/// The body of a request, which must arrive in time and within the memory budget.
-pub(crate) struct RequestBody {
-    incoming: Incoming,
-    memory: Arc<RequestMemory>,
-    time_max: Duration,
-    timer: Pin<Box<Sleep>>,
-}
-
-impl RequestBody {
-    pub(crate) fn new(incoming: Incoming, memory: Arc<RequestMemory>, time_max: Duration) -> Self {
-        Self {
-            incoming,
-            memory,
-            time_max,
-            timer: Box::pin(sleep(time_max)),
-        }
-    }
-
-    fn count(&self, frame: Result<Frame<Bytes>, hyper::Error>) -> Result<Frame<Bytes>, Fault> {
-        let frame = frame.map_err(|error| {
-            Fault::new(
-                FaultKind::Invalid,
-                format!("the request was interrupted: {error}"),
-            )
-        })?;
-        let bytes = frame.data_ref().map_or(0, Bytes::len);
-        self.memory.receive(bytes)?;
-        Ok(frame)
-    }
-}
-
-impl Body for RequestBody {
-    type Data = Bytes;
-    type Error = Fault;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Fault>>> {
-        if let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(context) {
-            return Poll::Ready(frame.map(|frame| self.count(frame)));
-        }
-        ready!(self.timer.as_mut().poll(context));
-        let text = format!("the request was not complete within {:?}", self.time_max);
-        Poll::Ready(Some(Err(Fault::new(FaultKind::Late, text))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.incoming.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.incoming.size_hint()
     }
 }

@@ -4,6 +4,8 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ pub type ReadMeter = Box<dyn FnMut(&TcpStream, usize) + Send>;
 pub(crate) struct MeteredStream {
     pub(crate) stream: SecureStream<TcpStream>,
     meter: ReadMeter,
+    sent_bytes: Arc<AtomicU64>,
     /// Until the meter has got them.
     last_read_bytes: Option<usize>,
     /// Runs from the last read. `None` once the meter knows that the connection is quiet.
@@ -31,10 +34,16 @@ pub(crate) struct MeteredStream {
 }
 
 impl MeteredStream {
-    pub(crate) fn new(stream: SecureStream<TcpStream>, meter: ReadMeter) -> Self {
+    /// `sent_bytes` counts the bytes that the socket takes.
+    pub(crate) fn new(
+        stream: SecureStream<TcpStream>,
+        meter: ReadMeter,
+        sent_bytes: Arc<AtomicU64>,
+    ) -> Self {
         Self {
             stream,
             meter,
+            sent_bytes,
             last_read_bytes: None,
             quiet: None,
         }
@@ -82,7 +91,11 @@ impl AsyncWrite for MeteredStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.sent_bytes.fetch_add(bytes as u64, Relaxed);
+        }
+        written
     }
 
     fn poll_write_vectored(
@@ -128,7 +141,7 @@ mod tests {
         let (socket, _) = listener.accept().await.unwrap();
         let (sender, mut reads) = mpsc::unbounded_channel();
         let meter: ReadMeter = Box::new(move |_, bytes| sender.send(bytes).unwrap());
-        let mut stream = MeteredStream::new(SecureStream::plain(socket), meter);
+        let mut stream = MeteredStream::new(SecureStream::plain(socket), meter, Arc::default());
         tokio::spawn(async move { copy(&mut stream, &mut sink()).await });
         peer.write_all(b"apple").await.unwrap();
         for bytes in [5, 0] {

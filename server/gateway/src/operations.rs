@@ -28,7 +28,7 @@ async fn execute_one<T>(
     check_rights(needed_rights(&batch))?;
     let is_write = batch.operation(0).is_write();
     let answers = store.execute(batch).await;
-    read(&answers).ok_or_else(|| Fault::of_first(&answers, is_write))
+    read(&answers).ok_or_else(|| Fault::of_first(&answers, is_write).with_figures(&*store.backend))
 }
 
 /// An unmet condition is no error.

@@ -1,11 +1,12 @@
 //! The store, as the server shows it.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use batchkv_client::protocol::Partitioning;
-use batchkv_client::protocol::limits::VALUE_BYTES_MAX;
-use batchkv_client::{Answers, Batch};
+use batchkv_client::protocol::limits::{BUFFER_BYTES_MAX, VALUE_BYTES_MAX};
+use batchkv_client::{Answers, Batch, Refusal};
 use tokio::sync::Semaphore;
 
 /// Most operations whose answers are awaited. Each may be a value of the greatest length.
@@ -38,6 +39,47 @@ pub trait Backend: Send + Sync {
     fn bounds_answers(&self) -> bool {
         false
     }
+
+    /// The turn of a new request. Without one, long requests and responses never wait for memory.
+    fn request_turn(&self) -> Option<Arc<dyn RequestTurn>> {
+        None
+    }
+
+    /// Ready when a client that has stalled in a long request or response since the call must give its memory to others.
+    fn stall_limit(&self) -> SendFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+
+    /// The gateway has closed a connection for that reason.
+    fn count_stalled(&self) {}
+
+    /// The memory of all connections together.
+    fn buffer_bytes_max(&self) -> u64 {
+        BUFFER_BYTES_MAX
+    }
+
+    /// For a refusal for lack of memory or disk space: what is free, what is needed, and the cure.
+    fn shortage(&self, refusal: Refusal) -> Option<String> {
+        let _ = refusal;
+        None
+    }
+}
+
+/// The memory that the server reserves for one request and its response, until this is dropped.
+pub trait RequestTurn: Send + Sync {
+    /// Waits until the server has the memory for a body of `bytes`.
+    fn wait_for_request(&self, bytes: usize) -> SendFuture<'static, ()>;
+
+    /// As [`Backend::execute`], but long values wait until the server has the memory for them.
+    fn execute(&self, batch: Batch) -> SendFuture<'static, Answers>;
+
+    /// Changes the reserved memory to that of a response of `bytes`. Returns `false` if none was reserved.
+    fn cover_response(&self, bytes: usize) -> bool;
+}
+
+tokio::task_local! {
+    /// The turn of the request that is executed.
+    pub(crate) static TURN: Option<Arc<dyn RequestTurn>>;
 }
 
 /// Bounds the answers whose lengths are not known yet.
@@ -59,6 +101,9 @@ impl Store {
 
     /// The answers to at most [`UNANSWERED_MAX`] operations.
     pub(crate) async fn execute(&self, batch: Batch) -> Answers {
+        if let Ok(Some(turn)) = TURN.try_with(Option::clone) {
+            return turn.execute(batch).await;
+        }
         if self.backend.bounds_answers() {
             return self.backend.execute(batch).await;
         }

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::limits::BUFFER_BYTES_MAX;
+use batchkv_protocol::limits::{BUFFER_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::{
     Answer, AnswerSink as _, Counters, Found, Operation, Partitioning, Position, Refusal,
 };
@@ -34,9 +34,15 @@ pub use self::pipeline::{Drained, Pipeline};
 use self::store_figures::Census;
 use self::value_budget::ValueBudget;
 use crate::dyn_executor::DynExecutor;
+use crate::executor::answer_limit::AnswerLimit;
+use crate::executor::batch_answers::BatchAnswers;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::executor::member_api::MemberApi;
 use crate::executor::{SendFuture, clock};
+use crate::net::budget::turns::{SharedTurn, Turn};
+
+/// The most memory that a batch reserves for its values: those of a whole gRPC response.
+const TURN_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
 
 /// Tells whether a key is meant.
 pub type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
@@ -45,6 +51,22 @@ pub type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
 pub trait Store: Send + Sync {
     /// Executes a batch without scans, as the library's `Client::execute` does. All values are in memory at the end.
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers>;
+
+    /// As [`execute`](Self::execute), but long values wait until `turn` has the memory for them.
+    fn execute_in_turn(
+        self: Arc<Self>,
+        batch: Batch,
+        turn: Arc<SharedTurn>,
+    ) -> SendFuture<'static, Answers> {
+        drop(turn);
+        self.execute(batch)
+    }
+
+    /// See [`Executor::shortage`](crate::executor::Executor::shortage).
+    fn shortage(&self, refusal: Refusal) -> Option<String> {
+        let _ = refusal;
+        None
+    }
 
     /// Executes one [scan](Batch::scan), whose limits the caller has checked.
     fn scan<'a>(&'a self, start: &'a [u8], records_max: u32) -> SendFuture<'a, Answers>;
@@ -149,7 +171,11 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             .expect("only members queue operations")
     }
 
-    async fn execute_batch(self: Arc<Self>, batch: Batch) -> Answers {
+    async fn execute_batch(
+        self: Arc<Self>,
+        batch: Batch,
+        turn: Option<Arc<SharedTurn>>,
+    ) -> Answers {
         if let Some(forwarder) = self
             .forwarder
             .as_ref()
@@ -167,20 +193,10 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             // A flush needs no plan, and no copy of its keys and answers.
             return forwarder.execute(0, batch).await;
         }
-        let mut answers = Answers::default();
         let mut pipeline = Pipeline::new(Arc::clone(&self));
-        let (mut window, mut next) = (Vec::new(), 0);
-        while next < batch.len() {
-            window.clear();
-            let end = batch.len().min(next + WINDOW_OPERATIONS);
-            window.extend((next..end).map(|at| self.place(&batch, at)));
-            next += pipeline.submit_by(X::apply_for_batch, &window, &mut answers);
-            if next < end || next == batch.len() {
-                while pipeline.drain_by(X::apply_for_batch, &mut answers) == Drained::Waiting {
-                    pipeline.ready().await;
-                }
-            }
-        }
+        let answers = self
+            .submit_all(&batch, &mut pipeline, turn.as_deref())
+            .await;
         let counters = pipeline.counters();
         let full = (0..answers.len())
             .filter(|at| answers.to_answer(*at) == Answer::Refused(Refusal::OutOfMemory));
@@ -196,6 +212,40 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
         answers
     }
 
+    async fn submit_all(
+        &self,
+        batch: &Batch,
+        pipeline: &mut Pipeline<X>,
+        turn: Option<&SharedTurn>,
+    ) -> Answers {
+        let mut sink = BatchAnswers::new();
+        let (mut window, mut next) = (Vec::new(), 0);
+        while next < batch.len() || !pipeline.is_empty() {
+            if let Some(turn) = turn {
+                sink.limit = AnswerLimit::new(Turn::answer_bytes_max(turn.get().as_ref()));
+                pipeline.limit = sink.limit;
+            }
+            let end = batch.len().min(next + WINDOW_OPERATIONS);
+            if next < end {
+                window.clear();
+                window.extend((next..end).map(|at| self.place(batch, at)));
+                next += pipeline.submit_by(X::apply_for_batch, &window, &mut sink);
+            }
+            if next < end || next == batch.len() {
+                while pipeline.drain_by(X::apply_for_batch, &mut sink) == Drained::Waiting {
+                    pipeline.ready().await;
+                }
+            }
+            // The remaining values are probably as long as those so far.
+            let all_bytes = sink.limit.withheld_bytes * batch.len() / (sink.answers.len() + 1);
+            let wanted_bytes = all_bytes.max(pipeline.limit.withheld_bytes);
+            if let Some(turn) = turn.filter(|_| wanted_bytes > 0) {
+                turn.wait_for_answer(wanted_bytes.min(TURN_BYTES_MAX)).await;
+            }
+        }
+        sink.answers
+    }
+
     fn place<'a>(&self, batch: &'a Batch, at: usize) -> WindowOperation<'a> {
         let operation = batch.operation(at);
         WindowOperation::ungrouped(at, self.partitioning.of(operation.key()), operation)
@@ -204,7 +254,19 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
 
 impl<X: DynExecutor + ?Sized> Store for Dispatcher<X> {
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers> {
-        Box::pin(self.execute_batch(batch))
+        Box::pin(self.execute_batch(batch, None))
+    }
+
+    fn execute_in_turn(
+        self: Arc<Self>,
+        batch: Batch,
+        turn: Arc<SharedTurn>,
+    ) -> SendFuture<'static, Answers> {
+        Box::pin(self.execute_batch(batch, Some(turn)))
+    }
+
+    fn shortage(&self, refusal: Refusal) -> Option<String> {
+        self.executor.shortage(refusal)
     }
 
     fn scan<'a>(&'a self, start: &'a [u8], records_max: u32) -> SendFuture<'a, Answers> {

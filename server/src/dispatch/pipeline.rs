@@ -14,6 +14,7 @@ use super::plan::{self, MissingAnswer, Source};
 use super::value_budget::AwaitedValues;
 use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
 use crate::executor::Executor;
+use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
 /// A member takes no further window into a batch with this many bytes.
@@ -49,6 +50,8 @@ pub struct Pipeline<X: ?Sized> {
     queue: Queue,
     /// Most operations that return values in the next forwarded batch.
     values_max: usize,
+    /// Bounds the values that the next forwarded batch is expected to bring.
+    pub(crate) limit: AnswerLimit,
     inbox: Arc<Inbox>,
 }
 
@@ -62,8 +65,10 @@ struct Queue {
     sources: Vec<Source>,
     /// The first operation without an answer.
     next: usize,
+    /// The planned request, until the connection has the memory for its values.
+    unsent: Option<Request>,
     is_waiting: bool,
-    /// The memory of the copies that are on their way to the leaders.
+    /// The memory of the copies that are on their way to the leaders, and of the values that they are expected to bring.
     copied_bytes: usize,
     replicas: ConfirmedReplicas,
     forwarded: Answers,
@@ -74,6 +79,13 @@ struct Queue {
 struct Inbox {
     response: Mutex<Option<Response>>,
     notify: Notify,
+}
+
+struct Request {
+    values: AwaitedValues,
+    batch: Batch,
+    /// The partitions whose replicas are to be confirmed; `None` for fetched reads.
+    partitions: Option<Vec<u32>>,
 }
 
 struct Response {
@@ -113,6 +125,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             counters: Counters::default(),
             queue: Queue::default(),
             values_max: FIRST_VALUES,
+            limit: AnswerLimit::NONE,
             inbox: Arc::default(),
         }
     }
@@ -158,6 +171,9 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         answers: &mut A,
     ) -> Drained {
         while !self.is_empty() {
+            if self.queue.unsent.is_some() && !self.send() {
+                return Drained::Full;
+            }
             if self.queue.is_waiting && !self.receive() {
                 return Drained::Waiting;
             }
@@ -242,7 +258,11 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             count,
             bytes_each: 0,
         };
-        self.request(values, batch, Some(partitions.collect()));
+        self.queue.unsent = Some(Request {
+            values,
+            batch,
+            partitions: Some(partitions.collect()),
+        });
     }
 
     /// Leaders evict, so they must learn of the reads at this member's replicas. They get a read without a value for each key that
@@ -323,14 +343,40 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             }
         }
         let count = batch.len();
-        self.request(AwaitedValues { count, bytes_each }, batch, None);
+        queue.unsent = Some(Request {
+            values: AwaitedValues { count, bytes_each },
+            batch,
+            partitions: None,
+        });
     }
 
-    fn request(&mut self, values: AwaitedValues, batch: Batch, partitions: Option<Vec<u32>>) {
-        self.queue.is_waiting = true;
-        if batch.bytes() >= LONG_BATCH_BYTES {
-            self.queue.copied_bytes = FORWARDED_COPIES * batch.bytes();
+    /// Sends the planned request. Returns `false` if the limit withholds it.
+    fn send(&mut self) -> bool {
+        let Some(request) = self.queue.unsent.take() else {
+            return true;
+        };
+        let recent_bytes = self.dispatcher.forwarder().values.fetched_value_bytes();
+        let bytes_each = request.values.bytes_each.max(recent_bytes);
+        let expected_bytes = (request.values.count * bytes_each).min(FORWARDED_BYTES);
+        if !self.limit.allows(expected_bytes) {
+            self.queue.unsent = Some(request);
+            return false;
         }
+        self.queue.is_waiting = true;
+        self.queue.copied_bytes = expected_bytes;
+        if request.batch.bytes() >= LONG_BATCH_BYTES {
+            self.queue.copied_bytes += FORWARDED_COPIES * request.batch.bytes();
+        }
+        self.spawn(request);
+        true
+    }
+
+    fn spawn(&self, request: Request) {
+        let Request {
+            values,
+            batch,
+            partitions,
+        } = request;
         let dispatcher = Arc::clone(&self.dispatcher);
         let inbox = Arc::downgrade(&self.inbox);
         tokio::spawn(async move {
@@ -368,15 +414,13 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         if response.values > 0 {
             let fitting = FORWARDED_BYTES * response.values / response.answers.value_bytes().max(1);
             self.values_max = fitting.clamp(1, VALUES_MAX);
+            let mean_bytes = response.answers.value_bytes() / response.values;
+            self.dispatcher.forwarder().values.note_fetched(mean_bytes);
         }
         let queue = &mut self.queue;
         match response.replicas {
             Some(replicas) => (queue.forwarded, queue.replicas) = (response.answers, replicas),
-            None => {
-                let mean_bytes = response.answers.value_bytes() / response.values.max(1);
-                self.dispatcher.forwarder().values.note_fetched(mean_bytes);
-                queue.fetched = response.answers;
-            }
+            None => queue.fetched = response.answers,
         }
         queue.copied_bytes = 0;
         queue.is_waiting = false;

@@ -18,6 +18,7 @@ pub struct ImmediateExecutor<E> {
     map: Arc<SharedMap>,
     server_index: u32,
     records: Option<fn(&E) -> &dyn Exportable>,
+    max_memory_bytes: Option<u64>,
     versions: Versions,
     lister: KeyLister,
     eviction: Eviction,
@@ -33,9 +34,18 @@ impl<E: Engine> ImmediateExecutor<E> {
             map,
             server_index,
             records: None,
+            max_memory_bytes: None,
             versions: Versions::after(0),
             lister: KeyLister::new(None),
             eviction: Eviction::default(),
+        }
+    }
+
+    /// Tells the executor the engine's limit, for its messages.
+    pub(crate) fn within(self, max_memory_bytes: Option<u64>) -> Self {
+        Self {
+            max_memory_bytes,
+            ..self
         }
     }
 
@@ -108,6 +118,10 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
 
     fn room_bytes(&self, max_bytes: u64) -> u64 {
         batchkv_store::memory_limit::free_bytes(&self.engine, max_bytes)
+    }
+
+    fn max_memory_bytes(&self) -> Option<u64> {
+        self.max_memory_bytes
     }
 
     fn allows_clearing(&self) -> bool {

@@ -32,6 +32,16 @@ pub trait MemberApi: Send + Sync {
         0
     }
 
+    /// A sentence for each full memory or disk in the cluster: what is free, what is needed, and the cure.
+    fn shortages(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The same for each member that has no room for a snapshot.
+    fn stalled_copies(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
     fn ask_members(&self, _question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {
         Box::pin(async { None })

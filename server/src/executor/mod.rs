@@ -11,6 +11,9 @@
 
 pub mod admin_api;
 mod admit_alias;
+pub(crate) mod answer_limit;
+#[cfg(feature = "dispatch")]
+pub(crate) mod batch_answers;
 pub(crate) mod clock;
 #[doc(hidden)]
 pub mod commit_wait;
@@ -37,7 +40,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Freshness, Malformed, Refusal};
-use batchkv_store::{Exportable, Usage, WindowOperation};
+use batchkv_store::{Exportable, Usage, WindowOperation, memory_limit};
 
 pub use self::group::{Group, GroupDecision, owner_check};
 pub use self::immediate::ImmediateExecutor;
@@ -151,6 +154,18 @@ pub trait Executor: Send + Sync + 'static {
     /// The bytes that puts may still take, if the server's limit is `max_bytes`.
     fn room_bytes(&self, max_bytes: u64) -> u64 {
         max_bytes.saturating_sub(self.usage().memory_bytes)
+    }
+
+    /// The limit for records, if the executor knows it. It may be higher than the configured one.
+    fn max_memory_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// For a refusal for lack of memory or disk space: what is free, what is needed, and the cure.
+    fn shortage(&self, refusal: Refusal) -> Option<String> {
+        let max_bytes = self.max_memory_bytes()?;
+        (refusal == Refusal::OutOfMemory)
+            .then(|| memory_limit::shortage(self.room_bytes(max_bytes), max_bytes))
     }
 
     /// The time since 1970 by which records expire: those of `partition`, if one is named.

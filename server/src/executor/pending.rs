@@ -274,13 +274,16 @@ impl<R> PendingGroups<R> {
         }
     }
 
+    /// The memory of the connection's pending groups and their answers.
+    pub(crate) fn bytes(&self) -> u64 {
+        let mailbox = self.mailbox.as_ref();
+        mailbox.map_or(0, |mailbox| mailbox.pending_bytes.load(Ordering::Relaxed))
+    }
+
     /// Whether `group` fits into the bounds. A group always does if nothing else is pending.
     pub(crate) fn has_room(&self, group: &Group<'_>) -> bool {
         let bytes = (group.bytes.len() + GROUP_BYTES) as u64;
-        let mine = self
-            .mailbox
-            .as_ref()
-            .map_or(0, |mailbox| mailbox.pending_bytes.load(Ordering::Relaxed));
+        let mine = self.bytes();
         (mine == 0 || mine + bytes <= PARKED_BYTES_MAX) && self.budget.may_add_pending(bytes)
     }
 

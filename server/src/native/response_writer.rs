@@ -9,6 +9,7 @@ use batchkv_protocol::{
 };
 
 use crate::executor::Executor;
+use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 
 /// The arguments of one call of [`Session::advance`](crate::session::Session::advance).
@@ -18,6 +19,7 @@ pub(crate) struct AdvanceContext<'t, X> {
     pub(crate) out: &'t mut SendBuffer,
     /// About how many bytes of answers are produced before they are written to the socket.
     pub(crate) bytes: usize,
+    pub(crate) limit: AnswerLimit,
 }
 
 impl<X> AdvanceContext<'_, X> {
@@ -26,9 +28,10 @@ impl<X> AdvanceContext<'_, X> {
         self.bytes.min(FRAME_BYTES)
     }
 
-    /// Whether the output has room for less than half a frame.
+    /// Whether the output has room for less than half a frame, or an answer was withheld.
     pub(crate) fn is_full(&self) -> bool {
         self.out.pending().len() > self.bytes - self.frame_bytes() / 2
+            || self.limit.withheld_bytes > 0
     }
 }
 
@@ -77,7 +80,9 @@ impl ResponseWriter {
         let mut window = turn.scratch.take();
         let (clock, frame_bytes, executor) = (self.clock, turn.frame_bytes(), turn.executor);
         let fresh = || resumption.and_then(|resumption| executor.freshness(resumption));
-        let mut writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh());
+        let answer_bytes_max = turn.limit.bytes_max;
+        let mut writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh())
+            .withholding_above(answer_bytes_max);
         let stop = loop {
             let fits = if cursor.is_refused() {
                 cursor.answer_refused(&mut writer, &mut self.counters)
@@ -112,11 +117,13 @@ impl ResponseWriter {
                 fits
             };
             if !fits {
+                turn.limit.withheld_bytes = writer.withheld_bytes();
                 self.ruled_out += finish(writer, false, head, clock, fresh());
                 if turn.is_full() {
                     break StopReason::Full;
                 }
-                writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh());
+                writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh())
+                    .withholding_above(answer_bytes_max);
             }
         };
         turn.scratch.give_back(window);

@@ -24,6 +24,7 @@ use batchkv_security::{PeerAccess, Rights};
 
 use crate::executor::Executor;
 use crate::executor::admin_api::is_admin_request;
+use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::pending::{Completion, PendingGroupData, PendingGroups};
 pub use crate::executor::request_reader::WindowBuffer;
 use crate::executor::request_reader::WindowCursor;
@@ -81,6 +82,8 @@ pub struct Session<R = ()> {
     asked: bool,
     /// The version of the partition map that the client was last sent.
     map_version: u64,
+    /// For the next call of [`advance`](Self::advance).
+    pub(crate) answer_limit: AnswerLimit,
 }
 
 /// The request frame at the front of the input that is being answered.
@@ -135,6 +138,7 @@ impl<R: Send + 'static> Session<R> {
             completed: None,
             asked: false,
             map_version: 0,
+            answer_limit: AnswerLimit::NONE,
         }
     }
 
@@ -223,6 +227,11 @@ impl<R: Send + 'static> Session<R> {
         !self.requests.none_pending()
     }
 
+    /// The memory of its pending groups.
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        self.pending_groups.bytes()
+    }
+
     /// Ready when a pending group was completed since the last call.
     pub fn completed(&self) -> impl Future<Output = ()> + use<R> {
         self.pending_groups.completed()
@@ -244,9 +253,11 @@ impl<R: Send + 'static> Session<R> {
             scratch,
             out,
             bytes,
+            limit: self.answer_limit,
         };
         while !self.failed {
             if turn.is_full() {
+                self.answer_limit = turn.limit;
                 return Progress::More;
             }
             match self.step(turn, input) {

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,13 +100,13 @@ impl<'a> Acceptor<'a> {
                 tracing::debug!("the receive buffers of new sockets were not prepared: {error}");
             }
             match self.listener.accept().await {
-                Ok((stream, _)) => self.assign(stream),
+                Ok((stream, peer)) => self.assign(stream, peer.ip().to_canonical()),
                 Err(error) => self.failed(&error).await,
             }
         }
     }
 
-    fn assign(&mut self, stream: TcpStream) {
+    fn assign(&mut self, stream: TcpStream, address: IpAddr) {
         // All of these calls fail only for a socket that is already closed.
         let _ = stream.set_nodelay(true);
         let socket = SockRef::from(&stream);
@@ -120,7 +121,8 @@ impl<'a> Acceptor<'a> {
         self.threads[index].assign(AcceptedConnection {
             protocol: self.protocol,
             stream,
-            open: OpenConnection::admit(self.stats, index, self.limit),
+            open: OpenConnection::admit(self.stats, index, self.limit)
+                .map(|it| it.with_address(address)),
         });
     }
 

@@ -24,15 +24,18 @@ pub(crate) async fn admit<X: ?Sized>(
     context: &ThreadContext<X>,
 ) -> Option<(SecureStream<TcpStream>, Admission)> {
     let stream = TcpStream::from_std(accepted.stream).ok()?;
-    let mut handshake = context.budget.charge();
-    if !handshake.set(context.access.handshake_bytes_max()) {
-        context.stats.closed(CloseReason::Exhausted);
-        return None;
-    }
+    let handshake = async {
+        let _turn = match context.access.handshake_bytes_max() {
+            0 => None,
+            bytes => Some(context.budget.answer_turn(bytes, false).await),
+        };
+        let kind = accepted.protocol.listener_kind();
+        context.access.admit(stream, kind).await
+    };
     let mut shutdown = context.shutdown.clone();
     let admitted = tokio::select! {
         biased;
-        admitted = context.access.admit(stream, accepted.protocol.listener_kind()) => admitted,
+        admitted = handshake => admitted,
         _ = shutdown.wait_for(|stop| *stop) => return None,
     };
     let plain = match admitted {

@@ -13,6 +13,8 @@
 //! | window of 64 operations | about 12 KiB per thread |
 //! | answers | up to 160 KiB per thread |
 //!
+//! Long requests and answers wait for their `turns`. A connection is closed only if its other memory grows beyond the budget.
+//!
 //! Several limits bound a server's buffers. They are independent, so they add up.
 //!
 //! | buffers | limit | defined in |
@@ -20,16 +22,22 @@
 //! | connections of all protocols | one shared budget | this file |
 //! | receive buffers of clients' sockets | 16 KiB each, and a pool of 13 MiB | `server/src/net/socket_buffer.rs` |
 //! | commands that Redis connections read ahead | half of that budget | `server/src/net/connection/read_ahead.rs` |
-//! | requests and responses of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once half is used | this file |
+//! | long requests and answers | half of that budget, and five eighths for medium ones | `server/src/net/budget/turns.rs` |
+//! | short ones of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once it is nearly used up | this file |
 //! | values that the gateway awaits | 1 GiB | `server/gateway/src/store.rs` |
 //! | values that a member awaits from leaders | 2,048, and fewer long ones | `server/src/dispatch/value_budget.rs` |
+
+pub(crate) mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
+#[cfg(feature = "dispatch")]
+pub use crate::net::budget::turns::SharedTurn;
+use crate::net::budget::turns::TurnQueues;
 use crate::net::socket_buffer::SocketBufferPool;
 
 /// With more stalled peers than the first number, answers are sent frame by frame; with more than the second, in small
@@ -39,9 +47,8 @@ const STALLED_PEERS_MAX: [usize; 2] = [32, 128];
 /// One frame per write costs a tenth of the throughput, and four gain nothing.
 const ANSWER_BYTES: usize = 2 * FRAME_BYTES;
 
-/// The reason for a peer whose connection grew beyond the budget.
-pub(crate) const EXHAUSTED: &str =
-    "the server's memory for connections is used up; try again later";
+/// The most memory that an empty buffer keeps: while a quarter of the budget is in use, while half is, and beyond that.
+pub(crate) const KEPT_BYTES_MAX: [usize; 3] = [4 * FRAME_BYTES, 2 * REQUEST_FRAME_BYTES, 4 << 10];
 
 /// Pending groups may take one part in this many of all bytes.
 const PENDING_SHARE: u64 = 4;
@@ -50,8 +57,6 @@ const RECORDS_SHARE: u64 = 16;
 const PENDING_BYTES_MIN: u64 = 12 << 20;
 /// Input that is read ahead may take one part in this many of all bytes. Long pipelines thus leave memory for all other connections.
 const READ_AHEAD_SHARE: u64 = 2;
-/// The budget has a turn for a long request per this many bytes. A member holds a value several times while it forwards it.
-const TURN_BYTES: u64 = 16 << 20;
 /// Connections that are being closed may exceed the budget by this much, unless they are small.
 const LINGERING_BYTES_MAX: u64 = 4 << 20;
 
@@ -68,7 +73,10 @@ pub struct Budget {
     /// Wakes connections that wait until pending groups of others are answered.
     finished: Notify,
     stalled_peers: AtomicUsize,
-    pub(crate) long_requests: Semaphore,
+    turns: TurnQueues,
+    /// The bytes for the buffers that HTTP and gRPC connections keep while they are idle. They leave a quarter to others.
+    #[cfg(feature = "gateway")]
+    pub(crate) gateway_connections: tokio::sync::Semaphore,
     pub(crate) socket_buffers: Arc<SocketBufferPool>,
 }
 
@@ -95,7 +103,11 @@ impl Budget {
             read_ahead_bytes: AtomicU64::new(0),
             finished: Notify::new(),
             stalled_peers: AtomicUsize::new(0),
-            long_requests: Semaphore::new(bytes_max.div_ceil(TURN_BYTES) as usize),
+            turns: TurnQueues::new(bytes_max),
+            #[cfg(feature = "gateway")]
+            gateway_connections: tokio::sync::Semaphore::new(
+                (bytes_max / 4 * 3).min(u32::MAX.into()) as usize,
+            ),
             socket_buffers: Arc::default(),
         }
     }
@@ -156,15 +168,34 @@ impl Budget {
         self.bytes.load(Ordering::Relaxed) < self.pending_bytes_max.min(self.bytes_max / 16)
     }
 
-    /// Whether long requests must take turns.
-    pub(crate) fn is_scarce(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) > self.bytes_max / 4
+    #[inline]
+    fn used_bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 
-    /// HTTP and gRPC connections keep their buffers while they are idle, so new ones leave the last quarter to others.
-    #[cfg(feature = "gateway")]
-    pub(crate) fn admits_gateway_connection(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) < self.bytes_max / 4 * 3
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+
+    /// The most memory that a connection's input buffer may keep between two requests.
+    pub(crate) fn kept_input_bytes(&self) -> usize {
+        let [plenty, some, little] = KEPT_BYTES_MAX;
+        match self.used_bytes() {
+            used if used <= self.bytes_max / 4 => plenty,
+            used if used <= self.bytes_max / 2 => some,
+            _ => little,
+        }
+    }
+
+    /// The reason for a peer that is refused `needed_bytes`, while `free_bytes` are left for it.
+    pub(crate) fn refusal(&self, free_bytes: u64, needed_bytes: usize) -> String {
+        format!(
+            "the server's memory for connections is used up: {} of {} KiB are free, and this connection needs {} KiB; try again later, \
+             open fewer connections, or give the server's container more memory",
+            free_bytes >> 10,
+            self.bytes_max >> 10,
+            needed_bytes.div_ceil(1 << 10)
+        )
     }
 
     /// Counts a peer as stalled.
@@ -193,6 +224,10 @@ impl Budget {
 }
 
 impl Charge {
+    fn bytes(&self) -> usize {
+        self.bytes as usize
+    }
+
     /// Records that the connection now occupies `bytes`. Returns `false` if it grew beyond the budget.
     pub(crate) fn set(&mut self, bytes: usize) -> bool {
         let (before, now) = (self.bytes, bytes as u64);
@@ -207,6 +242,13 @@ impl Charge {
         self.budget.bytes.fetch_add(more, Ordering::Relaxed) + more <= self.budget.bytes_max
     }
 
+    /// The reason for a connection that has grown beyond the budget.
+    pub(crate) fn refusal(&self) -> String {
+        let others_bytes = self.budget.used_bytes().saturating_sub(self.bytes);
+        let free_bytes = self.budget.bytes_max.saturating_sub(others_bytes);
+        self.budget.refusal(free_bytes, self.bytes())
+    }
+
     /// Whether a connection that is closed for the budget may keep its memory until its peer has read the reason.
     pub(crate) fn may_linger(&self) -> bool {
         let all = self.budget.bytes.load(Ordering::Relaxed);
@@ -214,7 +256,7 @@ impl Charge {
             || all.saturating_sub(self.budget.bytes_max) <= LINGERING_BYTES_MAX
     }
 
-    /// Like [`set`](Self::set), for a connection with many requests at a time. It may take a quarter of the budget. The second half
+    /// Like [`set`](Self::set), for a connection with many requests at a time. It may take a quarter of the budget. The last eighth
     /// of the budget is left to small connections, so that peers that do not read cannot lock them out.
     #[cfg(feature = "gateway")]
     pub(crate) fn set_within_share(&mut self, bytes: usize) -> bool {
@@ -224,7 +266,7 @@ impl Charge {
             self.budget.bytes.load(Ordering::Relaxed),
             self.budget.bytes_max,
         );
-        fits && (bytes <= SMALL_BYTES || self.bytes <= max / 4 && all <= max / 2)
+        fits && (bytes <= SMALL_BYTES || self.bytes <= max / 4 && all <= max / 8 * 7)
     }
 }
 

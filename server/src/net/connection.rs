@@ -5,6 +5,8 @@
 //! the socket's buffers, and the rest of one write. [`budget`](crate::budget) bounds them.
 //! Only for clients of Redis, which may write a whole pipeline first, the connection reads ahead meanwhile.
 //!
+//! Long requests and answers wait for their turn in that budget.
+//!
 //! A timeout applies only to a peer that is late with something already begun. A quiet connection stays open.
 //!
 //! Answers may have to [wait for their log position](crate::commit_wait). Meanwhile the connection reads and executes
@@ -15,10 +17,10 @@
 
 mod delayed_responses;
 mod linger;
-mod long_requests;
 pub(crate) mod protocol;
 mod read_ahead;
 mod response_queue;
+mod turn_taking;
 
 use std::cell::Cell;
 use std::io;
@@ -26,27 +28,27 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
+use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
 use batchkv_protocol::{Counters, SendBuffer};
 use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
-use tokio::sync::{SemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
-use crate::net::budget::{Budget, Charge, EXHAUSTED};
+use crate::net::budget::{Budget, Charge, KEPT_BYTES_MAX};
 use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
 use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
-use long_requests::{LONG_REQUEST_BYTES, TURN_TIME_MAX, read_in_turn};
 use protocol::Protocol;
 use read_ahead::ReadAhead;
 use response_queue::DelayedResponses;
+use turn_taking::{ConnectionTurns, stall_limit};
 
 /// Capacity for requests: one full frame and the next.
 const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
@@ -55,7 +57,7 @@ const PIPELINE_BYTES: usize = 256 << 10;
 /// After a pipeline's last write of at most this size, the connection saves the system calls of `flush`.
 const SHORT_WRITE_BYTES: usize = 4 << 10;
 /// Buffers above this size are freed as soon as they are empty.
-const KEPT_BYTES: usize = 4 * FRAME_BYTES;
+const KEPT_BYTES: usize = KEPT_BYTES_MAX[0];
 /// A connection that is quiet for this long frees its buffers.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
@@ -97,6 +99,8 @@ enum ConnectionEnd {
     ClosedWithReason(CloseReason),
     /// The peer did not read its answers in time.
     WriteTimeout,
+    /// The peer did not read a long answer while others waited for its memory.
+    Stalled,
 }
 
 impl From<io::Error> for ConnectionEnd {
@@ -124,8 +128,7 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     /// Answers after those of `output` that may not be sent yet.
     held: DelayedResponses<P::Output>,
     charge: Charge,
-    /// Held while a [long request](long_requests) is read and executed.
-    turn: Option<SemaphorePermit<'a>>,
+    turns: ConnectionTurns,
     reported: Counters,
     reported_frames: u64,
     reported_ruled_out: u64,
@@ -183,6 +186,7 @@ pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
             }
         }
         ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown => {}
+        ConnectionEnd::Stalled => return context.stats.closed(CloseReason::Exhausted),
         ConnectionEnd::PeerClosed | ConnectionEnd::WriteTimeout => return,
     }
     connection.linger().await;
@@ -217,7 +221,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             output: P::Output::default(),
             held: DelayedResponses::new(context.budget.clone()),
             charge: context.budget.charge(),
-            turn: None,
+            turns: ConnectionTurns::default(),
             reported: Counters::default(),
             reported_frames: 0,
             reported_ruled_out: 0,
@@ -248,12 +252,13 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         is_answered && is_read && self.output.is_empty() && self.held.is_empty()
     }
 
-    /// Returns `false` if the connection has grown beyond the budget.
+    /// Returns `false` if the connection has grown beyond the budget without a turn.
     #[inline]
     fn update_charge(&mut self) -> bool {
         let buffers = self.input.capacity() + self.output.capacity();
         let held = self.session.held_bytes() + self.stream.held_bytes();
-        self.charge.set(buffers + held)
+        let reserved = self.turns.bytes();
+        self.charge.set((buffers + held).saturating_sub(reserved)) || reserved > 0
     }
 
     async fn converse(&mut self) -> ConnectionEnd {
@@ -261,10 +266,12 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             let progress = self.answer();
             self.publish_counters();
             if !self.update_charge() {
-                P::write_error(EXHAUSTED, &mut self.output);
+                P::write_error(&self.charge.refusal(), &mut self.output);
                 return ConnectionEnd::ClosedWithReason(CloseReason::Exhausted);
             }
+            let withheld_bytes = self.session.withheld_bytes();
             let step = match progress {
+                _ if withheld_bytes > 0 => self.await_answer_turn(withheld_bytes).await,
                 _ if !self.held.is_empty() => self.wait_at_gate(progress).await,
                 Progress::Failed if self.session.has_quit() => return ConnectionEnd::Shutdown,
                 Progress::Failed if self.session.is_denied() => {
@@ -295,6 +302,8 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         let buffers = P::buffers(self.context);
         let mut answers = buffers.answers.take();
         let mut scratch = self.context.scratch.take();
+        self.session
+            .limit_answers(self.turns.answer_bytes_max(&self.context.budget));
         let mut progress = self.session.advance(
             &*self.context.executor,
             &mut scratch,
@@ -335,7 +344,6 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
     async fn flush(&mut self) -> Result<(), ConnectionEnd> {
         let is_stalled = !self.output.is_empty() || !self.has_room();
         let stalled = is_stalled.then(|| self.context.budget.stalled());
-        self.turn.take_if(|_| is_stalled);
         match is_stalled {
             false => self.write_rest().await?,
             true if self.session.may_read_ahead() => self.drain_reading_ahead().await?,
@@ -348,11 +356,16 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
 
     async fn write_rest(&mut self) -> Result<(), ConnectionEnd> {
         while !self.output.is_empty() {
+            let stalled = stall_limit(&self.context.budget, self.has_long_output());
             let write = timeout(
                 self.context.time_limit,
                 self.stream.write(self.output.pending()),
             );
-            let sent = write.await.map_err(|_| ConnectionEnd::WriteTimeout)??;
+            let sent = tokio::select! {
+                biased;
+                sent = write => sent.map_err(|_| ConnectionEnd::WriteTimeout)??,
+                () = stalled => return Err(ConnectionEnd::Stalled),
+            };
             if sent == 0 {
                 return Err(ConnectionEnd::PeerClosed);
             }
@@ -365,6 +378,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.served();
         self.output.release();
+        self.end_answer_turn();
         Ok(())
     }
 
@@ -422,6 +436,9 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
 
     /// Waits for more input, `notified`, or other work. There is no timeout between frames, and one inside a frame.
     async fn receive(&mut self, notified: impl Future<Output = ()>) -> Result<(), ConnectionEnd> {
+        if let Some(bytes) = self.prepare_input() {
+            return self.await_request_turn(bytes, notified).await;
+        }
         let inside_frame = !self.input.is_empty() || self.session.is_mid_frame();
         if inside_frame || !self.session.is_greeted() {
             self.frame_since.get_or_insert_with(Instant::now);
@@ -433,35 +450,16 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             Some(since) => since + self.context.time_limit,
             None => Instant::now() + QUIET_TIME,
         };
-        if self.input.capacity() > KEPT_BYTES {
-            self.input.release();
-            self.update_charge();
-        }
         let mut shutdown = self.context.shutdown.clone();
         let completed = self.session.completed();
         let input_bytes = match P::IS_PIPELINED && self.context.budget.is_plentiful() {
             true => PIPELINE_BYTES,
             false => INPUT_BYTES,
         };
-        let is_long = self.input.len() >= LONG_REQUEST_BYTES;
-        // A member forwards requests that already have a turn.
-        let needs_turn =
-            is_long && self.context.budget.is_scarce() && !self.session.is_member_or_operator();
-        let long_since = self.frame_since.filter(|_| needs_turn);
-        self.turn.take_if(|_| long_since.is_none());
-        let read = async {
-            // The buffer grows only once it is this connection's turn.
-            let read = async {
-                let spare = self.input.spare_within(input_bytes);
-                self.ahead.read(&mut self.stream, spare).await
-            };
-            let Some(since) = long_since else {
-                return read.await;
-            };
-            let end = since + TURN_TIME_MAX.min(self.context.time_limit / 4);
-            let turns = &self.context.budget.long_requests;
-            Box::pin(read_in_turn(turns, &mut self.turn, end.into(), read)).await
-        };
+        let is_long = self.turns.reads_request(self.session.frames());
+        let stalled = stall_limit(&self.context.budget, is_long);
+        let spare = self.input.spare_within(input_bytes);
+        let read = self.ahead.read(&mut self.stream, spare);
         let received = tokio::select! {
             // Shutdown comes first: a peer that always sends more must not delay it.
             biased;
@@ -471,6 +469,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             () = Self::map_changed(&mut self.maps) => return Ok(()),
             received = read => received?,
             () = sleep_until(deadline.into()) => return self.late().await,
+            () = stalled => return Err(self.refuse_stalled_request()),
         };
         self.take(received)
     }
@@ -525,6 +524,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         if received == 0 {
             return Err(ConnectionEnd::PeerClosed);
         }
+        self.turns.end_request_before(self.session.frames());
         self.read_at = Instant::now();
         self.session.read_at(self.read_at);
         self.socket_buffer.received(self.stream.socket(), received);

@@ -3,6 +3,7 @@
 //! A cluster's member also has a reserve for other members and operators, so that clients cannot lock them out. Only a hello tells
 //! them from clients. So a native connection beyond the limit waits in the reserve until its hello, and is refused if it is a client's.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -54,6 +55,7 @@ pub(crate) struct OpenConnection {
     stats: Arc<Stats>,
     thread: usize,
     limit: ConnectionLimit,
+    address: Option<IpAddr>,
     is_reserved: bool,
     is_quiet: bool,
     /// Set while a connection beyond the limit has not shown that it is a member's or an operator's.
@@ -85,11 +87,19 @@ impl OpenConnection {
             stats: stats.clone(),
             thread,
             limit,
+            address: None,
             is_reserved: refusal.is_some(),
             is_quiet: false,
             refusal,
             dropped: false,
         })
+    }
+
+    /// Counts the connection for its peer's address.
+    pub(crate) fn with_address(mut self, address: IpAddr) -> Self {
+        self.stats.addresses.opened(address);
+        self.address = Some(address);
+        self
     }
 
     /// A quiet connection hardly keeps new ones away from its thread.
@@ -125,6 +135,9 @@ fn take_reserved(stats: &Stats) -> bool {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.set_quiet(false);
+        if let Some(address) = self.address {
+            self.stats.addresses.closed(address);
+        }
         let thread = self.stats.thread(self.thread);
         thread.connections.fetch_sub(1, Relaxed);
         thread.dropped.fetch_add(self.dropped.into(), Relaxed);

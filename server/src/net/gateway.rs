@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, refuse};
-use batchkv_protocol::Partitioning;
+use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, RequestTurn, refuse};
+use batchkv_protocol::{Partitioning, Refusal};
 
 use crate::dispatch::Store;
 use crate::executor::SendFuture;
 use crate::handle::Observer;
 use crate::net::admission::{AcceptedConnection, admit};
-use crate::net::budget::EXHAUSTED;
+use crate::net::budget::Budget;
+use crate::net::budget::turns::{SHORT_BYTES_MAX, SharedTurn};
 use crate::net::connection::ThreadContext;
 use crate::net::listeners::PortKind;
 use crate::net::socket_buffer::SocketBuffer;
@@ -22,7 +23,36 @@ use crate::stats::CloseReason;
 /// About the bytes of hyper's buffers for one connection.
 const CONNECTION_BYTES: usize = 32 << 10;
 
+const _: () = assert!(batchkv_gateway::SHORT_BYTES_MAX == SHORT_BYTES_MAX);
+
 struct ThisServer(Arc<dyn Store>, Observer);
+
+impl ThisServer {
+    fn budget(&self) -> &Arc<Budget> {
+        &self.1.budget
+    }
+}
+
+struct GatewayTurn {
+    store: Arc<dyn Store>,
+    turn: Arc<SharedTurn>,
+}
+
+impl RequestTurn for GatewayTurn {
+    fn wait_for_request(&self, bytes: usize) -> SendFuture<'static, ()> {
+        let turn = Arc::clone(&self.turn);
+        Box::pin(async move { turn.wait_for_request(bytes).await })
+    }
+
+    fn execute(&self, batch: Batch) -> SendFuture<'static, Answers> {
+        Arc::clone(&self.store).execute_in_turn(batch, Arc::clone(&self.turn))
+    }
+
+    fn cover_response(&self, bytes: usize) -> bool {
+        let mut turn = self.turn.get();
+        turn.as_mut().map(|turn| turn.resize(bytes)).is_some()
+    }
+}
 
 impl Backend for ThisServer {
     fn execute(&self, batch: Batch) -> SendFuture<'_, Answers> {
@@ -43,6 +73,30 @@ impl Backend for ThisServer {
 
     fn bounds_answers(&self) -> bool {
         self.1.is_member()
+    }
+
+    fn request_turn(&self) -> Option<Arc<dyn RequestTurn>> {
+        Some(Arc::new(GatewayTurn {
+            store: Arc::clone(&self.0),
+            turn: Arc::new(SharedTurn::new(Arc::clone(self.budget()))),
+        }))
+    }
+
+    fn stall_limit(&self) -> SendFuture<'static, ()> {
+        let budget = Arc::clone(self.budget());
+        Box::pin(async move { budget.stall_limit().await })
+    }
+
+    fn count_stalled(&self) {
+        self.1.stats.closed(CloseReason::Exhausted);
+    }
+
+    fn buffer_bytes_max(&self) -> u64 {
+        self.budget().bytes_max()
+    }
+
+    fn shortage(&self, refusal: Refusal) -> Option<String> {
+        self.0.shortage(refusal)
     }
 }
 
@@ -86,11 +140,20 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
         None => return,
     };
     let own_bytes = CONNECTION_BYTES + context.access.session_bytes();
-    let mut charge = context.budget.charge();
-    if !context.budget.admits_gateway_connection() || !charge.set(own_bytes) {
+    let budget = &context.budget;
+    let Ok(_buffers) = budget
+        .gateway_connections
+        .try_acquire_many(own_bytes as u32)
+    else {
         context.stats.closed(CloseReason::Exhausted);
-        return refuse(protocol, stream, EXHAUSTED.to_owned()).await;
-    }
+        let free_bytes = budget.gateway_connections.available_permits() as u64;
+        return refuse(protocol, stream, budget.refusal(free_bytes, own_bytes)).await;
+    };
+    let mut charge = budget.charge();
+    // The turn waits while long values fill the budget.
+    let turn = budget.answer_turn(own_bytes, false).await;
+    drop(turn);
+    charge.set(own_bytes);
     let share = Box::new(move |bytes| charge.set_within_share(own_bytes + bytes));
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
     let meter: ReadMeter = Box::new(move |socket, bytes| buffer.received(socket, bytes));

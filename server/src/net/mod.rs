@@ -8,6 +8,7 @@ pub(crate) mod connection_limit;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;
 pub mod listeners;
+pub(crate) mod peer_addresses;
 #[cfg(feature = "resp")]
 pub(crate) mod redis;
 pub(crate) mod socket_buffer;

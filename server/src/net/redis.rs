@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use crate::buffers::OutputBuffers;
 use crate::config::Config;
 use crate::dyn_executor::DynExecutor;
+use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::member_api::MemberApi;
 use crate::native::session::{Progress, WindowBuffer};
 use crate::net::connection::ThreadContext;
@@ -116,6 +117,18 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X> {
         bytes: usize,
     ) -> Progress {
         self.advance(executor, scratch, input, out, bytes)
+    }
+
+    fn request_bytes(&self, input: &Bytes) -> usize {
+        self.request_bytes(input)
+    }
+
+    fn limit_answers(&mut self, bytes_max: usize) {
+        self.answer_limit = AnswerLimit::new(bytes_max);
+    }
+
+    fn withheld_bytes(&self) -> usize {
+        self.answer_limit.withheld_bytes
     }
 
     fn counters(&self) -> Counters {

@@ -72,7 +72,7 @@ pub(crate) struct Args {
     /// of them. If only the process ends, no policy loses anything [default: always]
     #[arg(long, value_name = "WHEN", value_parser = sync_policy, help_heading = help::STORAGE)]
     pub(crate) sync: Option<SyncPolicy>,
-    /// Threads that serve connections [default: one per core]
+    /// Threads that serve connections [default: one per core; in a container at most one per 32 MiB of its memory]
     #[arg(long, value_name = "T", value_parser = value_parsers::count(1_usize, 1024), help_heading = help::CONNECTIONS)]
     pub(crate) threads: Option<usize>,
     /// Maximum bytes of slabs and tables; puts that need more are refused [default: in a container with a memory limit, the

@@ -33,7 +33,7 @@ use anyhow::{Context as _, bail};
 use batchkv_cli::stop_signals::StopSignals;
 use batchkv_cli::terminal;
 use batchkv_security::{AccessControl, PeerSettings, ServerFiles};
-use batchkv_server::config::Config;
+use batchkv_server::config::{Config, ExtendedConfig};
 use batchkv_server::durable::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, run_durable};
 use batchkv_server::listeners::{Listeners, ProtocolKind};
 use batchkv_server::stats::Snapshot;
@@ -132,7 +132,9 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             let _started_once = probed.observer.set(observer.clone());
             reporting = Some(report.start(observer.clone(), bound, others));
         };
-        let (config, listeners) = (settings.config, listeners.guarded_by(access.clone()));
+        let listeners = listeners.guarded_by(access.clone());
+        let mut config = ExtendedConfig::from(settings.config);
+        config.former_limit = settings.former_limit;
         let totals = match (membership, durability) {
             (Some(membership), _) => {
                 let served = member::run_member(config, membership, listeners, started, stopping);
@@ -145,7 +147,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             (None, Some(durability)) => {
                 run_durable(config, durability, listeners, started, stopping).await?
             }
-            (None, None) => Some(run(config, listeners, started, stopping).await?),
+            (None, None) => Some(run(config.config, listeners, started, stopping).await?),
         };
         match (totals, reporting) {
             (Some(totals), Some(reporting)) => conclude(reporting?, &totals),

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use batchkv_server::Handle;
-use batchkv_server::config::Config;
+use batchkv_server::config::ExtendedConfig;
 use batchkv_server::durable::Durability;
 use batchkv_server::listeners::Listeners;
 use batchkv_server::stats::Snapshot;
@@ -34,7 +34,7 @@ impl ClusterArgs {
 }
 
 pub(crate) async fn run_member(
-    _: Config,
+    _: ExtendedConfig,
     membership: Infallible,
     _: Listeners,
     _: impl FnOnce(Handle),

@@ -12,12 +12,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use batchkv_protocol::Refusal;
 use batchkv_server::Observer;
 use batchkv_server::stats::{CloseReason, Snapshot};
 use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{Sampler, Series, csv_table};
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// Warnings on connections have changing figures, so the log does not omit their repeats.
+const CONNECTIONS_PERIOD: Duration = Duration::from_secs(10);
+/// They name this many of the addresses with the most connections.
+const ADDRESSES_NAMED: usize = 3;
 /// Time limit for writing the totals after the server has stopped.
 const TOTALS_TIME: Duration = Duration::from_secs(5);
 
@@ -105,6 +110,9 @@ pub(crate) struct Report {
     last_time: Instant,
     /// Whether the refusal of puts was reported.
     is_memory_short: bool,
+    /// The closed connections for each reason at their last report, and its time.
+    reported_closed: Vec<u64>,
+    connections_reported: Option<Instant>,
 }
 
 /// The thread that writes a [`Report`].
@@ -149,6 +157,8 @@ impl Report {
             last: Snapshot::default(),
             last_time: now,
             is_memory_short: false,
+            reported_closed: Snapshot::default().closed.to_vec(),
+            connections_reported: None,
         })
     }
 
@@ -190,6 +200,7 @@ impl Report {
             }
             let now = observer.snapshot();
             self.report_memory(observer, &now);
+            self.report_connections(observer, &now);
             self.second(&now);
             // Periods that were missed are skipped; the next report keeps to the original schedule.
             while next <= Instant::now() {
@@ -210,28 +221,55 @@ impl Report {
                 rate(done.executed())
             ));
         }
-        let exhausted = |of: &Snapshot| of.closed[CloseReason::Exhausted as usize];
-        let closed = exhausted(now) - exhausted(&self.last);
-        if closed > 0 {
-            tracing::warn!(
-                "connections closed for lack of buffers: {closed}; their clients send too much before they read"
-            );
-        }
-        let has_refused =
-            |reason: CloseReason| now.closed[reason as usize] > self.last.closed[reason as usize];
-        if has_refused(CloseReason::Crowded) {
-            tracing::warn!(
-                "new clients are refused, because too many connections are open: close some, or raise --max-connections"
-            );
-        }
-        if has_refused(CloseReason::NoDescriptor) {
-            tracing::warn!(
-                "new connections are refused, because the process may open no more files: raise that limit (ulimit -n)"
-            );
-        }
         self.last = *now;
         self.last_time = Instant::now();
         self.row(now);
+    }
+
+    /// Reports the connections that were closed or refused since the last report, at most once in [`CONNECTIONS_PERIOD`].
+    fn report_connections(&mut self, observer: &Observer, now: &Snapshot) {
+        if self
+            .connections_reported
+            .is_some_and(|at| at.elapsed() < CONNECTIONS_PERIOD)
+        {
+            return;
+        }
+        let new = |reason: CloseReason| {
+            now.closed[reason as usize] - self.reported_closed[reason as usize]
+        };
+        let reasons = [
+            CloseReason::Exhausted,
+            CloseReason::Crowded,
+            CloseReason::NoDescriptor,
+        ];
+        let [exhausted, crowded, no_descriptor] = reasons.map(new);
+        if exhausted + crowded + no_descriptor == 0 {
+            return;
+        }
+        self.reported_closed = now.closed.to_vec();
+        self.connections_reported = Some(Instant::now());
+        let addresses = observer.busiest_addresses(ADDRESSES_NAMED).into_iter();
+        let addresses: Vec<_> = addresses
+            .map(|(address, count)| format!("{address} has {count}"))
+            .collect();
+        let owners = format!("of the open connections, {}", addresses.join(", "));
+        if exhausted > 0 {
+            tracing::warn!(
+                "connections closed for lack of buffers: {exhausted}; all connections share {} MiB, and clients have stalled in long \
+                 values or need more: use fewer connections, or give the container more memory; {owners}",
+                observer.buffer_bytes_max() >> 20
+            );
+        }
+        if crowded > 0 {
+            tracing::warn!(
+                "new clients are refused, because too many connections are open: close some, or raise --max-connections; {owners}"
+            );
+        }
+        if no_descriptor > 0 {
+            tracing::warn!(
+                "new connections are refused, because the process may open no more files: raise that limit (ulimit -n); {owners}"
+            );
+        }
     }
 
     /// Reports when the store becomes full, and when it has room again.
@@ -239,17 +277,19 @@ impl Report {
         let full_servers = observer.full_servers().unwrap_or_default();
         let has_refused = now.out_of_memory() > self.last.out_of_memory();
         let is_full = has_refused || observer.is_memory_full() || !full_servers.is_empty();
-        let which = match &full_servers[..] {
-            [] => format!("the store is full with {} bytes", now.usage.memory_bytes),
-            ids => format!("the memory of the servers {ids:?} is full"),
-        };
         match (
             std::mem::replace(&mut self.is_memory_short, is_full),
             is_full,
         ) {
-            (false, true) => tracing::warn!(
-                "{which}: puts are refused, reads and deletes continue; delete records, add servers, or raise --max-memory"
-            ),
+            (false, true) => {
+                let which = match &full_servers[..] {
+                    [] => format!("the store is full with {} bytes", now.usage.memory_bytes),
+                    ids => format!("the memory of the servers {ids:?} is full"),
+                };
+                let shortage = observer.shortage(Refusal::OutOfMemory);
+                let shortage = shortage.unwrap_or("delete records, or add memory".to_owned());
+                tracing::warn!("{which}: puts are refused, reads and deletes continue; {shortage}");
+            }
             (true, false) => tracing::info!("the store has room for puts again"),
             _ => {}
         }

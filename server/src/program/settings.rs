@@ -1,6 +1,7 @@
 //! Turns the command line into [`ServerSettings`], or into a usage error with exit code 2.
 
 use batchkv_store::EvictionPolicy;
+use batchkv_store::memory_limit::FormerLimit;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use crate::redis_args::RedisSettings;
 use crate::{features, memory_limit};
 use batchkv_cli::parse_with_config;
 use batchkv_protocol::PartitionMap;
-use batchkv_protocol::limits::BUFFER_BYTES_MAX;
+use batchkv_protocol::limits::{BUFFER_BYTES_MAX, PARTITIONS_DEFAULT};
 use batchkv_security::{PeerSettings, ServerFiles};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::durable::{StoredAssignment, SyncPolicy};
@@ -69,6 +70,7 @@ pub(crate) struct ServerSettings {
     /// The data directory, if there is one.
     pub(crate) data: Option<DataSettings>,
     pub(crate) config: Config,
+    pub(crate) former_limit: Option<FormerLimit>,
 }
 
 /// Parses a command line, which begins with the program's name.
@@ -104,7 +106,8 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
     let partitions = map.partitioning().partitions();
     check_memory(&args, partitions)?;
     let is_member = cluster.is_some();
-    let limit_bytes = Container::here().memory_limit_bytes();
+    let container = Container::here();
+    let limit_bytes = container.memory_limit_bytes();
     let default_bytes = limit_bytes.map(|limit| memory_limit::of_records(limit, is_member));
     let max_memory_bytes = args
         .max_memory
@@ -115,10 +118,21 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
     let record_bytes = max_memory_bytes.unwrap_or(cache_bytes.saturating_mul(2));
     let buffer_bytes_max =
         limit_bytes.map(|limit| memory_limit::of_connections(limit, is_member, record_bytes));
-    let threads = match args.threads {
-        Some(threads) => threads,
-        None => std::thread::available_parallelism().map_or(1, usize::from),
-    };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = args
+        .threads
+        .unwrap_or(memory_limit::threads(limit_bytes, cores));
+    let eviction = args.when_full.eviction(max_memory_bytes)?;
+    // A single cache takes writes under any limit.
+    let may_need_former_limit =
+        args.max_memory.is_none() && engine.is_in_memory() && (is_member || eviction.is_none());
+    let former_limit = limit_bytes
+        .filter(|_| may_need_former_limit)
+        .and_then(|limit| {
+            let partitions = args.partitions.unwrap_or(PARTITIONS_DEFAULT);
+            let hard_limit = container.hard_memory_limit_bytes();
+            memory_limit::former(limit, hard_limit, is_member.then_some(partitions))
+        });
     let missing_for_strangers = args.access.missing_for_strangers();
     Ok(ServerSettings {
         access,
@@ -129,7 +143,8 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         metrics_listen,
         stats_file: args.stats_file,
         resources_file: args.resources_file,
-        eviction: args.when_full.eviction(max_memory_bytes)?,
+        eviction,
+        former_limit,
         log: args.log,
         check: args.check,
         cluster,

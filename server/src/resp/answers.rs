@@ -15,11 +15,17 @@ use super::reply_tag::{Format, ReplyTag};
 /// Space for any reply besides a value: an error is the longest.
 const STATUS_BYTES_MAX: usize = 256;
 
+/// Redis' text, which some clients search for.
+const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
 /// Why an operation of a command was not executed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
-    #[error("OOM command not allowed when used memory > 'maxmemory'.")]
+    #[error("{OOM}")]
     OutOfMemory,
+    /// A lack of memory or disk space, with the whole text of its error.
+    #[error("{0}")]
+    Shortage(Arc<str>),
     #[error("MISCONF {0}")]
     Disk(Refusal),
     #[error("ERR {0}")]
@@ -77,6 +83,21 @@ impl Failure {
         }
     }
 
+    /// Adds what is free, what is needed and the cure to a lack of memory or disk space.
+    pub(super) fn with_figures(self, shortage: impl Fn(Refusal) -> Option<String>) -> Self {
+        let (reason, refusal) = match self {
+            Self::OutOfMemory => (OOM, Refusal::OutOfMemory),
+            Self::Disk(Refusal::DiskFull) => {
+                ("MISCONF the server's disk is full:", Refusal::DiskFull)
+            }
+            _ => return self,
+        };
+        match shortage(refusal) {
+            Some(shortage) => Self::Shortage(format!("{reason} {shortage}").into()),
+            None => self,
+        }
+    }
+
     /// Why an operation lacks the expected answer.
     pub(super) fn at(answers: &Answers, index: usize) -> Self {
         if let Some(cause) = answers.unanswered_because(index) {
@@ -101,9 +122,13 @@ impl Failure {
     }
 }
 
+/// Gives the figures and the cure for a refusal for lack of room.
+type ShortageLookup = Box<dyn Fn(Refusal) -> Option<String> + Send + Sync>;
+
 /// The answers so far of a command that has one reply for many operations.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Tally {
+    shortage: Option<ShortageLookup>,
     /// Records that were found or deleted; negative after a failure. A mark needs only this word.
     records: i64,
     failure: Option<Failure>,
@@ -117,6 +142,21 @@ impl Tally {
     /// Values of `records` after a failure: no other operation has had an effect, or one may have.
     const FAILED: i64 = -1;
     const FAILED_IN_PART: i64 = -2;
+
+    pub(super) fn new(shortage: ShortageLookup) -> Self {
+        Self {
+            shortage: Some(shortage),
+            ..Self::default()
+        }
+    }
+
+    #[cold]
+    fn failure(&self, reason: Refusal) -> Failure {
+        match &self.shortage {
+            Some(shortage) => Failure::from(reason).with_figures(shortage),
+            None => reason.into(),
+        }
+    }
 
     fn add(&mut self, found: Result<Option<usize>, Failure>) {
         match (self.records, found) {
@@ -274,7 +314,7 @@ impl AnswerSink for ReplySink<'_, '_> {
             Answer::Stored | Answer::Deleted { existed: true } => self.status(tag, Ok(Some(0))),
             Answer::Refused(reason) => {
                 self.tally.ruled_out += u64::from(reason != Refusal::OutOfMemory);
-                self.status(tag, Err(reason.into()));
+                self.status(tag, Err(self.tally.failure(reason)));
             }
             Answer::Missing => {
                 self.tally.lookups.count(false);

@@ -95,6 +95,12 @@ impl InputBuffer for Bytes {
         }
     }
 
+    fn shrink(&mut self) {
+        let mut short = Self::default();
+        short.push(self.held());
+        *self = short;
+    }
+
     fn spare_within(&mut self, buffer_bytes: usize) -> &mut [u8] {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);

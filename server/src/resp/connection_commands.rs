@@ -66,6 +66,7 @@ impl ClientState {
             _ if stateless(job, arguments.first().copied(), clock, replies) => {}
             (Job::Select, [number]) => self.select(number, replies),
             (Job::Client, [subcommand, rest @ ..]) => self.client(subcommand, rest, replies),
+            (Job::ReadMode, _) => replies.ok(),
             (Job::Command, _) => command(arguments, replies),
             // There are no functions to delete.
             (Job::Function, [subcommand, ..]) => match subcommand.eq_ignore_ascii_case(b"flush") {

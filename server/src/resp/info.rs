@@ -175,6 +175,7 @@ fn sentinel(figures: &Figures) -> Lines {
 fn clients(figures: &Figures) -> Lines {
     Lines::default()
         .with("connected_clients", figures.clients.connections)
+        .with("blocked_clients", 0)
         .with_known("maxclients", figures.settings.max_connections)
 }
 

@@ -116,7 +116,14 @@ impl KeyQueues {
     }
 
     /// Ends jobs whose read or write has failed. If others may be the cause, it queues them again before all later jobs.
-    fn fail(&self, key: &[u8], jobs: Jobs, failure: Failure, puts_in_batch: usize) {
+    fn fail(
+        &self,
+        key: &[u8],
+        jobs: Jobs,
+        failure: Failure,
+        puts_in_batch: usize,
+        store: &dyn Store,
+    ) {
         let may_succeed_alone = match failure {
             // A leader admits the puts of a group together.
             Failure::OutOfMemory => jobs.len() > 1 || puts_in_batch > 1,
@@ -132,6 +139,7 @@ impl KeyQueues {
         let may_succeed_alone =
             may_succeed_alone && !answer_mutant::is(AnswerMutant::SharedRefusal);
         if !may_succeed_alone {
+            let failure = failure.with_figures(|refusal| store.shortage(refusal));
             return jobs
                 .into_iter()
                 .for_each(|job| job.finish(Err(failure.clone())));
@@ -240,9 +248,10 @@ impl Runner {
                             open.push((index, jobs));
                         }
                     }
-                    Err(failure) => self
-                        .queues
-                        .fail(&self.keys[index], jobs, failure, sent_puts),
+                    Err(failure) => {
+                        self.queues
+                            .fail(&self.keys[index], jobs, failure, sent_puts, &*self.store)
+                    }
                 }
             }
             read_at.get_or_insert_with(Instant::now);

@@ -35,6 +35,7 @@ mod key_job;
 mod key_queues;
 mod keyspace;
 mod lua;
+mod memory_usage;
 mod operation_maker;
 mod operations;
 mod parse;

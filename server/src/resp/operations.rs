@@ -9,6 +9,7 @@ use super::answers::{ReplySink, Tally};
 use super::replies::Replies;
 use crate::dispatch::{Dispatcher, Drained, Pipeline, Store as _};
 use crate::dyn_executor::DynExecutor;
+use crate::executor::answer_limit::AnswerLimit;
 
 /// Operations wait in `pipeline` until they are answered.
 pub(super) struct Operations<X: ?Sized> {
@@ -19,9 +20,10 @@ pub(super) struct Operations<X: ?Sized> {
 
 impl<X: DynExecutor + ?Sized> Operations<X> {
     pub(super) fn new(dispatcher: &Arc<Dispatcher<X>>) -> Self {
+        let store = Arc::clone(dispatcher);
         Self {
             pipeline: Pipeline::new(Arc::clone(dispatcher)),
-            tally: Tally::default(),
+            tally: Tally::new(Box::new(move |refusal| store.shortage(refusal))),
             partitioning: dispatcher.partitioning(),
         }
     }
@@ -54,7 +56,13 @@ impl<X: DynExecutor + ?Sized> Operations<X> {
     /// Answers all operations, as far as possible.
     pub(super) fn drain(&mut self, replies: &mut Replies<'_>) -> Drained {
         let tally = &mut self.tally;
-        self.pipeline
-            .drain_by(X::apply_for_redis, &mut ReplySink { replies, tally })
+        self.pipeline.limit = AnswerLimit::new(replies.limit.bytes_max);
+        let drained = self
+            .pipeline
+            .drain_by(X::apply_for_redis, &mut ReplySink { replies, tally });
+        if self.pipeline.limit.withheld_bytes > 0 {
+            replies.limit = self.pipeline.limit;
+        }
+        drained
     }
 }

@@ -96,7 +96,19 @@ pub(super) fn argument(held: &[u8], from: usize) -> Result<Option<Argument>, Fau
     unusual_argument(held, from)
 }
 
-/// The same, if that line is incomplete, long or wrong.
+/// The length of `held` once its last argument is complete. It begins with an incomplete command, or with an argument of one.
+pub(super) fn announced_bytes(held: &[u8]) -> usize {
+    let mut end = match count(held) {
+        Ok(Some((_, line_bytes))) if held.starts_with(b"*") => line_bytes,
+        _ => 0,
+    };
+    while let Ok(Some(argument)) = argument(held, end) {
+        end = argument.end();
+    }
+    end.max(held.len())
+}
+
+/// The same as [`argument`], if that line is incomplete, long or wrong.
 fn unusual_argument(held: &[u8], from: usize) -> Result<Option<Argument>, Fault> {
     let rest = held.get(from..).unwrap_or(&[]);
     if rest.first().is_some_and(|first| *first != b'$') && rest.contains(&b'\r') {
@@ -150,4 +162,22 @@ pub(super) fn length(held: &[u8], at: usize) -> Option<(usize, usize)> {
         length = length * 10 + usize::from(digit);
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::announced_bytes;
+
+    #[test]
+    fn an_incomplete_command_announces_the_end_of_its_last_argument() {
+        for (held, missing_bytes) in [
+            ("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000\r\nvv", 50_000),
+            ("$1\r\nk\r\n$50000\r\n", 50_002),
+            ("*3\r\n$3\r\nSET\r\n$500", 0),
+            ("SET k inline", 0),
+        ] {
+            let announced = announced_bytes(held.as_bytes());
+            assert_eq!(announced - held.len(), missing_bytes, "{held:?}");
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use super::bytes::Bytes;
+use crate::executor::answer_limit::AnswerLimit;
 
 /// The text of an error reply, beginning with its code.
 pub(super) type Error = Vec<u8>;
@@ -21,6 +22,7 @@ pub(super) struct Replies<'o> {
     pub(super) out: &'o mut Bytes,
     /// About how many bytes are written before they are sent.
     bytes: usize,
+    pub(super) limit: AnswerLimit,
     /// Whether the client has asked for RESP3.
     pub(super) is_resp3: bool,
     pub(super) header: ValueHeader,
@@ -67,6 +69,7 @@ impl<'o> Replies<'o> {
         Self {
             out,
             bytes,
+            limit: AnswerLimit::NONE,
             is_resp3,
             header,
         }
@@ -82,6 +85,7 @@ impl<'o> Replies<'o> {
         let replies = &mut Replies {
             out: &mut out,
             bytes: usize::MAX,
+            limit: AnswerLimit::NONE,
             is_resp3,
             header: ValueHeader::of(0),
         };
@@ -209,7 +213,7 @@ impl<'o> Replies<'o> {
     #[inline(always)]
     pub(super) fn make_room(&mut self, bytes: usize) -> bool {
         let filled = self.out.len();
-        if filled > 0 && filled + bytes > self.bytes {
+        if filled > 0 && filled + bytes > self.bytes || !self.limit.allows(bytes) {
             return false;
         }
         self.out.reserve(bytes);

@@ -22,6 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use batchkv_protocol::Counters;
+use batchkv_protocol::limits::FRAME_BYTES_MAX;
 use batchkv_security::{PeerAccess, Rights};
 
 use self::input::InputState;
@@ -30,7 +31,7 @@ use super::client_counters::CountedConnection;
 use super::connection_commands::ClientState;
 use super::key_job::KeyJob;
 use super::operations::Operations;
-use super::parse::Fault;
+use super::parse::{self, Fault};
 use super::replies::{Replies, ValueHeader};
 use super::sentinel::{Discovery, Sentinel};
 use super::server_state::ServerState;
@@ -38,6 +39,7 @@ use super::task::Task;
 use super::transaction::{Transaction, Watch};
 use crate::dispatch::{Dispatcher, Drained};
 use crate::dyn_executor::DynExecutor;
+use crate::executor::answer_limit::AnswerLimit;
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::stats::Stats;
 
@@ -65,6 +67,8 @@ pub struct Session<X: ?Sized> {
     /// The memory of `jobs`, of `transaction` and of a command that is being copied.
     queued_bytes: usize,
     header: ValueHeader,
+    /// For the next call of [`advance`](Self::advance).
+    pub(crate) answer_limit: AnswerLimit,
 
     client: ClientState,
     sentinel: Sentinel,
@@ -147,6 +151,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             watch: None,
             queued_bytes: 0,
             header: ValueHeader::of(0),
+            answer_limit: AnswerLimit::NONE,
             client: ClientState::new(),
             sentinel: Sentinel::new(
                 Arc::clone(&server.service_name),
@@ -205,6 +210,14 @@ impl<X: DynExecutor + ?Sized> Session<X> {
 
     pub(crate) fn held_bytes(&self) -> usize {
         self.operations.held_bytes() + self.queued_bytes
+    }
+
+    /// The length that the incomplete command in `input` has announced so far. The session keeps no longer one, and none of a stranger.
+    pub(crate) fn request_bytes(&self, input: &Bytes) -> usize {
+        if input.held().is_empty() || self.is_stranger() {
+            return 0;
+        }
+        parse::announced_bytes(input.held()).min(FRAME_BYTES_MAX)
     }
 
     /// Ready when a session that has returned [`Progress::Waiting`] can go on, or the cluster has changed.
@@ -274,7 +287,8 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         if self.is_cut_off() {
             return Progress::Failed;
         }
-        let replies = Replies::begin(out, bytes, self.client.is_resp3, self.header);
+        let mut replies = Replies::begin(out, bytes, self.client.is_resp3, self.header);
+        replies.limit = self.answer_limit;
         let context = &mut AdvanceContext {
             executor,
             scratch,
@@ -296,6 +310,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             }
         };
         self.header = context.replies.header;
+        self.answer_limit = context.replies.limit;
         self.publish_counts();
         progress
     }

@@ -1,6 +1,7 @@
 //! When a log is synced, when it gets its next segment, and when a checkpoint is due.
 
 use crate::directory::Directory;
+use crate::disk_space::DiskSpace;
 use crate::durability::SyncPolicy;
 use crate::group_commit::{CommitSignals, GroupCommit};
 use crate::notice;
@@ -32,6 +33,7 @@ pub struct CommitSchedule {
     is_full: bool,
     has_failed: bool,
     is_exhausted: bool,
+    space: Option<DiskSpace>,
 }
 
 impl CommitSchedule {
@@ -45,12 +47,18 @@ impl CommitSchedule {
             is_full: false,
             has_failed: false,
             is_exhausted: false,
+            space: None,
         }
     }
 
     /// An [exhausted budget](crate::DiskBudget::is_exhausted) is reported and watched like a full disk.
     pub fn set_exhausted(&mut self, is_exhausted: bool) {
         self.is_exhausted = is_exhausted;
+    }
+
+    /// Sets the figures for the report of a full disk.
+    pub fn set_space(&mut self, space: DiskSpace) {
+        self.space = Some(space);
     }
 
     /// Returns when there will be work without a signal.
@@ -109,7 +117,9 @@ impl CommitSchedule {
         }
         if std::mem::replace(&mut self.is_full, is_full) != is_full && !self.has_failed {
             if is_full {
-                notice!(ERROR, self.notice, "{}", self.notices.full);
+                let figures = self.space.map(|it| format!("; {}", it.shortage()));
+                let figures = figures.unwrap_or_default();
+                notice!(ERROR, self.notice, "{}{figures}", self.notices.full);
             } else {
                 notice!(INFO, self.notice, "there is room on the disk again");
             }

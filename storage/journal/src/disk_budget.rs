@@ -3,6 +3,7 @@
 use crate::checkpoint::{CheckpointWriter, remove_older};
 use crate::directory::Directory;
 use crate::disk_plan::DiskPlan;
+use crate::disk_space::DiskSpace;
 use crate::durability::Durability;
 use crate::group_commit::{CommitSignals, GroupCommit};
 use crate::replay::RecoveryReport;
@@ -65,6 +66,33 @@ impl DiskBudget {
             self.is_exhausted.store(plan.is_exhausted(), Relaxed);
             self.is_due.store(plan.is_due(), Relaxed);
         });
+        let kept_bytes = self.plan().kept_bytes();
+        log.keep_free(kept_bytes);
+    }
+
+    /// The result of the last measurement.
+    pub fn space(&self) -> DiskSpace {
+        self.plan().space
+    }
+
+    /// Sets the room that a member leaves for the snapshot of a partition.
+    pub fn expect_snapshot(&self, bytes: u64) {
+        self.plan().snapshot_room_bytes = bytes;
+    }
+
+    /// Tells whether an engine is merging its files. Writers without room then wait for that, and are not refused.
+    pub fn expect_compaction(&self, is_compacting: bool) {
+        self.plan().is_compacting = is_compacting;
+    }
+
+    /// Makes a checkpoint due at the next measurement, if the disk has room for it. It frees the present log.
+    pub fn request_checkpoint(&self) {
+        self.plan().request_checkpoint();
+    }
+
+    /// Whether a requested checkpoint has not ended yet.
+    pub fn has_request(&self) -> bool {
+        self.plan().has_request()
     }
 
     /// Whether a checkpoint was due at the last measurement, and none has ended since.
@@ -129,7 +157,7 @@ impl DiskBudget {
         self.change(|plan| plan.copied(bytes as u64));
     }
 
-    /// The log has got `bytes` for which no writer should wait.
+    /// The log has got `bytes` of a snapshot, for which no writer should wait.
     pub fn exempt(&self, bytes: usize) {
         self.change(|plan| plan.exempt(bytes as u64));
     }

@@ -8,13 +8,18 @@
 //! 3. The log leaves room on the disk for the next checkpoint. That one is due early when the log has taken half of the rest.
 //!    It leaves an eighth more, which the checkpoint releases as it advances. So writers on a small disk wait often, but briefly.
 //! 4. If the log may not grow and no checkpoint can help, the plan is *exhausted*: puts are refused, and deletes go on.
+//! 5. A member also leaves room for one partition's snapshot in its log. Snapshots use that room, so they do not exhaust the plan.
+//!    A member that catches up may take more: all but the next checkpoint's room and a margin for deletes.
 
+use crate::disk_space::DiskSpace;
 use crate::durability::{Durability, next_segment_bytes};
 use crate::replay::RecoveryReport;
 
 /// An early checkpoint must free one part in this many of a step, and of its own length.
 const WORTHWHILE_PART: u64 = 16;
 const RELEASED_PART: u64 = 8;
+/// A cache leaves this many times the needed bytes free: for the checkpoint, the two margins above, the segments and the log.
+const CACHE_FACTOR: f64 = 1.6;
 
 #[derive(Debug)]
 pub(crate) struct DiskPlan {
@@ -33,10 +38,20 @@ pub(crate) struct DiskPlan {
     awaits_room: bool,
     /// The log's length at the last measurement.
     measured_at: u64,
-    /// The room that the next checkpoint needs, the free bytes beyond it, and those beyond a margin as well.
+    /// The room that the next checkpoint and a snapshot need, and the free bytes beyond that room and a margin.
     needed_bytes: u64,
-    unneeded_bytes: u64,
     spare_bytes: u64,
+    /// The free bytes beyond the next checkpoint's own room.
+    unneeded_bytes: u64,
+    pub(crate) space: DiskSpace,
+    /// The room for a snapshot, by rule 5.
+    pub(crate) snapshot_room_bytes: u64,
+    /// The bytes of snapshots in the log since the newest checkpoint began.
+    snapshot_bytes: u64,
+    /// Whether a checkpoint must begin, however short the log is.
+    is_requested: bool,
+    /// Whether an engine is merging its files, which takes room and then frees it.
+    pub(crate) is_compacting: bool,
     /// `needed_bytes` at the time when the spare bytes ran out.
     needed_without_room: Option<u64>,
     /// The room that an early checkpoint would also free in an engine's files.
@@ -49,6 +64,9 @@ pub(crate) struct DiskPlan {
 struct RunningCheckpoint {
     began_at: u64,
     bytes: u64,
+    /// The bytes of snapshots in the log since it began.
+    snapshot_bytes: u64,
+    is_requested: bool,
 }
 
 impl DiskPlan {
@@ -70,6 +88,11 @@ impl DiskPlan {
             reserved_bytes: 0,
             unneeded_bytes: u64::MAX,
             spare_bytes: u64::MAX,
+            space: DiskSpace::default(),
+            snapshot_room_bytes: 0,
+            snapshot_bytes: 0,
+            is_requested: false,
+            is_compacting: false,
         };
         plan.schedule();
         // A log that is found too long must not stop all writers for a whole checkpoint.
@@ -87,27 +110,42 @@ impl DiskPlan {
         self.pace_end = self.due_at.saturating_add(self.step_bytes());
     }
 
-    pub(crate) fn measure(&mut self, written_bytes: u64, free_bytes: u64, needed_bytes: u64) {
+    /// `record_bytes` bounds the length of the next checkpoint.
+    pub(crate) fn measure(&mut self, written_bytes: u64, free_bytes: u64, record_bytes: u64) {
         self.measured_at = written_bytes;
+        let needed_bytes =
+            record_bytes + self.snapshot_room_bytes.saturating_sub(self.snapshot_bytes);
         self.needed_bytes = needed_bytes;
-        let copied_bytes = self.running.map_or(0, |running| running.bytes);
-        // New records stay in the part of the log that this checkpoint does not free, and the one after it needs room, too.
-        let log_during_copy = self
-            .running
-            .map_or(0, |running| written_bytes.saturating_sub(running.began_at));
-        let growth_bytes = self.needed_bytes.saturating_sub(self.checkpoint_bytes);
-        let kept_bytes = growth_bytes.min(log_during_copy + self.segment_bytes);
-        // The log takes its room a segment at a time, admitted writes still reach it, and so do deletes until a checkpoint is due.
-        let segment_bytes =
-            next_segment_bytes(self.segment_bytes, free_bytes).saturating_sub(self.reserved_bytes);
-        let uncopied_bytes = needed_bytes.saturating_sub(copied_bytes);
+        let next_segment_bytes = self.next_segment_bytes(free_bytes);
+        // The log takes its room a segment at a time.
+        let segment_bytes = next_segment_bytes.saturating_sub(self.reserved_bytes);
+        let checkpoint_room = self.uncopied_bytes(record_bytes) + self.grown_bytes(record_bytes);
+        self.unneeded_bytes = free_bytes.saturating_sub(checkpoint_room + segment_bytes);
+        // Writers need as much room during the next copy as they take during this one.
+        let snapshot_bytes = self.running.map_or(0, |running| running.snapshot_bytes);
+        let later_bytes = self
+            .log_during_copy()
+            .saturating_sub(snapshot_bytes)
+            .max(self.grown_bytes(needed_bytes));
+        // Admitted writes still reach the log, and so do deletes until a checkpoint is due.
+        let uncopied_bytes = self.uncopied_bytes(needed_bytes);
         let margin =
             self.step_bytes() / 2 + needed_bytes / WORTHWHILE_PART + uncopied_bytes / RELEASED_PART;
-        self.unneeded_bytes =
-            free_bytes.saturating_sub(uncopied_bytes + kept_bytes + segment_bytes);
-        // Writers need as much room during the next copy as they take during this one.
-        let later_bytes = log_during_copy.saturating_sub(kept_bytes);
-        self.spare_bytes = self.unneeded_bytes.saturating_sub(margin + later_bytes);
+        let puts_stop_at = uncopied_bytes + later_bytes + segment_bytes + margin;
+        self.spare_bytes = free_bytes.saturating_sub(puts_stop_at);
+        let delete_margin = self.step_bytes() / 4 + record_bytes / WORTHWHILE_PART;
+        self.space = DiskSpace {
+            free_bytes,
+            puts_need_bytes: puts_stop_at
+                + next_segment_bytes
+                + self.worthwhile_bytes(needed_bytes),
+            snapshots_leave_bytes: checkpoint_room + segment_bytes + delete_margin,
+            cache_bytes_max: self.cache_bytes_max(free_bytes, record_bytes),
+        };
+        if self.unneeded_bytes == 0 && self.running.is_none() {
+            // The checkpoint would only fill the disk.
+            self.is_requested = false;
+        }
         self.needed_without_room = self
             .lacks_room()
             .then(|| self.needed_without_room.unwrap_or(needed_bytes));
@@ -118,19 +156,74 @@ impl DiskPlan {
         self.awaits_room = self.lacks_room() && self.running.is_none();
     }
 
+    fn next_segment_bytes(&self, free_bytes: u64) -> u64 {
+        let free_bytes = free_bytes.saturating_sub(self.kept_bytes());
+        next_segment_bytes(self.segment_bytes, free_bytes)
+    }
+
+    /// The free bytes that do not count for the length of a new segment.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.uncopied_bytes(self.needed_bytes)
+    }
+
+    fn copied_bytes(&self) -> u64 {
+        self.running.map_or(0, |running| running.bytes)
+    }
+
+    /// The part of a checkpoint of `bytes` that is not on the disk yet.
+    fn uncopied_bytes(&self, bytes: u64) -> u64 {
+        bytes.saturating_sub(self.copied_bytes())
+    }
+
+    fn log_during_copy(&self) -> u64 {
+        self.running
+            .map_or(0, |it| self.measured_at.saturating_sub(it.began_at))
+    }
+
+    /// New records stay in the part of the log that a checkpoint of `bytes` does not free. The one after it needs room for them, too.
+    fn grown_bytes(&self, bytes: u64) -> u64 {
+        let growth_bytes = bytes.saturating_sub(self.checkpoint_bytes);
+        growth_bytes.min(self.log_during_copy() + self.segment_bytes)
+    }
+
+    /// The records with which the log still has a quarter of the next checkpoint's room between two checkpoints.
+    /// `None` if even their checkpoint would not fit, because other files have filled the disk.
+    fn cache_bytes_max(&self, free_bytes: u64, record_bytes: u64) -> Option<u64> {
+        let checkpoint_room = free_bytes.saturating_add(self.copied_bytes());
+        let all_bytes = checkpoint_room.saturating_add(self.checkpoint_bytes + self.log_bytes());
+        let needed_per_record = 1.0 + self.snapshot_room_bytes as f64 / record_bytes.max(1) as f64;
+        let usable_bytes = all_bytes.saturating_sub(self.step_bytes() / 4 * 3);
+        let bytes = (usable_bytes as f64 / (1.0 + CACHE_FACTOR * needed_per_record)) as u64;
+        (bytes > 0 && bytes < checkpoint_room).then_some(bytes)
+    }
+
     /// The log since the newest checkpoint began.
     fn log_bytes(&self) -> u64 {
         self.measured_at.saturating_sub(self.checkpoint_began_at)
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        self.measured_at >= self.due_at || self.is_due_early()
+        self.measured_at >= self.due_at || self.is_requested || self.is_due_early()
+    }
+
+    pub(crate) fn request_checkpoint(&mut self) {
+        self.is_requested = true;
+    }
+
+    /// Whether a requested checkpoint has not ended yet.
+    pub(crate) fn has_request(&self) -> bool {
+        self.is_requested || self.running.is_some_and(|running| running.is_requested)
+    }
+
+    /// The least that an early checkpoint must free.
+    fn worthwhile_bytes(&self, needed_bytes: u64) -> u64 {
+        self.step_bytes().max(needed_bytes) / WORTHWHILE_PART
     }
 
     pub(crate) fn is_due_early(&self) -> bool {
         let changed_bytes = self.log_bytes() + self.garbage_bytes;
         let freed_bytes = changed_bytes + self.checkpoint_bytes.saturating_sub(self.needed_bytes);
-        let worthwhile_bytes = self.step_bytes().max(self.needed_bytes) / WORTHWHILE_PART;
+        let worthwhile_bytes = self.worthwhile_bytes(self.needed_bytes);
         changed_bytes > 0 && freed_bytes >= self.spare_bytes.max(worthwhile_bytes)
     }
 
@@ -158,7 +251,8 @@ impl DiskPlan {
     }
 
     pub(crate) fn is_exhausted(&self) -> bool {
-        let gets_room = !self.keeps_failing() && (self.running.is_some() || self.is_due());
+        let frees_room = self.running.is_some() || self.is_due() || self.is_compacting;
+        let gets_room = frees_room && !self.keeps_failing();
         self.measured_at >= self.log_end() && !gets_room
     }
 
@@ -166,6 +260,8 @@ impl DiskPlan {
         self.running = Some(RunningCheckpoint {
             began_at: written_bytes,
             bytes: 0,
+            snapshot_bytes: 0,
+            is_requested: std::mem::take(&mut self.is_requested),
         });
     }
 
@@ -188,8 +284,12 @@ impl DiskPlan {
         }
     }
 
-    /// Before a checkpoint is due, such bytes only bring it nearer.
+    /// Counts bytes of a snapshot. Before a checkpoint is due, they only bring it nearer.
     pub(crate) fn exempt(&mut self, bytes: u64) {
+        self.snapshot_bytes += bytes;
+        if let Some(running) = &mut self.running {
+            running.snapshot_bytes += bytes;
+        }
         if self.measured_at >= self.due_at {
             self.extend(bytes);
         }
@@ -207,6 +307,7 @@ impl DiskPlan {
     pub(crate) fn saved(&mut self, bytes: u64) {
         if let Some(running) = &mut self.running {
             self.checkpoint_began_at = running.began_at;
+            self.snapshot_bytes = running.snapshot_bytes;
             running.bytes = 0;
         }
         self.checkpoint_bytes = bytes;
@@ -316,7 +417,7 @@ mod tests {
             let [start, end] = *self.borders.last_chunk().unwrap();
             if self.written_bytes > start.midpoint(end) {
                 self.borders
-                    .push(end + next_segment_bytes(SEGMENT_BYTES, self.free_bytes()));
+                    .push(end + self.plan.next_segment_bytes(self.free_bytes()));
             }
         }
 

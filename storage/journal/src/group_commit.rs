@@ -259,6 +259,11 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
         self.files().journal.bytes_until_spare()
     }
 
+    /// Makes new segments so short that `bytes` stay free for the next checkpoint.
+    pub(crate) fn keep_free(&self, bytes: u64) {
+        self.files().journal.kept_bytes = bytes;
+    }
+
     /// Makes the committer remove the segments whose records are all at most `sequence`, because a checkpoint includes them.
     /// Writers wait meanwhile, so the servers use [`DiskBudget::finish`](crate::DiskBudget::finish) instead.
     pub fn purge_through(&self, sequence: u64) {

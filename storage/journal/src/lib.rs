@@ -29,6 +29,7 @@ mod directory;
 mod disk;
 mod disk_budget;
 mod disk_plan;
+mod disk_space;
 mod durability;
 mod error;
 pub mod format;
@@ -53,6 +54,7 @@ pub use self::disk::{
     CLUSTER_BACKUP_LIST, Disk, is_cluster_backup, make_directory, make_new_files_private,
 };
 pub use self::disk_budget::DiskBudget;
+pub use self::disk_space::DiskSpace;
 pub use self::durability::{
     ASSIGNMENT_FILE, CHECKPOINT_AFTER_BYTES, Durability, IN_FILES, MEMBER, SEGMENT_BYTES,
     SyncPolicy,

@@ -56,6 +56,8 @@ pub struct Journal<D: Directory> {
     /// The first permanent fault.
     fault: Option<JournalFault>,
     found: RecoveryReport,
+    /// The free bytes that the next checkpoint needs. They do not count for the length of a new segment.
+    pub(crate) kept_bytes: u64,
 }
 
 /// An open segment.
@@ -165,7 +167,10 @@ impl<D: Directory> Journal<D> {
             sequence: last + 1,
         };
         let system = |cause| OpenError::system(&FileKind::Segment.name(last + 1), cause);
-        let bytes = next_segment_bytes(options.segment_bytes, directory.free_bytes());
+        // Until the first measurement, the room for two copies of everything that was read.
+        let kept_bytes = 2 * (found.checkpoint_bytes + found.record_bytes);
+        let free_bytes = directory.free_bytes().saturating_sub(kept_bytes);
+        let bytes = next_segment_bytes(options.segment_bytes, free_bytes);
         let file = directory.create(UNFINISHED_SEGMENT, bytes);
         let begin = |file| Segment::begin(&directory, (file, UNFINISHED_SEGMENT), header, bytes);
         let active = match (file.and_then(begin), old) {
@@ -188,6 +193,7 @@ impl<D: Directory> Journal<D> {
             is_syncing: false,
             fault: None,
             found,
+            kept_bytes,
         })
     }
 
@@ -322,7 +328,8 @@ impl<D: Directory> Journal<D> {
     }
 
     fn next_segment_bytes(&self) -> u64 {
-        next_segment_bytes(self.options.segment_bytes, self.directory.free_bytes())
+        let free_bytes = self.directory.free_bytes().saturating_sub(self.kept_bytes);
+        next_segment_bytes(self.options.segment_bytes, free_bytes)
     }
 
     /// Accepts a spare for the next segment.

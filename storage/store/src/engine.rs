@@ -457,6 +457,11 @@ pub trait DiskEngine: Send + Sync {
         0
     }
 
+    /// Whether a compaction is running. Its output takes room before its input is removed.
+    fn is_compacting(&self) -> bool {
+        false
+    }
+
     /// An estimate of the room that [`compact`](Self::compact) would free; 0 if it may need more than `free_bytes`.
     fn garbage_bytes(&self, _free_bytes: u64) -> u64 {
         0

@@ -52,6 +52,8 @@ pub enum EvictionPolicy {
 pub struct Evictor {
     policy: EvictionPolicy,
     max_bytes: u64,
+    /// The live bytes for which the disk has room.
+    disk_bytes_max: AtomicU64,
     scores: UseScores,
     progress: Box<SearchProgress>,
 }
@@ -78,6 +80,7 @@ impl Evictor {
         Self {
             policy,
             max_bytes,
+            disk_bytes_max: AtomicU64::new(u64::MAX),
             scores: UseScores::within((max_bytes / SCORES_PART).min(SCORES_BYTES_MAX) as usize),
             progress: Box::new(SearchProgress {
                 turns: AtomicU64::new(0),
@@ -100,6 +103,12 @@ impl Evictor {
     #[must_use]
     pub fn max_bytes(&self) -> u64 {
         self.max_bytes
+    }
+
+    /// Makes a single server also evict once its records exceed `bytes`, because its disk has no room for more.
+    pub fn limit_by_disk(&self, bytes: Option<u64>) {
+        self.disk_bytes_max
+            .store(bytes.unwrap_or(u64::MAX), Relaxed);
     }
 
     /// Number of evicted records so far.
@@ -147,6 +156,10 @@ impl Evictor {
         let Some(wanted) = self.wanted_room(put_bytes) else {
             return false;
         };
+        let disk_bytes_max = self.disk_bytes_max.load(Relaxed);
+        if disk_bytes_max < self.max_bytes && engine.live_bytes() > disk_bytes_max {
+            return true;
+        }
         if memory_limit::has_room(engine, self.max_bytes, wanted) {
             return false;
         }

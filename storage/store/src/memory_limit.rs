@@ -10,7 +10,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::Update;
 use batchkv_protocol::{Operation, Refusal};
 
-use crate::engine::{Engine, MemoryUse};
+use crate::engine::{Engine, Exportable, MemoryUse};
 
 /// One part in this many of the limit stays free, for memory that the engine has not reclaimed yet and for copies of partitions.
 const HEADROOM_PART: u64 = 10;
@@ -22,6 +22,11 @@ const RECORD_BYTES: u64 = 96;
 const FULL_PART: u64 = 8;
 /// What an engine may exceed twice the limit by. Only writes that other servers have admitted can take it there.
 const ENGINE_EXCESS_BYTES: u64 = 256 << 20;
+
+/// The most bytes that a first expiry time adds to a record in any engine, before its block is rounded up.
+const EXPIRY_BYTES: u64 = 48;
+/// Puts in flight take a store less than one part in this many of the limit beyond its headroom.
+const OVERSHOOT_PART: u64 = 100;
 
 /// The limit for the engine of a server with the limit `max_bytes`.
 #[must_use]
@@ -61,6 +66,65 @@ pub fn free_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
 #[must_use]
 pub fn is_full(room_bytes: u64, max_bytes: u64) -> bool {
     room_bytes < full_below(max_bytes)
+}
+
+/// Tells the operator of a full store what is free, what is needed, and the cure.
+#[must_use]
+pub fn shortage(room_bytes: u64, max_bytes: u64) -> String {
+    format!(
+        "--max-memory {} leaves {} free, and a put needs up to {}: delete records, or raise --max-memory",
+        size_text(max_bytes),
+        size_text(room_bytes),
+        size_text(block_bytes(VALUE_BYTES_MAX)),
+    )
+}
+
+fn size_text(bytes: u64) -> String {
+    if bytes < 10 << 20 {
+        format!("{} KiB", bytes >> 10)
+    } else {
+        format!("{} MiB", bytes >> 20)
+    }
+}
+
+/// The most memory that expiry times may have added to the records in the first `partitions`. A full store still takes them.
+#[must_use]
+pub fn expiry_bytes(engine: &(impl Exportable + ?Sized), partitions: u32) -> u64 {
+    let expiring = (0..partitions).filter(|it| engine.earliest_deadline(*it).get().is_some());
+    expiring.map(|it| engine.records(it) * EXPIRY_BYTES).sum()
+}
+
+/// The higher default limit that an earlier release had in the same container. A server keeps it if its records need it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FormerLimit {
+    /// The limit.
+    pub max_bytes: u64,
+    /// The message for the operator of a server that keeps it.
+    pub warning: String,
+}
+
+impl FormerLimit {
+    /// The parameters are as in the fields.
+    #[must_use]
+    pub fn new(max_bytes: u64, warning: String) -> Self {
+        Self { max_bytes, warning }
+    }
+
+    /// Whether a server with the limit `max_bytes` cannot have admitted these records itself. `record_bytes` are the part of the
+    /// engine's live bytes without second copies.
+    #[must_use]
+    pub fn is_needed(
+        engine: &(impl Exportable + ?Sized),
+        partitions: u32,
+        record_bytes: u64,
+        max_bytes: u64,
+    ) -> bool {
+        let admitted_bytes = max_bytes - max_bytes / HEADROOM_PART + max_bytes / OVERSHOOT_PART;
+        let allowed_bytes = admitted_bytes + engine.read_version_bytes();
+        record_bytes > allowed_bytes
+            && record_bytes > allowed_bytes + expiry_bytes(engine, partitions)
+    }
 }
 
 pub(crate) fn full_below(max_bytes: u64) -> u64 {

@@ -155,6 +155,8 @@ pub struct AnswerWriter<'a> {
     pieces_at: usize,
     state: WriterState,
     ruled_out: u64,
+    answer_bytes_max: usize,
+    withheld_bytes: usize,
 }
 
 /// All state that changes while answers are written, so that the writer can undo answers.
@@ -209,6 +211,8 @@ impl<'a> AnswerWriter<'a> {
             pieces_at,
             state,
             ruled_out: 0,
+            answer_bytes_max: usize::MAX,
+            withheld_bytes: 0,
         }
     }
 
@@ -475,6 +479,19 @@ impl<'a> AnswerWriter<'a> {
         fits
     }
 
+    /// Makes a longer answer not fit, even into an empty frame, unless the frame's piece has room for it.
+    #[must_use]
+    pub fn withholding_above(mut self, answer_bytes_max: usize) -> Self {
+        self.answer_bytes_max = answer_bytes_max;
+        self
+    }
+
+    /// The length of the answer that was [withheld](Self::withholding_above); 0 if there was none.
+    #[must_use]
+    pub fn withheld_bytes(&self) -> usize {
+        self.withheld_bytes
+    }
+
     /// Number of refusals so far, without those for lack of memory.
     #[must_use]
     pub fn ruled_out(&self) -> u64 {
@@ -518,6 +535,10 @@ impl<'a> AnswerWriter<'a> {
         let filled = self.state.filled as usize;
         let full = filled + needed > self.frame_end || self.state.pieces == u16::MAX;
         if full && !self.is_empty() {
+            return false;
+        }
+        if answer_bytes > self.answer_bytes_max {
+            self.withheld_bytes = answer_bytes;
             return false;
         }
         self.close_piece();

@@ -9,7 +9,9 @@ use crate::wire::Reader;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The put needs more memory than the server, or a replica of its partition, may use.
-    #[error("the server's memory limit is reached")]
+    #[error(
+        "the server's memory limit is reached: delete records, or raise --max-memory; `batchkv-admin status` shows the sizes"
+    )]
     OutOfMemory,
     /// The group has a flag that this server does not know.
     #[error("the group has a flag that the server does not know")]
@@ -53,7 +55,9 @@ pub enum Refusal {
     #[error("the value is too long: allowed are up to {VALUE_BYTES_MAX} bytes")]
     ValueTooLong,
     /// The server's disk is full.
-    #[error("the server's disk is full")]
+    #[error(
+        "the server's disk is full: delete records, or enlarge the disk; `batchkv-admin status` shows the sizes"
+    )]
     DiskFull,
     /// The server cannot read the record from its disk. Or a write to that disk has failed, so the server can store nothing more.
     #[error(

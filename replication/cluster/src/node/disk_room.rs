@@ -19,6 +19,7 @@ use super::cluster_view::ClusterView;
 use crate::announcement::{DISK_IS_FULL, LOG_IS_FULL};
 use crate::incarnation;
 use crate::mutex::Mutex;
+use crate::state_machines::DiskAccess;
 
 /// The writes for which a disk, or a majority of disks, has room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +71,17 @@ impl DiskRoom {
         self.own.is_full().load(Relaxed)
     }
 
+    /// A cache with more live bytes than this should evict records, so that its disk does not fill.
+    #[must_use]
+    pub fn cache_bytes_max(&self) -> Option<u64> {
+        self.own.space().cache_bytes_max
+    }
+
+    /// While this server's disk is full: what is free, what is needed, and the cure.
+    pub(super) fn shortage(&self) -> Option<String> {
+        self.is_full().then(|| self.own.space().shortage())
+    }
+
     /// Whether the disk is full, and other servers serve all its partitions better.
     pub(super) fn steps_aside(&self) -> bool {
         self.steps_aside.load(Relaxed)
@@ -118,8 +130,9 @@ impl DiskRoom {
         self.others.lock().keys().copied().chain(own).collect()
     }
 
-    /// Decides anew for each partition that runs here. Returns those from which this server steps aside.
-    pub(super) fn update(&self, view: &ClusterView<'_>) -> Vec<u32> {
+    /// Decides anew for each partition that runs here. Returns those whose snapshots do not simply depend on the room.
+    /// This server steps aside from the partitions with [`DiskAccess::Denied`].
+    pub(super) fn update(&self, view: &ClusterView<'_>) -> Vec<(u32, DiskAccess)> {
         self.others.lock().retain(|id, _| view.is_alive(*id));
         let mut servers = self.others.lock().clone();
         let own = Writes::announced(self.features());
@@ -152,7 +165,10 @@ impl DiskRoom {
         let shrunk = if is_full { shrunk_group(view) } else { None };
         self.own
             .set_groups(dispensable.values().copied().collect(), shrunk);
-        dispensable.into_keys().collect()
+        let denied = dispensable.into_keys().map(|it| (it, DiskAccess::Denied));
+        let shrunk = shrunk.filter(|_| !self.own.is_log_full());
+        let unlimited = shrunk.map(|group| (incarnation::of_group(group).0, DiskAccess::Unlimited));
+        denied.chain(unlimited).collect()
     }
 
     fn set_partitions(&self, new: BTreeMap<u32, Writes>) {

@@ -1,6 +1,7 @@
 //! The event loop of a member: receives gossip, sends heartbeats, and executes the actions that `reconcile` computes.
 
 use super::announcer::Announcer;
+use super::catch_up::CatchUpMonitor;
 use super::cluster_view::ClusterView;
 use super::events::Events;
 use super::reconcile::{Action, DirectoryChange};
@@ -16,7 +17,7 @@ use crate::mutex::Mutex;
 use crate::ownership;
 use crate::placement::ServerState;
 use crate::service_report::ServiceReport;
-use crate::state_machines::ProposalContext;
+use crate::state_machines::{DiskAccess, ProposalContext};
 use batchkv_consensus::{ChangeError, GroupHandle, Role, StartError, StateMachine, Status};
 use batchkv_journal::notice;
 use batchkv_protocol::partition_map::Ownership;
@@ -47,6 +48,7 @@ pub(super) struct EventLoop<E: Exportable, P: ProposalContext> {
     last_reconciled: Duration,
     announcer: Announcer<E, P>,
     reporter: ServiceReporter<E, P>,
+    catch_up: CatchUpMonitor,
     /// The version of the directory whose servers were last published.
     published_version: u64,
     /// Groups that an action is already running for.
@@ -64,6 +66,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         Self {
             announcer: Announcer::new(Arc::clone(&shared)),
             reporter: ServiceReporter::new(Arc::clone(&shared)),
+            catch_up: CatchUpMonitor::default(),
             shared,
             last_reconciled: Duration::ZERO,
             published_version: 0,
@@ -212,9 +215,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let pause = now.saturating_sub(self.last_reconciled);
         self.last_reconciled = now;
         let local = shared.local_replicas();
-        shared.room.imports.settle(now);
-        shared.room.update(&directory, &local);
-        shared.expect_checkpoint(local.len());
+        shared.update_room(&directory, &local, now);
         self.announcer.set_clock(&directory, &local);
         let upgrade = self.announcer.upgrade(&directory);
         let directory_group = shared.directory_group().status();
@@ -252,7 +253,8 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             shared.is_ready.store(true, Ordering::Relaxed);
         }
         let events = self.events.since_last_look(&cluster_view);
-        let dispensable = shared.disks.update(&cluster_view);
+        let disk_access = shared.disks.update(&cluster_view);
+        self.reporter.own.stalled_copy = self.catch_up.update(&shared, &cluster_view, &disk_access);
         self.reporter.update(&cluster_view);
         drop(peers);
         for event in events {
@@ -270,9 +272,10 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             return self.end();
         }
         let upgrade = upgrade.filter(|_| directory_group.role == Role::Leader);
-        let handovers = dispensable
+        let handovers = disk_access
             .into_iter()
-            .filter_map(|it| leader_transfer::handover(&shared, it));
+            .filter(|(_, access)| *access == DiskAccess::Denied)
+            .filter_map(|(partition, _)| leader_transfer::handover(&shared, partition));
         for action in handovers.chain(upgrade.map(Action::Propose)).chain(actions) {
             self.begin(action, &directory, &local);
         }
@@ -490,17 +493,23 @@ async fn execute<E: Exportable, P: ProposalContext>(
     }
 }
 
-/// Reports a refused change. Failed changes are retried by later reconciliations, if they are still needed.
+/// Reports a change that is refused or takes too long. Failed changes are retried by later reconciliations, if they are still needed.
 fn report<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     changed: Result<(), ChangeError>,
 ) {
-    if let Err(ChangeError::NotAllowed(reason)) = changed {
-        notice!(
+    match changed {
+        Err(ChangeError::NotAllowed(reason)) => notice!(
             WARN,
             shared.notice,
             "a change of a group's members is not allowed: {reason}"
-        );
+        ),
+        Err(ChangeError::TimedOut) => notice!(
+            WARN,
+            shared.notice,
+            "a change of a group's members or leader has timed out, and is repeated; `batchkv-admin status` shows the replicas that lag"
+        ),
+        _ => {}
     }
 }
 

@@ -146,7 +146,7 @@ async fn start_with<E: Exportable, P: ProposalContext>(
         Arc::clone(&shared.slots),
         Arc::clone(&shared.workers),
     )
-    .copying_within(Arc::clone(&shared.room.imports))
+    .copying_within(Arc::clone(&shared.import_room))
     .reserving_in(shared.room.reservations.clone());
     let replica = machine.watch();
     let (consensus, config) = (&shared.consensus, system::config());

@@ -17,7 +17,7 @@
 //! | find and add other servers | `discovery`, `admission` |
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
-//! | admit puts | `room` |
+//! | admit puts and snapshots | `room`, `disk_room`, `catch_up` |
 //! | agree on time and features | `announcer`, `member_clocks`, `upgrade` |
 //! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts`, `questions` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
@@ -29,6 +29,7 @@ mod announcer;
 mod availability;
 mod backup;
 mod backup_snapshots;
+mod catch_up;
 mod cluster_view;
 mod consistency_check;
 mod copy_options;
@@ -81,11 +82,12 @@ pub use crate::gossip::LocalReplica;
 use self::shared::NodeShared;
 use crate::gossip::Load;
 use crate::ownership;
-use crate::state_machines::{PartitionSlots, ProposalContext};
+use crate::state_machines::{ContainerMemory, PartitionSlots, ProposalContext};
 use batchkv_consensus::ReadPoller;
 use batchkv_protocol::join::Intent;
 use batchkv_protocol::{JoinAnswer, JoinRequest, PartitionMap, ServerAddress};
 use batchkv_store::Exportable;
+use batchkv_store::memory_limit::FormerLimit;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::JoinHandle;
@@ -202,11 +204,24 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Sets the limit for records, and the limits for logs and snapshots that follow from it. Call it once.
     pub fn limit_memory(&self, max_bytes: u64) {
         self.shared.room.limit(max_bytes);
+        self.shared
+            .room
+            .keep_former_limit_if_needed(self.shared.slots.engine_partitions());
         // If consensus has ended, the server ends too.
         let _ended = self
             .shared
             .consensus
             .limit_logs(system::log_pool_bytes(max_bytes));
+    }
+
+    /// Lets that limit rise to the one of an earlier release, if the records need it. Call it before [`Self::limit_memory`].
+    pub fn allow_former_limit(&self, former: FormerLimit) {
+        let _already_set = self.shared.room.imports.former_limit.set(former);
+    }
+
+    /// Makes snapshots wait while they would take the server beyond its container. Only the first call counts.
+    pub fn limit_snapshots(&self, container: Box<dyn ContainerMemory>) {
+        let _already_set = self.shared.import_room.container.set(container);
     }
 
     /// The memory that puts may still take.

@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use batchkv_protocol::{Operation, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::Engine;
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
+use batchkv_store::{Engine, Exportable};
 
 use crate::announcement::{Announcement, HAS_DUPLICATES, MemoryRoom};
 use crate::directory::Directory;
@@ -73,6 +73,21 @@ pub struct Room<E> {
     /// The number of servers that may lead partitions.
     servers: AtomicU64,
     pub(super) reservations: Reservations,
+    /// The live bytes for which a cache's disk has room.
+    disk_bytes_max: AtomicU64,
+}
+
+impl<E: Exportable> Room<E> {
+    /// See [`ImportMemory::keep_former_limit_if_needed`].
+    pub(super) fn keep_former_limit_if_needed(&self, slots: u32) {
+        let Some(former) = self.imports.former_limit.get() else {
+            return;
+        };
+        let has_former = |other: &LimitedServer| other.max_bytes == former.max_bytes;
+        let is_announced = self.others.lock().values().any(has_former);
+        self.imports
+            .keep_former_limit_if_needed(&*self.engine, slots, is_announced);
+    }
 }
 
 impl<E: Engine> Room<E> {
@@ -89,20 +104,33 @@ impl<E: Engine> Room<E> {
             voters: (0..partitions).map(unlimited).collect(),
             servers: AtomicU64::new(1),
             reservations: Reservations::default(),
+            disk_bytes_max: AtomicU64::new(u64::MAX),
         }
     }
 
     /// Sets this server's limit. Only the first call counts.
     pub fn limit(&self, max_bytes: u64) {
-        let _already_set = self.imports.max_bytes.set(max_bytes);
+        let _already_set = self.imports.configured_bytes.set(max_bytes);
+    }
+
+    /// Lowers a cache's room to that of its disk, so that the leaders evict before the disk is full.
+    pub fn limit_by_disk(&self, live_bytes_max: Option<u64>) {
+        self.disk_bytes_max
+            .store(live_bytes_max.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// This server's limit and room; `None` without a limit.
     #[must_use]
     pub fn own(&self) -> Option<MemoryRoom> {
-        self.imports.max_bytes.get().map(|&max_bytes| MemoryRoom {
+        let max_bytes = self.imports.max_bytes()?;
+        let mut room_bytes = memory_limit::room_bytes(&*self.engine, max_bytes);
+        let disk_bytes_max = self.disk_bytes_max.load(Ordering::Relaxed);
+        if disk_bytes_max < max_bytes {
+            room_bytes = room_bytes.min(disk_bytes_max.saturating_sub(self.engine.live_bytes()));
+        }
+        Some(MemoryRoom {
             max_bytes,
-            room_bytes: memory_limit::room_bytes(&*self.engine, max_bytes),
+            room_bytes,
         })
     }
 
@@ -189,22 +217,24 @@ impl<E: Engine> Room<E> {
 
     /// The servers that are full, as far as this one knows. `me` is its id.
     pub(super) fn full_servers(&self, me: u64) -> Vec<u64> {
+        let servers = self.of_servers(me).into_iter();
+        let full = servers.filter(|(_, it)| memory_limit::is_full(it.room_bytes, it.max_bytes));
+        full.map(|(id, _)| id).collect()
+    }
+
+    /// The memory of each server with a limit, by its id. `me` is this server's.
+    #[must_use]
+    pub fn of_servers(&self, me: u64) -> BTreeMap<u64, MemoryRoom> {
         let own = self.own().filter(|_| !self.imports.has_duplicates());
-        let own = own.map(|own| (me, own.room_bytes, own.max_bytes));
         let others = self.others.lock();
-        let others = { others.iter() }.map(|(id, it)| {
-            (
-                *id,
-                self.room_of_other(it.ceiling, it.announced_bytes),
-                it.max_bytes,
-            )
+        let others = others.iter().map(|(id, other)| {
+            let memory = MemoryRoom {
+                max_bytes: other.max_bytes,
+                room_bytes: self.room_of_other(other.ceiling, other.announced_bytes),
+            };
+            (*id, memory)
         });
-        let full = others
-            .chain(own)
-            .filter(|(_, room, max)| memory_limit::is_full(*room, *max));
-        let mut full: Vec<u64> = full.map(|(id, ..)| id).collect();
-        full.sort_unstable();
-        full
+        others.chain(own.map(|own| (me, own))).collect()
     }
 
     pub(super) fn receive(&self, from: u64, announcement: Announcement) {
@@ -292,7 +322,7 @@ mod tests {
         room.voters[0]
             .announced_bytes
             .store(MAX_BYTES, Ordering::Relaxed);
-        drop(room.imports.begin(false));
+        drop(room.imports.begin(0, 0));
         let value = &vec![0; MAX_BYTES as usize / 2];
         let refusal = || {
             room.admit(
@@ -316,7 +346,7 @@ mod tests {
         let room = Room::new(Arc::clone(&engine), 1);
         room.limit(MAX_BYTES);
         room.receive(2, announcement(MAX_BYTES / 2));
-        let import = room.imports.begin(true);
+        let import = room.imports.begin(1, 1);
         engine
             .import(0, b"key", &vec![0; MAX_BYTES as usize])
             .unwrap();

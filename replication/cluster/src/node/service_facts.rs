@@ -22,6 +22,8 @@ const CONTACT_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct ServiceFacts {
     pub(super) view: watch::Sender<AvailabilityView>,
     pub(super) totals: Mutex<ClusterTotals>,
+    pub(super) full_disks: Mutex<Vec<String>>,
+    pub(super) stalled_copies: Mutex<Vec<String>>,
     pub(super) redis_addresses: OnceLock<RedisAddresses>,
     pub(super) has_failover_clients: AtomicBool,
     pub(super) evicted: AtomicU64,
@@ -59,6 +61,18 @@ impl ServiceFacts {
     #[must_use]
     pub fn totals(&self) -> ClusterTotals {
         *self.totals.lock()
+    }
+
+    /// A sentence for each live member whose disk is full: what is free, what is needed, and the cure.
+    #[must_use]
+    pub fn disk_shortages(&self) -> Vec<String> {
+        self.full_disks.lock().clone()
+    }
+
+    /// The same for each one that has no room for a snapshot.
+    #[must_use]
+    pub fn stalled_copies(&self) -> Vec<String> {
+        self.stalled_copies.lock().clone()
     }
 
     /// Tells the other members this one's Redis port. Only the first call counts.

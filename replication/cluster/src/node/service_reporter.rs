@@ -73,6 +73,21 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
         self.count_own_records(view);
         self.decide_availability(view);
         self.add_up(view);
+        self.collect_shortages(view);
+    }
+
+    fn collect_shortages(&mut self, view: &ClusterView<'_>) {
+        self.own.disk_shortage = self.shared.disks.shortage();
+        let live = self.reports.iter().filter(|(id, _)| view.is_alive(**id));
+        let reports: BTreeMap<_, _> = live.chain([(&view.me, &self.own)]).collect();
+        let sentences = |field: fn(&ServiceReport) -> &Option<String>| {
+            let sentence = |(id, report): (&&u64, &&ServiceReport)| {
+                Some(format!("server {id}: {}", field(report).as_ref()?))
+            };
+            reports.iter().filter_map(sentence).collect()
+        };
+        *self.shared.service.full_disks.lock() = sentences(|it| &it.disk_shortage);
+        *self.shared.service.stalled_copies.lock() = sentences(|it| &it.stalled_copy);
     }
 
     fn count_own_records(&mut self, view: &ClusterView<'_>) {

@@ -16,7 +16,7 @@ use crate::directory::Directory;
 use crate::gossip::{Load, LocalReplica};
 use crate::mutex::Mutex;
 use crate::state_machines::{
-    DirectoryMachine, DirectoryReceiver, PartitionSlots, ProposalContext, Workers,
+    DirectoryMachine, DirectoryReceiver, ImportRoom, PartitionSlots, ProposalContext, Workers,
 };
 use batchkv_consensus::{GroupHandle, Node as Consensus};
 use batchkv_protocol::ServerAddress;
@@ -70,6 +70,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) identity: Mutex<Identity>,
     pub(super) engine: Arc<E>,
     pub(super) room: Arc<Room<E>>,
+    pub(super) import_room: Arc<ImportRoom>,
     pub(super) service: Arc<ServiceFacts>,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) wall_clock: WallClock,
@@ -129,16 +130,28 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
         Arc::clone(&self.directory.borrow())
     }
 
-    /// Tells the journal the room for the next checkpoint of these `partitions`. Writes may double the one that is being copied.
-    pub(super) fn expect_checkpoint(&self, partitions: usize) {
-        let live_bytes = self.engine.live_bytes();
-        if self.room.imports.has_duplicates() {
-            // One partition already counts twice.
-            return self.disks.own.expect_checkpoint(live_bytes);
-        }
+    /// Brings the limits of memory and disk up to date with the `local` replicas.
+    pub(super) fn update_room(
+        &self,
+        directory: &Directory,
+        local: &BTreeMap<u32, LocalReplica>,
+        now: Duration,
+    ) {
+        self.room.imports.settle(now);
+        self.room
+            .keep_former_limit_if_needed(self.slots.engine_partitions());
+        self.room.update(directory, local);
+        self.expect_checkpoint(local.len());
+    }
+
+    /// Tells the journal the room for the next checkpoint, and for a snapshot of one of these `partitions`.
+    /// The latter also covers the writes that double a partition while a checkpoint copies it.
+    fn expect_checkpoint(&self, partitions: usize) {
+        let record_bytes = self.room.imports.record_bytes(&*self.engine);
+        self.disks.own.expect_checkpoint(record_bytes);
         self.disks
             .own
-            .expect_checkpoint(live_bytes + live_bytes / partitions.max(1) as u64);
+            .expect_snapshot(record_bytes / partitions.max(1) as u64);
     }
 
     /// This server's load.
@@ -195,8 +208,7 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
 
     /// The groups that run here.
     pub(super) fn local_replicas(&self) -> BTreeMap<u32, LocalReplica> {
-        let usage = self.engine.usage();
-        let share = usage.memory_bytes as f64 / usage.records.max(1) as f64;
+        let share = self.engine.live_bytes() as f64 / self.engine.usage().records.max(1) as f64;
         self.groups.local(|partition| {
             let records = self.engine.records(self.slots.of(partition));
             (records as f64 * share) as u64

@@ -15,7 +15,7 @@ use super::start_error::StartError;
 use super::{copy_options, directory_recovery, discovery, group_start, own_name, system};
 use crate::cluster_clock::ClusterClock;
 use crate::mutex::Mutex;
-use crate::state_machines::{DirectoryMachine, ProposalContext, Workers};
+use crate::state_machines::{DirectoryMachine, ImportRoom, ProposalContext, Workers};
 use batchkv_consensus::{DiskState, GroupHandle, Node as Consensus, RecoveredJournal};
 use batchkv_store::Exportable;
 use std::sync::atomic::AtomicBool;
@@ -61,6 +61,8 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         consensus.save_metadata(identity.encode().into()).await?;
     }
     let replicas = store.take_replicas();
+    let room = Arc::new(Room::new(Arc::clone(&store.engine), partitions));
+    let disk = settings.durability.is_some().then(|| disk_state.clone());
     let shared = Arc::new(NodeShared {
         id: identity.server,
         peer_address: settings.peer_address,
@@ -70,7 +72,8 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         directory,
         directory_receiver,
         identity: Mutex::new(identity),
-        room: Arc::new(Room::new(Arc::clone(&store.engine), partitions)),
+        import_room: Arc::new(ImportRoom::new(Arc::clone(&room.imports), disk)),
+        room,
         service: Arc::default(),
         clock: Arc::new(ClusterClock::new(has_updates)),
         wall_clock: system::WallClock::of(settings.machine),

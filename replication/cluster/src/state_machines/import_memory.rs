@@ -4,13 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use batchkv_store::Exportable;
+use batchkv_store::memory_limit::{self, FormerLimit};
+use batchkv_store::{Engine, Exportable};
 
 use crate::mutex::Mutex;
 
-/// The most bytes that a first deadline adds to a record in any engine, before its block is rounded up.
-const DEADLINE_BYTES: u64 = 48;
-/// That rounding adds at most one part in this many.
+/// A record that gets an expiry time may move to a longer block. That adds at most one part in this many.
 const ROUNDING_PART: u64 = 8;
 /// An import counts this long after its end, until a few announcements have come and gone.
 const SETTLE_TIME: Duration = Duration::from_millis(400);
@@ -19,7 +18,9 @@ const SETTLE_TIME: Duration = Duration::from_millis(400);
 #[derive(Debug, Default)]
 pub(crate) struct ImportMemory {
     /// Empty if the server's memory has no limit.
-    pub(crate) max_bytes: OnceLock<u64>,
+    pub(crate) configured_bytes: OnceLock<u64>,
+    pub(crate) former_limit: OnceLock<FormerLimit>,
+    keeps_former_limit: AtomicBool,
     /// Its lock guards the changes of the two flags.
     activity: Mutex<ImportActivity>,
     is_catching_up: AtomicBool,
@@ -29,21 +30,76 @@ pub(crate) struct ImportMemory {
 #[derive(Debug, Default)]
 struct ImportActivity {
     running: usize,
+    /// The records that the running imports will replace, and all records when the first of them began.
+    replaced_bytes: u64,
+    live_bytes_before: u64,
     idle_since: Option<Duration>,
 }
 
 /// Counts an import until it is dropped.
 #[derive(Debug)]
-pub(crate) struct RunningImport(Arc<ImportMemory>);
+pub(crate) struct RunningImport {
+    memory: Arc<ImportMemory>,
+    replaced_bytes: u64,
+}
 
 impl ImportMemory {
-    pub(crate) fn begin(self: &Arc<Self>, replaces_records: bool) -> RunningImport {
+    /// The limit that decides when the store is full.
+    pub(crate) fn max_bytes(&self) -> Option<u64> {
+        match self.former_limit.get() {
+            Some(former) if self.keeps_former_limit.load(SeqCst) => Some(former.max_bytes),
+            _ => self.configured_bytes.get().copied(),
+        }
+    }
+
+    /// Switches to the former limit for good, if only that limit can have admitted the records.
+    /// While `is_announced` by another member, it is enough that the records fill the configured limit.
+    pub(crate) fn keep_former_limit_if_needed(
+        &self,
+        engine: &impl Exportable,
+        slots: u32,
+        is_announced: bool,
+    ) {
+        let (Some(former), Some(max_bytes)) = (self.former_limit.get(), self.max_bytes()) else {
+            return;
+        };
+        if max_bytes == former.max_bytes {
+            return;
+        }
+        let is_full = || {
+            let room_bytes = memory_limit::room_bytes(engine, max_bytes);
+            !self.has_duplicates() && memory_limit::is_full(room_bytes, max_bytes)
+        };
+        let is_needed = is_announced && is_full()
+            || FormerLimit::is_needed(engine, slots, self.record_bytes(engine), max_bytes);
+        if is_needed && !self.keeps_former_limit.swap(true, SeqCst) {
+            tracing::warn!("{}", former.warning);
+        }
+    }
+
+    /// The live bytes without second copies: the more of those after the running imports have ended well, and have failed.
+    pub(crate) fn record_bytes(&self, engine: &impl Engine) -> u64 {
+        let activity = self.activity.lock();
+        let live_bytes = engine.live_bytes();
+        let installed_bytes = live_bytes.saturating_sub(activity.replaced_bytes);
+        installed_bytes.max(activity.live_bytes_before.min(live_bytes))
+    }
+
+    /// Counts an import that will replace `replaced_bytes` of the `live_bytes`.
+    pub(crate) fn begin(self: &Arc<Self>, replaced_bytes: u64, live_bytes: u64) -> RunningImport {
         let mut activity = self.activity.lock();
+        if activity.running == 0 {
+            activity.live_bytes_before = live_bytes;
+        }
         activity.running += 1;
+        activity.replaced_bytes += replaced_bytes;
         activity.idle_since = None;
         self.is_catching_up.store(true, SeqCst);
-        self.has_duplicates.fetch_or(replaces_records, SeqCst);
-        RunningImport(Arc::clone(self))
+        self.has_duplicates.fetch_or(replaced_bytes > 0, SeqCst);
+        RunningImport {
+            memory: Arc::clone(self),
+            replaced_bytes,
+        }
     }
 
     /// Whether the server has lately gained records that the other servers had before.
@@ -53,7 +109,11 @@ impl ImportMemory {
 
     /// Whether an import is running.
     pub(crate) fn is_receiving(&self) -> bool {
-        self.activity.lock().running > 0
+        self.running() > 0
+    }
+
+    pub(crate) fn running(&self) -> usize {
+        self.activity.lock().running
     }
 
     /// Whether it has lately held a partition twice.
@@ -77,18 +137,13 @@ impl ImportMemory {
         engine: &impl Exportable,
         slots: u32,
     ) -> Result<(), String> {
-        let Some(&max_bytes) = self
-            .max_bytes
-            .get()
-            .filter(|max| engine.live_bytes() > **max)
-        else {
+        self.keep_former_limit_if_needed(engine, slots, false);
+        let Some(max_bytes) = self.max_bytes().filter(|max| engine.live_bytes() > *max) else {
             return Ok(());
         };
-        let with_deadlines =
-            (0..slots).filter(|slot| engine.earliest_deadline(*slot).get().is_some());
-        let records: u64 = with_deadlines.map(|slot| engine.records(slot)).sum();
-        let allowed_bytes = max_bytes + max_bytes / ROUNDING_PART + records * DEADLINE_BYTES;
-        if records > 0 && engine.live_bytes() <= allowed_bytes {
+        let expiry_bytes = memory_limit::expiry_bytes(engine, slots);
+        let rounding_bytes = u64::from(expiry_bytes > 0) * max_bytes / ROUNDING_PART;
+        if self.record_bytes(engine) <= max_bytes + rounding_bytes + expiry_bytes {
             return Ok(());
         }
         Err(format!(
@@ -100,6 +155,8 @@ impl ImportMemory {
 
 impl Drop for RunningImport {
     fn drop(&mut self) {
-        self.0.activity.lock().running -= 1;
+        let mut activity = self.memory.activity.lock();
+        activity.running -= 1;
+        activity.replaced_bytes -= self.replaced_bytes;
     }
 }

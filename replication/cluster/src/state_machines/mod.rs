@@ -5,10 +5,12 @@
 
 mod directory;
 mod import_memory;
+mod import_room;
 mod inline_apply;
 mod partition;
 mod partition_slots;
 mod proposal_context;
+mod snapshot_admission;
 mod worker_state;
 #[cfg_attr(feature = "simulation", path = "workers_simulation.rs")]
 mod workers;
@@ -18,7 +20,10 @@ pub use self::directory::{
     DirectoryImport, DirectoryMachine, DirectoryReceiver, DirectorySnapshot,
 };
 pub(crate) use self::import_memory::ImportMemory;
+pub use self::import_room::ContainerMemory;
+pub(crate) use self::import_room::ImportRoom;
 pub use self::partition::{PartitionImport, PartitionMachine, PartitionSnapshot, PartitionView};
 pub use self::partition_slots::PartitionSlots;
 pub use self::proposal_context::{AppliedPosition, ProposalContext};
+pub(crate) use self::snapshot_admission::{DiskAccess, PartitionFacts};
 pub use self::workers::Workers;

@@ -1,9 +1,11 @@
 //! A partition's replica as a state machine of its Raft group.
 
-use super::import_memory::{ImportMemory, RunningImport};
+use super::import_memory::RunningImport;
+use super::import_room::{ImportProgress, ImportRoom};
 use super::inline_apply::are_quick;
 use super::partition_slots::PartitionSlots;
 use super::proposal_context::{AppliedPosition, ProposalContext};
+use super::snapshot_admission::Resource;
 use super::workers::Workers;
 use crate::limits::snapshot_bytes_max;
 use crate::mutex::Mutex;
@@ -40,7 +42,7 @@ struct ReplicaMember<E> {
     /// Number of imports in progress.
     imports: AtomicUsize,
     /// Empty for a replica that belongs to no server.
-    memory: OnceLock<Arc<ImportMemory>>,
+    room: OnceLock<Arc<ImportRoom>>,
     /// Index of the newest entry whose effects the records may show. It is raised before the entry is applied.
     newest: AtomicU64,
     /// The partition's time. It is raised after the records have changed, and before a proposal is answered.
@@ -79,7 +81,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 replica: Mutex::new(replica),
                 import: AtomicU64::new(0),
                 imports: AtomicUsize::new(0),
-                memory: OnceLock::new(),
+                room: OnceLock::new(),
                 newest: AtomicU64::new(newest),
                 time: AtomicU64::new(time),
             }),
@@ -88,11 +90,10 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
         }
     }
 
-    /// Makes a first copy of the partition fail if the server's records would exceed its limit. A copy that replaces records
-    /// may exceed it for a while: otherwise a full replica that lags could never learn of deletes.
+    /// Makes a snapshot of the partition wait or fail if the server has no room for it.
     #[must_use]
-    pub(crate) fn copying_within(self, memory: Arc<ImportMemory>) -> Self {
-        let _set_once = self.member.memory.set(memory);
+    pub(crate) fn copying_within(self, room: Arc<ImportRoom>) -> Self {
+        let _set_once = self.member.room.set(room);
         self
     }
 
@@ -204,6 +205,13 @@ impl<E: Exportable> ReplicaMember<E> {
         self.engine.records(self.slots.of(self.partition)) > 0
     }
 
+    /// The partition's share of the live bytes, by its number of records.
+    fn record_bytes(&self) -> u64 {
+        let records = self.engine.records(self.slots.of(self.partition));
+        let share = records as f64 / self.engine.usage().records.max(1) as f64;
+        (share * self.engine.live_bytes() as f64).ceil() as u64
+    }
+
     /// Runs `work` on the replica, on the partition's worker.
     async fn work<T: Send + 'static>(
         self: &Arc<Self>,
@@ -260,16 +268,22 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
         PartitionSnapshot::new(&self.member, id)
     }
 
+    fn admits_import(&mut self) -> bool {
+        let member = &self.member;
+        let room = member.room.get();
+        room.is_none_or(|room| room.admits(member.partition, &*member.engine))
+    }
+
     fn import(&mut self) -> PartitionImport<E> {
+        let member = &self.member;
+        let room = member.room.get();
+        let live_bytes = member.engine.live_bytes();
         PartitionImport {
             member: Arc::clone(&self.member),
             number: self.member.import.fetch_add(1, Ordering::Relaxed) + 1,
             import: None,
-            running: self
-                .member
-                .memory
-                .get()
-                .map(|it| it.begin(self.member.has_records())),
+            running: room.map(|it| it.memory.begin(member.record_bytes(), live_bytes)),
+            progress: room.map(|it| it.begin(member.partition, &*member.engine)),
             _importing: ImportCounter::begin(&self.member),
         }
     }
@@ -371,11 +385,7 @@ impl<E: Exportable> SnapshotStream for PartitionSnapshot<E> {
             return None;
         }
         let id = self.id;
-        let max_bytes = self
-            .member
-            .memory
-            .get()
-            .and_then(|memory| memory.max_bytes.get().copied());
+        let max_bytes = self.member.room.get().and_then(|it| it.memory.max_bytes());
         let next = move |replica: &mut Replica<E>| {
             if let Some(max_bytes) = max_bytes {
                 replica.limit_snapshot(id, snapshot_bytes_max(max_bytes));
@@ -418,6 +428,7 @@ pub struct PartitionImport<E: Exportable> {
     import: Option<replica::ReplicaImport<E>>,
     /// Kept until the replaced records, or the aborted copy, are deleted.
     running: Option<RunningImport>,
+    progress: Option<ImportProgress>,
     _importing: ImportCounter<E>,
 }
 
@@ -439,12 +450,20 @@ impl<E> Drop for ImportCounter<E> {
 }
 
 impl<E: Exportable> SnapshotImport for PartitionImport<E> {
+    fn check_room(&mut self, bytes: usize) -> Result<(), String> {
+        let (Some(room), Some(progress)) = (self.member.room.get(), &mut self.progress) else {
+            return Ok(());
+        };
+        room.check_chunk(progress, bytes as u64, &*self.member.engine)
+    }
+
     async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
         if chunk.is_empty() {
             return Err("the sender aborted the snapshot".to_owned());
         }
         let (member, number, import) = (Arc::clone(&self.member), self.number, self.import.take());
-        let work = move || take(&member, number, import, &chunk);
+        let progress = self.progress;
+        let work = move || take(&member, number, import, progress, &chunk);
         let taken = self.member.workers.run(self.member.partition, work).await;
         self.import = Some(taken.ok_or("the partition's worker has ended")??);
         Ok(())
@@ -475,6 +494,7 @@ fn take<E: Exportable>(
     member: &ReplicaMember<E>,
     number: u64,
     import: Option<replica::ReplicaImport<E>>,
+    progress: Option<ImportProgress>,
     chunk: &[u8],
 ) -> Result<replica::ReplicaImport<E>, String> {
     if member.import.load(Ordering::Relaxed) != number {
@@ -486,11 +506,13 @@ fn take<E: Exportable>(
     };
     let mut import = import.unwrap_or_else(begin);
     let mut taken = import.take(chunk).map_err(|error| error.to_string());
-    if let Some(memory) = member.memory.get()
+    let slots = member.slots.engine_partitions();
+    if let (Some(room), Some(progress)) = (member.room.get(), progress)
         && !member.has_records()
+        && let Err(reason) = room.memory.check_first_copy(&*member.engine, slots)
     {
-        taken =
-            taken.and(memory.check_first_copy(&*member.engine, member.slots.engine_partitions()));
+        room.fail(progress, Resource::RecordLimit, &*member.engine);
+        taken = Err(reason);
     }
     match taken {
         Ok(()) => Ok(import),

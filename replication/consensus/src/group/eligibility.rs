@@ -48,11 +48,16 @@ pub(super) async fn restore(member: &GroupRpcHandler, query: &PeerQuery) {
     }
     tokio::time::sleep(query.lease).await;
     let began = monotonic_clock::now();
+    let mut is_reported = false;
     while member.recovers.get() {
-        if query
-            .has_recovered(member, monotonic_clock::now() - began)
-            .await
-        {
+        let waited = monotonic_clock::now() - began;
+        if waited > 2 * DEAD_AFTER && !std::mem::replace(&mut is_reported, true) {
+            tracing::warn!(
+                "after a power loss this server still lacks entries of a partition, and waits for a leader that has them: start the \
+                 other servers"
+            );
+        }
+        if query.has_recovered(member, waited).await {
             member.recovers.set(false);
             member.log.recovered();
         } else {

@@ -127,16 +127,6 @@ impl GroupRpcHandler {
                     .map(Reply::Transferred)
                     .map_err(|_| RefusedRequest::Failed)
             }
-            Request::Begin(_) | Request::Chunk { .. }
-                if self
-                    .log
-                    .journal()
-                    .is_some_and(GroupJournal::refuses_snapshots) =>
-            {
-                self.receiver.abort();
-                self.turns.end(self.group);
-                Err(RefusedRequest::NoTransfer)
-            }
             Request::Begin(begin) => self.begin(from, *begin).await,
             Request::Chunk {
                 transfer,
@@ -146,7 +136,11 @@ impl GroupRpcHandler {
             } => {
                 self.turns.renew(self.group, monotonic_clock::now());
                 let taken = self.receiver.chunk(from, transfer, number, crc, bytes);
-                Ok(taken.await)
+                let reply = taken.await;
+                if matches!(reply, Reply::Refused(RefusedRequest::Failed)) {
+                    self.turns.end(self.group);
+                }
+                Ok(reply)
             }
             Request::End {
                 vote,
@@ -252,6 +246,10 @@ impl GroupRpcHandler {
             .with_state_machine(|adapter| Box::pin(ready(adapter.import())))
             .await
             .map_err(|_| RefusedRequest::Failed)?;
+        let Some(import) = import else {
+            self.turns.end(self.group);
+            return Err(RefusedRequest::NoTransfer);
+        };
         let import = SnapshotReceiver::begin(import, self.log.journal());
         Ok(self.receiver.begin(from, begin, import))
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use batchkv_journal::DiskSpace;
 #[cfg(feature = "simulation")]
 use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use tokio::time::Instant;
@@ -17,9 +18,19 @@ pub struct DiskState {
     pub(super) is_full: Arc<AtomicBool>,
     pub(super) is_log_full: AtomicBool,
     pub(super) checkpoint_bytes: AtomicU64,
+    pub(super) snapshot_bytes: AtomicU64,
+    measurement: Mutex<Measurement>,
     full_since: Mutex<Option<Instant>>,
     cancellations: AtomicU64,
     groups: Mutex<GroupNeeds>,
+}
+
+#[derive(Debug, Default)]
+struct Measurement {
+    space: DiskSpace,
+    /// Whether the owner has requested a checkpoint since then, and whether an earlier request was still open then.
+    has_new_request: bool,
+    has_open_request: bool,
 }
 
 #[derive(Debug, Default)]
@@ -48,6 +59,52 @@ impl DiskState {
             return;
         }
         self.checkpoint_bytes.store(bytes, Relaxed);
+    }
+
+    /// Sets the room that the log leaves for one group's snapshot, beside that of the checkpoint.
+    pub fn expect_snapshot(&self, bytes: u64) {
+        #[cfg(feature = "simulation")]
+        if budget_mutant::is(BudgetMutant::NoRoomForCheckpoint) {
+            return;
+        }
+        self.snapshot_bytes.store(bytes, Relaxed);
+    }
+
+    /// The result of the last measurement. A node without a disk has unlimited space.
+    #[must_use]
+    pub fn space(&self) -> DiskSpace {
+        self.measurement().space
+    }
+
+    /// Asks for a checkpoint, which frees the room of the present log.
+    pub fn request_checkpoint(&self) {
+        self.measurement().has_new_request = true;
+    }
+
+    /// Whether [`space`](Self::space) does not show the effect of that checkpoint yet.
+    #[must_use]
+    pub fn awaits_checkpoint(&self) -> bool {
+        let measurement = self.measurement();
+        measurement.has_new_request || measurement.has_open_request
+    }
+
+    pub(super) fn take_checkpoint_request(&self) -> bool {
+        let mut measurement = self.measurement();
+        let is_new = std::mem::take(&mut measurement.has_new_request);
+        measurement.has_open_request |= is_new;
+        is_new
+    }
+
+    pub(super) fn publish(&self, space: DiskSpace, has_open_request: bool) {
+        let mut measurement = self.measurement();
+        measurement.space = space;
+        measurement.has_open_request = has_open_request;
+    }
+
+    fn measurement(&self) -> MutexGuard<'_, Measurement> {
+        self.measurement
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Names the groups that can commit without this node, and one whose leader has far fewer records than this node.

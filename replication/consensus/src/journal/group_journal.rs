@@ -80,19 +80,12 @@ impl GroupJournal {
         // A backlog may have puts that only the others had room for. New entries may take the whole margin, because deletes follow
         // them. Only a leader of an earlier release keeps sending puts.
         let lacks_room = if are_committed {
-            budget.is_overdrawn()
+            budget.space().snapshot_room_bytes() == 0
         } else {
             budget.has_spent_margin()
         };
         let is_harmful = state.is_dispensable(self.group) || lacks_room;
         is_harmful && !state.gains_room_from(self.group)
-    }
-
-    pub(crate) fn refuses_snapshots(&self) -> bool {
-        let state = &self.writer.state;
-        // Chunks cannot wait for room: a checkpoint that would make it may be waiting for their end.
-        let lacks_room = state.is_full.load(Ordering::Relaxed) || self.writer.budget.lacks_room();
-        lacks_room && !self.is_synced && !state.gains_room_from(self.group)
     }
 
     /// Whether a new snapshot must wait for a checkpoint. On a full disk, the checkpoint may need that snapshot first.
@@ -199,6 +192,7 @@ impl SnapshotReceiver {
 
     /// Takes the next chunk; see [`SnapshotImport::take`](crate::SnapshotImport::take).
     pub(crate) async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
+        self.import.check_room(chunk.len())?;
         // The record is appended before the first await, because another snapshot may begin meanwhile.
         let record = Record::Chunk(chunk.clone());
         let bytes = chunk.len();

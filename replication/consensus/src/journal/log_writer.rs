@@ -32,7 +32,7 @@ const CHUNKS_AHEAD: u64 = 16;
 const WAITING_PART: u64 = 32;
 
 const NOTICES: DiskNotices = DiskNotices {
-    full: "there is no room on the disk for another segment of the log beside a checkpoint: enlarge the disk, or delete records",
+    full: "there is no room on the disk for another segment of the log beside a checkpoint",
     failed: "this server no longer votes and acknowledges no writes",
 };
 
@@ -300,7 +300,15 @@ impl LogCommitter {
     /// Measures the disk, prepares the next segment, and publishes the state.
     fn maintain(&mut self, now: std::time::Instant) {
         let checkpoint_bytes = self.state.checkpoint_bytes.load(Ordering::Relaxed);
+        self.budget
+            .expect_snapshot(self.state.snapshot_bytes.load(Ordering::Relaxed));
+        if self.state.take_checkpoint_request() {
+            self.budget.request_checkpoint();
+        }
         self.budget.measure(&self.disk, &self.log, checkpoint_bytes);
+        let space = self.budget.space();
+        self.state.publish(space, self.budget.has_request());
+        self.schedule.set_space(space);
         if self.budget.is_due() {
             self.log.signals.progress();
         }

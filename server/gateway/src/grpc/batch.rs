@@ -89,8 +89,8 @@ struct Results {
     /// Bytes of all values that were read.
     value_bytes: usize,
     value_bytes_max: usize,
-    /// The reason for the first failure.
-    error: String,
+    /// The first failure.
+    error: Option<Fault>,
 }
 
 impl Results {
@@ -145,17 +145,16 @@ impl Results {
             code: fault.grpc_code() as i32,
             ..OperationResult::default()
         });
-        if self.error.is_empty() {
-            self.error = fault.to_string();
-        }
+        self.error.get_or_insert_with(|| fault.clone());
     }
 
     fn into_response(mut self, store: &Store) -> BatchResponse {
         if self.value_bytes > 0 {
             store.first_step.store(self.next_step(), Ordering::Relaxed);
         }
-        if !self.error.is_empty() {
-            self.response.set_error(self.error);
+        if let Some(error) = self.error {
+            let error = error.with_figures(&*store.backend);
+            self.response.set_error(error.to_string());
         }
         self.response
     }

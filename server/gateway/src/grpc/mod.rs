@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
 
-use crate::memory::RequestBody;
+use crate::request_body::{MESSAGE_BYTES_MAX, RequestBody};
 use crate::store::Store;
 use generated::raw_kv_server::RawKvServer;
 use records::Records;
@@ -35,8 +35,6 @@ mod generated {
     pub(super) const DESCRIPTION: &[u8] = include_bytes!("../generated/batchkv.v1.bin");
 }
 
-/// Longest message of a request. Other servers and clients have the same limit.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// Time between two looks at the server's health.
 const HEALTH_PERIOD: Duration = Duration::from_millis(100);
 /// Services of other stores that share some of our methods.

@@ -18,8 +18,8 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 
 use crate::fault::{Fault, FaultKind};
-use crate::memory::RequestBody;
 use crate::operations;
+use crate::request_body::RequestBody;
 use crate::store::Store;
 use conditions::Conditions;
 use query::Query;

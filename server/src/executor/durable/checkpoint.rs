@@ -106,7 +106,12 @@ impl<E: Exportable> Checkpointer<E> {
             files.map_or(0, |files| files.garbage_bytes(self.store.disk.free_bytes()));
         log.budget.expect_garbage(garbage_bytes);
         let needed_bytes = files.map_or_else(|| engine.live_bytes(), DiskEngine::scratch_bytes);
+        log.budget
+            .expect_compaction(files.is_some_and(DiskEngine::is_compacting));
         log.budget.measure(&self.store.disk, log, needed_bytes);
+        if let Some(evictor) = self.store.shared.eviction.evictor.get() {
+            evictor.limit_by_disk(log.budget.space().cache_bytes_max);
+        }
         let is_due = log.budget.is_due() || files.is_some_and(DiskEngine::is_due);
         let may_begin = self.saving.is_none() && log.fault().is_none() && !log.is_closed();
         let is_pausing = Instant::now() < self.from && log.budget.keeps_failing();

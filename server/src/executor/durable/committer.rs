@@ -78,6 +78,7 @@ impl<E: Exportable> Committer<E> {
         let has_room = self.checkpointer.is_saved() || !self.is_behind();
         let (log, now) = (&self.store.shared.log, Instant::now());
         self.schedule.set_exhausted(log.budget.is_exhausted());
+        self.schedule.set_space(log.budget.space());
         self.schedule.maintain(log, &self.store.disk, has_room, now);
     }
 }

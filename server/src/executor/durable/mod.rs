@@ -225,6 +225,22 @@ where
         memory_limit::room_bytes(&*self.shared.engine, max_bytes)
     }
 
+    fn max_memory_bytes(&self) -> Option<u64> {
+        self.shared.max_memory_bytes
+    }
+
+    fn shortage(&self, refusal: Refusal) -> Option<String> {
+        match refusal {
+            Refusal::OutOfMemory => {
+                let max_bytes = self.shared.max_memory_bytes?;
+                let room_bytes = self.room_bytes(max_bytes);
+                Some(memory_limit::shortage(room_bytes, max_bytes))
+            }
+            Refusal::DiskFull => Some(self.shared.log.budget.space().shortage()),
+            _ => None,
+        }
+    }
+
     #[inline]
     fn commit_wait(&self) -> Option<&dyn CommitWait> {
         Some(&self.shared.log)

@@ -88,6 +88,7 @@ impl<E: Exportable> ReplicatedShared<E> {
             let Some(shared) = shared.upgrade() else {
                 return;
             };
+            shared.limit_by_disk();
             let waiting_bytes = shared.eviction.waiting_bytes.swap(0, Relaxed);
             if let Err(error) = shared
                 .evict(partitions, waiting_bytes, &mut last_rooms)
@@ -96,6 +97,14 @@ impl<E: Exportable> ReplicatedShared<E> {
                 error.log("eviction");
             }
         }
+    }
+
+    /// A cache that has records to evict announces no more room than its disk has.
+    fn limit_by_disk(&self) {
+        let evictor = self.eviction.evictor.get();
+        let has_candidates = evictor.is_some_and(|it| it.reserve_bytes_max(&*self.engine) > 0);
+        let live_bytes_max = self.disks.cache_bytes_max().filter(|_| has_candidates);
+        self.room.limit_by_disk(live_bytes_max);
     }
 
     /// The partitions that this server leads, and that should give up records now.

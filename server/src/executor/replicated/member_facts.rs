@@ -1,7 +1,8 @@
-//! Answers the Redis port's questions about the cluster.
+//! Answers the questions of the Redis port and of `status` about the cluster.
 
+use batchkv_cluster::announcement::MemoryRoom;
 use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
-use batchkv_store::{Exportable, Keyspace};
+use batchkv_store::{Exportable, Keyspace, memory_limit};
 use tokio::sync::watch;
 
 use super::ReplicatedShared;
@@ -17,6 +18,19 @@ impl<E: Exportable> ReplicatedShared<E> {
         }
         (self.generation() == replicas.generation).then_some(keyspace)
     }
+
+    /// Describes the memory of the member with the least room.
+    pub(super) fn least_memory(&self) -> Option<String> {
+        let servers = self.room.of_servers(self.id).into_iter();
+        servers
+            .min_by_key(|(_, memory)| memory.room_bytes)
+            .map(memory_shortage)
+    }
+}
+
+fn memory_shortage((id, memory): (u64, MemoryRoom)) -> String {
+    let shortage = memory_limit::shortage(memory.room_bytes, memory.max_bytes);
+    format!("server {id}: {shortage}")
 }
 
 impl<E: Exportable> MemberApi for ReplicatedShared<E> {
@@ -47,6 +61,17 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
 
     fn acknowledging_followers(&self) -> u64 {
         self.service.totals().acknowledging_followers
+    }
+
+    fn shortages(&self) -> Vec<String> {
+        let servers = self.room.of_servers(self.id).into_iter();
+        let full = servers.filter(|(_, it)| memory_limit::is_full(it.room_bytes, it.max_bytes));
+        let disks = self.service.disk_shortages();
+        full.map(memory_shortage).chain(disks).collect()
+    }
+
+    fn stalled_copies(&self) -> Vec<String> {
+        self.service.stalled_copies()
     }
 
     fn ask_members(&self, question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {

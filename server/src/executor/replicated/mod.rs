@@ -16,6 +16,7 @@
 mod admin_handler;
 mod any_replica_reads;
 pub(crate) mod connection_order;
+mod container_memory;
 mod eviction;
 mod expiry;
 mod host_load;
@@ -89,6 +90,8 @@ struct ReplicatedShared<E: Exportable> {
     groups: Arc<LocalGroups<E, ProposedGroup<E>>>,
     map: Arc<SharedMap>,
     server_index: u32,
+    /// This server's id in the cluster.
+    id: u64,
     room: Arc<Room<E>>,
     service: Arc<ServiceFacts>,
     clock: Arc<ClusterClock>,
@@ -149,6 +152,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             groups: Arc::clone(member.groups()),
             map,
             server_index,
+            id: member.id(),
             room: Arc::clone(member.room()),
             service: Arc::clone(member.service()),
             clock: Arc::clone(member.clock()),
@@ -299,6 +303,18 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
     }
 
     /// A member ends when its disk fails.
+    fn max_memory_bytes(&self) -> Option<u64> {
+        self.shared.room.own().map(|own| own.max_bytes)
+    }
+
+    fn shortage(&self, refusal: Refusal) -> Option<String> {
+        match refusal {
+            Refusal::OutOfMemory => self.shared.least_memory(),
+            Refusal::DiskFull => self.shared.service.disk_shortages().into_iter().next(),
+            _ => None,
+        }
+    }
+
     fn disk_refusal(&self) -> Option<Refusal> {
         self.shared.disks.is_full().then_some(Refusal::DiskFull)
     }

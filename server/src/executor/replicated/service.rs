@@ -16,9 +16,10 @@ use batchkv_telemetry::{Container, machine};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::container_memory::OwnContainer;
 use super::host_load::HostLoad;
 use super::{Member, ReplicatedExecutor};
-use crate::config::Config;
+use crate::config::ExtendedConfig;
 use crate::executor::shared_map::SharedMap;
 use crate::handle::{Handle, Observer};
 use crate::net::listeners::Listeners;
@@ -84,7 +85,7 @@ pub enum MemberError {
 /// If the server does not become a member, or loses its membership. Returns `None` instead of the counters if
 /// `shutdown` was ready before it became a member.
 pub async fn run_member(
-    config: Config,
+    config: impl Into<ExtendedConfig>,
     membership: Membership,
     listeners: impl Into<Listeners>,
     started: impl FnOnce(Handle),
@@ -119,6 +120,7 @@ async fn join_and_serve<E: Exportable>(
 ) -> Result<Option<Snapshot>, MemberError> {
     let Startup {
         mut config,
+        former_limit,
         mut listeners,
         started,
         mut shutdown,
@@ -129,6 +131,10 @@ async fn join_and_serve<E: Exportable>(
         member = become_member(&membership, &listeners, config.threads, engine) => Arc::new(member?),
         () = &mut shutdown => return Ok(None),
     };
+    member.limit_snapshots(Box::new(OwnContainer(Container::here())));
+    if let Some(former_limit) = former_limit {
+        member.allow_former_limit(former_limit);
+    }
     check_expected(&membership, &member.status());
     (config.server_index, config.map) = member.first_map()?;
     config.addresses = member.servers();

@@ -12,9 +12,11 @@ use tokio::net::TcpStream;
 
 use crate::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::dyn_executor::DynExecutor;
+use crate::executor::answer_limit::AnswerLimit;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{Progress, Session, WindowBuffer};
+use crate::net::budget::turns::SHORT_BYTES_MAX;
 use crate::net::connection::ThreadContext;
 use crate::net::connection_limit::TooManyConnections;
 
@@ -56,6 +58,15 @@ pub(crate) trait Protocol<X: DynExecutor + ?Sized>: Sized {
         out: &mut Self::Output,
         bytes: usize,
     ) -> Progress;
+
+    /// The length that the incomplete request in `input` has announced so far; 0 if it must not wait for a turn.
+    fn request_bytes(&self, input: &Self::Input) -> usize;
+
+    /// Bounds each answer of the next call of [`advance`](Self::advance).
+    fn limit_answers(&mut self, bytes_max: usize);
+
+    /// The length of the answer for which that call has returned [`Progress::More`]; 0 if it has withheld none.
+    fn withheld_bytes(&self) -> usize;
 
     /// Operations that were served so far.
     fn counters(&self) -> Counters;
@@ -167,6 +178,30 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
         bytes: usize,
     ) -> Progress {
         executor.advance_native(self, scratch, input, out, bytes)
+    }
+
+    /// A member forwards requests that already have a turn, and a peer without a hello may send only little.
+    fn request_bytes(&self, input: &ReceiveBuffer) -> usize {
+        let takes_turns = self.is_greeted() && !self.is_member_or_operator();
+        input
+            .first_frame_bytes()
+            .filter(|_| takes_turns)
+            .unwrap_or(0)
+    }
+
+    /// Others may wait for the memory of pending groups while they hold a turn. So a session with many of them does not wait for one.
+    fn limit_answers(&mut self, bytes_max: usize) {
+        let may_wait =
+            || self.pending_bytes() <= SHORT_BYTES_MAX as u64 && !self.is_member_or_operator();
+        self.answer_limit = if bytes_max < usize::MAX && may_wait() {
+            AnswerLimit::new(bytes_max)
+        } else {
+            AnswerLimit::NONE
+        };
+    }
+
+    fn withheld_bytes(&self) -> usize {
+        self.answer_limit.withheld_bytes
     }
 
     fn counters(&self) -> Counters {

@@ -17,6 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::protocol::Protocol;
+use super::turn_taking::stall_limit;
 use super::{Connection, ConnectionEnd};
 use crate::dyn_executor::DynExecutor;
 use crate::net::budget::Budget;
@@ -110,9 +111,15 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
 
     async fn read_until_writable(&mut self) -> Result<(), ConnectionEnd> {
         let time_limit = self.context.time_limit;
+        let has_long_output = self.has_long_output();
         while let Some(chunk) = self.ahead.unfilled(&self.context.budget) {
             let read = read_unless_writable(&mut self.stream, &mut chunk.bytes[chunk.end..]);
-            match timeout(time_limit, read).await {
+            let read = tokio::select! {
+                biased;
+                read = timeout(time_limit, read) => read,
+                () = stall_limit(&self.context.budget, has_long_output) => return Err(ConnectionEnd::Stalled),
+            };
+            match read {
                 Ok(Some(count)) => chunk.end += count,
                 Ok(None) => return Ok(()),
                 Err(_) => return Err(ConnectionEnd::WriteTimeout),

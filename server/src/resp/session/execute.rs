@@ -15,6 +15,7 @@ use crate::resp::database::Database;
 use crate::resp::key_job::{self, Caller, KeyJob, Outcome};
 use crate::resp::key_queues::ROUND_KEYS;
 use crate::resp::keyspace::{self, Search};
+use crate::resp::memory_usage;
 use crate::resp::operation_maker::Action;
 use crate::resp::replies::{Error, Replies};
 use crate::resp::reply_tag::Format;
@@ -55,6 +56,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             | Job::FlushAll
             | Job::Scan
             | Job::Keys
+            | Job::Memory
             | Job::Hello
             | Job::Auth
             | Job::Subscribe(_)
@@ -193,6 +195,11 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                     Arc::clone(&self.server),
                 );
                 self.start(async move { search.scan(&server.cursors, cursor, count).await });
+            }
+            Job::Memory => {
+                let key = database.stored(memory_usage::key(arguments)?);
+                let is_resp3 = self.client.is_resp3;
+                self.start(memory_usage::reply(self.store(), key, is_resp3));
             }
             Job::Info => self.info(executor, arguments),
             Job::Wait => self.wait(arguments, replies)?,

@@ -8,7 +8,7 @@ use batchkv_protocol::record::Record;
 use lsm_tree::AbstractTree;
 
 use super::mark::{MARK_KEY, Mark};
-use super::{KEY_BYTES_MAX, Lsm, NO_SNAPSHOT, flushed, garbage, system, tree_key};
+use super::{KEY_BYTES_MAX, Lsm, NO_SNAPSHOT, compaction, flushed, system, tree_key};
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{DiskEngine, Engine};
 
@@ -75,7 +75,11 @@ impl DiskEngine for Lsm {
     }
 
     fn scratch_bytes(&self) -> u64 {
-        self.unflushed_bytes.load(Relaxed) + garbage::scratch_bytes(&self.tree)
+        self.unflushed_bytes.load(Relaxed) + compaction::output_bytes_max(&self.tree)
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.compactor.is_running()
     }
 
     fn garbage_bytes(&self, free_bytes: u64) -> u64 {

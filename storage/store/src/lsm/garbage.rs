@@ -9,14 +9,10 @@ use lsm_tree::{AbstractTree, AnyTree};
 use super::compaction::FILE_BYTES;
 use super::{NO_SNAPSHOT, system};
 
-/// The room that is kept for the output of one compaction. No more garbage counts, so a disk with more room sees no rewrite.
-const SCRATCH_BYTES_MAX: u64 = 512 << 20;
+/// No more garbage counts, so a disk with more room sees no rewrite.
+const GARBAGE_BYTES_MAX: u64 = 512 << 20;
 /// The live records may take this many times their share of the entries: tombstones count as entries, and lengths differ.
 const ESTIMATE_FACTOR: u64 = 3;
-
-pub(super) fn scratch_bytes(tree: &AnyTree) -> u64 {
-    tree.disk_space().min(SCRATCH_BYTES_MAX)
-}
 
 /// The bytes that were flushed since the last rewrite. All of them may have replaced records.
 pub(super) struct Garbage(AtomicU64);
@@ -48,7 +44,7 @@ impl Garbage {
         }
         written_bytes
             .clamp(all_bytes - live_bytes, all_bytes)
-            .min(SCRATCH_BYTES_MAX)
+            .min(GARBAGE_BYTES_MAX)
     }
 
     pub(super) fn collect(&self, tree: &AnyTree) -> io::Result<()> {

@@ -263,6 +263,13 @@ impl Joiner {
                 let stopped = |_| StartError::Directory("its group has stopped".to_owned());
                 return Ok(decided.map_err(stopped)?.partitions().len());
             }
+            notice!(
+                WARN,
+                self.notice,
+                "this server has joined as server {id}, but still waits for the cluster's directory: check that the others run, and \
+                 reach {}",
+                self.arrival.peer_address
+            );
             if self.new_cluster.is_none() {
                 let round = self.ask_seeds(Intent::Join).await;
                 self.joined.confirm(round, &self.arrival.peer_address)?;

@@ -63,7 +63,10 @@ async fn accept(mut listener: Listener, candidate: Arc<Mutex<Candidate>>, access
                     let answering = answer(stream, Arc::clone(&candidate), access.clone());
                     connections.spawn(timeout(REQUEST_TIMEOUT, answering));
                 }
-                Err(_) => sleep(ACCEPT_PAUSE).await,
+                Err(error) => {
+                    tracing::warn!("a connection could not be accepted: {error}");
+                    sleep(ACCEPT_PAUSE).await;
+                }
             },
             Some(_ended) = connections.join_next() => {}
         }

@@ -47,6 +47,8 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 /// The first and the longest delay before a node that could not be reached is dialled again.
 const REDIAL_TIME_MIN: Duration = Duration::from_millis(20);
 const REDIAL_TIME_MAX: Duration = Duration::from_millis(300);
+/// So many failed attempts in a row take at least 10 s, which is longer than most restarts.
+const FAILURES_UNREPORTED: u32 = 40;
 /// Most connections without a completed handshake.
 const HANDSHAKES_MAX: usize = 64;
 /// Limit for the unsent bytes in a socket's send buffer, which a heartbeat cannot overtake. The kernel sizes the rest of the buffer:
@@ -252,6 +254,12 @@ impl PeerConnections {
     fn unreachable(&self, peer: &Peer, address: &str, reason: String, is_strange: bool) {
         let failures = peer.failures.get();
         peer.failures.set(failures.saturating_add(1));
+        if failures == FAILURES_UNREPORTED {
+            tracing::warn!(
+                "server {} cannot be reached at {address}: {reason}; this server keeps trying",
+                peer.id
+            );
+        }
         let delay = backoff(REDIAL_TIME_MIN, REDIAL_TIME_MAX, failures);
         peer.down_until.set(Some(Instant::now() + delay));
         if peer.newest.borrow().is_none() {
@@ -357,7 +365,10 @@ async fn accept(hub: Rc<PeerConnections>, listener: tokio::net::TcpListener) {
                 hub.report(None, address.to_string(), "too many handshakes".to_owned());
             }
             // The process has probably no free file descriptor. Other connections may end during the pause.
-            Err(_) => sleep(Duration::from_millis(50)).await,
+            Err(error) => {
+                tracing::warn!("a connection of another server could not be accepted: {error}");
+                sleep(Duration::from_millis(50)).await;
+            }
         }
     }
 }

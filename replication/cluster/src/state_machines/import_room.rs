@@ -1,0 +1,186 @@
+//! The memory and the disk that a server has for the snapshots that it receives.
+//!
+//! [`SnapshotAdmission`] decides when a snapshot begins. This module measures the resources for it, and ends a snapshot that runs out.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use batchkv_consensus::DiskState;
+#[cfg(feature = "simulation")]
+use batchkv_simulation::budget_mutant::{self, BudgetMutant};
+use batchkv_store::Exportable;
+
+use super::import_memory::ImportMemory;
+use super::snapshot_admission::{
+    Admission, Capacities, Capacity, DiskAccess, DiskActivity, FailedSnapshot, PartitionFacts,
+    Resource, SnapshotAdmission,
+};
+use crate::mutex::Mutex;
+
+/// The memory of a server's container. A limit may change while the server runs.
+pub trait ContainerMemory: std::fmt::Debug + Send + Sync {
+    /// The most memory that the server may use, if there is a limit.
+    fn limit_bytes(&self) -> Option<u64>;
+
+    /// The memory that the server uses, plus a margin for its other work.
+    fn used_bytes(&self) -> u64;
+}
+
+/// Shared by all replicas of a server.
+#[derive(Debug)]
+pub(crate) struct ImportRoom {
+    pub(crate) memory: Arc<ImportMemory>,
+    pub(crate) container: OnceLock<Box<dyn ContainerMemory>>,
+    /// `None` without a data directory.
+    disk: Option<Arc<DiskState>>,
+    admission: Mutex<SnapshotAdmission>,
+}
+
+/// One snapshot's use of the room.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ImportProgress {
+    partition: u32,
+    facts: PartitionFacts,
+    live_bytes_before: u64,
+    chunk_bytes: u64,
+}
+
+impl ImportRoom {
+    pub(crate) fn new(memory: Arc<ImportMemory>, disk: Option<Arc<DiskState>>) -> Self {
+        Self {
+            memory,
+            container: OnceLock::new(),
+            disk,
+            admission: Mutex::default(),
+        }
+    }
+
+    /// See [`SnapshotAdmission::update`].
+    pub(crate) fn update(
+        &self,
+        partitions: BTreeMap<u32, PartitionFacts>,
+        is_behind: impl Fn(u32) -> bool,
+    ) {
+        self.admission.lock().update(partitions, is_behind);
+    }
+
+    /// See [`SnapshotAdmission::shortage`]. `None` also while a checkpoint may still make room.
+    pub(crate) fn shortage(&self, engine: &impl Exportable) -> Option<String> {
+        let admission = self.admission.lock();
+        if !admission.has_failures() || self.awaits_checkpoint() {
+            return None;
+        }
+        admission.shortage(&self.capacities(engine))
+    }
+
+    /// Whether a partition's snapshot may begin now.
+    pub(super) fn admits(&self, partition: u32, engine: &impl Exportable) -> bool {
+        let activity = DiskActivity {
+            awaits_checkpoint: self.awaits_checkpoint(),
+            running_snapshots: self.memory.running() as u64,
+        };
+        let capacities = self.capacities(engine);
+        let admission = self
+            .admission
+            .lock()
+            .decide(partition, &capacities, activity);
+        if admission == Admission::Checkpoint {
+            self.request_checkpoint();
+        }
+        admission == Admission::Begin
+    }
+
+    pub(super) fn begin(&self, partition: u32, engine: &impl Exportable) -> ImportProgress {
+        ImportProgress {
+            partition,
+            facts: self.admission.lock().facts(partition),
+            live_bytes_before: engine.live_bytes(),
+            chunk_bytes: 0,
+        }
+    }
+
+    /// Counts a chunk of `bytes`, unless the disk or the container has no room for it.
+    pub(super) fn check_chunk(
+        &self,
+        progress: &mut ImportProgress,
+        bytes: u64,
+        engine: &impl Exportable,
+    ) -> Result<(), String> {
+        progress.chunk_bytes += bytes;
+        if let Some(disk) = &self.disk {
+            disk.expect_checkpoint(self.memory.record_bytes(engine));
+        }
+        let capacities = self.capacities(engine);
+        let disk_access = self.admission.lock().facts(progress.partition).disk_access;
+        if capacities.disk.free_bytes() < bytes && disk_access != DiskAccess::Unlimited {
+            self.fail(*progress, Resource::Disk, engine);
+            return Err("the disk has no room for it beside the next checkpoint".to_owned());
+        }
+        if capacities.container.free_bytes() < bytes {
+            self.fail(*progress, Resource::Container, engine);
+            return Err("the container has no memory left for it".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Records that a snapshot has run out of a resource.
+    pub(super) fn fail(
+        &self,
+        progress: ImportProgress,
+        resource: Resource,
+        engine: &impl Exportable,
+    ) {
+        let imported_bytes = engine
+            .live_bytes()
+            .saturating_sub(progress.live_bytes_before);
+        let failure = FailedSnapshot {
+            resource,
+            facts: progress.facts,
+            received_bytes: progress.chunk_bytes.max(imported_bytes),
+        };
+        // A restart would otherwise read the chunks into memory again.
+        self.request_checkpoint();
+        #[cfg(feature = "simulation")]
+        if budget_mutant::is(BudgetMutant::SnapshotRepeats) {
+            return;
+        }
+        self.admission.lock().fail(progress.partition, failure);
+    }
+
+    fn request_checkpoint(&self) {
+        if let Some(disk) = &self.disk {
+            disk.request_checkpoint();
+        }
+    }
+
+    fn awaits_checkpoint(&self) -> bool {
+        self.disk.as_ref().is_some_and(|it| it.awaits_checkpoint())
+    }
+
+    fn capacities(&self, engine: &impl Exportable) -> Capacities {
+        let disk = self.disk.as_ref().map(|disk| {
+            let space = disk.space();
+            // A quota may stop the log although the file system has room.
+            let unusable_bytes = u64::from(disk.is_log_full()) * space.free_bytes;
+            Capacity {
+                size_bytes: space.free_bytes,
+                taken_bytes: space.snapshots_leave_bytes.max(unusable_bytes),
+            }
+        });
+        let container = self.container.get().and_then(|container| {
+            Some(Capacity {
+                size_bytes: container.limit_bytes()?,
+                taken_bytes: container.used_bytes(),
+            })
+        });
+        let record_limit = self.memory.max_bytes().map(|size_bytes| Capacity {
+            size_bytes,
+            taken_bytes: self.memory.record_bytes(engine),
+        });
+        Capacities {
+            disk: disk.unwrap_or(Capacity::UNLIMITED),
+            container: container.unwrap_or(Capacity::UNLIMITED),
+            record_limit: record_limit.unwrap_or(Capacity::UNLIMITED),
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! Decides whether a member begins to receive a snapshot. It remembers the snapshots that did not fit, so that none is copied in vain.
+//!
+//! 1. A snapshot that clearly fits begins at once. Its size is the leader's estimate.
+//! 2. A snapshot that may not fit on the disk waits for a checkpoint, which frees the log. Then it is tried, whatever the estimate says.
+//! 3. After a snapshot has run out of a resource, snapshots wait until their estimate fits into that resource.
+//! 4. No snapshot is tried whose estimate exceeds the container, because the kernel would kill the server.
+
+use std::collections::BTreeMap;
+
+const MIB: u64 = 1 << 20;
+/// An estimate may be wrong by one part in this many.
+const ERROR_PART: u64 = 8;
+
+/// The things that a snapshot can run out of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Disk,
+    Container,
+    /// `--max-memory`. It bounds only a partition's first copy, because a full replica that lags must be able to learn of deletes.
+    RecordLimit,
+}
+
+/// One resource at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Capacity {
+    /// The figure that an operator sees and can raise: the disk's free bytes, or the memory limit.
+    pub(crate) size_bytes: u64,
+    /// The part of it that snapshots cannot use. It may exceed the size.
+    pub(crate) taken_bytes: u64,
+}
+
+impl Capacity {
+    pub(crate) const UNLIMITED: Self = Self {
+        size_bytes: u64::MAX,
+        taken_bytes: 0,
+    };
+
+    pub(crate) fn free_bytes(self) -> u64 {
+        self.size_bytes.saturating_sub(self.taken_bytes)
+    }
+}
+
+/// All resources at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Capacities {
+    pub(crate) disk: Capacity,
+    pub(crate) container: Capacity,
+    pub(crate) record_limit: Capacity,
+}
+
+/// What a partition's snapshot may do with the disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum DiskAccess {
+    #[default]
+    WithinRoom,
+    /// The disk is full, and the partition does not need this member.
+    Denied,
+    /// The disk is full, and the snapshot would make room.
+    Unlimited,
+}
+
+/// A partition as the event loop has last seen it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct PartitionFacts {
+    /// The size of its records at the leader and here.
+    pub(crate) leader_bytes: u64,
+    pub(crate) own_bytes: u64,
+    /// The index of the leader's last entry.
+    pub(crate) leader_last: u64,
+    pub(crate) disk_access: DiskAccess,
+}
+
+/// A snapshot that has run out of a resource.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FailedSnapshot {
+    pub(crate) resource: Resource,
+    /// The facts when it began.
+    pub(crate) facts: PartitionFacts,
+    pub(crate) received_bytes: u64,
+}
+
+/// The result of [`SnapshotAdmission::decide`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Begin,
+    Wait,
+    /// Request a checkpoint, and wait.
+    Checkpoint,
+}
+
+/// The state of a member's disk beside its capacity.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DiskActivity {
+    pub(crate) awaits_checkpoint: bool,
+    pub(crate) running_snapshots: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotAdmission {
+    /// The partitions that run here.
+    partitions: BTreeMap<u32, PartitionFacts>,
+    failures: BTreeMap<u32, FailedSnapshot>,
+    /// Whether a checkpoint was requested after the last snapshot's bytes.
+    has_requested_checkpoint: bool,
+}
+
+impl Capacities {
+    pub(crate) fn of(&self, resource: Resource) -> Capacity {
+        match resource {
+            Resource::Disk => self.disk,
+            Resource::Container => self.container,
+            Resource::RecordLimit => self.record_limit,
+        }
+    }
+}
+
+impl PartitionFacts {
+    /// The bytes of a resource that the partition's snapshot takes.
+    fn needed_bytes(&self, resource: Resource) -> u64 {
+        let growth_bytes = self.leader_bytes.saturating_sub(self.own_bytes);
+        match resource {
+            Resource::Disk if self.disk_access == DiskAccess::Unlimited => 0,
+            // New records need room in the log and in two checkpoints.
+            Resource::Disk => self.leader_bytes + 2 * growth_bytes,
+            Resource::RecordLimit if self.own_bytes > 0 => 0,
+            Resource::Container | Resource::RecordLimit => self.leader_bytes,
+        }
+    }
+}
+
+impl SnapshotAdmission {
+    /// Replaces the facts. `is_behind` tells whether a partition's replica may still need a snapshot.
+    pub(crate) fn update(
+        &mut self,
+        partitions: BTreeMap<u32, PartitionFacts>,
+        is_behind: impl Fn(u32) -> bool,
+    ) {
+        self.partitions = partitions;
+        self.failures.retain(|partition, _| is_behind(*partition));
+    }
+
+    pub(crate) fn facts(&self, partition: u32) -> PartitionFacts {
+        self.partitions.get(&partition).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn has_failures(&self) -> bool {
+        !self.failures.is_empty()
+    }
+
+    /// Records a failure. The caller requests a checkpoint, which removes the received chunks from the log.
+    pub(crate) fn fail(&mut self, partition: u32, failure: FailedSnapshot) {
+        self.failures.insert(partition, failure);
+        self.has_requested_checkpoint = true;
+    }
+
+    pub(crate) fn decide(
+        &mut self,
+        partition: u32,
+        capacities: &Capacities,
+        disk: DiskActivity,
+    ) -> Admission {
+        let facts = self.facts(partition);
+        let fits = |resource, snapshots| {
+            snapshots * facts.needed_bytes(resource) <= capacities.of(resource).free_bytes()
+        };
+        let has_run_out = |resource| self.failures.values().any(|it| it.resource == resource);
+        let lacking = [Resource::Container, Resource::RecordLimit, Resource::Disk]
+            .into_iter()
+            .find(|it| (*it == Resource::Container || has_run_out(*it)) && !fits(*it, 1));
+        if let Some(resource) = lacking {
+            self.failures.entry(partition).or_insert(FailedSnapshot {
+                resource,
+                facts,
+                received_bytes: 0,
+            });
+        }
+        let is_stalled = self.lack(partition, capacities).is_some();
+        let is_denied = facts.disk_access == DiskAccess::Denied;
+        let clearly_fits = fits(Resource::Disk, 1 + disk.running_snapshots) && !is_denied;
+        if !clearly_fits && !std::mem::replace(&mut self.has_requested_checkpoint, true) {
+            return Admission::Checkpoint;
+        }
+        let may_get_room = disk.awaits_checkpoint || disk.running_snapshots > 0;
+        if is_stalled || is_denied || !clearly_fits && may_get_room {
+            return Admission::Wait;
+        }
+        self.failures.remove(&partition);
+        self.has_requested_checkpoint = false;
+        Admission::Begin
+    }
+
+    /// The resource for which a partition waits, and the bytes of it that its snapshot needs.
+    fn lack(&self, partition: u32, capacities: &Capacities) -> Option<(Resource, u64)> {
+        let failure = self.failures.get(&partition)?;
+        let mut facts = self.facts(partition);
+        let earlier_bytes = failure.facts.leader_bytes;
+        let has_shrunk = facts.leader_bytes < earlier_bytes - earlier_bytes / ERROR_PART;
+        if has_shrunk {
+            return None;
+        }
+        // Writes during a copy add to its bytes. Without writes, these bytes correct an estimate that was too low.
+        if facts.leader_last == failure.facts.leader_last {
+            let least_bytes = failure.received_bytes + failure.received_bytes / ERROR_PART;
+            facts.leader_bytes = facts.leader_bytes.max(least_bytes);
+        }
+        let needs = [failure.resource, Resource::Container].map(|it| (it, facts.needed_bytes(it)));
+        needs
+            .into_iter()
+            .find(|(resource, bytes)| *bytes > capacities.of(*resource).free_bytes())
+    }
+
+    /// Describes the waiting snapshot that needs the most: the resource, what is free, what is needed, and the cure.
+    pub(crate) fn shortage(&self, capacities: &Capacities) -> Option<String> {
+        let lacks = self.failures.keys();
+        let lacks = lacks.filter_map(|it| Some((*it, self.lack(*it, capacities)?)));
+        let (partition, (resource, needed_bytes)) = lacks.max_by_key(|(_, (_, bytes))| *bytes)?;
+        let capacity = capacities.of(resource);
+        let size_mib = capacity.size_bytes / MIB;
+        let free_mib = capacity.free_bytes() / MIB;
+        let needed_mib = needed_bytes.div_ceil(MIB);
+        let wanted_bytes = capacity.taken_bytes + needed_bytes + needed_bytes / (ERROR_PART - 1);
+        let wanted_mib = wanted_bytes.div_ceil(MIB);
+        let lack = match resource {
+            Resource::Disk => format!(
+                "the disk has {size_mib} MiB free, and needs {wanted_mib} MiB for it and the next checkpoint: enlarge the disk, or \
+                 delete records"
+            ),
+            Resource::Container => format!(
+                "it needs {needed_mib} MiB of memory, and the container has {free_mib} of {size_mib} MiB free: raise the container's \
+                 memory limit to {wanted_mib} MiB, or restart this server with an empty data directory"
+            ),
+            Resource::RecordLimit => format!(
+                "it needs {needed_mib} MiB of memory, and --max-memory leaves {free_mib} of {size_mib} MiB free: raise --max-memory \
+                 to {wanted_mib} MiB, add servers, or delete records"
+            ),
+        };
+        Some(format!(
+            "partition {partition} waits for room for its snapshot; {lack}"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Admission::{Begin, Checkpoint, Wait};
+    use super::*;
+
+    fn partition(leader_mib: u64, leader_last: u64) -> PartitionFacts {
+        PartitionFacts {
+            leader_bytes: leader_mib * MIB,
+            own_bytes: 100 * MIB,
+            leader_last,
+            disk_access: DiskAccess::WithinRoom,
+        }
+    }
+
+    fn member_with(facts: PartitionFacts) -> SnapshotAdmission {
+        let mut admission = SnapshotAdmission::default();
+        admission.update([(0, facts), (1, facts)].into(), |_| true);
+        admission
+    }
+
+    fn free(disk_mib: u64, container_mib: u64) -> Capacities {
+        let capacity = |mib: u64| Capacity {
+            size_bytes: (mib + 200) * MIB,
+            taken_bytes: 200 * MIB,
+        };
+        Capacities {
+            disk: capacity(disk_mib),
+            container: capacity(container_mib),
+            record_limit: Capacity::UNLIMITED,
+        }
+    }
+
+    fn decide(admission: &mut SnapshotAdmission, partition: u32, disk_mib: u64) -> Admission {
+        admission.decide(partition, &free(disk_mib, 1000), DiskActivity::default())
+    }
+
+    fn fail(admission: &mut SnapshotAdmission, received_mib: u64) {
+        let failure = FailedSnapshot {
+            resource: Resource::Disk,
+            facts: admission.facts(0),
+            received_bytes: received_mib * MIB,
+        };
+        admission.fail(0, failure);
+    }
+
+    #[test]
+    fn a_snapshot_that_may_not_fit_is_tried_after_a_checkpoint() {
+        let admission = &mut member_with(partition(100, 7));
+        assert_eq!(decide(admission, 0, 100), Begin);
+        assert_eq!(decide(admission, 1, 99), Checkpoint);
+        let checkpointing = DiskActivity {
+            awaits_checkpoint: true,
+            running_snapshots: 0,
+        };
+        assert_eq!(admission.decide(1, &free(99, 1000), checkpointing), Wait);
+        assert_eq!(admission.shortage(&free(99, 1000)), None);
+        assert_eq!(decide(admission, 1, 99), Begin);
+    }
+
+    #[test]
+    fn after_a_failure_all_snapshots_wait_until_the_disk_has_room() {
+        let admission = &mut member_with(partition(100, 7));
+        fail(admission, 60);
+        assert_eq!([0, 1].map(|it| decide(admission, it, 60)), [Wait; 2]);
+        let shortage = admission.shortage(&free(60, 1000)).unwrap();
+        assert!(
+            shortage.contains("the disk has 260 MiB free, and needs 315 MiB"),
+            "{shortage}"
+        );
+        assert_eq!(decide(admission, 0, 115), Begin);
+    }
+
+    #[test]
+    fn an_idle_partition_that_exceeds_its_estimate_is_not_copied_again() {
+        let admission = &mut member_with(partition(100, 7));
+        fail(admission, 120);
+        assert_eq!(decide(admission, 0, 120), Wait);
+        admission.update([(0, partition(100, 8))].into(), |_| true);
+        assert_eq!(decide(admission, 0, 120), Begin);
+    }
+
+    #[test]
+    fn a_partition_that_has_shrunk_is_tried_again() {
+        let admission = &mut member_with(partition(100, 7));
+        fail(admission, 60);
+        admission.update([(0, partition(80, 8))].into(), |_| true);
+        assert_eq!(decide(admission, 0, 60), Begin);
+    }
+
+    #[test]
+    fn a_second_copy_that_exceeds_the_container_is_never_tried() {
+        let admission = &mut member_with(partition(100, 7));
+        let idle = DiskActivity::default();
+        assert_eq!(admission.decide(0, &free(1000, 99), idle), Wait);
+        let shortage = admission.shortage(&free(1000, 99)).unwrap();
+        assert!(shortage.contains("memory limit to 315 MiB"), "{shortage}");
+        assert_eq!(admission.decide(0, &free(1000, 100), idle), Begin);
+    }
+}

@@ -1,0 +1,31 @@
+//! The bound on the length of a connection's next answer, while the server has little memory for connections.
+
+/// A longer answer is withheld: its operation is not executed, and is tried again when the connection has the memory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct AnswerLimit {
+    pub(crate) bytes_max: usize,
+    /// The length of the withheld answer; 0 if there is none.
+    pub(crate) withheld_bytes: usize,
+}
+
+impl AnswerLimit {
+    pub(crate) const NONE: Self = Self::new(usize::MAX);
+
+    pub(crate) const fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            withheld_bytes: 0,
+        }
+    }
+
+    /// Whether an answer of `bytes` may be produced. Otherwise it counts as withheld.
+    #[cfg(feature = "dispatch")]
+    #[inline(always)]
+    pub(crate) fn allows(&mut self, bytes: usize) -> bool {
+        if bytes > self.bytes_max {
+            self.withheld_bytes = bytes;
+            return false;
+        }
+        true
+    }
+}

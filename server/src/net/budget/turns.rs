@@ -1,0 +1,274 @@
+//! Long requests and answers take turns in the connections' [budget](crate::budget), so that none of them exceeds it.
+//!
+//! 1. A connection reserves the memory of a long request before it reads the request, and that of a long answer before it is produced.
+//!    Short ones never wait.
+//! 2. Turns are granted in order while the budget has room. A queue that has no turn outstanding always gets one, so all make progress.
+//! 3. Values of medium length have their own queue and more of the budget. So peers that stall on the longest ones do not delay them.
+//! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
+use tokio::time::sleep;
+
+use crate::net::budget::{Budget, Charge};
+
+/// A request or an answer up to this length needs no turn.
+pub(crate) const SHORT_BYTES_MAX: usize = 20 << 10;
+const MEDIUM_BYTES_MAX: usize = 256 << 10;
+/// A request takes this many times its length: in its buffer, and in the copies that are logged or forwarded.
+const REQUEST_COPIES: usize = 3;
+/// A client on a busy machine, or one that has lost packets, goes on well within this time.
+pub(crate) const STALL_TIME_MAX: Duration = Duration::from_secs(5);
+/// The first connection of a queue looks for room this often. So freeing memory never has to wake anybody.
+const ROOM_POLL_TIME: Duration = Duration::from_millis(1);
+const WAITERS_POLL_TIME: Duration = Duration::from_millis(100);
+
+const _: () = assert!(REQUEST_FRAME_BYTES < SHORT_BYTES_MAX);
+
+/// The two queues of a budget.
+#[derive(Debug)]
+pub(crate) struct TurnQueues {
+    medium: TurnQueue,
+    long: TurnQueue,
+}
+
+#[derive(Debug)]
+struct TurnQueue {
+    /// Turns are granted while the budget has at most this many bytes in use.
+    bytes_max: u64,
+    /// Its holder is the first in the queue.
+    order: tokio::sync::Mutex<()>,
+    waiting: AtomicUsize,
+    outstanding: AtomicUsize,
+}
+
+/// Memory that is reserved until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    charge: Charge,
+    is_long: bool,
+}
+
+/// Counts a connection as waiting until this is dropped.
+struct Waiter<'a>(&'a TurnQueue);
+
+impl TurnQueues {
+    pub(crate) fn new(budget_bytes: u64) -> Self {
+        let queue = |eighths| TurnQueue {
+            bytes_max: budget_bytes / 8 * eighths,
+            order: tokio::sync::Mutex::default(),
+            waiting: AtomicUsize::new(0),
+            outstanding: AtomicUsize::new(0),
+        };
+        Self {
+            medium: queue(5),
+            long: queue(4),
+        }
+    }
+
+    fn get(&self, is_long: bool) -> &TurnQueue {
+        if is_long { &self.long } else { &self.medium }
+    }
+}
+
+impl Budget {
+    /// The longest answer that a connection may produce now, with this turn or without one. The caller charges it at once.
+    #[inline]
+    pub(crate) fn answer_bytes_max(&self, turn: Option<&Turn>) -> usize {
+        let long = &self.turns.long;
+        let has_room = self.used_bytes() + FRAME_BYTES_MAX as u64 <= long.bytes_max;
+        if has_room && long.waiting.load(Relaxed) == 0 {
+            return usize::MAX;
+        }
+        Turn::answer_bytes_max(turn)
+    }
+
+    /// Waits for the turn of a request of `bytes`. The caller holds no other turn.
+    pub(crate) async fn request_turn(self: &Arc<Self>, bytes: usize) -> Turn {
+        self.turn(REQUEST_COPIES * bytes, bytes > MEDIUM_BYTES_MAX)
+            .await
+    }
+
+    /// Waits for the turn of an answer of `bytes`. A caller that `has_turn` waits in the long queue, whose holders never wait again.
+    pub(crate) async fn answer_turn(self: &Arc<Self>, bytes: usize, has_turn: bool) -> Turn {
+        self.turn(bytes, bytes > MEDIUM_BYTES_MAX || has_turn).await
+    }
+
+    async fn turn(self: &Arc<Self>, bytes: usize, is_long: bool) -> Turn {
+        let queue = self.turns.get(is_long);
+        let may_begin = || {
+            let fits = self.used_bytes() + bytes as u64 <= queue.bytes_max;
+            fits || queue.outstanding.load(Relaxed) == 0
+        };
+        let mut _first = None;
+        if queue.waiting.load(Relaxed) > 0 || !may_begin() {
+            let _waiter = Waiter::new(queue);
+            _first = Some(queue.order.lock().await);
+            while !may_begin() {
+                sleep(ROOM_POLL_TIME).await;
+            }
+        }
+        queue.outstanding.fetch_add(1, Relaxed);
+        let mut turn = Turn {
+            charge: self.charge(),
+            is_long,
+        };
+        turn.resize(bytes);
+        turn
+    }
+
+    /// Ready when a peer that has been silent since the call must give its memory to others.
+    pub(crate) async fn stall_limit(&self) {
+        sleep(STALL_TIME_MAX).await;
+        let has_waiters = |queue: &TurnQueue| queue.waiting.load(Relaxed) > 0;
+        while !has_waiters(&self.turns.long) && !has_waiters(&self.turns.medium) {
+            sleep(WAITERS_POLL_TIME).await;
+        }
+    }
+}
+
+impl Turn {
+    /// The longest answer that needs no further turn.
+    pub(crate) fn answer_bytes_max(turn: Option<&Self>) -> usize {
+        match turn {
+            Some(turn) if turn.is_long => usize::MAX,
+            Some(turn) => turn.bytes().max(SHORT_BYTES_MAX),
+            None => SHORT_BYTES_MAX,
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.charge.bytes()
+    }
+
+    /// Changes the reserved memory. A turn may exceed the budget.
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        self.charge.set(bytes);
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let queue = self.charge.budget.turns.get(self.is_long);
+        queue.outstanding.fetch_sub(1, Relaxed);
+    }
+}
+
+impl<'a> Waiter<'a> {
+    fn new(queue: &'a TurnQueue) -> Self {
+        queue.waiting.fetch_add(1, Relaxed);
+        Self(queue)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The turn of one request of HTTP or gRPC, which the gateway and the dispatcher both use.
+#[cfg(feature = "dispatch")]
+#[derive(Debug)]
+pub struct SharedTurn {
+    budget: Arc<Budget>,
+    turn: std::sync::Mutex<Option<Turn>>,
+}
+
+#[cfg(feature = "dispatch")]
+#[cfg_attr(not(feature = "gateway"), allow(dead_code))]
+impl SharedTurn {
+    pub(crate) fn new(budget: Arc<Budget>) -> Self {
+        Self {
+            budget,
+            turn: None.into(),
+        }
+    }
+
+    pub(crate) fn get(&self) -> std::sync::MutexGuard<'_, Option<Turn>> {
+        self.turn
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    pub(crate) async fn wait_for_request(&self, bytes: usize) {
+        let turn = self.budget.request_turn(bytes).await;
+        *self.get() = Some(turn);
+    }
+
+    pub(crate) async fn wait_for_answer(&self, bytes: usize) {
+        let has_turn = self.get().is_some();
+        let turn = self.budget.answer_turn(bytes, has_turn).await;
+        *self.get() = Some(turn);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const HOUR: Duration = Duration::from_secs(3600);
+    const MOMENT: Duration = Duration::from_millis(20);
+
+    /// A budget of 8 MiB whose long turns are all taken.
+    async fn busy_budget() -> (Arc<Budget>, Vec<Turn>) {
+        let budget = Arc::new(Budget::new(8 * MIB as u64));
+        let mut turns = Vec::new();
+        while let Ok(turn) = timeout(MOMENT, budget.answer_turn(MIB, false)).await {
+            turns.push(turn);
+        }
+        (budget, turns)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_turns_take_half_of_the_budget_and_leave_room_for_medium_ones() {
+        let (budget, turns) = busy_budget().await;
+        assert_eq!(turns.len(), 4);
+        assert_eq!(budget.answer_bytes_max(None), SHORT_BYTES_MAX);
+        assert_eq!(budget.answer_bytes_max(turns.first()), usize::MAX);
+        let _first = budget.request_turn(100_000).await;
+        assert!(timeout(MOMENT, budget.request_turn(100_000)).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn turns_are_granted_in_order() {
+        let (budget, mut turns) = busy_budget().await;
+        let mut earlier = pin!(budget.request_turn(MIB));
+        assert!(timeout(MOMENT, &mut earlier).await.is_err());
+        turns.truncate(2);
+        let later = budget.answer_turn(MIB, false);
+        assert!(timeout(MOMENT, later).await.is_err());
+        turns.truncate(1);
+        assert!(timeout(MOMENT, earlier).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_budget_that_other_memory_fills_grants_one_turn_at_a_time() {
+        let budget = Arc::new(Budget::new(MIB as u64));
+        let mut idle_connections = budget.charge();
+        idle_connections.set(MIB);
+        let first = budget.request_turn(MIB).await;
+        assert!(timeout(MOMENT, budget.request_turn(MIB)).await.is_err());
+        drop(first);
+        assert!(timeout(MOMENT, budget.request_turn(MIB)).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_peer_keeps_its_turn_until_another_one_waits() {
+        let (budget, _turns) = busy_budget().await;
+        let mut limit = pin!(budget.stall_limit());
+        assert!(timeout(HOUR, &mut limit).await.is_err());
+        tokio::select! {
+            () = limit => {}
+            _ = budget.request_turn(MIB) => panic!("the budget has no room"),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! A connection's waits for the [turns](crate::net::budget::turns) of its long requests and answers.
+//!
+//! A request's turn lasts until it is answered, or until the peer sends more. So it also covers the copies in logs and at leaders.
+//! An answer's turn lasts until the socket has taken the answer.
+
+use std::time::Instant;
+
+use super::protocol::Protocol;
+use super::{Connection, ConnectionEnd};
+use crate::buffers::{InputBuffer, OutputBuffer};
+use crate::dyn_executor::DynExecutor;
+use crate::native::session::Progress;
+use crate::net::budget::turns::{SHORT_BYTES_MAX, STALL_TIME_MAX, Turn};
+use crate::net::budget::{Budget, KEPT_BYTES_MAX};
+use crate::stats::CloseReason;
+
+#[derive(Default)]
+pub(super) struct ConnectionTurns {
+    request: Option<Turn>,
+    /// The session's frames when that turn began. Once it has more, the request is complete.
+    request_frames: u64,
+    answer: Option<Turn>,
+}
+
+impl ConnectionTurns {
+    /// The memory that they have reserved.
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.request
+            .iter()
+            .chain(&self.answer)
+            .map(Turn::bytes)
+            .sum()
+    }
+
+    #[inline]
+    pub(super) fn answer_bytes_max(&self, budget: &Budget) -> usize {
+        budget.answer_bytes_max(self.answer.as_ref().or(self.request.as_ref()))
+    }
+
+    /// Whether the request with the turn is still arriving, when the session has used this many `frames`.
+    pub(super) fn reads_request(&self, frames: u64) -> bool {
+        self.request.is_some() && frames == self.request_frames
+    }
+
+    /// Ends the turn of a request that is complete.
+    #[inline]
+    pub(super) fn end_request_before(&mut self, frames: u64) {
+        self.request.take_if(|_| frames != self.request_frames);
+    }
+}
+
+/// As [`Budget::stall_limit`] if the peer `holds_much` memory. Otherwise it is never ready.
+pub(super) async fn stall_limit(budget: &Budget, holds_much: bool) {
+    if !holds_much {
+        return std::future::pending().await;
+    }
+    // The box keeps the timers out of every connection's own future.
+    Box::pin(budget.stall_limit()).await;
+}
+
+impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
+    /// Ends the turns and frees the input memory that the next read does not need.
+    /// Returns the length of the incomplete request if that must wait for a turn.
+    #[inline]
+    pub(super) fn prepare_input(&mut self) -> Option<usize> {
+        let charged = (self.turns.bytes(), self.input.capacity());
+        self.turns.answer = None;
+        let is_answered = !self.session.has_pending() && self.held.is_empty();
+        if is_answered || !self.input.is_empty() {
+            self.turns.end_request_before(self.session.frames());
+        }
+        let request_bytes = self.session.request_bytes(&self.input);
+        // A command's later argument may be longer than its turn.
+        if request_bytes > Turn::answer_bytes_max(self.turns.request.as_ref()) {
+            self.turns.request = None;
+        }
+        let kept_bytes = self.context.budget.kept_input_bytes();
+        if self.input.is_empty() && self.input.capacity() > kept_bytes {
+            self.input.release();
+        }
+        let is_oversized = self.input.capacity() > KEPT_BYTES_MAX[1].max(2 * self.input.len());
+        if is_oversized && kept_bytes < KEPT_BYTES_MAX[0] && self.turns.request.is_none() {
+            self.input.shrink();
+        }
+        if charged != (self.turns.bytes(), self.input.capacity()) {
+            self.update_charge();
+        }
+        (request_bytes > SHORT_BYTES_MAX && self.turns.request.is_none()).then_some(request_bytes)
+    }
+
+    /// Waits for the turn of a request, for `notified`, or for other work.
+    #[cold]
+    pub(super) async fn await_request_turn(
+        &mut self,
+        bytes: usize,
+        notified: impl Future<Output = ()>,
+    ) -> Result<(), ConnectionEnd> {
+        let mut shutdown = self.context.shutdown.clone();
+        let completed = self.session.completed();
+        let turn = Box::pin(self.context.budget.request_turn(bytes));
+        tokio::select! {
+            biased;
+            _ = shutdown.wait_for(|stop| *stop) => return self.shut_down().await,
+            turn = turn => self.turns.request = Some(turn),
+            () = completed => {}
+            () = notified => {}
+            () = Self::map_changed(&mut self.maps) => {}
+        }
+        self.turns.request_frames = self.session.frames();
+        // The wait was not the peer's fault.
+        self.frame_since = Some(Instant::now());
+        Ok(())
+    }
+
+    /// Sends the earlier answers, and then waits for the turn of one that was withheld.
+    #[cold]
+    pub(super) async fn await_answer_turn(&mut self, bytes: usize) -> Result<(), ConnectionEnd> {
+        if !self.held.is_empty() {
+            return self.wait_at_gate(Progress::Waiting).await;
+        }
+        // A turn for an expected length is still there if the values are longer. The next one must then allow any length.
+        let has_turn = self.turns.bytes() > 0;
+        self.flush().await?;
+        self.turns.answer = Some(Box::pin(self.context.budget.answer_turn(bytes, has_turn)).await);
+        Ok(())
+    }
+
+    /// The socket has taken all output.
+    #[inline]
+    pub(super) fn end_answer_turn(&mut self) {
+        self.turns.answer = None;
+        self.update_charge();
+    }
+
+    pub(super) fn has_long_output(&self) -> bool {
+        self.output.capacity() > SHORT_BYTES_MAX || self.turns.bytes() > 0
+    }
+
+    pub(super) fn refuse_stalled_request(&mut self) -> ConnectionEnd {
+        let text = format!(
+            "a long {} has stalled for {} s while other clients waited for its memory: send it without a pause",
+            P::REQUEST,
+            STALL_TIME_MAX.as_secs()
+        );
+        P::write_error(&text, &mut self.output);
+        ConnectionEnd::ClosedWithReason(CloseReason::Exhausted)
+    }
+}
