@@ -9,7 +9,7 @@ use batchkv_store::Exportable;
 use super::cluster_view::ClusterView;
 use super::shared::NodeShared;
 use crate::limits::CAUGHT_UP_ENTRIES;
-use crate::state_machines::{DiskAccess, PartitionFacts, ProposalContext};
+use crate::state_machines::{PartitionFacts, ProposalContext};
 
 /// The time after which a lasting shortage or lag is reported again.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
@@ -26,21 +26,20 @@ pub(super) struct CatchUpMonitor {
 }
 
 impl CatchUpMonitor {
-    /// `disk_access` is the result of [`DiskRoom::update`](super::DiskRoom::update). Returns the shortage that stalls a snapshot.
+    /// The `shrunk` partition would make room on a full disk. Returns the shortage that stalls a snapshot.
     pub(super) fn update<E: Exportable, P: ProposalContext>(
         &mut self,
         shared: &NodeShared<E, P>,
         view: &ClusterView<'_>,
-        disk_access: &[(u32, DiskAccess)],
+        shrunk: Option<u32>,
     ) -> Option<String> {
-        let disk_access = BTreeMap::from_iter(disk_access.iter().copied());
         let mut partitions = BTreeMap::new();
         for led in view.known_leaders().into_iter().flatten().map(|it| it.led) {
             let facts = PartitionFacts {
                 leader_bytes: led.bytes,
                 own_bytes: view.groups.get(&led.partition).map_or(0, |it| it.bytes),
                 leader_last: led.last,
-                disk_access: disk_access.get(&led.partition).copied().unwrap_or_default(),
+                makes_room: shrunk == Some(led.partition),
             };
             partitions.insert(led.partition, facts);
         }

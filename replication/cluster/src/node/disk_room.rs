@@ -1,7 +1,7 @@
 //! The room on the members' disks, and the writes that each partition takes.
 //!
 //! 1. While a majority of a partition's voters lives and has room, a member with a full disk steps aside.
-//!    It hands its leadership over, and takes no entries.
+//!    It hands its leadership over. It takes only committed entries, and only while it keeps the room for a snapshot.
 //! 2. Otherwise the partition needs full members, and refuses puts. It takes deletes while a majority has room for those.
 //! 3. A full member catches up with a partition that has shrunk, because that makes room.
 
@@ -19,7 +19,6 @@ use super::cluster_view::ClusterView;
 use crate::announcement::{DISK_IS_FULL, LOG_IS_FULL};
 use crate::incarnation;
 use crate::mutex::Mutex;
-use crate::state_machines::DiskAccess;
 
 /// The writes for which a disk, or a majority of disks, has room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,9 +129,9 @@ impl DiskRoom {
         self.others.lock().keys().copied().chain(own).collect()
     }
 
-    /// Decides anew for each partition that runs here. Returns those whose snapshots do not simply depend on the room.
-    /// This server steps aside from the partitions with [`DiskAccess::Denied`].
-    pub(super) fn update(&self, view: &ClusterView<'_>) -> Vec<(u32, DiskAccess)> {
+    /// Decides anew for each partition that runs here. Returns those from which this server steps aside,
+    /// and the one whose snapshot would make room.
+    pub(super) fn update(&self, view: &ClusterView<'_>) -> (Vec<u32>, Option<u32>) {
         self.others.lock().retain(|id, _| view.is_alive(*id));
         let mut servers = self.others.lock().clone();
         let own = Writes::announced(self.features());
@@ -165,10 +164,9 @@ impl DiskRoom {
         let shrunk = if is_full { shrunk_group(view) } else { None };
         self.own
             .set_groups(dispensable.values().copied().collect(), shrunk);
-        let denied = dispensable.into_keys().map(|it| (it, DiskAccess::Denied));
         let shrunk = shrunk.filter(|_| !self.own.is_log_full());
-        let unlimited = shrunk.map(|group| (incarnation::of_group(group).0, DiskAccess::Unlimited));
-        denied.chain(unlimited).collect()
+        let shrunk = shrunk.map(|group| incarnation::of_group(group).0);
+        (dispensable.into_keys().collect(), shrunk)
     }
 
     fn set_partitions(&self, new: BTreeMap<u32, Writes>) {

@@ -17,7 +17,7 @@ use crate::mutex::Mutex;
 use crate::ownership;
 use crate::placement::ServerState;
 use crate::service_report::ServiceReport;
-use crate::state_machines::{DiskAccess, ProposalContext};
+use crate::state_machines::ProposalContext;
 use batchkv_consensus::{ChangeError, GroupHandle, Role, StartError, StateMachine, Status};
 use batchkv_journal::notice;
 use batchkv_protocol::partition_map::Ownership;
@@ -253,8 +253,8 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             shared.is_ready.store(true, Ordering::Relaxed);
         }
         let events = self.events.since_last_look(&cluster_view);
-        let disk_access = shared.disks.update(&cluster_view);
-        self.reporter.own.stalled_copy = self.catch_up.update(&shared, &cluster_view, &disk_access);
+        let (dispensable, shrunk) = shared.disks.update(&cluster_view);
+        self.reporter.own.stalled_copy = self.catch_up.update(&shared, &cluster_view, shrunk);
         self.reporter.update(&cluster_view);
         drop(peers);
         for event in events {
@@ -272,10 +272,9 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             return self.end();
         }
         let upgrade = upgrade.filter(|_| directory_group.role == Role::Leader);
-        let handovers = disk_access
+        let handovers = dispensable
             .into_iter()
-            .filter(|(_, access)| *access == DiskAccess::Denied)
-            .filter_map(|(partition, _)| leader_transfer::handover(&shared, partition));
+            .filter_map(|partition| leader_transfer::handover(&shared, partition));
         for action in handovers.chain(upgrade.map(Action::Propose)).chain(actions) {
             self.begin(action, &directory, &local);
         }

@@ -12,8 +12,8 @@ use batchkv_store::Exportable;
 
 use super::import_memory::ImportMemory;
 use super::snapshot_admission::{
-    Admission, Capacities, Capacity, DiskAccess, DiskActivity, FailedSnapshot, PartitionFacts,
-    Resource, SnapshotAdmission,
+    Admission, Capacities, Capacity, DiskActivity, FailedSnapshot, PartitionFacts, Resource,
+    SnapshotAdmission,
 };
 use crate::mutex::Mutex;
 
@@ -111,8 +111,8 @@ impl ImportRoom {
             disk.expect_checkpoint(self.memory.record_bytes(engine));
         }
         let capacities = self.capacities(engine);
-        let disk_access = self.admission.lock().facts(progress.partition).disk_access;
-        if capacities.disk.free_bytes() < bytes && disk_access != DiskAccess::Unlimited {
+        let makes_room = self.admission.lock().facts(progress.partition).makes_room;
+        if capacities.disk.free_bytes() < bytes && !makes_room {
             self.fail(*progress, Resource::Disk, engine);
             return Err("the disk has no room for it beside the next checkpoint".to_owned());
         }

@@ -25,5 +25,5 @@ pub(crate) use self::import_room::ImportRoom;
 pub use self::partition::{PartitionImport, PartitionMachine, PartitionSnapshot, PartitionView};
 pub use self::partition_slots::PartitionSlots;
 pub use self::proposal_context::{AppliedPosition, ProposalContext};
-pub(crate) use self::snapshot_admission::{DiskAccess, PartitionFacts};
+pub(crate) use self::snapshot_admission::PartitionFacts;
 pub use self::workers::Workers;

@@ -48,17 +48,6 @@ pub(crate) struct Capacities {
     pub(crate) record_limit: Capacity,
 }
 
-/// What a partition's snapshot may do with the disk.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum DiskAccess {
-    #[default]
-    WithinRoom,
-    /// The disk is full, and the partition does not need this member.
-    Denied,
-    /// The disk is full, and the snapshot would make room.
-    Unlimited,
-}
-
 /// A partition as the event loop has last seen it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PartitionFacts {
@@ -67,7 +56,8 @@ pub(crate) struct PartitionFacts {
     pub(crate) own_bytes: u64,
     /// The index of the leader's last entry.
     pub(crate) leader_last: u64,
-    pub(crate) disk_access: DiskAccess,
+    /// Whether the disk is full, and the snapshot would make room on it.
+    pub(crate) makes_room: bool,
 }
 
 /// A snapshot that has run out of a resource.
@@ -119,7 +109,7 @@ impl PartitionFacts {
     fn needed_bytes(&self, resource: Resource) -> u64 {
         let growth_bytes = self.leader_bytes.saturating_sub(self.own_bytes);
         match resource {
-            Resource::Disk if self.disk_access == DiskAccess::Unlimited => 0,
+            Resource::Disk if self.makes_room => 0,
             // New records need room in the log and in two checkpoints.
             Resource::Disk => self.leader_bytes + 2 * growth_bytes,
             Resource::RecordLimit if self.own_bytes > 0 => 0,
@@ -175,13 +165,12 @@ impl SnapshotAdmission {
             });
         }
         let is_stalled = self.lack(partition, capacities).is_some();
-        let is_denied = facts.disk_access == DiskAccess::Denied;
-        let clearly_fits = fits(Resource::Disk, 1 + disk.running_snapshots) && !is_denied;
+        let clearly_fits = fits(Resource::Disk, 1 + disk.running_snapshots);
         if !clearly_fits && !std::mem::replace(&mut self.has_requested_checkpoint, true) {
             return Admission::Checkpoint;
         }
         let may_get_room = disk.awaits_checkpoint || disk.running_snapshots > 0;
-        if is_stalled || is_denied || !clearly_fits && may_get_room {
+        if is_stalled || !clearly_fits && may_get_room {
             return Admission::Wait;
         }
         self.failures.remove(&partition);
@@ -250,7 +239,7 @@ mod tests {
             leader_bytes: leader_mib * MIB,
             own_bytes: 100 * MIB,
             leader_last,
-            disk_access: DiskAccess::WithinRoom,
+            makes_room: false,
         }
     }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::limits::ANNOUNCEMENT_TIME;
 
-/// A node with a full disk keeps the remaining room for its next checkpoint. So it takes entries only for groups that need it.
+/// A node with a full disk keeps the remaining room for its next checkpoint. So it helps to commit only in groups that need it.
 /// A group whose records were deleted meanwhile catches up, also by a snapshot.
 #[derive(Debug, Default)]
 pub struct DiskState {

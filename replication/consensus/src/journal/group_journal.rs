@@ -77,14 +77,16 @@ impl GroupJournal {
             return false;
         }
         let budget = &self.writer.budget;
-        // A backlog may have puts that only the others had room for. New entries may take the whole margin, because deletes follow
-        // them. Only a leader of an earlier release keeps sending puts.
-        let lacks_room = if are_committed {
-            budget.space().snapshot_room_bytes() == 0
+        let is_dispensable = state.is_dispensable(self.group);
+        let is_harmful = if are_committed {
+            // A backlog may have puts that only the others had room for. If they go on, this member will need a snapshot.
+            let kept_bytes =
+                u64::from(is_dispensable) * state.snapshot_bytes.load(Ordering::Relaxed);
+            budget.space().snapshot_room_bytes() <= kept_bytes
         } else {
-            budget.has_spent_margin()
+            // New entries may take the whole margin, because deletes follow them. Only a leader of an earlier release keeps sending puts.
+            is_dispensable || budget.has_spent_margin()
         };
-        let is_harmful = state.is_dispensable(self.group) || lacks_room;
         is_harmful && !state.gains_room_from(self.group)
     }
 
