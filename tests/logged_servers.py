@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
@@ -24,6 +25,14 @@ def wait_until(what: str, is_so: Callable[[], object]) -> None:
     while not is_so():
         assert time.monotonic() < end, f"{what} never came"
         time.sleep(0.05)
+
+
+def catch_up_writes_max(partitions: int) -> int:
+    """How often a member of an idle cluster may write each record until it is current.
+
+    Each partition may arrive twice, and a checkpoint may follow each arrival. Two more checkpoints may make room.
+    """
+    return 2 + 2 * partitions + 2
 
 
 class Server(NamedTuple):
@@ -54,6 +63,15 @@ class Server(NamedTuple):
 
     def wait_for_whole_cluster(self) -> None:
         run("batchkv-admin", "--hosts", self.host, "status", "--wait", RUN_SECS_MAX)
+
+    def has_three_current_replicas(self) -> bool:
+        """Whether each partition has three voters that lack no entry. Unlike a whole cluster, they may have full disks."""
+        partitions = json.loads(run("batchkv-admin", "--hosts", self.host, "status", "--json"))["partitions"]
+        return all([(member["voter"], member["behind_entries"]) for member in partition["members"]] == 3 * [(True, 0)] for partition in partitions)
+
+    def written_bytes(self) -> int:
+        """All that it has written to files since its start."""
+        return int(re.search(r"wchar: (\d+)", Path(f"/proc/{self.process.pid}/io").read_text())[1])
 
     def memory_mib(self, field: str = "VmHWM") -> int:
         """By default the peak of its resident size."""

@@ -6,7 +6,8 @@
 
 Each server has a disk and a control group of its own, and its default limits. Where no group can be made, a flag limits only its records.
 A server is killed, hangs, or has its disk filled by another file. Each fault lasts until a container's worth of values is sent.
-So does the load during each recovery, and during a backup. The seed also chooses the length of values, and --sync.
+So does the load during each recovery, and during a backup. The seed also chooses the length of values, --sync and --partitions.
+After each fault a cluster must be whole again within a bounded number of written bytes.
 At the end no record may be missing, and replicas must be equal. tests/nemesis.py checks histories.
 """
 
@@ -27,7 +28,7 @@ CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(CHECKOUT))
 
 from confinement import MIB, Confinement, own_control_group  # noqa: E402
-from logged_servers import Server, Servers, wait_until  # noqa: E402
+from logged_servers import Server, Servers, catch_up_writes_max, wait_until  # noqa: E402
 
 from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
 from bench.launcher.tools import build  # noqa: E402
@@ -44,6 +45,7 @@ VALUE_BYTES = (500, 4000, 100_000, 1_000_000, 20_000)
 # Each thread keeps memory, and a pod without a limit on CPU time has one for each core of its node.
 THREADS = 16
 SYNCS = ("none", "always")
+PARTITIONS = (1, 4, 16)
 # A key, and the manual's bytes per record.
 OVERHEAD_BYTES = 8 + 32
 # A store that is fuller would refuse overwrites.
@@ -63,11 +65,13 @@ class Trial(ExitStack):
         self.flags = (*KINDS[kind], f"--threads={THREADS}", f"--sync={SYNCS[seed % len(SYNCS)]}")
         self.value_bytes = VALUE_BYTES[seed % len(VALUE_BYTES)]
         self.is_cluster = "--cluster" in self.flags
+        self.partitions = PARTITIONS[seed % len(PARTITIONS)]
         self.is_cache = "--when-full=evict" in self.flags
         # As in docs/containers.md and docs/operations.md.
         limit_mib = container_mib * 7 // 8 - 64 - self.is_cluster * min(container_mib // 3, 544)
         record_mib = limit_mib if self.is_cache else int(limit_mib * FULL_SHARE)
         self.formula_mib = (5 if self.is_cluster else 4) * record_mib + 512
+        self.record_mib = record_mib
         self.limit_flag = f"--cache-bytes={container_mib // 4}MiB" if kind == "lsm" else f"--max-memory={limit_mib}MiB"
         self.records = record_mib * MIB // (self.value_bytes + OVERHEAD_BYTES)
         self.servers: dict[int, Server] = {}
@@ -75,8 +79,9 @@ class Trial(ExitStack):
 
     def run(self) -> str:
         """Returns the peaks as text."""
-        # On a disk of exactly the formula's size, no peak could exceed it.
-        sizes = (self.container_mib, 2 * self.formula_mib)
+        # Only a larger disk can show a peak above the formula. Members with few partitions would use that room, and must do without it.
+        is_exact = self.is_cluster and self.partitions < max(PARTITIONS)
+        sizes = (self.container_mib, self.formula_mib if is_exact else 2 * self.formula_mib)
         self.places = [self.enter_context(Confinement(self.logs / f"disk-{number}", *sizes)) for number in range(3 if self.is_cluster else 1)]
         self.starter = self.enter_context(Servers(self.logs, self.programs / SERVER_BINARY))
         for number in range(len(self.places)):
@@ -98,7 +103,7 @@ class Trial(ExitStack):
         flags = [*self.flags, f"--data-dir={place.data}", *([] if place.group else [self.limit_flag])]
         former = self.servers.get(number)
         if self.is_cluster and not former:
-            flags.append(f"--join={self.servers[0].host}" if number else "--bootstrap")
+            flags += [f"--join={self.servers[0].host}"] if number else ["--bootstrap", f"--partitions={self.partitions}"]
         self.servers[number] = self.starter.start(*flags, listen=former.host if former else "127.0.0.1:0", wrapper=place.wrapper())
 
     def _command(self, program: str, *words: object, without: int | None = None) -> list[str]:
@@ -165,9 +170,17 @@ class Trial(ExitStack):
     def _settle(self, moment: str) -> None:
         self._check_peaks(moment)
         if self.is_cluster:
-            self._admin("status", "--wait", STEP_SECS_MAX)
+            self._await_whole_cluster(moment)
         wait_until(f"a put after {moment}", lambda: self.servers[0].ask("SET", "last", moment) == b"+OK\r\n")
         self._check_peaks(moment)
+
+    def _await_whole_cluster(self, moment: str) -> None:
+        before = {number: server.written_bytes() for number, server in self.servers.items()}
+        self._admin("status", "--wait", STEP_SECS_MAX)
+        for number, server in self.servers.items():
+            written_mib = (server.written_bytes() - before[number]) // MIB
+            written_mib_max = catch_up_writes_max(self.partitions) * self.record_mib
+            assert written_mib <= written_mib_max, f"{moment}: server {number} wrote {written_mib} MiB in an idle cluster"
 
     def _check_peaks(self, moment: str, without: int | None = None) -> None:
         for number in self.servers.keys() - {without}:

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import resource
-import select
 import subprocess
 import uuid
 from collections.abc import Iterable, Iterator
@@ -100,10 +99,20 @@ def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_pa
 
 @needs_confinement
 @pytest.mark.cgroup_v1
-@pytest.mark.parametrize("kind", ["members", "cache", "lsm"])
+@pytest.mark.parametrize(
+    ("kind", "seed"),
+    [
+        ("members", 2),
+        ("cache", 2),
+        ("lsm", 2),
+        # These seeds have 1 and 4 partitions, on disks of exactly the formula's size.
+        pytest.param("members", 12, marks=pytest.mark.deployments),
+        pytest.param("cache-members", 4, marks=pytest.mark.deployments),
+    ],
+)
 @pytest.mark.loaded_cluster
-def test_full_servers_keep_their_budgets_through_all_faults(tmp_path: Path, kind: str) -> None:
-    with Trial(kind, 2, 256, PROGRAMS, tmp_path) as trial:
+def test_full_servers_keep_their_budgets_through_all_faults(tmp_path: Path, kind: str, seed: int) -> None:
+    with Trial(kind, seed, 256, PROGRAMS, tmp_path) as trial:
         print(trial.run())
 
 
@@ -200,12 +209,13 @@ def confined(servers: Servers, tmp_path: Path) -> Iterator[tuple[Server, list[Pe
 
 @needs_confinement
 @pytest.mark.cgroup_v1
-def test_many_clients_with_long_values_do_not_end_a_full_server(confined: tuple[Server, list[Peer]]) -> None:
+def test_many_clients_that_do_not_read_long_values_do_not_end_a_full_server(confined: tuple[Server, list[Peer]]) -> None:
     server, peers = confined
     assert {peer.ask("SET", "long", 10 * VALUE) for peer in peers} == {OK}
     for peer in peers:
         peer.send(b"GET long\r\n")
-    wait_until("the start of each reply", lambda: len(select.select(peers, [], [], 0)[0]) == len(peers))
+    # None of them reads. So the others get their turns only when the first ones are closed.
+    wait_until("closed connections", lambda: "closed for lack of buffers" in server.log.read_text())
     assert server.memory_mib() < 256
     assert server.ask("STRLEN", "long") == b":1000000\r\n"
 
@@ -245,3 +255,28 @@ def test_a_member_that_relays_long_values_stays_in_its_container(servers: Server
             peer.send(b"".join(b"GET %d\r\n" % key for key in range(40)))
         assert all(peer.reply().startswith(b"$1000000\r\n") for _ in range(40) for peer in peers)
         assert member.memory_mib() < 256
+
+
+@needs_root
+@pytest.mark.parametrize("kind", ["single", "member"])
+def test_a_cache_evicts_for_a_disk_that_is_smaller_than_its_memory_needs(servers: Servers, tmp_path: Path, kind: str) -> None:
+    with disk(tmp_path / "disk", "400m") as (seen, _):
+        server = servers.start("--data-dir", seen / "data", "--when-full=evict", "--max-memory=320MiB", *KINDS[kind])
+        assert set(puts(server, range(5000))) == {OK}
+        assert int(server.ask("DBSIZE")[1:]) > 700
+
+
+@needs_root
+def test_a_refusal_names_what_is_free_and_needed_and_the_cure(servers: Servers, tmp_path: Path) -> None:
+    with disk(tmp_path / "disk", "100m") as (seen, _):
+        for flag, pattern in [
+            ("--max-memory=20MiB", r"leaves \d+ KiB free, and a put needs up to \d+ KiB: delete records, or raise --max-memory"),
+            (f"--data-dir={seen / 'data'}", r"has \d+ MiB free, and puts need \d+ MiB .*: enlarge the disk, or delete records"),
+        ]:
+            server = servers.start(flag)
+            assert re.search(pattern, next(reply for reply in puts(server, range(5000)) if reply != OK).decode())
+            with closing(server.http()) as connection:
+                connection.request("PUT", "/v1/keys/key", 10 * VALUE)
+                assert re.search(pattern, connection.getresponse().read().decode())
+            assert re.search(pattern, run("batchkv-admin", "--hosts", server.host, "status"))
+            wait_until("the log's line", lambda server=server, pattern=pattern: re.search(pattern, server.log.read_text()))

@@ -298,20 +298,16 @@ def stall(client: socket.socket) -> None:
 def test_a_thousand_clients_that_stop_reading_lock_nobody_out(ours: Generated, value_bytes: int, mib_max: int) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with serving("--idle-timeout", "1h", "--threads", 2) as server, connect(server) as channel, ExitStack() as stalled:
-        for key in ("k", "deleted"):
-            assert ask(server.connect(), "PUT", key, b"v" * value_bytes)[0] == 204
+        assert ask(server.connect(), "PUT", "k", b"v" * value_bytes)[0] == 204
         store, kv = ours.services.RawKVStub(channel), ours.messages
         before, (host, port) = server.resident_bytes(), server.addresses["grpc"].split(":")
-        for number in range(1000):
+        for _ in range(1000):
             stall(stalled.enter_context(socket.create_connection((host, int(port)), RUN_SECS_MAX)))
-            # Half of the budget is just used up. Later the server frees it, because these clients answer no pings.
-            if number == 530 and value_bytes == VALUE_BYTES_MAX:
-                assert code(store.RawGet, kv.RawGetRequest(key=b"k")) == grpc.StatusCode.UNAVAILABLE
-                assert code(store.RawUpdate, kv.RawUpdateRequest(key=b"deleted", delete=True, returns="OLD")) == grpc.StatusCode.UNKNOWN
         assert server.resident_bytes() - before < mib_max << 20
         assert ask(server.connect(), "PUT", "other", value := b"v" * 2**16)[0] == 204
         assert ask(server.connect(), "GET", "other") == (200, value)
         assert store.RawGet(kv.RawGetRequest(key=b"other")).value == value
+        assert store.RawGet(kv.RawGetRequest(key=b"k")).value == b"v" * value_bytes
 
 
 def test_a_member_that_stops_says_so_and_still_forwards_a_begun_write() -> None:

@@ -86,3 +86,11 @@ def test_a_leader_that_hands_its_only_replica_over_logs_no_refused_change(real: 
     assert len(logs) == 3
     assert all("was elected leader of" in log for log in logs)
     assert "has to forward request" not in "".join(logs)
+
+
+def test_at_the_limit_of_connections_the_log_names_their_addresses(servers: Servers) -> None:
+    server = servers.start("--max-connections=2")
+    with closing(server.connect()) as first, closing(server.connect()) as second:
+        assert first.ask("PING") == second.ask("PING") == b"+PONG\r\n"
+        assert server.ask("PING").startswith(b"-")
+        wait_until("the warning", lambda: "of the open connections, 127.0.0.1 has" in server.log.read_text())

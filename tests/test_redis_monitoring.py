@@ -123,3 +123,15 @@ def test_the_recipe_brings_redis_data_in(servers: Servers, tmp_path: Path, was_l
         subprocess.run(["sh", "-ec", recipe], check=True, timeout=RUN_SECS_MAX)
         assert databases(member) == databases(real) == dict.fromkeys(("db0", "db3"), "keys=1001,expires=1")
         assert member.pipeline(["SELECT 3", "GET binary", "EXPIRETIME binary"])[1:] == [real.ask("GET", "binary"), b":4000000000\r\n"]
+
+
+@needs_redis
+@pytest.mark.parametrize("flags", [(), LONE_MEMBER], ids=str)
+def test_the_tools_of_redis_cli_find_the_longest_record(servers: Servers, flags: tuple[object, ...]) -> None:
+    server = servers.start(*flags)
+    assert set(server.pipeline(["READONLY", "SET short v", f"SET long {1000 * 'v'}", "READWRITE"])) == {b"+OK\r\n"}
+    assert server.pipeline(["MEMORY USAGE long SAMPLES 0", "MEMORY USAGE absent"]) == [b":1036\r\n", b"$-1\r\n"]
+    assert info(server)["blocked_clients"] == "0"
+    for tool in ("--bigkeys", "--memkeys"):
+        said = subprocess.check_output(["redis-cli", "-u", f"redis://{server.addresses['redis']}", tool], text=True, timeout=RUN_SECS_MAX)
+        assert re.search(r"Biggest string found \W+long\W+ has 10\d\d bytes", said), said

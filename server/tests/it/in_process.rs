@@ -146,41 +146,30 @@ fn tiny_socket_buffers_on_both_sides_do_not_deadlock() {
 }
 
 #[test]
-fn half_frames_hold_no_more_than_the_budget() {
+fn a_peer_that_stalls_in_a_long_frame_is_closed_when_another_one_needs_its_memory() {
+    // The turn of one such frame fits into the budget.
     const BUDGET_BYTES: u64 = 8 << 20;
-    const GREEDY: usize = 20;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     with_server(listener, BUDGET_BYTES, |address| {
         let mut good = Peer::greeted(address);
         assert_eq!(good.put(b"k", b"v"), Answered::Other(Answer::Stored));
-        let mut greedy: Vec<Peer> = (0..GREEDY).map(|_| Peer::greeted(address)).collect();
-        let frame = greedy[0].request(1, |_, place| place.put(b"huge", &vec![1; VALUE_BYTES_MAX]));
-        for peer in &mut greedy {
-            peer.send(&frame[..frame.len() - 1]);
-        }
-        // At most seven such frames fit into the budget. The other peers get an error while the server continues to
-        // serve.
-        let told = |peer: &&Peer| {
-            peer.stream.set_nonblocking(true).unwrap();
-            let told = peer.stream.peek(&mut [0]).is_ok();
-            peer.stream.set_nonblocking(false).unwrap();
-            told
-        };
-        while greedy.iter().filter(told).count() < GREEDY - 7 {
+        let mut stalled = Peer::greeted(address);
+        let value = vec![1; VALUE_BYTES_MAX];
+        let frame = stalled.request(1, |_, place| place.put(b"huge", &value));
+        stalled.send(&frame[..frame.len() - 1]);
+        // The first put may get its turn before the stalled frame does.
+        stalled.stream.set_nonblocking(true).unwrap();
+        while stalled.stream.peek(&mut [0]).is_err() {
             assert_eq!(good.get(b"k"), Answered::Value(b"v".to_vec()));
+            assert_eq!(good.put(b"huge", &value), Answered::Other(Answer::Stored));
         }
-        // Each remaining peer completes its frame. It gets an answer, or was refused by then as well.
-        for peer in &mut greedy {
-            peer.stream.write_all(&frame[frame.len() - 1..]).ok();
-            let body = peer.receive().expect("an answer or a reason");
-            match Control::decode(&body) {
-                Ok(Control::Error(error)) => {
-                    assert!(error.text.contains("memory for connections is used up"))
-                }
-                _ => assert!(AnswerFrame::parse(&body).unwrap().last),
-            }
-        }
-        assert_eq!(good.get(b"k"), Answered::Value(b"v".to_vec()));
+        stalled.stream.set_nonblocking(false).unwrap();
+        let body = stalled.receive().expect("a reason");
+        let told = Control::decode(&body);
+        assert!(
+            matches!(&told, Ok(Control::Error(error)) if error.text.contains("has stalled for 5 s")),
+            "{told:?}"
+        );
     });
 }
 

@@ -35,6 +35,7 @@
 )]
 
 mod budgets;
+mod catch_up;
 mod clients;
 mod clocks;
 mod expiry;

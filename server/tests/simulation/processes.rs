@@ -16,9 +16,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use crate::server::{Reached, Server, durability};
-use crate::sim_cluster::{
-    LOOK_TIME, PARTITIONS, SimCluster, TIMEOUT, disk, has_weak_syncs, join_all,
-};
+use crate::sim_cluster::{LOOK_TIME, SimCluster, TIMEOUT, disk, has_weak_syncs, join_all};
 
 /// The start of a process, in progress.
 type Joining<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + 'a>>;
@@ -166,7 +164,7 @@ impl SimCluster {
         let seeds = self.seeds().into_iter().filter(|seed| *seed != own);
         let entry = JoinMode::BootstrapOrJoin {
             seeds: seeds.collect(),
-            partitions: PARTITIONS,
+            partitions: self.partitions.get(),
             replicas: self.replicas.get(),
         };
         self.start(number, entry).await
@@ -219,7 +217,7 @@ impl SimCluster {
 
     /// Like [`kill`](Self::kill), for faults that must not lose acknowledged writes: with weak syncs the machine keeps
     /// its power.
-    async fn end_process(&self, number: usize) -> Option<(u128, u64)> {
+    pub(crate) async fn end_process(&self, number: usize) -> Option<(u128, u64)> {
         self.end(number, below(4) == 0 || has_weak_syncs()).await
     }
 

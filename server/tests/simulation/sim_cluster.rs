@@ -28,6 +28,7 @@ use crate::operation_history::OperationHistory;
 use crate::server::Server;
 use crate::{clients, clocks, fault_schedule, final_state, full_store, processes};
 
+/// Number of partitions, unless a world sets another one.
 pub(crate) const PARTITIONS: u32 = 2;
 /// Replicas of the directory, and of each partition unless a world sets another number.
 pub(crate) const REPLICAS: u32 = 3;
@@ -104,6 +105,7 @@ pub(crate) struct SimCluster {
     pub(crate) eviction: Cell<Option<EvictionPolicy>>,
     /// Number of replicas of each partition.
     pub(crate) replicas: Cell<u32>,
+    pub(crate) partitions: Cell<u32>,
     pub(crate) read_by: LeaderCheck,
     /// Each machine's number of power losses when the cluster was last whole.
     outages: RefCell<Vec<u64>>,
@@ -248,6 +250,7 @@ impl SimCluster {
             limit_bytes: Cell::new(full_store::limit_bytes),
             eviction: Cell::default(),
             replicas: Cell::new(setup.replicas),
+            partitions: Cell::new(PARTITIONS),
             read_by,
             outages: RefCell::default(),
             began: Instant::now(),
@@ -377,7 +380,7 @@ impl SimCluster {
     pub(crate) async fn is_whole(&self) -> bool {
         let live = self.ids();
         let replicas = live.len().min(self.replicas.get() as usize);
-        let groups_are = (0..PARTITIONS).all(|partition| {
+        let groups_are = (0..self.partitions.get()).all(|partition| {
             self.leader(partition).is_some_and(|(_, status)| {
                 let members = status.members.iter();
                 status.role == Role::Leader
@@ -390,7 +393,7 @@ impl SimCluster {
         });
         // The leader of a short log counts a diverged replica as near.
         let has_stopped = self.servers().iter().any(|(_, server)| {
-            let groups = (0..PARTITIONS).filter_map(|it| server.member.groups().of(it));
+            let groups = (0..self.partitions.get()).filter_map(|it| server.member.groups().of(it));
             groups
                 .map(|it| it.status().role)
                 .any(|role| role == Role::Stopped)
@@ -450,7 +453,7 @@ impl SimCluster {
         for (number, server) in self.servers() {
             let id = server.member.id();
             let status = |partition| Some(server.member.groups().of(partition)?.status());
-            let groups: Vec<_> = (0..PARTITIONS).map(status).collect();
+            let groups: Vec<_> = (0..self.partitions.get()).map(status).collect();
             let status = self
                 .status(&server)
                 .await

@@ -492,6 +492,19 @@ mod tests {
         }
 
         #[test]
+        fn a_member_that_is_full_of_records_has_room_for_a_snapshot(disk_mib in 200..5000_u64, partitions in 1..20_u64) {
+            let mut model = Model::new(disk_mib * MIB);
+            for _ in 0..20_000 {
+                model.plan.snapshot_room_bytes = model.record_bytes / partitions;
+                model.put(u64::MAX);
+                model.copy();
+            }
+            prop_assert!(model.plan.is_exhausted());
+            prop_assert!(model.plan.space.snapshot_room_bytes() >= model.record_bytes / partitions);
+            prop_assert!(model.disk_bytes < 5 * model.record_bytes + 512 * MIB);
+        }
+
+        #[test]
         fn a_disk_that_is_full_of_records_has_room_for_their_checkpoint(disk_mib in 100..2000_u64, puts_per_copy in 1..20_u64) {
             let mut model = Model::new(disk_mib * MIB);
             model.run(u64::MAX, puts_per_copy);
@@ -508,10 +521,10 @@ mod tests {
     fn records_that_grow_without_room_overdraw_the_plan() {
         let mut plan = Model::new(0).plan;
         for (free_mib, needed_mib, expected) in [
-            (700, 400, (false, false)),
-            (690, 410, (false, false)),
-            (670, 430, (true, false)),
-            (640, 460, (true, true)),
+            (650, 400, (false, false)),
+            (640, 410, (false, false)),
+            (620, 430, (true, false)),
+            (590, 460, (true, true)),
             (900, 460, (false, false)),
         ] {
             plan.measure(0, free_mib * MIB, needed_mib * MIB);

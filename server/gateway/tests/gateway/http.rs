@@ -333,13 +333,13 @@ fn a_gateway_that_stops_answers_what_has_begun() {
 }
 
 #[test]
-fn a_connection_has_only_a_share_of_the_memory() {
+fn a_value_that_exceeds_the_share_of_its_connection_is_served() {
     let mut config = config();
     config.buffer_bytes_max = 2 << 20;
     let (gateway, part) = (Gateway::with(config), vec![b'v'; 200 << 10]);
     assert_eq!(
         send(&gateway, "PUT", "/v1/keys/a", "", &part.repeat(3)).0,
-        503
+        204
     );
     // More than the whole budget passes, so each request has released its memory.
     for _ in 0..12 {
@@ -352,8 +352,7 @@ fn a_connection_has_only_a_share_of_the_memory() {
             204
         );
     }
-    assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 503);
-    // The write is executed, so its error must not say that nothing has changed.
-    assert_eq!(ask(&gateway, "DELETE", "/v1/keys/a?return=old").0, 504);
+    assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 200);
+    assert_eq!(ask(&gateway, "DELETE", "/v1/keys/a?return=old").0, 200);
     assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 404);
 }

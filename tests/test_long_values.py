@@ -1,0 +1,155 @@
+"""Many clients with long values, each with one request at a time: a server in a small container slows them, and closes none."""
+
+from __future__ import annotations
+
+import resource
+import subprocess
+import uuid
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+from threading import Barrier
+
+import grpc
+import pytest
+from confinement import Confinement, why_not
+from logged_servers import Server, Servers
+from support import NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
+from test_redis_clients import Peer
+
+pytestmark = [pytest.mark.full, pytest.mark.cgroup_v1, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
+
+CONTAINER_MIB = 256
+CLIENTS = 500
+LONGEST = 1 << 20
+PROTOCOLS = ("native", "resp", "http", "grpc")
+OK = b"+OK\r\n"
+# A put and a get on one connection. The result is the value, and a put may only be refused by a full store.
+Exchange = Callable[[bytes], bytes]
+
+
+def resp_client(server: Server, stack: ExitStack) -> Exchange:
+    peer = stack.enter_context(closing(server.connect()))
+
+    def exchange(value: bytes) -> bytes:
+        reply = peer.ask("SET", "long", value)
+        assert reply == OK or reply.startswith(b"-OOM"), reply
+        return peer.ask("GET", "long").partition(b"\r\n")[2][:-2]
+
+    return exchange
+
+
+def http_client(server: Server, stack: ExitStack) -> Exchange:
+    connection = stack.enter_context(closing(server.http()))
+
+    def exchange(value: bytes) -> bytes:
+        connection.request("PUT", "/v1/keys/long", value)
+        response = connection.getresponse()
+        body = response.read()
+        assert response.status == 204 or b"--max-memory" in body, body
+        connection.request("GET", "/v1/keys/long")
+        return connection.getresponse().read()
+
+    return exchange
+
+
+def grpc_client(server: Server, stack: ExitStack) -> Exchange:
+    # Without this option all channels share one connection.
+    channel = stack.enter_context(grpc.insecure_channel(server.addresses["grpc"], [("grpc.use_local_subchannel_pool", 1)]))
+    put, get = (channel.unary_unary(f"/batchkv.v1.RawKV/{name}") for name in ("RawPut", "RawGet"))
+    key = b"\x12\x04long"
+
+    def exchange(value: bytes) -> bytes:
+        # Field 3 of protobuf, with a length of three bytes.
+        field = bytes([0x1A, len(value) & 0x7F | 0x80, len(value) >> 7 & 0x7F | 0x80, len(value) >> 14]) + value
+        try:
+            put(key + field, RUN_SECS_MAX, wait_for_ready=True)
+        except grpc.RpcError as error:
+            if "--max-memory" not in error.details():
+                raise
+        return get(key, RUN_SECS_MAX)[4:]
+
+    return exchange
+
+
+def check_clients(server: Server, connect: Callable[[Server, ExitStack], Exchange], value: bytes) -> None:
+    with ExitStack() as stack, ThreadPoolExecutor(CLIENTS) as pool:
+        start = Barrier(CLIENTS)
+
+        def is_served(exchange: Exchange) -> bool:
+            start.wait()
+            return exchange(value) == value
+
+        assert all(pool.map(is_served, [connect(server, stack) for _ in range(CLIENTS)]))
+
+
+def check_native_clients(server: Server, value_bytes: int) -> None:
+    load = f"--workload=A --records=4 --no-load --overwrite --value-bytes={value_bytes} --operations={2 * CLIENTS}"
+    clients = f"--connections={CLIENTS} --tasks={CLIENTS} --batch-size=1 --window=1"
+    command = [PROGRAMS / "batchkv-client", "--hosts", server.host, *load.split(), *clients.split(), *NO_TIME_LIMIT]
+    # A full store's refusals make the run invalid.
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    assert " 0 of unknown outcome" in done.stdout, done.stdout
+
+
+@pytest.fixture
+def start(servers: Servers, tmp_path: Path) -> Iterator[Callable[..., Server]]:
+    """Starts servers, each in a container of its own."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    with ExitStack() as stack:
+
+        def start(*flags: object) -> Server:
+            place = stack.enter_context(Confinement(tmp_path / uuid.uuid4().hex, CONTAINER_MIB, 64))
+            server = servers.start("--grpc-listen=127.0.0.1:0", *flags, wrapper=place.wrapper())
+            stack.callback(server.kill)
+            return server
+
+        yield start
+
+
+def load(server: Server, value: bytes, is_full: bool) -> None:
+    run("batchkv-client", "--hosts", server.host, "--workload=C", "--records=4", f"--value-bytes={len(value)}", "--operations=1", *NO_TIME_LIMIT)
+    with closing(server.connect()) as peer:
+        assert peer.ask("SET", "long", value) == OK
+        while is_full and not peer.ask("SET", uuid.uuid4(), 50_000 * b"v").startswith(b"-OOM"):
+            pass
+
+
+def check_protocol(server: Server, protocol: str, value: bytes) -> None:
+    if protocol == "native":
+        check_native_clients(server, len(value))
+    else:
+        check_clients(server, {"resp": resp_client, "http": http_client, "grpc": grpc_client}[protocol], value)
+    assert "lack of buffers" not in server.log.read_text()
+
+
+@pytest.mark.parametrize(("value_bytes", "is_full"), [(300_000, False), (LONGEST, True)])
+def test_a_single_server_serves_all_clients_of_each_protocol(start: Callable[..., Server], value_bytes: int, is_full: bool) -> None:
+    server, value = start(), value_bytes * b"v"
+    load(server, value, is_full)
+    for protocol in PROTOCOLS:
+        check_protocol(server, protocol, value)
+    assert server.memory_mib() < CONTAINER_MIB
+
+
+@pytest.mark.loaded_cluster
+def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Server]) -> None:
+    first, value = start("--cluster", "--bootstrap"), LONGEST * b"v"
+    members = [first, *(start("--cluster", "--join", first.host) for _ in range(2))]
+    first.wait_for_whole_cluster()
+    load(first, value, is_full=False)
+    for protocol in PROTOCOLS:
+        check_protocol(first, protocol, value)
+    assert max(member.memory_mib() for member in members) < CONTAINER_MIB
+
+
+def test_a_busy_pool_keeps_no_memory_for_the_long_values_that_it_once_wrote(start: Callable[..., Server]) -> None:
+    server = start()
+    with ExitStack() as stack:
+        pool: list[Peer] = []
+        for _ in range(CLIENTS):
+            pool.append(stack.enter_context(closing(server.connect())))
+            assert pool[-1].ask("SET", "long", 100_000 * b"v") == OK
+            if len(pool) % 20 == 0:
+                assert {peer.ask("GET", "missing") for peer in pool} == {b"$-1\r\n"}

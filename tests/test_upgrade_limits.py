@@ -1,0 +1,75 @@
+"""A deployment that took writes in an earlier release takes them after the upgrade, with the same flags, container and disk."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from confinement import MIB, Confinement, why_not
+from logged_servers import Server, Servers, wait_until
+from support import CHECKOUT, NO_TIME_LIMIT, run
+
+pytestmark = [pytest.mark.full, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
+
+VALUE_BYTES = 60_000
+
+
+@pytest.fixture
+def old_servers(tmp_path: Path) -> Iterator[Servers]:
+    """Starts servers of the last release whose defaults were higher."""
+    program = subprocess.check_output([CHECKOUT / "tests/released-server.sh", "365a309a"], text=True).strip()
+    (tmp_path / "old").mkdir()
+    with Servers(tmp_path / "old", Path(program), ports=()) as started:
+        yield started
+
+
+def write(server: Server, record_mib: int, *flags: str) -> None:
+    """Writes the records, and overwrites some. The run fails if a put is refused."""
+    load = f"--mix=update=1 --overwrite --records={record_mib * MIB // VALUE_BYTES} --value-bytes={VALUE_BYTES} --in-flight=16"
+    run("batchkv-client", "--hosts", server.host, *load.split(), "--operations=500", *NO_TIME_LIMIT, *flags)
+
+
+@pytest.mark.cgroup_v1
+@pytest.mark.loaded_cluster
+@pytest.mark.parametrize("has_disks", [False, True])
+def test_members_whose_records_exceed_the_new_default_keep_their_limit(
+    servers: Servers, old_servers: Servers, tmp_path: Path, has_disks: bool
+) -> None:
+    with ExitStack() as stack:
+        places = [stack.enter_context(Confinement(tmp_path / f"disk-{number}", 384, 1400)) for number in range(3)]
+        members: list[Server] = []
+
+        def start(starter: Servers, place: Confinement, seed: Server | None, listen: str = "127.0.0.1:0") -> Server:
+            flags = ["--cluster", "--partitions=1", f"--join={seed.host}" if seed else "--bootstrap"]
+            flags += [f"--data-dir={place.data}", "--sync=none"] if has_disks else []
+            member = starter.start(*flags, listen=listen, wrapper=place.wrapper())
+            stack.callback(member.kill)
+            return member
+
+        for place in places:
+            members.append(start(old_servers, place, members[0] if members else None))
+        members[0].wait_for_whole_cluster()
+        write(members[0], 170)
+        for number, place in enumerate(places):
+            members[number].process.terminate()
+            members[number].process.wait()
+            members[number] = start(servers, place, members[number - 1], members[number].host)
+            members[number].wait_for_whole_cluster()
+            wait_until("the warning", lambda new=members[number]: "keeps the limit of earlier releases, 208 MiB" in new.log.read_text())
+            write(members[number], 170, "--no-load")
+
+
+def test_lsm_takes_writes_on_a_disk_that_is_nearly_half_full(servers: Servers, old_servers: Servers, tmp_path: Path) -> None:
+    with Confinement(tmp_path / "disk", 2048, 1024) as place, ExitStack() as stack:
+        flags = ("--engine=lsm", "--sync=none", "--data-dir", place.data)
+        old = old_servers.start(*flags)
+        stack.callback(old.kill)
+        write(old, 450)
+        old.process.terminate()
+        old.process.wait()
+        new = servers.start(*flags)
+        stack.callback(new.kill)
+        write(new, 450, "--no-load")
