@@ -9,7 +9,7 @@ import resource
 import subprocess
 import uuid
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -18,7 +18,7 @@ from logged_servers import LONE_MEMBER, Server, Servers, wait_until
 from nemesis_budgets import Trial
 from support import CHECKOUT, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
 from test_full_disk import disk, fill, put
-from test_redis_clients import Peer
+from test_redis_clients import Peer, encode
 
 pytestmark = pytest.mark.full
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="a disk of its own needs root")
@@ -218,6 +218,20 @@ def test_many_clients_that_do_not_read_long_values_do_not_end_a_full_server(conf
     wait_until("closed connections", lambda: "closed for lack of buffers" in server.log.read_text())
     assert server.memory_mib() < 256
     assert server.ask("STRLEN", "long") == b":1000000\r\n"
+
+
+@needs_confinement
+@pytest.mark.cgroup_v1
+def test_many_open_transactions_with_long_values_do_not_end_a_full_server(confined: tuple[Server, list[Peer]]) -> None:
+    server, peers = confined
+    for peer in peers:
+        with suppress(ConnectionError):
+            peer.send(b"MULTI\r\n" + 3 * encode([b"SET", b"long", 10 * VALUE.encode()]))
+    wait_until("closed connections", lambda: "closed for lack of buffers" in server.log.read_text())
+    for peer in peers:
+        peer.close()
+    wait_until("a put", lambda: server.ask("SET", "long", 10 * VALUE) == OK)
+    assert server.memory_mib() < 256
 
 
 @needs_confinement

@@ -91,6 +91,7 @@ def check_native_clients(server: Server, value_bytes: int) -> None:
     # A full store's refusals make the run invalid.
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     assert " 0 of unknown outcome" in done.stdout, done.stdout
+    assert done.returncode == 0 or "the store is full" in server.log.read_text(), done.stdout
 
 
 @pytest.fixture

@@ -43,7 +43,7 @@ const REFUSAL_TIME: Duration = Duration::from_secs(1);
 /// Time between two signs of life of an HTTP/2 client that the gateway asks for, and the time limit for its answer.
 const PING_PERIOD: Duration = Duration::from_secs(60);
 const PING_TIME: Duration = Duration::from_secs(20);
-/// The n-th open HTTP/2 connection may send ahead the n-th part of one part in this many of the connections' memory.
+/// The window of the n-th open HTTP/2 connection is the connections' memory, divided by n and by this number.
 const WINDOWS_PART: u64 = 16;
 /// The concurrent calls of the n-th open HTTP/2 connection are the n-th part of the first number, within the other two. Each call
 /// of a client that does not read keeps some KiB, and the server cannot stop reading: flow control arrives between the calls.

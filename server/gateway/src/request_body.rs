@@ -15,6 +15,8 @@ use crate::store::{SendFuture, Store};
 
 /// The longest message of a gRPC request. Other servers and clients have the same limit.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// A gRPC message begins with a flag and its length.
+const GRPC_PREFIX_BYTES: usize = 5;
 
 pub(crate) struct RequestBody {
     incoming: Incoming,
@@ -74,7 +76,9 @@ impl RequestBody {
             &[_is_compressed, a, b, c, d, ..] if self.is_grpc && self.received_bytes == 0 => {
                 u32::from_be_bytes([a, b, c, d]) as usize
             }
-            _ if self.received_bytes + data.len() > SHORT_BYTES_MAX + 5 => VALUE_BYTES_MAX,
+            _ if self.received_bytes + data.len() > SHORT_BYTES_MAX + GRPC_PREFIX_BYTES => {
+                VALUE_BYTES_MAX
+            }
             _ => 0,
         }
     }

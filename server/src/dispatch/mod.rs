@@ -243,6 +243,9 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
                 turn.wait_for_answer(wanted_bytes.min(TURN_BYTES_MAX)).await;
             }
         }
+        if let Some(turn) = turn {
+            turn.cover(sink.answers.value_bytes());
+        }
         sink.answers
     }
 

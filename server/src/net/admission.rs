@@ -27,7 +27,7 @@ pub(crate) async fn admit<X: ?Sized>(
     let handshake = async {
         let _turn = match context.access.handshake_bytes_max() {
             0 => None,
-            bytes => Some(context.budget.answer_turn(bytes, false).await),
+            bytes => Some(context.budget.connection_turn(bytes).await),
         };
         let kind = accepted.protocol.listener_kind();
         context.access.admit(stream, kind).await

@@ -24,7 +24,6 @@
 //! | commands that Redis connections read ahead | half of that budget | `server/src/net/connection/read_ahead.rs` |
 //! | long requests and answers | half of that budget, and five eighths for medium ones | `server/src/net/budget/turns.rs` |
 //! | short ones of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once it is nearly used up | this file |
-//! | values that the gateway awaits | 1 GiB | `server/gateway/src/store.rs` |
 //! | values that a member awaits from leaders | 2,048, and fewer long ones | `server/src/dispatch/value_budget.rs` |
 
 pub(crate) mod turns;

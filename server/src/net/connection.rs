@@ -28,7 +28,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
+use batchkv_protocol::limits::{REQUEST_FRAME_BYTES, VALUE_BYTES_MAX};
 use batchkv_protocol::{Counters, SendBuffer};
 use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -58,6 +58,8 @@ const PIPELINE_BYTES: usize = 256 << 10;
 const SHORT_WRITE_BYTES: usize = 4 << 10;
 /// Buffers above this size are freed as soon as they are empty.
 const KEPT_BYTES: usize = KEPT_BYTES_MAX[0];
+/// A value may be longer than its turn expected. So the holder of a turn may exceed it, and the budget, by this much.
+const TURN_EXCESS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 /// A connection that is quiet for this long frees its buffers.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
@@ -252,13 +254,19 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         is_answered && is_read && self.output.is_empty() && self.held.is_empty()
     }
 
-    /// Returns `false` if the connection has grown beyond the budget without a turn.
+    /// Returns `false` if the connection has grown beyond the budget, and no turn excuses that.
     #[inline]
     fn update_charge(&mut self) -> bool {
         let buffers = self.input.capacity() + self.output.capacity();
         let held = self.session.held_bytes() + self.stream.held_bytes();
         let reserved = self.turns.bytes();
-        self.charge.set((buffers + held).saturating_sub(reserved)) || reserved > 0
+        let unreserved = (buffers + held).saturating_sub(reserved);
+        self.charge.set(unreserved) || reserved > 0 && unreserved <= TURN_EXCESS_BYTES_MAX
+    }
+
+    fn refuse_for_memory(&mut self) -> ConnectionEnd {
+        P::write_error(&self.charge.refusal(), &mut self.output);
+        ConnectionEnd::ClosedWithReason(CloseReason::Exhausted)
     }
 
     async fn converse(&mut self) -> ConnectionEnd {
@@ -266,8 +274,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             let progress = self.answer();
             self.publish_counters();
             if !self.update_charge() {
-                P::write_error(&self.charge.refusal(), &mut self.output);
-                return ConnectionEnd::ClosedWithReason(CloseReason::Exhausted);
+                return self.refuse_for_memory();
             }
             let withheld_bytes = self.session.withheld_bytes();
             let step = match progress {
@@ -436,7 +443,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
 
     /// Waits for more input, `notified`, or other work. There is no timeout between frames, and one inside a frame.
     async fn receive(&mut self, notified: impl Future<Output = ()>) -> Result<(), ConnectionEnd> {
-        if let Some(bytes) = self.prepare_input() {
+        if let Some(bytes) = self.prepare_input()? {
             return self.await_request_turn(bytes, notified).await;
         }
         let inside_frame = !self.input.is_empty() || self.session.is_mid_frame();

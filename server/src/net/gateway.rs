@@ -150,9 +150,8 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
         return refuse(protocol, stream, budget.refusal(free_bytes, own_bytes)).await;
     };
     let mut charge = budget.charge();
-    // The turn waits while long values fill the budget.
-    let turn = budget.answer_turn(own_bytes, false).await;
-    drop(turn);
+    // The charge takes the memory over from the turn.
+    drop(budget.connection_turn(own_bytes).await);
     charge.set(own_bytes);
     let share = Box::new(move |bytes| charge.set_within_share(own_bytes + bytes));
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());

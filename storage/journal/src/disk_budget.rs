@@ -77,7 +77,7 @@ impl DiskBudget {
 
     /// Sets the room that a member leaves for the snapshot of a partition.
     pub fn expect_snapshot(&self, bytes: u64) {
-        self.plan().snapshot_room_bytes = bytes;
+        self.plan().expected_snapshot_bytes = bytes;
     }
 
     /// Tells whether an engine is merging its files. Writers without room then wait for that, and are not refused.

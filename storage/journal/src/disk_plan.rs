@@ -45,7 +45,7 @@ pub(crate) struct DiskPlan {
     unneeded_bytes: u64,
     pub(crate) space: DiskSpace,
     /// The room for a snapshot, by rule 5.
-    pub(crate) snapshot_room_bytes: u64,
+    pub(crate) expected_snapshot_bytes: u64,
     /// The bytes of snapshots in the log since the newest checkpoint began.
     snapshot_bytes: u64,
     /// Whether a checkpoint must begin, however short the log is.
@@ -89,7 +89,7 @@ impl DiskPlan {
             unneeded_bytes: u64::MAX,
             spare_bytes: u64::MAX,
             space: DiskSpace::default(),
-            snapshot_room_bytes: 0,
+            expected_snapshot_bytes: 0,
             snapshot_bytes: 0,
             is_requested: false,
             is_compacting: false,
@@ -113,8 +113,10 @@ impl DiskPlan {
     /// `record_bytes` bounds the length of the next checkpoint.
     pub(crate) fn measure(&mut self, written_bytes: u64, free_bytes: u64, record_bytes: u64) {
         self.measured_at = written_bytes;
-        let needed_bytes =
-            record_bytes + self.snapshot_room_bytes.saturating_sub(self.snapshot_bytes);
+        let needed_bytes = record_bytes
+            + self
+                .expected_snapshot_bytes
+                .saturating_sub(self.snapshot_bytes);
         self.needed_bytes = needed_bytes;
         let next_segment_bytes = self.next_segment_bytes(free_bytes);
         // The log takes its room a segment at a time.
@@ -191,7 +193,8 @@ impl DiskPlan {
     fn cache_bytes_max(&self, free_bytes: u64, record_bytes: u64) -> Option<u64> {
         let checkpoint_room = free_bytes.saturating_add(self.copied_bytes());
         let all_bytes = checkpoint_room.saturating_add(self.checkpoint_bytes + self.log_bytes());
-        let needed_per_record = 1.0 + self.snapshot_room_bytes as f64 / record_bytes.max(1) as f64;
+        let needed_per_record =
+            1.0 + self.expected_snapshot_bytes as f64 / record_bytes.max(1) as f64;
         let usable_bytes = all_bytes.saturating_sub(self.step_bytes() / 4 * 3);
         let bytes = (usable_bytes as f64 / (1.0 + CACHE_FACTOR * needed_per_record)) as u64;
         (bytes > 0 && bytes < checkpoint_room).then_some(bytes)
@@ -495,7 +498,7 @@ mod tests {
         fn a_member_that_is_full_of_records_has_room_for_a_snapshot(disk_mib in 200..5000_u64, partitions in 1..20_u64) {
             let mut model = Model::new(disk_mib * MIB);
             for _ in 0..20_000 {
-                model.plan.snapshot_room_bytes = model.record_bytes / partitions;
+                model.plan.expected_snapshot_bytes = model.record_bytes / partitions;
                 model.put(u64::MAX);
                 model.copy();
             }

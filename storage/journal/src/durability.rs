@@ -9,7 +9,8 @@ pub const SEGMENT_BYTES: u64 = 128 << 20;
 /// Default minimum of log bytes between two checkpoints. It keeps the share of data that is written twice small.
 pub const CHECKPOINT_AFTER_BYTES: u64 = 64 << 20;
 
-/// The length of a new segment, if `free_bytes` are free beside the next checkpoint. Short segments leave a small disk's room to checkpoints.
+/// The length of a new segment, if `free_bytes` are free beside the next checkpoint.
+/// Short segments leave a small disk's room to checkpoints.
 pub(crate) fn next_segment_bytes(segment_bytes: u64, free_bytes: u64) -> u64 {
     const FREE_PART: u64 = 8;
     const BYTES_MIN: u64 = 8 << 20;

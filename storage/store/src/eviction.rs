@@ -150,6 +150,13 @@ impl Evictor {
         }
     }
 
+    /// Whether evictions can bring the live bytes below `bytes`. Otherwise they would remove every candidate in vain.
+    #[must_use]
+    pub fn can_shrink_to(&self, engine: &dyn Exportable, bytes: u64) -> bool {
+        let candidate_bytes = self.reserve_bytes_max(engine).saturating_mul(2);
+        engine.live_bytes().saturating_sub(candidate_bytes) < bytes
+    }
+
     /// Whether a single server should evict before it takes `put_bytes`.
     #[must_use]
     pub fn lacks_room(&self, engine: &dyn Exportable, put_bytes: u64) -> bool {
@@ -157,7 +164,8 @@ impl Evictor {
             return false;
         };
         let disk_bytes_max = self.disk_bytes_max.load(Relaxed);
-        if disk_bytes_max < self.max_bytes && engine.live_bytes() > disk_bytes_max {
+        let exceeds_disk = disk_bytes_max < self.max_bytes && engine.live_bytes() > disk_bytes_max;
+        if exceeds_disk && self.can_shrink_to(engine, disk_bytes_max) {
             return true;
         }
         if memory_limit::has_room(engine, self.max_bytes, wanted) {

@@ -23,8 +23,8 @@ const FULL_PART: u64 = 8;
 /// What an engine may exceed twice the limit by. Only writes that other servers have admitted can take it there.
 const ENGINE_EXCESS_BYTES: u64 = 256 << 20;
 
-/// The most bytes that a first expiry time adds to a record in any engine, before its block is rounded up.
-const EXPIRY_BYTES: u64 = 48;
+/// The bytes that a first expiry time adds to a record of the default engine.
+const EXPIRY_BYTES: u64 = 16;
 /// Puts in flight take a store less than one part in this many of the limit beyond its headroom.
 const OVERSHOOT_PART: u64 = 100;
 
@@ -87,11 +87,15 @@ fn size_text(bytes: u64) -> String {
     }
 }
 
-/// The most memory that expiry times may have added to the records in the first `partitions`. A full store still takes them.
+/// The most records with an expiry time in the first `partitions`. A full store lets records grow by one.
 #[must_use]
-pub fn expiry_bytes(engine: &(impl Exportable + ?Sized), partitions: u32) -> u64 {
-    let expiring = (0..partitions).filter(|it| engine.earliest_deadline(*it).get().is_some());
-    expiring.map(|it| engine.records(it) * EXPIRY_BYTES).sum()
+pub fn expiring_records(engine: &(impl Exportable + ?Sized), partitions: u32) -> u64 {
+    let count = |partition| match engine.keyspace(partition) {
+        Some(keyspace) => keyspace.databases.iter().map(|it| it.expiring).sum(),
+        None if engine.earliest_deadline(partition).get().is_some() => engine.records(partition),
+        None => 0,
+    };
+    (0..partitions).map(count).sum()
 }
 
 /// The higher default limit that an earlier release had in the same container. A server keeps it if its records need it.
@@ -123,7 +127,7 @@ impl FormerLimit {
         let admitted_bytes = max_bytes - max_bytes / HEADROOM_PART + max_bytes / OVERSHOOT_PART;
         let allowed_bytes = admitted_bytes + engine.read_version_bytes();
         record_bytes > allowed_bytes
-            && record_bytes > allowed_bytes + expiry_bytes(engine, partitions)
+            && record_bytes > allowed_bytes + expiring_records(engine, partitions) * EXPIRY_BYTES
     }
 }
 
@@ -196,6 +200,32 @@ impl Drop for Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_records_beyond_the_limit_need_a_former_one() {
+        use batchkv_protocol::record::{Effect, Meta, Record};
+        const MAX_BYTES: u64 = 8 << 20;
+        let engine = crate::Partitioned::new(1, None);
+        let meta = Meta {
+            version: 1,
+            deadline: 1,
+        };
+        let expiring = |_| Effect::Write(Record { value: b"", meta });
+        engine
+            .modify(0, b"expiring"[..].into(), &mut Vec::new(), expiring)
+            .unwrap();
+        let mut keys = 0_u32..;
+        let mut is_needed_after_filling = |bytes| {
+            while has_room(&engine, bytes, 100) {
+                engine
+                    .import(0, &keys.next().unwrap().to_le_bytes(), &[7; 100])
+                    .unwrap();
+            }
+            FormerLimit::is_needed(&engine, 1, engine.live_bytes(), MAX_BYTES)
+        };
+        assert!(!is_needed_after_filling(MAX_BYTES));
+        assert!(is_needed_after_filling(MAX_BYTES + MAX_BYTES / 10));
+    }
 
     #[test]
     fn the_cache_of_another_thread_costs_only_a_small_part_of_the_room() {

@@ -39,6 +39,7 @@ impl CatchUpMonitor {
                 leader_bytes: led.bytes,
                 own_bytes: view.groups.get(&led.partition).map_or(0, |it| it.bytes),
                 leader_last: led.last,
+                at: view.now,
                 makes_room: shrunk == Some(led.partition),
             };
             partitions.insert(led.partition, facts);

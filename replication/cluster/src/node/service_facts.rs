@@ -22,7 +22,7 @@ const CONTACT_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct ServiceFacts {
     pub(super) view: watch::Sender<AvailabilityView>,
     pub(super) totals: Mutex<ClusterTotals>,
-    pub(super) full_disks: Mutex<Vec<String>>,
+    pub(super) disk_shortages: Mutex<Vec<String>>,
     pub(super) stalled_copies: Mutex<Vec<String>>,
     pub(super) redis_addresses: OnceLock<RedisAddresses>,
     pub(super) has_failover_clients: AtomicBool,
@@ -66,7 +66,7 @@ impl ServiceFacts {
     /// A sentence for each live member whose disk is full: what is free, what is needed, and the cure.
     #[must_use]
     pub fn disk_shortages(&self) -> Vec<String> {
-        self.full_disks.lock().clone()
+        self.disk_shortages.lock().clone()
     }
 
     /// The same for each one that has no room for a snapshot.

@@ -86,7 +86,7 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
             };
             reports.iter().filter_map(sentence).collect()
         };
-        *self.shared.service.full_disks.lock() = sentences(|it| &it.disk_shortage);
+        *self.shared.service.disk_shortages.lock() = sentences(|it| &it.disk_shortage);
         *self.shared.service.stalled_copies.lock() = sentences(|it| &it.stalled_copy);
     }
 

@@ -145,7 +145,7 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     }
 
     /// Tells the journal the room for the next checkpoint, and for a snapshot of one of these `partitions`.
-    /// The latter also covers the writes that double a partition while a checkpoint copies it.
+    /// A checkpoint logs the writes to a partition while it copies it. The snapshot's room also covers those.
     fn expect_checkpoint(&self, partitions: usize) {
         let record_bytes = self.room.imports.record_bytes(&*self.engine);
         self.disks.own.expect_checkpoint(record_bytes);

@@ -9,7 +9,9 @@ use batchkv_store::{Engine, Exportable};
 
 use crate::mutex::Mutex;
 
-/// A record that gets an expiry time may move to a longer block. That adds at most one part in this many.
+/// The most bytes that a first deadline adds to a record in any engine, before its block is rounded up.
+const DEADLINE_BYTES: u64 = 48;
+/// That rounding adds at most one part in this many.
 const ROUNDING_PART: u64 = 8;
 /// An import counts this long after its end, until a few announcements have come and gone.
 const SETTLE_TIME: Duration = Duration::from_millis(400);
@@ -30,8 +32,9 @@ pub(crate) struct ImportMemory {
 #[derive(Debug, Default)]
 struct ImportActivity {
     running: usize,
-    /// The records that the running imports will replace, and all records when the first of them began.
+    /// The bytes of the records that the running imports will replace.
     replaced_bytes: u64,
+    /// The engine's live bytes when the first running import began.
     live_bytes_before: u64,
     idle_since: Option<Duration>,
 }
@@ -52,8 +55,8 @@ impl ImportMemory {
         }
     }
 
-    /// Switches to the former limit for good, if only that limit can have admitted the records.
-    /// While `is_announced` by another member, it is enough that the records fill the configured limit.
+    /// Switches to the former limit for good, if the records exceed what the configured limit admits.
+    /// While another member announces the former limit (`is_announced`), it is enough that they fill the configured one.
     pub(crate) fn keep_former_limit_if_needed(
         &self,
         engine: &impl Exportable,
@@ -141,9 +144,11 @@ impl ImportMemory {
         let Some(max_bytes) = self.max_bytes().filter(|max| engine.live_bytes() > *max) else {
             return Ok(());
         };
-        let expiry_bytes = memory_limit::expiry_bytes(engine, slots);
-        let rounding_bytes = u64::from(expiry_bytes > 0) * max_bytes / ROUNDING_PART;
-        if self.record_bytes(engine) <= max_bytes + rounding_bytes + expiry_bytes {
+        let deadline_bytes = match memory_limit::expiring_records(engine, slots) {
+            0 => 0,
+            records => max_bytes / ROUNDING_PART + records * DEADLINE_BYTES,
+        };
+        if self.record_bytes(engine) <= max_bytes + deadline_bytes {
             return Ok(());
         }
         Err(format!(

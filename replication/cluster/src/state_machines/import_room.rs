@@ -161,7 +161,11 @@ impl ImportRoom {
         let disk = self.disk.as_ref().map(|disk| {
             let space = disk.space();
             // A quota may stop the log although the file system has room.
-            let unusable_bytes = u64::from(disk.is_log_full()) * space.free_bytes;
+            let unusable_bytes = if disk.is_log_full() {
+                space.free_bytes
+            } else {
+                0
+            };
             Capacity {
                 size_bytes: space.free_bytes,
                 taken_bytes: space.snapshots_leave_bytes.max(unusable_bytes),

@@ -6,10 +6,13 @@
 //! 4. No snapshot is tried whose estimate exceeds the container, because the kernel would kill the server.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
 /// An estimate may be wrong by one part in this many.
 const ERROR_PART: u64 = 8;
+/// A snapshot that has exceeded its estimate during writes is tried again after this time, because it may fit without them.
+const RETRY_TIME: Duration = Duration::from_secs(300);
 
 /// The things that a snapshot can run out of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +59,8 @@ pub(crate) struct PartitionFacts {
     pub(crate) own_bytes: u64,
     /// The index of the leader's last entry.
     pub(crate) leader_last: u64,
+    /// The time of these facts.
+    pub(crate) at: Duration,
     /// Whether the disk is full, and the snapshot would make room on it.
     pub(crate) makes_room: bool,
 }
@@ -78,7 +83,7 @@ pub(crate) enum Admission {
     Checkpoint,
 }
 
-/// The state of a member's disk beside its capacity.
+/// The work that is about to change the free room of a member's disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskActivity {
     pub(crate) awaits_checkpoint: bool,
@@ -184,18 +189,19 @@ impl SnapshotAdmission {
         let mut facts = self.facts(partition);
         let earlier_bytes = failure.facts.leader_bytes;
         let has_shrunk = facts.leader_bytes < earlier_bytes - earlier_bytes / ERROR_PART;
-        if has_shrunk {
-            return None;
-        }
-        // Writes during a copy add to its bytes. Without writes, these bytes correct an estimate that was too low.
-        if facts.leader_last == failure.facts.leader_last {
+        // The received bytes correct an estimate that was too low. Writes during the copy have added to them.
+        let has_writes = facts.leader_last != failure.facts.leader_last;
+        let is_retry_due = has_writes && facts.at >= failure.facts.at + RETRY_TIME;
+        if !has_shrunk && !is_retry_due {
             let least_bytes = failure.received_bytes + failure.received_bytes / ERROR_PART;
             facts.leader_bytes = facts.leader_bytes.max(least_bytes);
         }
-        let needs = [failure.resource, Resource::Container].map(|it| (it, facts.needed_bytes(it)));
-        needs
-            .into_iter()
-            .find(|(resource, bytes)| *bytes > capacities.of(*resource).free_bytes())
+        let lack_of = |resource| {
+            let bytes = facts.needed_bytes(resource);
+            (bytes > capacities.of(resource).free_bytes()).then_some((resource, bytes))
+        };
+        let earlier_lack = lack_of(failure.resource).filter(|_| !has_shrunk);
+        earlier_lack.or(lack_of(Resource::Container))
     }
 
     /// Describes the waiting snapshot that needs the most: the resource, what is free, what is needed, and the cure.
@@ -239,6 +245,7 @@ mod tests {
             leader_bytes: leader_mib * MIB,
             own_bytes: 100 * MIB,
             leader_last,
+            at: Duration::ZERO,
             makes_room: false,
         }
     }
@@ -302,12 +309,21 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_partition_that_exceeds_its_estimate_is_not_copied_again() {
+    fn a_partition_that_exceeds_its_estimate_is_copied_again_only_long_after_writes() {
         let admission = &mut member_with(partition(100, 7));
         fail(admission, 120);
-        assert_eq!(decide(admission, 0, 120), Wait);
-        admission.update([(0, partition(100, 8))].into(), |_| true);
-        assert_eq!(decide(admission, 0, 120), Begin);
+        for (leader_last, at, expected) in [
+            (7, RETRY_TIME, Wait),
+            (8, Duration::ZERO, Wait),
+            (8, RETRY_TIME, Begin),
+        ] {
+            let facts = PartitionFacts {
+                at,
+                ..partition(100, leader_last)
+            };
+            admission.update([(0, facts)].into(), |_| true);
+            assert_eq!(decide(admission, 0, 120), expected);
+        }
     }
 
     #[test]
@@ -325,6 +341,8 @@ mod tests {
         assert_eq!(admission.decide(0, &free(1000, 99), idle), Wait);
         let shortage = admission.shortage(&free(1000, 99)).unwrap();
         assert!(shortage.contains("memory limit to 315 MiB"), "{shortage}");
-        assert_eq!(admission.decide(0, &free(1000, 100), idle), Begin);
+        admission.update([(0, partition(80, 8))].into(), |_| true);
+        assert_eq!(admission.decide(0, &free(1000, 79), idle), Wait);
+        assert_eq!(admission.decide(0, &free(1000, 80), idle), Begin);
     }
 }

@@ -80,9 +80,9 @@ impl GroupJournal {
         let is_dispensable = state.is_dispensable(self.group);
         let is_harmful = if are_committed {
             // A backlog may have puts that only the others had room for. If they go on, this member will need a snapshot.
-            let kept_bytes =
-                u64::from(is_dispensable) * state.snapshot_bytes.load(Ordering::Relaxed);
-            budget.space().snapshot_room_bytes() <= kept_bytes
+            let room_bytes = budget.space().snapshot_room_bytes();
+            let snapshot_bytes = state.snapshot_bytes.load(Ordering::Relaxed);
+            room_bytes == 0 || is_dispensable && room_bytes <= snapshot_bytes
         } else {
             // New entries may take the whole margin, because deletes follow them. Only a leader of an earlier release keeps sending puts.
             is_dispensable || budget.has_spent_margin()

@@ -102,8 +102,9 @@ impl<E: Exportable> ReplicatedShared<E> {
     /// A cache that has records to evict announces no more room than its disk has.
     fn limit_by_disk(&self) {
         let evictor = self.eviction.evictor.get();
-        let has_candidates = evictor.is_some_and(|it| it.reserve_bytes_max(&*self.engine) > 0);
-        let live_bytes_max = self.disks.cache_bytes_max().filter(|_| has_candidates);
+        let is_reachable =
+            |bytes: &u64| evictor.is_some_and(|it| it.can_shrink_to(&*self.engine, *bytes));
+        let live_bytes_max = self.disks.cache_bytes_max().filter(is_reachable);
         self.room.limit_by_disk(live_bytes_max);
     }
 

@@ -302,7 +302,6 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         self.shared.room.own_room_bytes().unwrap_or(max_bytes)
     }
 
-    /// A member ends when its disk fails.
     fn max_memory_bytes(&self) -> Option<u64> {
         self.shared.room.own().map(|own| own.max_bytes)
     }
@@ -315,6 +314,7 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         }
     }
 
+    /// A member ends when its disk fails.
     fn disk_refusal(&self) -> Option<Refusal> {
         self.shared.disks.is_full().then_some(Refusal::DiskFull)
     }

@@ -4,6 +4,7 @@
 //!    Short ones never wait.
 //! 2. Turns are granted in order while the budget has room. A queue that has no turn outstanding always gets one, so all make progress.
 //! 3. Values of medium length have their own queue and more of the budget. So peers that stall on the longest ones do not delay them.
+//!    New connections have a third queue and still more of the budget, so they wait for no long value.
 //! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
 
 use std::sync::Arc;
@@ -28,11 +29,15 @@ const WAITERS_POLL_TIME: Duration = Duration::from_millis(100);
 
 const _: () = assert!(REQUEST_FRAME_BYTES < SHORT_BYTES_MAX);
 
-/// The two queues of a budget.
+/// The queues of a budget, by their [`TurnKind`].
 #[derive(Debug)]
-pub(crate) struct TurnQueues {
-    medium: TurnQueue,
-    long: TurnQueue,
+pub(crate) struct TurnQueues([TurnQueue; 3]);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TurnKind {
+    NewConnection,
+    Medium,
+    Long,
 }
 
 #[derive(Debug)]
@@ -49,7 +54,7 @@ struct TurnQueue {
 #[derive(Debug)]
 pub(crate) struct Turn {
     charge: Charge,
-    is_long: bool,
+    kind: TurnKind,
 }
 
 /// Counts a connection as waiting until this is dropped.
@@ -63,14 +68,21 @@ impl TurnQueues {
             waiting: AtomicUsize::new(0),
             outstanding: AtomicUsize::new(0),
         };
-        Self {
-            medium: queue(5),
-            long: queue(4),
-        }
+        Self([7, 5, 4].map(queue))
     }
 
-    fn get(&self, is_long: bool) -> &TurnQueue {
-        if is_long { &self.long } else { &self.medium }
+    fn get(&self, kind: TurnKind) -> &TurnQueue {
+        &self.0[kind as usize]
+    }
+}
+
+impl TurnKind {
+    fn of_value(bytes: usize) -> Self {
+        if bytes > MEDIUM_BYTES_MAX {
+            Self::Long
+        } else {
+            Self::Medium
+        }
     }
 }
 
@@ -78,7 +90,7 @@ impl Budget {
     /// The longest answer that a connection may produce now, with this turn or without one. The caller charges it at once.
     #[inline]
     pub(crate) fn answer_bytes_max(&self, turn: Option<&Turn>) -> usize {
-        let long = &self.turns.long;
+        let long = self.turns.get(TurnKind::Long);
         let has_room = self.used_bytes() + FRAME_BYTES_MAX as u64 <= long.bytes_max;
         if has_room && long.waiting.load(Relaxed) == 0 {
             return usize::MAX;
@@ -88,17 +100,27 @@ impl Budget {
 
     /// Waits for the turn of a request of `bytes`. The caller holds no other turn.
     pub(crate) async fn request_turn(self: &Arc<Self>, bytes: usize) -> Turn {
-        self.turn(REQUEST_COPIES * bytes, bytes > MEDIUM_BYTES_MAX)
+        self.turn(REQUEST_COPIES * bytes, TurnKind::of_value(bytes))
             .await
     }
 
     /// Waits for the turn of an answer of `bytes`. A caller that `has_turn` waits in the long queue, whose holders never wait again.
     pub(crate) async fn answer_turn(self: &Arc<Self>, bytes: usize, has_turn: bool) -> Turn {
-        self.turn(bytes, bytes > MEDIUM_BYTES_MAX || has_turn).await
+        let kind = if has_turn {
+            TurnKind::Long
+        } else {
+            TurnKind::of_value(bytes)
+        };
+        self.turn(bytes, kind).await
     }
 
-    async fn turn(self: &Arc<Self>, bytes: usize, is_long: bool) -> Turn {
-        let queue = self.turns.get(is_long);
+    /// Waits until the budget has `bytes` for a handshake, or for the buffers of a new connection.
+    pub(crate) async fn connection_turn(self: &Arc<Self>, bytes: usize) -> Turn {
+        self.turn(bytes, TurnKind::NewConnection).await
+    }
+
+    async fn turn(self: &Arc<Self>, bytes: usize, kind: TurnKind) -> Turn {
+        let queue = self.turns.get(kind);
         let may_begin = || {
             let fits = self.used_bytes() + bytes as u64 <= queue.bytes_max;
             fits || queue.outstanding.load(Relaxed) == 0
@@ -114,7 +136,7 @@ impl Budget {
         queue.outstanding.fetch_add(1, Relaxed);
         let mut turn = Turn {
             charge: self.charge(),
-            is_long,
+            kind,
         };
         turn.resize(bytes);
         turn
@@ -124,7 +146,7 @@ impl Budget {
     pub(crate) async fn stall_limit(&self) {
         sleep(STALL_TIME_MAX).await;
         let has_waiters = |queue: &TurnQueue| queue.waiting.load(Relaxed) > 0;
-        while !has_waiters(&self.turns.long) && !has_waiters(&self.turns.medium) {
+        while !self.turns.0.iter().any(has_waiters) {
             sleep(WAITERS_POLL_TIME).await;
         }
     }
@@ -134,7 +156,7 @@ impl Turn {
     /// The longest answer that needs no further turn.
     pub(crate) fn answer_bytes_max(turn: Option<&Self>) -> usize {
         match turn {
-            Some(turn) if turn.is_long => usize::MAX,
+            Some(turn) if turn.kind == TurnKind::Long => usize::MAX,
             Some(turn) => turn.bytes().max(SHORT_BYTES_MAX),
             None => SHORT_BYTES_MAX,
         }
@@ -152,7 +174,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let queue = self.charge.budget.turns.get(self.is_long);
+        let queue = self.charge.budget.turns.get(self.kind);
         queue.outstanding.fetch_sub(1, Relaxed);
     }
 }
@@ -199,6 +221,13 @@ impl SharedTurn {
         *self.get() = Some(turn);
     }
 
+    /// Makes a turn cover values of `bytes` that were longer than expected, so that later turns wait for them.
+    pub(crate) fn cover(&self, bytes: usize) {
+        if let Some(turn) = &mut *self.get() {
+            turn.resize(bytes.max(turn.bytes()));
+        }
+    }
+
     pub(crate) async fn wait_for_answer(&self, bytes: usize) {
         let has_turn = self.get().is_some();
         let turn = self.budget.answer_turn(bytes, has_turn).await;
@@ -236,6 +265,20 @@ mod tests {
         assert_eq!(budget.answer_bytes_max(turns.first()), usize::MAX);
         let _first = budget.request_turn(100_000).await;
         assert!(timeout(MOMENT, budget.request_turn(100_000)).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_connection_does_not_wait_for_values() {
+        let (budget, mut turns) = busy_budget().await;
+        while let Ok(turn) = timeout(MOMENT, budget.request_turn(30_000)).await {
+            turns.push(turn);
+        }
+        let _first = budget.connection_turn(100_000).await;
+        assert!(
+            timeout(MOMENT, budget.connection_turn(100_000))
+                .await
+                .is_ok()
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -38,7 +38,7 @@ impl ConnectionTurns {
         budget.answer_bytes_max(self.answer.as_ref().or(self.request.as_ref()))
     }
 
-    /// Whether the request with the turn is still arriving, when the session has used this many `frames`.
+    /// Whether the request that has the turn is incomplete. `frames` is the session's count of complete requests.
     pub(super) fn reads_request(&self, frames: u64) -> bool {
         self.request.is_some() && frames == self.request_frames
     }
@@ -63,7 +63,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// Ends the turns and frees the input memory that the next read does not need.
     /// Returns the length of the incomplete request if that must wait for a turn.
     #[inline]
-    pub(super) fn prepare_input(&mut self) -> Option<usize> {
+    pub(super) fn prepare_input(&mut self) -> Result<Option<usize>, ConnectionEnd> {
         let charged = (self.turns.bytes(), self.input.capacity());
         self.turns.answer = None;
         let is_answered = !self.session.has_pending() && self.held.is_empty();
@@ -83,10 +83,13 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         if is_oversized && kept_bytes < KEPT_BYTES_MAX[0] && self.turns.request.is_none() {
             self.input.shrink();
         }
-        if charged != (self.turns.bytes(), self.input.capacity()) {
-            self.update_charge();
+        let has_changed = charged != (self.turns.bytes(), self.input.capacity());
+        // A session may keep a long request beyond its turn, as Redis' transactions do.
+        if has_changed && !self.update_charge() && self.session.held_bytes() > SHORT_BYTES_MAX {
+            return Err(self.refuse_for_memory());
         }
-        (request_bytes > SHORT_BYTES_MAX && self.turns.request.is_none()).then_some(request_bytes)
+        let needs_turn = request_bytes > SHORT_BYTES_MAX && self.turns.request.is_none();
+        Ok(needs_turn.then_some(request_bytes))
     }
 
     /// Waits for the turn of a request, for `notified`, or for other work.
