@@ -17,7 +17,7 @@ Groups:
   models        loom, the mutants, and the simulation up to 40 seeds
   packages      a real first build and run, the wheel, the crates, the fuzz targets, the
                 upgrades from older releases, ARM under QEMU, the library for macOS
-  deployments   Kubernetes, Compose, systemd, the studies of large clusters
+  deployments   Kubernetes, Compose, systemd, the studies of large clusters, more loads at the limits
 
 Options:
   --full                      all groups. A test that lacks root or a program is skipped, and named

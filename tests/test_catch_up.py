@@ -86,7 +86,7 @@ def cluster(servers: Servers, tmp_path: Path) -> Iterator[Cluster]:
         yield members
 
 
-@pytest.mark.parametrize(("partitions", "disk_mib"), [(1, 400), (4, 512)])
+@pytest.mark.parametrize(("partitions", "disk_mib"), [(1, 400), pytest.param(4, 512, marks=pytest.mark.deployments)])
 def test_a_member_catches_up_with_all_records_that_its_disk_has_taken(cluster: Cluster, partitions: int, disk_mib: int) -> None:
     cluster.found(partitions, 1024, disk_mib)
     records = cluster.put(range(disk_mib * 16))
@@ -98,11 +98,11 @@ def test_a_member_catches_up_with_all_records_that_its_disk_has_taken(cluster: C
 
 def test_a_member_names_the_disk_that_its_snapshot_needs(cluster: Cluster) -> None:
     cluster.found(1, 1024, 1024)
-    records = cluster.put(range(1600))
+    records = 2000
     cluster.leave_victim_behind(records)
     filler = cluster.places[2].fill_disk()
-    # This leaves room for a checkpoint, but not for a snapshot beside it.
-    os.truncate(filler, filler.stat().st_size - 130 * MIB)
+    # With its first segment the victim then has under 200 MiB. A snapshot and its checkpoint need 250 MiB.
+    os.truncate(filler, filler.stat().st_size - 64 * MIB)
     cluster.restart_victim()
     cluster.await_shortage(r"the disk has \d+ MiB free, and needs \d+ MiB")
     filler.unlink()
@@ -112,10 +112,10 @@ def test_a_member_names_the_disk_that_its_snapshot_needs(cluster: Cluster) -> No
 @pytest.mark.cgroup_v1
 def test_a_member_names_the_memory_that_its_second_copy_needs(cluster: Cluster) -> None:
     cluster.found(1, 512, 1500)
-    records = cluster.put(range(2400))
+    records = cluster.put(range(1600))
     cluster.leave_victim_behind(records)
     limit = cluster.places[2].group / "memory.limit_in_bytes"
-    limit.write_text("280M")
+    limit.write_text("200M")
     cluster.restart_victim()
     needed_mib = cluster.await_shortage(r"raise the container's memory limit to (\d+) MiB")[1]
     limit.write_text(f"{needed_mib}M")

@@ -125,7 +125,7 @@ def check_protocol(server: Server, protocol: str, value: bytes) -> None:
     assert "lack of buffers" not in server.log.read_text()
 
 
-@pytest.mark.parametrize(("value_bytes", "is_full"), [(300_000, False), (LONGEST, True)])
+@pytest.mark.parametrize(("value_bytes", "is_full"), [pytest.param(300_000, False, marks=pytest.mark.deployments), (LONGEST, True)])
 def test_a_single_server_serves_all_clients_of_each_protocol(start: Callable[..., Server], value_bytes: int, is_full: bool) -> None:
     server, value = start(), value_bytes * b"v"
     load(server, value, is_full)
@@ -134,6 +134,7 @@ def test_a_single_server_serves_all_clients_of_each_protocol(start: Callable[...
     assert server.memory_mib() < CONTAINER_MIB
 
 
+@pytest.mark.deployments
 @pytest.mark.loaded_cluster
 def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Server]) -> None:
     first, value = start("--cluster", "--bootstrap"), LONGEST * b"v"

@@ -34,7 +34,7 @@ def write(server: Server, record_mib: int, *flags: str) -> None:
 
 @pytest.mark.cgroup_v1
 @pytest.mark.loaded_cluster
-@pytest.mark.parametrize("has_disks", [False, True])
+@pytest.mark.parametrize("has_disks", [False, pytest.param(True, marks=pytest.mark.deployments)])
 def test_members_whose_records_exceed_the_new_default_keep_their_limit(
     servers: Servers, old_servers: Servers, tmp_path: Path, has_disks: bool
 ) -> None:

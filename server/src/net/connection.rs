@@ -511,8 +511,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.input.release();
         self.set_quiet(true);
-        self.charge
-            .set(self.input.capacity() + self.stream.held_bytes());
+        self.update_charge();
         if !self.held.is_empty() {
             return Ok(());
         }
