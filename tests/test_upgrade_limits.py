@@ -73,3 +73,22 @@ def test_lsm_takes_writes_on_a_disk_that_is_nearly_half_full(servers: Servers, o
         new = servers.start(*flags)
         stack.callback(new.kill)
         write(new, 450, "--no-load")
+
+
+def test_a_server_says_at_its_start_that_the_disk_is_too_small(servers: Servers, old_servers: Servers, tmp_path: Path) -> None:
+    with Confinement(tmp_path / "disk", 2048, 700) as place, ExitStack() as stack:
+        flags = ("--sync=none", "--data-dir", place.data)
+        old = old_servers.start(*flags)
+        stack.callback(old.kill)
+        write(old, 100)
+        old.process.terminate()
+        old.process.wait()
+        roomy = servers.start(*flags)
+        stack.callback(roomy.kill)
+        write(roomy, 100, "--no-load")
+        roomy.kill()
+        assert "too small" not in roomy.log.read_text()
+        place.fill_disk()
+        short = servers.start(*flags)
+        stack.callback(short.kill)
+        wait_until("the warning", lambda: "the disk is too small for the records of this directory" in short.log.read_text())

@@ -23,6 +23,8 @@ pub struct DiskBudget {
     log_end: AtomicU64,
     is_exhausted: AtomicBool,
     is_due: AtomicBool,
+    /// Whether the start has found records, and their room is not checked yet.
+    needs_start_check: AtomicBool,
 }
 
 impl DiskBudget {
@@ -38,6 +40,7 @@ impl DiskBudget {
             log_end: plan.log_end().into(),
             is_exhausted: false.into(),
             is_due: plan.is_due().into(),
+            needs_start_check: (found.checkpoint_bytes + found.record_bytes > 0).into(),
             plan: Mutex::new(plan),
         }
     }
@@ -68,6 +71,24 @@ impl DiskBudget {
         });
         let kept_bytes = self.plan().kept_bytes();
         log.keep_free(kept_bytes);
+        // A member learns the size of its records shortly after its start.
+        if needed_bytes > 0 && self.needs_start_check.swap(false, Relaxed) {
+            self.check_found_records(needed_bytes);
+        }
+    }
+
+    /// Warns of a disk that is too small for the records, before a checkpoint replaces any file of an earlier release.
+    fn check_found_records(&self, record_bytes: u64) {
+        let plan = self.plan();
+        let free_mib = plan.free_bytes_after_checkpoint(record_bytes) >> 20;
+        let needed_mib = plan.space.puts_need_bytes >> 20;
+        if free_mib < needed_mib {
+            tracing::warn!(
+                "the disk is too small for the records of this directory: a checkpoint will leave about {free_mib} MiB free, and puts \
+                 need {needed_mib} MiB. So the server will probably refuse puts. Releases up to 0.1.1 took them until no checkpoint \
+                 fitted, and then stopped all writes. Enlarge the disk or delete records before you upgrade another server"
+            );
+        }
     }
 
     /// The result of the last measurement.

@@ -128,7 +128,7 @@ impl DiskPlan {
         let later_bytes = self
             .log_during_copy()
             .saturating_sub(snapshot_bytes)
-            .max(self.grown_bytes(needed_bytes));
+            .max(self.grown_bytes(record_bytes));
         // Admitted writes still reach the log, and so do deletes until a checkpoint is due.
         let uncopied_bytes = self.uncopied_bytes(needed_bytes);
         let margin =
@@ -198,6 +198,13 @@ impl DiskPlan {
         let usable_bytes = all_bytes.saturating_sub(self.step_bytes() / 4 * 3);
         let bytes = (usable_bytes as f64 / (1.0 + CACHE_FACTOR * needed_per_record)) as u64;
         (bytes > 0 && bytes < checkpoint_room).then_some(bytes)
+    }
+
+    /// The free bytes after a checkpoint of `record_bytes` has replaced the log and the newest checkpoint.
+    pub(crate) fn free_bytes_after_checkpoint(&self, record_bytes: u64) -> u64 {
+        let replaced_bytes = self.checkpoint_bytes + self.log_bytes();
+        let freed_bytes = replaced_bytes.saturating_sub(record_bytes);
+        self.space.free_bytes.saturating_add(freed_bytes)
     }
 
     /// The log since the newest checkpoint began.
