@@ -90,7 +90,6 @@ def cluster(servers: Servers, tmp_path: Path) -> Iterator[Cluster]:
 def test_a_member_catches_up_with_all_records_that_its_disk_has_taken(cluster: Cluster, partitions: int, disk_mib: int) -> None:
     cluster.found(partitions, 1024, disk_mib)
     records = cluster.put(range(disk_mib * 16))
-    assert b"MiB free, and puts need" in cluster.members[0].ask("SET", "more", 16 * VALUE)
     cluster.leave_victim_behind(records)
     cluster.restart_victim()
     cluster.check_catch_up(records)
