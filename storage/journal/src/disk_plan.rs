@@ -191,13 +191,16 @@ impl DiskPlan {
     /// The records with which the log still has a quarter of the next checkpoint's room between two checkpoints.
     /// `None` if even their checkpoint would not fit, because other files have filled the disk.
     fn cache_bytes_max(&self, free_bytes: u64, record_bytes: u64) -> Option<u64> {
-        let checkpoint_room = free_bytes.saturating_add(self.copied_bytes());
-        let all_bytes = checkpoint_room.saturating_add(self.checkpoint_bytes + self.log_bytes());
+        if self.running.is_some() {
+            // The files that a saved checkpoint has replaced count nowhere until they are removed.
+            return self.space.cache_bytes_max;
+        }
+        let all_bytes = free_bytes.saturating_add(self.checkpoint_bytes + self.log_bytes());
         let needed_per_record =
             1.0 + self.expected_snapshot_bytes as f64 / record_bytes.max(1) as f64;
         let usable_bytes = all_bytes.saturating_sub(self.step_bytes() / 4 * 3);
         let bytes = (usable_bytes as f64 / (1.0 + CACHE_FACTOR * needed_per_record)) as u64;
-        (bytes > 0 && bytes < checkpoint_room).then_some(bytes)
+        (bytes > 0 && bytes < free_bytes).then_some(bytes)
     }
 
     /// The free bytes after a checkpoint of `record_bytes` has replaced the log and the newest checkpoint.
@@ -525,6 +528,18 @@ mod tests {
             model.run(model.record_bytes, puts_per_copy);
             prop_assert_eq!(model.refusals, 0);
         }
+    }
+
+    #[test]
+    fn the_limit_of_a_cache_stays_while_a_checkpoint_replaces_its_files() {
+        let mut plan = Model::new(0).plan;
+        plan.measure(300 * MIB, 700 * MIB, 300 * MIB);
+        let before = plan.space.cache_bytes_max.unwrap();
+        assert_eq!(before / MIB, 366);
+        plan.begin(300 * MIB);
+        plan.saved(300 * MIB);
+        plan.measure(300 * MIB, 400 * MIB, 300 * MIB);
+        assert_eq!(plan.space.cache_bytes_max, Some(before));
     }
 
     #[test]

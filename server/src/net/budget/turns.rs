@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use crate::net::budget::{Budget, Charge};
@@ -44,8 +45,8 @@ enum TurnKind {
 struct TurnQueue {
     /// Turns are granted while the budget has at most this many bytes in use.
     bytes_max: u64,
-    /// Its holder is the first in the queue.
-    order: tokio::sync::Mutex<()>,
+    /// The holder of its only permit is the first in the queue.
+    order: Semaphore,
     waiting: AtomicUsize,
     outstanding: AtomicUsize,
 }
@@ -64,7 +65,7 @@ impl TurnQueues {
     pub(crate) fn new(budget_bytes: u64) -> Self {
         let queue = |eighths| TurnQueue {
             bytes_max: budget_bytes / 8 * eighths,
-            order: tokio::sync::Mutex::default(),
+            order: Semaphore::new(1),
             waiting: AtomicUsize::new(0),
             outstanding: AtomicUsize::new(0),
         };
@@ -128,7 +129,7 @@ impl Budget {
         let mut _first = None;
         if queue.waiting.load(Relaxed) > 0 || !may_begin() {
             let _waiter = Waiter::new(queue);
-            _first = Some(queue.order.lock().await);
+            _first = Some(queue.order.acquire().await);
             while !may_begin() {
                 sleep(ROOM_POLL_TIME).await;
             }
