@@ -1,4 +1,4 @@
-//! Deliberate faults by which a member exceeds its memory or its disk, or uses them in vain. The simulation must detect them.
+//! Deliberate faults by which a member exceeds its memory or its disk, or makes no progress. The simulation must detect them.
 
 use std::cell::Cell;
 

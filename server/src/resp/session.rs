@@ -212,7 +212,8 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         self.operations.held_bytes() + self.queued_bytes
     }
 
-    /// The length that the incomplete command in `input` has announced so far. The session keeps no longer one, and none of a stranger.
+    /// The length that the incomplete command in `input` has announced so far.
+    /// It is at most a frame, and 0 before the client has logged in.
     pub(crate) fn request_bytes(&self, input: &Bytes) -> usize {
         if input.held().is_empty() || self.is_stranger() {
             return 0;

@@ -150,7 +150,7 @@ impl Evictor {
         }
     }
 
-    /// Whether evictions can bring the live bytes below `bytes`. Otherwise they would remove every candidate in vain.
+    /// Whether evictions can bring the live bytes below `bytes`. Otherwise they would remove all candidates and still miss that.
     #[must_use]
     pub fn can_shrink_to(&self, engine: &dyn Exportable, bytes: u64) -> bool {
         let candidate_bytes = self.reserve_bytes_max(engine).saturating_mul(2);

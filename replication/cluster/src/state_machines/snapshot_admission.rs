@@ -1,4 +1,4 @@
-//! Decides whether a member begins to receive a snapshot. It remembers the snapshots that did not fit, so that none is copied in vain.
+//! Decides whether a member begins to receive a snapshot. It remembers the snapshots that did not fit, and does not repeat them.
 //!
 //! 1. A snapshot that clearly fits begins at once. Its size is the leader's estimate.
 //! 2. A snapshot that may not fit on the disk waits for a checkpoint, which frees the log. Then it is tried, whatever the estimate says.
