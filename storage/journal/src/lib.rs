@@ -41,6 +41,7 @@ mod old_names;
 mod recovery;
 mod recovery_progress;
 mod replay;
+mod segment;
 mod segment_reader;
 mod segment_replay;
 mod write_buffer;

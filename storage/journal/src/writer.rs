@@ -7,18 +7,16 @@ use crate::directory::{Directory, File};
 use crate::durability::next_segment_bytes;
 use crate::error::{JournalFault, OpenError, is_no_room};
 use crate::format::{
-    FRAMING_BYTES, FileKind, FramedRecord, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_SEGMENT,
+    FileKind, FramedRecord, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_SEGMENT,
 };
 use crate::last_segment::LastSegment;
 use crate::replay::RecoveryReport;
-use crate::segment_reader::PIECE_BYTES;
+use crate::segment::{MARKS_BYTES, Segment};
 use crate::write_buffer::WriteBuffer;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-/// Bytes kept free after the last record: for the sync marks of the current sync and of the next one.
-const MARKS_BYTES: u64 = 2 * FRAMING_BYTES as u64;
 /// Bytes that may still be written to the last segment if there is no room for another. They are for the few records without
 /// which a cluster member cannot even serve reads, such as votes.
 const FULL_BYTES: u64 = 64 << 10;
@@ -58,22 +56,6 @@ pub struct Journal<D: Directory> {
     found: RecoveryReport,
     /// The free bytes that the next checkpoint needs. They do not count for the length of a new segment.
     pub(crate) kept_bytes: u64,
-}
-
-/// An open segment.
-#[derive(Debug)]
-struct Segment<F> {
-    file: Arc<F>,
-    name: String,
-    first: u64,
-    /// The offset of the next record.
-    end: u64,
-    /// All bytes before this offset are synced.
-    synced: u64,
-    /// All bytes before this offset were [filled](Options::zeros_bytes).
-    filled: u64,
-    /// The file's length.
-    bytes: u64,
 }
 
 /// A preallocated file for the next segment.
@@ -506,90 +488,6 @@ impl<D: Directory> Journal<D> {
                 Ok((file, UNFINISHED_SEGMENT, bytes))
             }
         }
-    }
-}
-
-impl<F: File> Segment<F> {
-    /// Turns a file of `bytes` bytes into a segment, which survives a crash with its header.
-    fn begin<D: Directory<File = F>>(
-        directory: &D,
-        (file, unfinished): (F, &str),
-        header: Header,
-        bytes: u64,
-    ) -> io::Result<Self> {
-        let name = header.kind.name(header.sequence);
-        let made = file
-            .write_at(&header.encode(), 0)
-            .and_then(|()| file.sync())
-            .and_then(|()| directory.rename(unfinished, &name))
-            .and_then(|()| directory.sync());
-        if let Err(error) = made {
-            // Removes the file, because its name is needed again. If it was already renamed, the next segment replaces it.
-            let _removed = directory.remove(unfinished);
-            return Err(error);
-        }
-        Ok(Self::with_header(file, header, bytes))
-    }
-
-    /// Creates a segment without records.
-    fn with_header(file: F, header: Header, bytes: u64) -> Self {
-        Self {
-            file: Arc::new(file),
-            name: header.kind.name(header.sequence),
-            first: header.sequence,
-            end: HEADER_BYTES as u64,
-            synced: HEADER_BYTES as u64,
-            filled: HEADER_BYTES as u64,
-            bytes,
-        }
-    }
-
-    /// Writes at the end, and does not move the end.
-    fn put(&mut self, bytes: &[u8], zeros: &[u8]) -> io::Result<()> {
-        self.fill(self.end + bytes.len() as u64, zeros)?;
-        self.file.write_at(bytes, self.end)
-    }
-
-    /// Continues in a recovered segment, which ends with its last record. It accepts `room_bytes` more bytes, if the disk has
-    /// them.
-    fn resume(old: LastSegment<F>, room_bytes: u64) -> Self {
-        let end = old.end;
-        Self {
-            file: Arc::new(old.file),
-            name: old.name,
-            first: old.first,
-            end,
-            synced: end,
-            filled: end,
-            bytes: end + MARKS_BYTES + room_bytes,
-        }
-    }
-
-    /// Fills the stretch in which the records up to `end` will end with `zeros`, unless that was done. The stretch is as long
-    /// as `zeros`.
-    fn fill(&mut self, end: u64, zeros: &[u8]) -> io::Result<()> {
-        if zeros.is_empty() || end <= self.filled {
-            return Ok(());
-        }
-        let stretch = zeros.len() as u64;
-        let begin = end - end % stretch;
-        // There are no records after the filled part.
-        let from = self.filled.max(begin);
-        self.filled = (begin + stretch).min(self.bytes);
-        self.file
-            .write_at(&zeros[..(self.filled - from) as usize], from)
-    }
-
-    /// Syncs while another sync is running. If that other sync fails, the system drops the unwritten data and reports the
-    /// error only once. The data is therefore written again first.
-    fn sync_again(&self) -> io::Result<()> {
-        let mut piece = Vec::new();
-        for offset in (self.synced..self.end).step_by(PIECE_BYTES) {
-            piece.resize(PIECE_BYTES.min((self.end - offset) as usize), 0);
-            self.file.read_at(&mut piece, offset)?;
-            self.file.write_at(&piece, offset)?;
-        }
-        self.file.sync()
     }
 }
 
