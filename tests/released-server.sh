@@ -19,7 +19,7 @@ if [ ! -x "$directory/batchkv-server" ]; then
     git -c core.autocrlf=false archive "$commit" | tar -x -C "$directory/source"
     tests/side-build.sh "$commit" "$directory/source/target" \
         cargo build --quiet --locked --manifest-path "$directory/source/Cargo.toml" \
-        --package batchkv-server --no-default-features --features cluster
+        --package batchkv-server --no-default-features --features cluster,lsm
     mv "$directory/source/target/debug/batchkv-server" "$directory"
     rm -rf "$directory/source"
 fi

@@ -17,12 +17,16 @@ pytestmark = [pytest.mark.full, pytest.mark.skipif(why_not() is not None, reason
 VALUE_BYTES = 60_000
 
 
+def released_servers(directory: Path, commit: str) -> Servers:
+    program = subprocess.check_output([CHECKOUT / "tests/released-server.sh", commit], text=True).strip()
+    (directory / commit).mkdir()
+    return Servers(directory / commit, Path(program), ports=())
+
+
 @pytest.fixture
 def old_servers(tmp_path: Path) -> Iterator[Servers]:
     """Starts servers of the last release whose defaults were higher."""
-    program = subprocess.check_output([CHECKOUT / "tests/released-server.sh", "365a309a"], text=True).strip()
-    (tmp_path / "old").mkdir()
-    with Servers(tmp_path / "old", Path(program), ports=()) as started:
+    with released_servers(tmp_path, "365a309a") as started:
         yield started
 
 
@@ -34,11 +38,18 @@ def write(server: Server, record_mib: int, *flags: str) -> None:
 
 @pytest.mark.cgroup_v1
 @pytest.mark.loaded_cluster
-@pytest.mark.parametrize("has_disks", [False, pytest.param(True, marks=pytest.mark.deployments)])
-def test_members_whose_records_exceed_the_new_default_keep_their_limit(
-    servers: Servers, old_servers: Servers, tmp_path: Path, has_disks: bool
+@pytest.mark.parametrize(
+    ("commit", "record_mib", "has_disks"),
+    [
+        ("365a309a", 170, False),
+        pytest.param("365a309a", 170, True, marks=pytest.mark.deployments),
+        pytest.param("4441fbbd", 110, True, marks=pytest.mark.deployments),
+    ],
+)
+def test_members_keep_their_former_limit_if_their_records_exceed_the_default(
+    servers: Servers, tmp_path: Path, commit: str, record_mib: int, has_disks: bool
 ) -> None:
-    with ExitStack() as stack:
+    with released_servers(tmp_path, commit) as old_servers, ExitStack() as stack:
         places = [stack.enter_context(Confinement(tmp_path / f"disk-{number}", 384, 1400)) for number in range(3)]
         members: list[Server] = []
 
@@ -52,17 +63,18 @@ def test_members_whose_records_exceed_the_new_default_keep_their_limit(
         for place in places:
             members.append(start(old_servers, place, members[0] if members else None))
         members[0].wait_for_whole_cluster()
-        write(members[0], 170)
+        write(members[0], record_mib)
         for number, place in enumerate(places):
             members[number].process.terminate()
             members[number].process.wait()
             members[number] = start(servers, place, members[number - 1], members[number].host)
             members[number].wait_for_whole_cluster()
-            wait_until("the warning", lambda new=members[number]: "keeps the limit of earlier releases, 208 MiB" in new.log.read_text())
-            write(members[number], 170, "--no-load")
+            write(members[number], record_mib, "--no-load")
+            has_warned = "keeps the limit of earlier releases, 208 MiB" in members[number].log.read_text()
+            assert has_warned == (record_mib > 144)
 
 
-def test_lsm_takes_writes_on_a_disk_that_is_nearly_half_full(servers: Servers, old_servers: Servers, tmp_path: Path) -> None:
+def test_lsm_takes_writes_on_a_half_full_disk_after_an_upgrade(servers: Servers, old_servers: Servers, tmp_path: Path) -> None:
     with Confinement(tmp_path / "disk", 2048, 1024) as place, ExitStack() as stack:
         flags = ("--engine=lsm", "--sync=none", "--data-dir", place.data)
         old = old_servers.start(*flags)
