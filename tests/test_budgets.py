@@ -103,8 +103,8 @@ def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_pa
     ("kind", "seed"),
     [
         ("members", 2),
-        ("cache", 2),
-        ("lsm", 2),
+        pytest.param("cache", 2, marks=pytest.mark.deployments),
+        pytest.param("lsm", 2, marks=pytest.mark.deployments),
         # These seeds have 1 and 4 partitions, on disks of exactly the formula's size.
         pytest.param("members", 12, marks=pytest.mark.deployments),
         pytest.param("cache-members", 4, marks=pytest.mark.deployments),
@@ -218,6 +218,21 @@ def test_many_clients_that_do_not_read_long_values_do_not_end_a_full_server(conf
     wait_until("closed connections", lambda: "closed for lack of buffers" in server.log.read_text())
     assert server.memory_mib() < 256
     assert server.ask("STRLEN", "long") == b":1000000\r\n"
+
+
+@needs_confinement
+@pytest.mark.cgroup_v1
+def test_long_answers_that_have_waited_for_the_disk_count_until_they_are_read(servers: Servers, tmp_path: Path) -> None:
+    with Confinement(tmp_path / "disk", 256, 1024) as place, ExitStack() as stack:
+        server = servers.start("--data-dir", place.data, "--sync=always", wrapper=place.wrapper())
+        stack.callback(server.kill)
+        assert server.ask("SET", "long", 10 * VALUE) == OK
+        for _ in range(100):
+            peer = stack.enter_context(closing(server.connect()))
+            # The answer of the get waits for the sync of the put.
+            peer.send(b"SET short value\r\nGET long\r\n")
+            assert peer.reply() == OK
+        wait_until("closed connections", lambda: "closed for lack of buffers" in server.log.read_text())
 
 
 @needs_confinement

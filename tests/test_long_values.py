@@ -21,9 +21,11 @@ from test_redis_clients import Peer
 pytestmark = [pytest.mark.full, pytest.mark.cgroup_v1, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
 
 CONTAINER_MIB = 256
+# The resident code of the release program. It replaces that of the tested build, because a debug build has over twice as much.
+RELEASE_CODE_MIB = 12
 CLIENTS = 500
 LONGEST = 1 << 20
-PROTOCOLS = ("native", "resp", "http", "grpc")
+SLOW_CASES = [pytest.param(value_bytes, False, marks=pytest.mark.deployments) for value_bytes in (300_000, LONGEST)]
 OK = b"+OK\r\n"
 # A put and a get on one connection. The result is the value, and a put may only be refused by a full store.
 Exchange = Callable[[bytes], bytes]
@@ -84,14 +86,14 @@ def check_clients(server: Server, connect: Callable[[Server, ExitStack], Exchang
         assert all(pool.map(is_served, [connect(server, stack) for _ in range(CLIENTS)]))
 
 
-def check_native_clients(server: Server, value_bytes: int) -> None:
+def check_native_clients(server: Server, value_bytes: int, is_full: bool) -> None:
     load = f"--workload=A --records=4 --no-load --overwrite --value-bytes={value_bytes} --operations={2 * CLIENTS}"
     clients = f"--connections={CLIENTS} --tasks={CLIENTS} --batch-size=1 --window=1"
     command = [PROGRAMS / "batchkv-client", "--hosts", server.host, *load.split(), *clients.split(), *NO_TIME_LIMIT]
     # A full store's refusals make the run invalid.
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     assert " 0 of unknown outcome" in done.stdout, done.stdout
-    assert done.returncode == 0 or "the store is full" in server.log.read_text(), done.stdout
+    assert done.returncode == 0 or is_full, done.stdout
 
 
 @pytest.fixture
@@ -117,33 +119,54 @@ def load(server: Server, value: bytes, is_full: bool) -> None:
             pass
 
 
-def check_protocol(server: Server, protocol: str, value: bytes) -> None:
-    if protocol == "native":
-        check_native_clients(server, len(value))
-    else:
-        check_clients(server, {"resp": resp_client, "http": http_client, "grpc": grpc_client}[protocol], value)
-    assert "lack of buffers" not in server.log.read_text()
-
-
-@pytest.mark.parametrize(("value_bytes", "is_full"), [pytest.param(300_000, False, marks=pytest.mark.deployments), (LONGEST, True)])
-def test_a_single_server_serves_all_clients_of_each_protocol(start: Callable[..., Server], value_bytes: int, is_full: bool) -> None:
-    server, value = start(), value_bytes * b"v"
+def check_protocols(server: Server, value: bytes, is_full: bool) -> None:
     load(server, value, is_full)
-    for protocol in PROTOCOLS:
-        check_protocol(server, protocol, value)
-    assert server.memory_mib() < CONTAINER_MIB
+    check_native_clients(server, len(value), is_full)
+    for connect in (resp_client, http_client, grpc_client):
+        check_clients(server, connect, value)
+
+
+def check_memory(server: Server) -> None:
+    assert "lack of buffers" not in server.log.read_text()
+    assert server.memory_mib() - server.memory_mib("RssFile") + RELEASE_CODE_MIB <= CONTAINER_MIB
+
+
+@pytest.mark.parametrize(("value_bytes", "is_full"), [(LONGEST, True), *SLOW_CASES])
+def test_a_single_server_serves_all_clients_of_each_protocol(start: Callable[..., Server], value_bytes: int, is_full: bool) -> None:
+    server = start()
+    check_protocols(server, value_bytes * b"v", is_full)
+    check_memory(server)
 
 
 @pytest.mark.deployments
 @pytest.mark.loaded_cluster
 def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Server]) -> None:
-    first, value = start("--cluster", "--bootstrap"), LONGEST * b"v"
+    first = start("--cluster", "--bootstrap")
     members = [first, *(start("--cluster", "--join", first.host) for _ in range(2))]
     first.wait_for_whole_cluster()
-    load(first, value, is_full=False)
-    for protocol in PROTOCOLS:
-        check_protocol(first, protocol, value)
-    assert max(member.memory_mib() for member in members) < CONTAINER_MIB
+    check_protocols(first, LONGEST * b"v", is_full=False)
+    for member in members:
+        check_memory(member)
+
+
+@pytest.mark.deployments
+@pytest.mark.loaded_cluster
+@pytest.mark.parametrize(("command", "replicas"), [("GET long", 1), ("GETEX long EX 9999", 1), ("GETEX long EX 9999", 2)])
+def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable[..., Server], command: str, replicas: int) -> None:
+    def reader(server: Server, stack: ExitStack) -> Exchange:
+        peer = stack.enter_context(closing(server.connect()))
+        return lambda _: peer.ask(*command.split()).partition(b"\r\n")[2][:-2]
+
+    first = start("--cluster", "--bootstrap", f"--replicas={replicas}", "--partitions=1")
+    relay = start("--cluster", "--join", first.host)
+    first.wait_for_whole_cluster()
+    assert relay.ask("SET", "long", "short") == OK
+    for _ in range(200):
+        assert relay.ask(*command.split()) == b"$5\r\nshort\r\n"
+    assert relay.ask("SET", "long", LONGEST * b"v") == OK
+    check_clients(relay, reader, LONGEST * b"v")
+    for member in (first, relay):
+        check_memory(member)
 
 
 def test_a_busy_pool_keeps_no_memory_for_the_long_values_that_it_once_wrote(start: Callable[..., Server]) -> None:

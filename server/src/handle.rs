@@ -75,7 +75,7 @@ pub struct Observer {
     pub(crate) shortage: Arc<dyn Fn(Refusal) -> Option<String> + Send + Sync>,
     /// As in [`StoreState`].
     pub(crate) shortages: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
-    pub(crate) stalled_copies: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    pub(crate) waiting_snapshots: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The full servers of the server's cluster, if it is in one.
     pub(crate) full_servers: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
     pub(crate) full_disks: Option<Arc<dyn Fn() -> Vec<u64> + Send + Sync>>,
@@ -135,7 +135,7 @@ impl Observer {
         state.is_disk_full = self.disk_refusal() == Some(Refusal::DiskFull);
         state.full_disks = self.full_disks().unwrap_or_default();
         state.shortages = (self.shortages)();
-        state.stalled_copies = (self.stalled_copies)();
+        state.waiting_snapshots = (self.waiting_snapshots)();
         state
     }
 

@@ -205,12 +205,12 @@ fn observer<X: Executor + ?Sized>(
             let executor = executor.clone();
             Arc::new(move || shortages(&*executor))
         },
-        stalled_copies: {
+        waiting_snapshots: {
             let executor = executor.clone();
             Arc::new(move || {
                 executor
                     .member()
-                    .map_or(Vec::new(), |it| it.stalled_copies())
+                    .map_or(Vec::new(), |it| it.waiting_snapshots())
             })
         },
         disk_refusal: {

@@ -104,7 +104,7 @@ impl ReceiveBuffer {
         self.bytes.capacity()
     }
 
-    /// The length of the first frame, once its start has told a valid one.
+    /// The length of the first frame; `None` if its header is incomplete, or invalid. [`body`](Self::body) reports an invalid one.
     #[must_use]
     pub fn first_frame_bytes(&self) -> Option<usize> {
         let held = &self.bytes[self.start..self.end];

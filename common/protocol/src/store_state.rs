@@ -26,7 +26,7 @@ pub struct StoreState {
     /// For each full memory or disk that the server knows of, a sentence: what is free, what is needed, and the cure.
     pub shortages: Vec<String>,
     /// The same for each member that has no room for a snapshot, and so does not catch up.
-    pub stalled_copies: Vec<String>,
+    pub waiting_snapshots: Vec<String>,
 }
 
 impl StoreState {
@@ -41,8 +41,8 @@ impl StoreState {
         );
         text.extend(self.full_disks.iter().map(|id| format!(" full_disk={id}")));
         text.extend(self.shortages.iter().map(|it| format!(" \nfull {it}")));
-        let stalled = self.stalled_copies.iter();
-        text.extend(stalled.map(|it| format!(" \nstalled {it}")));
+        let waiting = self.waiting_snapshots.iter();
+        text.extend(waiting.map(|it| format!(" \nwaiting {it}")));
         (STORE_STATE_SETTING.to_owned(), text)
     }
 
@@ -59,7 +59,7 @@ impl StoreState {
         for line in lines {
             match line.split_once(' ') {
                 Some(("full", text)) => state.shortages.push(text.to_owned()),
-                Some(("stalled", text)) => state.stalled_copies.push(text.to_owned()),
+                Some(("waiting", text)) => state.waiting_snapshots.push(text.to_owned()),
                 _ => {}
             }
         }
@@ -88,7 +88,7 @@ mod tests {
             is_disk_full: true,
             full_disks: vec![1, 3],
             shortages: vec!["one shortage".into(), "another one".into()],
-            stalled_copies: vec!["a copy".into()],
+            waiting_snapshots: vec!["a snapshot".into()],
         };
         let mut status = DetailedStatus::default();
         assert_eq!(StoreState::of(&status), None);

@@ -78,7 +78,7 @@ impl Container {
         self.lowest_memory_limit(&["memory.limit_in_bytes", "memory.max", "memory.high"])
     }
 
-    /// A group has only the `files` of its own version.
+    /// `files` may name files of both cgroup versions. Those that a group lacks are skipped.
     fn lowest_memory_limit(&self, files: &[&str]) -> Option<(u64, &PathBuf)> {
         let limits = self.memory.dirs.iter().filter_map(|dir| {
             let bytes = files.iter().filter_map(|it| number(&dir.join(it))).min()?;

@@ -37,7 +37,7 @@ pub(crate) struct ServiceReport {
     /// While its disk is full: what is free, what is needed, and the cure.
     pub(crate) disk_shortage: Option<String>,
     /// The same while it has no room for a snapshot.
-    pub(crate) stalled_copy: Option<String>,
+    pub(crate) waiting_snapshot: Option<String>,
 }
 
 /// A database's number with its [`DatabaseCounts`].

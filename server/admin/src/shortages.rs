@@ -10,7 +10,7 @@ use batchkv_protocol::store_state::StoreState;
 pub(crate) struct Shortages {
     pub(crate) full_disks: Vec<u64>,
     pub(crate) sentences: Vec<String>,
-    pub(crate) stalled_copies: Vec<String>,
+    pub(crate) waiting_snapshots: Vec<String>,
 }
 
 impl Shortages {
@@ -27,12 +27,12 @@ impl Shortages {
         Self {
             full_disks: full_disks.into_iter().copied().collect(),
             sentences: longest(|it| &it.shortages),
-            stalled_copies: longest(|it| &it.stalled_copies),
+            waiting_snapshots: longest(|it| &it.waiting_snapshots),
         }
     }
 
-    /// The sentences about full stores and about stalled copies.
+    /// The sentences about full stores and about snapshots that wait.
     pub(crate) fn all_sentences(&self) -> impl Iterator<Item = &String> {
-        self.sentences.iter().chain(&self.stalled_copies)
+        self.sentences.iter().chain(&self.waiting_snapshots)
     }
 }

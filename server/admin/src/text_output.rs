@@ -117,7 +117,7 @@ fn missing(
         (full_servers as u64, "server", "full"),
         (shortages.full_disks.len() as u64, "disk", "full"),
         (
-            shortages.stalled_copies.len() as u64,
+            shortages.waiting_snapshots.len() as u64,
             "server",
             "without room to catch up",
         ),

@@ -61,7 +61,7 @@ fn status_with_room(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
             .collect();
         bail!("the disk of server {id} is full{details}");
     }
-    if let Some(sentence) = shortages.stalled_copies.first() {
+    if let Some(sentence) = shortages.waiting_snapshots.first() {
         bail!("{sentence}");
     }
     Ok(status)

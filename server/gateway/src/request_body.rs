@@ -33,9 +33,9 @@ pub(crate) struct RequestBody {
 enum BodyTurn {
     /// The body is short so far.
     NotNeeded,
-    /// With the frame that has shown the body to be long. Its reader would allocate the whole body.
+    /// The frame that announced a long body waits too, because its reader would allocate the whole body.
     Awaited(SendFuture<'static, ()>, Option<Frame<Bytes>>),
-    /// With the limit for the client's present silence.
+    /// The future is the time limit of a client that is silent at present.
     Granted(Option<SendFuture<'static, ()>>),
 }
 

@@ -45,7 +45,7 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// Ready when a client that has stalled in a long request or response since the call must give its memory to others.
+    /// Call it when a client stalls in a long request or response. It is ready when that client must be closed, to free its memory.
     fn stall_limit(&self) -> SendFuture<'static, ()> {
         Box::pin(std::future::pending())
     }

@@ -234,6 +234,10 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             if next < end || next == batch.len() {
                 while pipeline.drain_by(X::apply_for_batch, &mut sink) == Drained::Waiting {
                     pipeline.ready().await;
+                    // While memory is free, fetched values are kept without a turn. Otherwise they would be fetched twice.
+                    if let Some(turn) = turn {
+                        pipeline.limit = AnswerLimit::new(turn.answer_bytes_max());
+                    }
                 }
             }
             // The remaining values are probably as long as those so far.

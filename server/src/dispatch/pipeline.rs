@@ -16,6 +16,7 @@ use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
 use crate::executor::Executor;
 use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
+use crate::executor::member_api::MemberApi;
 
 /// A member takes no further window into a batch with this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -50,7 +51,7 @@ pub struct Pipeline<X: ?Sized> {
     queue: Queue,
     /// Most operations that return values in the next forwarded batch.
     values_max: usize,
-    /// Bounds the values that the next forwarded batch is expected to bring.
+    /// Bounds the values that forwarded writes are expected to return, and the values that fetched reads have brought.
     pub(crate) limit: AnswerLimit,
     inbox: Arc<Inbox>,
 }
@@ -65,8 +66,8 @@ struct Queue {
     sources: Vec<Source>,
     /// The first operation without an answer.
     next: usize,
-    /// The planned request, until the connection has the memory for its values.
-    unsent: Option<Request>,
+    /// The planned writes, until the connection has the memory for the values that they return.
+    unsent: Option<ForwardedRequest>,
     is_waiting: bool,
     /// The memory of the copies that are on their way to the leaders, and of the values that they are expected to bring.
     copied_bytes: usize,
@@ -81,7 +82,7 @@ struct Inbox {
     notify: Notify,
 }
 
-struct Request {
+struct ForwardedRequest {
     values: AwaitedValues,
     batch: Batch,
     /// The partitions whose replicas are to be confirmed; `None` for fetched reads.
@@ -177,6 +178,9 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             if self.queue.is_waiting && !self.receive() {
                 return Drained::Waiting;
             }
+            if self.limit.withheld_bytes > 0 {
+                return Drained::Full;
+            }
             let queue = &mut self.queue;
             let Some(&(position, _)) = queue.places.get(queue.next) else {
                 // A quiet connection holds no memory.
@@ -258,7 +262,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             count,
             bytes_each: 0,
         };
-        self.queue.unsent = Some(Request {
+        self.queue.unsent = Some(ForwardedRequest {
             values,
             batch,
             partitions: Some(partitions.collect()),
@@ -343,7 +347,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             }
         }
         let count = batch.len();
-        queue.unsent = Some(Request {
+        self.spawn(ForwardedRequest {
             values: AwaitedValues { count, bytes_each },
             batch,
             partitions: None,
@@ -355,24 +359,27 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let Some(request) = self.queue.unsent.take() else {
             return true;
         };
-        let recent_bytes = self.dispatcher.forwarder().values.fetched_value_bytes();
-        let bytes_each = request.values.bytes_each.max(recent_bytes);
+        // A write cannot be repeated, so its value must have memory in advance.
+        let bytes_each = match self.dispatcher.member().map(MemberApi::longest_value_bytes) {
+            None | Some(0) => VALUE_BYTES_MAX,
+            Some(longest_bytes) => longest_bytes,
+        };
         let expected_bytes = (request.values.count * bytes_each).min(FORWARDED_BYTES);
         if !self.limit.allows(expected_bytes) {
             self.queue.unsent = Some(request);
             return false;
         }
-        self.queue.is_waiting = true;
         self.queue.copied_bytes = expected_bytes;
-        if request.batch.bytes() >= LONG_BATCH_BYTES {
-            self.queue.copied_bytes += FORWARDED_COPIES * request.batch.bytes();
-        }
         self.spawn(request);
         true
     }
 
-    fn spawn(&self, request: Request) {
-        let Request {
+    fn spawn(&mut self, request: ForwardedRequest) {
+        self.queue.is_waiting = true;
+        if request.batch.bytes() >= LONG_BATCH_BYTES {
+            self.queue.copied_bytes += FORWARDED_COPIES * request.batch.bytes();
+        }
+        let ForwardedRequest {
             values,
             batch,
             partitions,
@@ -400,7 +407,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         });
     }
 
-    /// Takes the response, if it has come.
+    /// Takes the response, if it has come. Fetched values above the limit are dropped, because a read can be repeated.
     fn receive(&mut self) -> bool {
         let Some(response) = self
             .inbox
@@ -414,13 +421,20 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         if response.values > 0 {
             let fitting = FORWARDED_BYTES * response.values / response.answers.value_bytes().max(1);
             self.values_max = fitting.clamp(1, VALUES_MAX);
-            let mean_bytes = response.answers.value_bytes() / response.values;
-            self.dispatcher.forwarder().values.note_fetched(mean_bytes);
         }
         let queue = &mut self.queue;
         match response.replicas {
             Some(replicas) => (queue.forwarded, queue.replicas) = (response.answers, replicas),
-            None => queue.fetched = response.answers,
+            None => {
+                let value_bytes = response.answers.value_bytes();
+                let mean_bytes = value_bytes / response.values.max(1);
+                self.dispatcher.forwarder().values.note_fetched(mean_bytes);
+                if self.limit.allows(value_bytes.min(FORWARDED_BYTES)) {
+                    queue.fetched = response.answers;
+                } else {
+                    queue.forget_fetch();
+                }
+            }
         }
         queue.copied_bytes = 0;
         queue.is_waiting = false;
@@ -429,6 +443,15 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
 }
 
 impl Queue {
+    /// Makes the unanswered reads be fetched again.
+    fn forget_fetch(&mut self) {
+        for source in &mut self.sources[self.next..] {
+            if matches!(source, Source::Fetched(_)) {
+                *source = Source::Replica;
+            }
+        }
+    }
+
     fn bytes(&self) -> usize {
         self.batch.bytes() + self.places.len() * OPERATION_BYTES
     }

@@ -1,6 +1,6 @@
 //! The bound on the length of a connection's next answer, while the server has little memory for connections.
 
-/// A longer answer is withheld: its operation is not executed, and is tried again when the connection has the memory.
+/// A longer answer is withheld. It is produced again when the connection has the memory for it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AnswerLimit {
     pub(crate) bytes_max: usize,

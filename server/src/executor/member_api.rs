@@ -32,13 +32,18 @@ pub trait MemberApi: Send + Sync {
         0
     }
 
+    /// The length of the longest value that this member has stored; 0 if it has stored none.
+    fn longest_value_bytes(&self) -> usize {
+        0
+    }
+
     /// A sentence for each full memory or disk in the cluster: what is free, what is needed, and the cure.
     fn shortages(&self) -> Vec<String> {
         Vec::new()
     }
 
     /// The same for each member that has no room for a snapshot.
-    fn stalled_copies(&self) -> Vec<String> {
+    fn waiting_snapshots(&self) -> Vec<String> {
         Vec::new()
     }
 

@@ -67,6 +67,8 @@ pub struct Budget {
     bytes: AtomicU64,
     /// Bytes of pending groups and their answers, which are part of `bytes`.
     pending_bytes: AtomicU64,
+    /// The part of `pending_bytes` that does not count against their bound.
+    exempt_bytes: AtomicU64,
     /// Bytes of input that was read ahead, which are part of `bytes`.
     read_ahead_bytes: AtomicU64,
     /// Wakes connections that wait until pending groups of others are answered.
@@ -82,6 +84,13 @@ pub struct Budget {
 /// A peer that must read its answers before the server executes more of its requests.
 #[derive(Debug)]
 pub(crate) struct StalledPeer<'a>(&'a Budget);
+
+/// Pending bytes that do not count against their bound until this is dropped.
+#[derive(Debug)]
+pub(crate) struct PendingExemption<'a> {
+    budget: &'a Budget,
+    bytes: u64,
+}
 
 /// One connection's share of a [`Budget`], released on drop.
 #[derive(Debug)]
@@ -99,6 +108,7 @@ impl Budget {
             pending_bytes_max: bytes_max / PENDING_SHARE,
             bytes: AtomicU64::new(0),
             pending_bytes: AtomicU64::new(0),
+            exempt_bytes: AtomicU64::new(0),
             read_ahead_bytes: AtomicU64::new(0),
             finished: Notify::new(),
             stalled_peers: AtomicUsize::new(0),
@@ -126,8 +136,20 @@ impl Budget {
 
     /// Whether this many more bytes may be pending. Always true if none are.
     pub(crate) fn may_add_pending(&self, bytes: u64) -> bool {
-        let pending = self.pending_bytes();
+        let exempt = self.exempt_bytes.load(Ordering::Relaxed);
+        let pending = self.pending_bytes().saturating_sub(exempt);
         pending == 0 || pending + bytes <= self.pending_bytes_max
+    }
+
+    pub(crate) fn exempt_pending(&self, bytes: u64) -> PendingExemption<'_> {
+        if bytes > 0 {
+            self.exempt_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.finished.notify_waiters();
+        }
+        PendingExemption {
+            budget: self,
+            bytes,
+        }
     }
 
     pub(crate) fn add_pending(&self, bytes: u64) {
@@ -186,7 +208,7 @@ impl Budget {
         }
     }
 
-    /// The reason for a peer that is refused `needed_bytes`, while `free_bytes` are left for it.
+    /// The error text for a connection that needs more memory than is free.
     pub(crate) fn refusal(&self, free_bytes: u64, needed_bytes: usize) -> String {
         format!(
             "the server's memory for connections is used up: {} of {} KiB are free, and this connection needs {} KiB; try again later, \
@@ -272,6 +294,14 @@ impl Charge {
 impl Drop for StalledPeer<'_> {
     fn drop(&mut self) {
         self.0.stalled_peers.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for PendingExemption<'_> {
+    fn drop(&mut self) {
+        self.budget
+            .exempt_bytes
+            .fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::common::running::{Running, config, runtime};
 use crate::common::{Answered, Peer, TIMEOUT, wait_until};
 use batchkv_client::{Batch, Client, Options, Outcome};
-use batchkv_protocol::limits::{FRAME_BYTES_MAX, PARKED_BYTES_MAX};
+use batchkv_protocol::limits::{FRAME_BYTES_MAX, PARKED_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_protocol::{
     Answer, AnswerBuffer, AnswerSink, Control, Counters, Operation, Position, SendBuffer,
 };
@@ -357,6 +357,40 @@ fn a_connection_waits_for_the_groups_of_others_when_all_together_are_too_many() 
     drop((first, second));
     let totals = server.stop();
     assert_eq!((totals.dropped, totals.pending_bytes), (0, 0));
+}
+
+#[test]
+fn a_get_that_waits_for_its_turn_does_not_block_the_put_that_has_it() {
+    let small = Config {
+        buffer_bytes_max: 4 * VALUE_BYTES_MAX as u64,
+        ..config()
+    };
+    let (server, store, groups) = start_with(small, false);
+    let store_next = || {
+        let group = groups.recv_timeout(TIMEOUT).unwrap();
+        let (kept, counters) = execute(&store, &group);
+        group.answer(kept, counters);
+    };
+    let value = vec![7; VALUE_BYTES_MAX];
+    let mut writer = Peer::greeted(server.address);
+    let mut send_put = || {
+        let frames = writer.request(1, |_, place| place.put(b"long", &value));
+        writer.send(&frames);
+        frames.len() as u64
+    };
+    send_put();
+    store_next();
+    let mut reader = Peer::greeted(server.address);
+    let frames = reader.request(1, |_, place| place.get(b"long"));
+    reader.send(&frames);
+    let get = groups.recv_timeout(TIMEOUT).unwrap();
+    // The put takes the only turn. It does not fit beside the pending get.
+    let received = || server.handle.observer().snapshot().bytes_received;
+    let all_bytes = received() + send_put();
+    wait_until("the put is not read", || received() >= all_bytes);
+    get.resume(Vec::new());
+    store_next();
+    assert_eq!(reader.answers(1), [Answered::Value(value)]);
 }
 
 #[test]

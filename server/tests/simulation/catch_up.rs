@@ -1,4 +1,5 @@
-//! Members that return or are replaced in a store at its limits. They must be whole after a bounded number of written bytes.
+//! Members that return or are replaced in a store at its limits. They must be whole after at most two snapshots of each partition,
+//! and a bounded number of written bytes.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const FORMULA_BYTES: u64 = 5 * RECORDS * RECORD_BYTES + FIXED_BYTES;
 /// The machine whose member must catch up.
 const VICTIM: usize = 2;
 
-/// The bound on the records of a store.
+/// The resource that limits the records of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bound {
     /// [`RECORDS`] records, on disks of exactly the manual's size.
@@ -94,8 +95,23 @@ async fn await_catch_up(
         let are_equal = async |world: &SimCluster| are_equal(world, partition).await;
         world.until("equal replicas", are_equal).await?;
     }
+    check_snapshots(world)?;
     check_writes(world, records, written_bytes)?;
     world.book.borrow_mut().close()
+}
+
+fn check_snapshots(world: &SimCluster) -> Result<(), String> {
+    let victim = world.machines[VICTIM].server.borrow().clone();
+    let begun = victim.unwrap().member.begun_snapshots();
+    for partition in 0..world.partitions.get() {
+        let count = begun.iter().filter(|it| **it == partition).count();
+        if count > 2 {
+            return Err(format!(
+                "the member has received partition {partition} {count} times"
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn check_writes(world: &SimCluster, records: u64, bytes_before: u64) -> Result<(), String> {
@@ -161,9 +177,10 @@ async fn return_to_a_disk_that_is_too_small(world: &Rc<SimCluster>) -> Result<()
     let written_bytes = disk.written_bytes();
     world.join(VICTIM).await?;
     sleep(Duration::from_secs(100)).await;
+    check_snapshots(world)?;
     check_writes(world, records, written_bytes)?;
     for (_, server) in world.servers() {
-        let said = server.member.service().stalled_copies().concat();
+        let said = server.member.service().waiting_snapshots().concat();
         assert!(said.contains("enlarge the disk"), "{said}");
     }
     disk.set_capacity(Some(FORMULA_BYTES));
@@ -176,7 +193,7 @@ fn a_member_without_room_for_a_snapshot_says_so_and_waits_for_room() {
 }
 
 #[test]
-#[should_panic(expected = "the member has written")]
+#[should_panic(expected = "the member has received")]
 fn a_snapshot_that_repeats_in_vain_is_caught() {
     run(Bound::Formula, async |world| {
         budget_mutant::choose(Some(BudgetMutant::SnapshotRepeats));

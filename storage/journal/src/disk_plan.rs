@@ -188,8 +188,8 @@ impl DiskPlan {
         growth_bytes.min(self.log_during_copy() + self.segment_bytes)
     }
 
-    /// The records with which the log still has a quarter of the next checkpoint's room between two checkpoints.
-    /// `None` if even their checkpoint would not fit, because other files have filled the disk.
+    /// The most bytes of records that a cache should keep. The log between two checkpoints then has a quarter of a checkpoint's space.
+    /// `None` if even a checkpoint of that size would not fit, because other files have filled the disk.
     fn cache_bytes_max(&self, free_bytes: u64, record_bytes: u64) -> Option<u64> {
         if self.running.is_some() {
             // The files that a saved checkpoint has replaced count nowhere until they are removed.

@@ -87,7 +87,7 @@ fn size_text(bytes: u64) -> String {
     }
 }
 
-/// The most records with an expiry time in the first `partitions`. A full store lets records grow by one.
+/// An upper bound on the records with an expiry time in the first `partitions`. Even a full store adds expiry times to its records.
 #[must_use]
 pub fn expiring_records(engine: &(impl Exportable + ?Sized), partitions: u32) -> u64 {
     let count = |partition| match engine.keyspace(partition) {
@@ -109,7 +109,7 @@ pub struct FormerLimit {
 }
 
 impl FormerLimit {
-    /// The parameters are as in the fields.
+    /// A limit with its warning.
     #[must_use]
     pub fn new(max_bytes: u64, warning: String) -> Self {
         Self { max_bytes, warning }

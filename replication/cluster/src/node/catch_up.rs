@@ -14,19 +14,18 @@ use crate::state_machines::{PartitionFacts, ProposalContext};
 /// The time after which a lasting shortage or lag is reported again.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
-/// A part of the event loop.
 #[derive(Debug, Default)]
 pub(super) struct CatchUpMonitor {
     /// The time of the last report of a shortage, while it lasts.
     shortage_reported: Option<Duration>,
-    /// For each replica that lags, the time since which it does, or since which that is unreported.
+    /// For each replica that lags, the time when the lag began or was last reported.
     lagging_since: BTreeMap<u32, Duration>,
     /// The last applied entry of each replica, at the previous update.
     applied: BTreeMap<u32, u64>,
 }
 
 impl CatchUpMonitor {
-    /// The `shrunk` partition would make room on a full disk. Returns the shortage that stalls a snapshot.
+    /// The `shrunk` partition would make room on a full disk. Returns the shortage for which a snapshot waits.
     pub(super) fn update<E: Exportable, P: ProposalContext>(
         &mut self,
         shared: &NodeShared<E, P>,
@@ -59,7 +58,7 @@ impl CatchUpMonitor {
             .iter()
             .map(|(it, local)| (*it, local.status.applied));
         let before = std::mem::replace(&mut self.applied, applied.collect());
-        // A few entries can be a long way, if their values are long.
+        // A lag of a few entries counts too if the replica applies none of them.
         let is_stuck = |partition| before.get(partition) == self.applied.get(partition);
         let lagging: Vec<u32> = lags
             .iter()

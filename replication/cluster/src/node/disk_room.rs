@@ -56,6 +56,14 @@ pub struct DiskRoom {
     steps_aside: AtomicBool,
 }
 
+/// The result of [`DiskRoom::update`].
+pub(super) struct DiskDecisions {
+    /// The partitions from which this server steps aside.
+    pub(super) dispensable: Vec<u32>,
+    /// The partition whose snapshot would free disk space.
+    pub(super) shrunk: Option<u32>,
+}
+
 impl DiskRoom {
     pub(super) fn new(own: Arc<DiskState>) -> Self {
         Self {
@@ -129,9 +137,8 @@ impl DiskRoom {
         self.others.lock().keys().copied().chain(own).collect()
     }
 
-    /// Decides anew for each partition that runs here. Returns those from which this server steps aside,
-    /// and the one whose snapshot would make room.
-    pub(super) fn update(&self, view: &ClusterView<'_>) -> (Vec<u32>, Option<u32>) {
+    /// Decides anew for each partition that runs here.
+    pub(super) fn update(&self, view: &ClusterView<'_>) -> DiskDecisions {
         self.others.lock().retain(|id, _| view.is_alive(*id));
         let mut servers = self.others.lock().clone();
         let own = Writes::announced(self.features());
@@ -166,7 +173,10 @@ impl DiskRoom {
             .set_groups(dispensable.values().copied().collect(), shrunk);
         let shrunk = shrunk.filter(|_| !self.own.is_log_full());
         let shrunk = shrunk.map(|group| incarnation::of_group(group).0);
-        (dispensable.into_keys().collect(), shrunk)
+        DiskDecisions {
+            dispensable: dispensable.into_keys().collect(),
+            shrunk,
+        }
     }
 
     fn set_partitions(&self, new: BTreeMap<u32, Writes>) {

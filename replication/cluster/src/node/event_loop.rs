@@ -3,6 +3,7 @@
 use super::announcer::Announcer;
 use super::catch_up::CatchUpMonitor;
 use super::cluster_view::ClusterView;
+use super::disk_room::DiskDecisions;
 use super::events::Events;
 use super::reconcile::{Action, DirectoryChange};
 use super::service_reporter::ServiceReporter;
@@ -253,8 +254,11 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
             shared.is_ready.store(true, Ordering::Relaxed);
         }
         let events = self.events.since_last_look(&cluster_view);
-        let (dispensable, shrunk) = shared.disks.update(&cluster_view);
-        self.reporter.own.stalled_copy = self.catch_up.update(&shared, &cluster_view, shrunk);
+        let DiskDecisions {
+            dispensable,
+            shrunk,
+        } = shared.disks.update(&cluster_view);
+        self.reporter.own.waiting_snapshot = self.catch_up.update(&shared, &cluster_view, shrunk);
         self.reporter.update(&cluster_view);
         drop(peers);
         for event in events {

@@ -201,12 +201,17 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         &self.shared.clock
     }
 
+    /// The partition of each snapshot that this member has begun to receive.
+    #[cfg(feature = "simulation")]
+    #[must_use]
+    pub fn begun_snapshots(&self) -> Vec<u32> {
+        self.shared.import_room.begun.lock().clone()
+    }
+
     /// Sets the limit for records, and the limits for logs and snapshots that follow from it. Call it once.
     pub fn limit_memory(&self, max_bytes: u64) {
         self.shared.room.limit(max_bytes);
-        self.shared
-            .room
-            .keep_former_limit_if_needed(self.shared.slots.engine_partitions());
+        self.shared.keep_former_limit_if_needed();
         // If consensus has ended, the server ends too.
         let _ended = self
             .shared

@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use batchkv_protocol::{Operation, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
+use batchkv_store::Engine;
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
-use batchkv_store::{Engine, Exportable};
 
 use crate::announcement::{Announcement, HAS_DUPLICATES, MemoryRoom};
 use crate::directory::Directory;
@@ -77,19 +77,6 @@ pub struct Room<E> {
     disk_bytes_max: AtomicU64,
 }
 
-impl<E: Exportable> Room<E> {
-    /// See [`ImportMemory::keep_former_limit_if_needed`].
-    pub(super) fn keep_former_limit_if_needed(&self, slots: u32) {
-        let Some(former) = self.imports.former_limit.get() else {
-            return;
-        };
-        let has_former = |other: &LimitedServer| other.max_bytes == former.max_bytes;
-        let is_announced = self.others.lock().values().any(has_former);
-        self.imports
-            .keep_former_limit_if_needed(&*self.engine, slots, is_announced);
-    }
-}
-
 impl<E: Engine> Room<E> {
     pub(super) fn new(engine: Arc<E>, partitions: usize) -> Self {
         let unlimited = |_| VotersRoom {
@@ -117,6 +104,12 @@ impl<E: Engine> Room<E> {
     pub fn limit_by_disk(&self, live_bytes_max: Option<u64>) {
         self.disk_bytes_max
             .store(live_bytes_max.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// The length of the longest value that this server's replicas have had; 0 if they have had none.
+    #[must_use]
+    pub fn longest_value_bytes(&self) -> usize {
+        self.imports.longest_value_bytes.load(Ordering::Relaxed)
     }
 
     /// This server's limit and room; `None` without a limit.
@@ -272,6 +265,8 @@ impl<E: Engine> Room<E> {
         let mut others = self.others.lock();
         others.retain(|id, _| is_there(*id));
         let servers = directory.servers().iter().filter(|it| is_there(it.id));
+        self.imports
+            .set_other_limits(others.values().map(|it| it.max_bytes).collect());
         self.servers
             .store(servers.count().max(1) as u64, Ordering::Relaxed);
         for (&partition, local) in local {

@@ -23,7 +23,7 @@ pub struct ServiceFacts {
     pub(super) view: watch::Sender<AvailabilityView>,
     pub(super) totals: Mutex<ClusterTotals>,
     pub(super) disk_shortages: Mutex<Vec<String>>,
-    pub(super) stalled_copies: Mutex<Vec<String>>,
+    pub(super) waiting_snapshots: Mutex<Vec<String>>,
     pub(super) redis_addresses: OnceLock<RedisAddresses>,
     pub(super) has_failover_clients: AtomicBool,
     pub(super) evicted: AtomicU64,
@@ -71,8 +71,8 @@ impl ServiceFacts {
 
     /// The same for each one that has no room for a snapshot.
     #[must_use]
-    pub fn stalled_copies(&self) -> Vec<String> {
-        self.stalled_copies.lock().clone()
+    pub fn waiting_snapshots(&self) -> Vec<String> {
+        self.waiting_snapshots.lock().clone()
     }
 
     /// Tells the other members this one's Redis port. Only the first call counts.

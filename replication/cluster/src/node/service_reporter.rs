@@ -87,7 +87,7 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
             reports.iter().filter_map(sentence).collect()
         };
         *self.shared.service.disk_shortages.lock() = sentences(|it| &it.disk_shortage);
-        *self.shared.service.stalled_copies.lock() = sentences(|it| &it.stalled_copy);
+        *self.shared.service.waiting_snapshots.lock() = sentences(|it| &it.waiting_snapshot);
     }
 
     fn count_own_records(&mut self, view: &ClusterView<'_>) {

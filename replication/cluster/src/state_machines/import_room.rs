@@ -12,8 +12,8 @@ use batchkv_store::Exportable;
 
 use super::import_memory::ImportMemory;
 use super::snapshot_admission::{
-    Admission, Capacities, Capacity, DiskActivity, FailedSnapshot, PartitionFacts, Resource,
-    SnapshotAdmission,
+    Capacities, Capacity, DiskActivity, FailedSnapshot, PartitionFacts, Resource,
+    SnapshotAdmission, SnapshotDecision,
 };
 use crate::mutex::Mutex;
 
@@ -34,6 +34,9 @@ pub(crate) struct ImportRoom {
     /// `None` without a data directory.
     disk: Option<Arc<DiskState>>,
     admission: Mutex<SnapshotAdmission>,
+    /// The partition of each snapshot that has begun.
+    #[cfg(feature = "simulation")]
+    pub(crate) begun: Mutex<Vec<u32>>,
 }
 
 /// One snapshot's use of the room.
@@ -52,6 +55,8 @@ impl ImportRoom {
             container: OnceLock::new(),
             disk,
             admission: Mutex::default(),
+            #[cfg(feature = "simulation")]
+            begun: Mutex::default(),
         }
     }
 
@@ -80,17 +85,19 @@ impl ImportRoom {
             running_snapshots: self.memory.running() as u64,
         };
         let capacities = self.capacities(engine);
-        let admission = self
+        let decision = self
             .admission
             .lock()
             .decide(partition, &capacities, activity);
-        if admission == Admission::Checkpoint {
+        if decision == SnapshotDecision::Checkpoint {
             self.request_checkpoint();
         }
-        admission == Admission::Begin
+        decision == SnapshotDecision::Begin
     }
 
     pub(super) fn begin(&self, partition: u32, engine: &impl Exportable) -> ImportProgress {
+        #[cfg(feature = "simulation")]
+        self.begun.lock().push(partition);
         ImportProgress {
             partition,
             facts: self.admission.lock().facts(partition),

@@ -76,7 +76,7 @@ pub(crate) struct FailedSnapshot {
 
 /// The result of [`SnapshotAdmission::decide`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum SnapshotDecision {
     Begin,
     Wait,
     /// Request a checkpoint, and wait.
@@ -92,7 +92,7 @@ pub(crate) struct DiskActivity {
 
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotAdmission {
-    /// The partitions that run here.
+    /// The partitions that have a known leader.
     partitions: BTreeMap<u32, PartitionFacts>,
     failures: BTreeMap<u32, FailedSnapshot>,
     /// Whether a checkpoint was requested after the last snapshot's bytes.
@@ -153,7 +153,7 @@ impl SnapshotAdmission {
         partition: u32,
         capacities: &Capacities,
         disk: DiskActivity,
-    ) -> Admission {
+    ) -> SnapshotDecision {
         let facts = self.facts(partition);
         let fits = |resource, snapshots| {
             snapshots * facts.needed_bytes(resource) <= capacities.of(resource).free_bytes()
@@ -169,18 +169,18 @@ impl SnapshotAdmission {
                 received_bytes: 0,
             });
         }
-        let is_stalled = self.lack(partition, capacities).is_some();
+        let has_lack = self.lack(partition, capacities).is_some();
         let clearly_fits = fits(Resource::Disk, 1 + disk.running_snapshots);
         if !clearly_fits && !std::mem::replace(&mut self.has_requested_checkpoint, true) {
-            return Admission::Checkpoint;
+            return SnapshotDecision::Checkpoint;
         }
         let may_get_room = disk.awaits_checkpoint || disk.running_snapshots > 0;
-        if is_stalled || !clearly_fits && may_get_room {
-            return Admission::Wait;
+        if has_lack || !clearly_fits && may_get_room {
+            return SnapshotDecision::Wait;
         }
         self.failures.remove(&partition);
         self.has_requested_checkpoint = false;
-        Admission::Begin
+        SnapshotDecision::Begin
     }
 
     /// The resource for which a partition waits, and the bytes of it that its snapshot needs.
@@ -237,7 +237,7 @@ impl SnapshotAdmission {
 
 #[cfg(test)]
 mod tests {
-    use super::Admission::{Begin, Checkpoint, Wait};
+    use super::SnapshotDecision::{Begin, Checkpoint, Wait};
     use super::*;
 
     fn partition(leader_mib: u64, leader_last: u64) -> PartitionFacts {
@@ -268,7 +268,11 @@ mod tests {
         }
     }
 
-    fn decide(admission: &mut SnapshotAdmission, partition: u32, disk_mib: u64) -> Admission {
+    fn decide(
+        admission: &mut SnapshotAdmission,
+        partition: u32,
+        disk_mib: u64,
+    ) -> SnapshotDecision {
         admission.decide(partition, &free(disk_mib, 1000), DiskActivity::default())
     }
 

@@ -28,8 +28,9 @@ pub struct DiskState {
 #[derive(Debug, Default)]
 struct Measurement {
     space: DiskSpace,
-    /// Whether the owner has requested a checkpoint since then, and whether an earlier request was still open then.
+    /// Whether a checkpoint was requested after the measurement.
     has_new_request: bool,
+    /// Whether a requested checkpoint had not ended at the measurement.
     has_open_request: bool,
 }
 

@@ -356,3 +356,25 @@ fn a_value_that_exceeds_the_share_of_its_connection_is_served() {
     assert_eq!(ask(&gateway, "DELETE", "/v1/keys/a?return=old").0, 200);
     assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 404);
 }
+
+#[test]
+fn a_short_value_without_memory_is_refused_and_an_executed_write_is_unknown() {
+    let mut config = config();
+    // The connection's own buffers leave 16 KiB.
+    config.buffer_bytes_max = 48 << 10;
+    let gateway = Gateway::with(config);
+    let append = |bytes| {
+        send(
+            &gateway,
+            "POST",
+            "/v1/keys/a?append",
+            "",
+            &vec![b'v'; bytes],
+        )
+        .0
+    };
+    assert_eq!([9_000, 9_000, 18_000].map(append), [204, 204, 503]);
+    assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 503);
+    assert_eq!(ask(&gateway, "DELETE", "/v1/keys/a?return=old").0, 504);
+    assert_eq!(ask(&gateway, "GET", "/v1/keys/a").0, 404);
+}

@@ -22,13 +22,12 @@ impl<E: Exportable> ReplicatedShared<E> {
     /// Describes the memory of the member with the least room.
     pub(super) fn least_memory(&self) -> Option<String> {
         let servers = self.room.of_servers(self.id).into_iter();
-        servers
-            .min_by_key(|(_, memory)| memory.room_bytes)
-            .map(memory_shortage)
+        let (id, memory) = servers.min_by_key(|(_, memory)| memory.room_bytes)?;
+        Some(memory_shortage(id, memory))
     }
 }
 
-fn memory_shortage((id, memory): (u64, MemoryRoom)) -> String {
+fn memory_shortage(id: u64, memory: MemoryRoom) -> String {
     let shortage = memory_limit::shortage(memory.room_bytes, memory.max_bytes);
     format!("server {id}: {shortage}")
 }
@@ -63,15 +62,19 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
         self.service.totals().acknowledging_followers
     }
 
+    fn longest_value_bytes(&self) -> usize {
+        self.room.longest_value_bytes()
+    }
+
     fn shortages(&self) -> Vec<String> {
         let servers = self.room.of_servers(self.id).into_iter();
         let full = servers.filter(|(_, it)| memory_limit::is_full(it.room_bytes, it.max_bytes));
-        let disks = self.service.disk_shortages();
-        full.map(memory_shortage).chain(disks).collect()
+        let memories = full.map(|(id, memory)| memory_shortage(id, memory));
+        memories.chain(self.service.disk_shortages()).collect()
     }
 
-    fn stalled_copies(&self) -> Vec<String> {
-        self.service.stalled_copies()
+    fn waiting_snapshots(&self) -> Vec<String> {
+        self.service.waiting_snapshots()
     }
 
     fn ask_members(&self, question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {

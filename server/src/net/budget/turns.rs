@@ -30,9 +30,13 @@ const WAITERS_POLL_TIME: Duration = Duration::from_millis(100);
 
 const _: () = assert!(REQUEST_FRAME_BYTES < SHORT_BYTES_MAX);
 
-/// The queues of a budget, by their [`TurnKind`].
+/// One queue for each [`TurnKind`].
 #[derive(Debug)]
-pub(crate) struct TurnQueues([TurnQueue; 3]);
+pub(crate) struct TurnQueues {
+    new_connections: TurnQueue,
+    medium: TurnQueue,
+    long: TurnQueue,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TurnKind {
@@ -69,11 +73,24 @@ impl TurnQueues {
             waiting: AtomicUsize::new(0),
             outstanding: AtomicUsize::new(0),
         };
-        Self([7, 5, 4].map(queue))
+        Self {
+            new_connections: queue(7),
+            medium: queue(5),
+            long: queue(4),
+        }
     }
 
     fn get(&self, kind: TurnKind) -> &TurnQueue {
-        &self.0[kind as usize]
+        match kind {
+            TurnKind::NewConnection => &self.new_connections,
+            TurnKind::Medium => &self.medium,
+            TurnKind::Long => &self.long,
+        }
+    }
+
+    fn have_waiters(&self) -> bool {
+        let queues = [&self.new_connections, &self.medium, &self.long];
+        queues.iter().any(|queue| queue.waiting.load(Relaxed) > 0)
     }
 }
 
@@ -88,10 +105,10 @@ impl TurnKind {
 }
 
 impl Budget {
-    /// The longest answer that a connection may produce now, with this turn or without one. The caller charges it at once.
+    /// The longest answer that a connection may produce now, with this turn or without one. Nothing is reserved for it.
     #[inline]
     pub(crate) fn answer_bytes_max(&self, turn: Option<&Turn>) -> usize {
-        let long = self.turns.get(TurnKind::Long);
+        let long = &self.turns.long;
         let has_room = self.used_bytes() + FRAME_BYTES_MAX as u64 <= long.bytes_max;
         if has_room && long.waiting.load(Relaxed) == 0 {
             return usize::MAX;
@@ -143,11 +160,10 @@ impl Budget {
         turn
     }
 
-    /// Ready when a peer that has been silent since the call must give its memory to others.
+    /// Call it when a peer stalls. It is ready when that peer must be closed, to free its memory.
     pub(crate) async fn stall_limit(&self) {
         sleep(STALL_TIME_MAX).await;
-        let has_waiters = |queue: &TurnQueue| queue.waiting.load(Relaxed) > 0;
-        while !self.turns.0.iter().any(has_waiters) {
+        while !self.turns.have_waiters() {
             sleep(WAITERS_POLL_TIME).await;
         }
     }
@@ -220,6 +236,11 @@ impl SharedTurn {
     pub(crate) async fn wait_for_request(&self, bytes: usize) {
         let turn = self.budget.request_turn(bytes).await;
         *self.get() = Some(turn);
+    }
+
+    /// See [`Budget::answer_bytes_max`].
+    pub(crate) fn answer_bytes_max(&self) -> usize {
+        self.budget.answer_bytes_max(self.get().as_ref())
     }
 
     /// Makes a turn cover values of `bytes` that were longer than expected, so that later turns wait for them.

@@ -94,5 +94,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             }
         }
         spare.set(buffers);
+        // The unsent rest no longer counts as pending. The memory has not grown, so the connection stays open in any case.
+        self.update_charge();
     }
 }

@@ -133,6 +133,11 @@ pub(crate) trait Protocol<X: DynExecutor + ?Sized>: Sized {
         false
     }
 
+    /// The memory of pending groups and of their answers.
+    fn pending_bytes(&self) -> u64 {
+        0
+    }
+
     /// Bytes of memory besides the buffers of the connection.
     fn held_bytes(&self) -> usize {
         0
@@ -189,7 +194,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
             .unwrap_or(0)
     }
 
-    /// Others may wait for the memory of pending groups while they hold a turn. So a session with many of them does not wait for one.
+    /// The pending groups of a session that waits for a turn are exempt from their bound. So a session with many does not wait.
     fn limit_answers(&mut self, bytes_max: usize) {
         let may_wait =
             || self.pending_bytes() <= SHORT_BYTES_MAX as u64 && !self.is_member_or_operator();
@@ -254,6 +259,10 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
 
     fn has_pending(&self) -> bool {
         self.has_pending()
+    }
+
+    fn pending_bytes(&self) -> u64 {
+        self.pending_bytes()
     }
 
     fn completed(&self) -> impl Future<Output = ()> + use<X> {

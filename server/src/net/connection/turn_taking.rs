@@ -1,7 +1,7 @@
 //! A connection's waits for the [turns](crate::net::budget::turns) of its long requests and answers.
 //!
-//! A request's turn lasts until it is answered, or until the peer sends more. So it also covers the copies in logs and at leaders.
-//! An answer's turn lasts until the socket has taken the answer.
+//! A request's turn lasts until it is answered, or until the peer sends more. Until the answer, logs and leaders hold copies of it.
+//! An answer's turn lasts until the socket has taken the answer, also if the answer waits for the disk.
 
 use std::time::Instant;
 
@@ -65,7 +65,9 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     #[inline]
     pub(super) fn prepare_input(&mut self) -> Result<Option<usize>, ConnectionEnd> {
         let charged = (self.turns.bytes(), self.input.capacity());
-        self.turns.answer = None;
+        if self.held.is_empty() {
+            self.turns.answer = None;
+        }
         let is_answered = !self.session.has_pending() && self.held.is_empty();
         if is_answered || !self.input.is_empty() {
             self.turns.end_request_before(self.session.frames());
@@ -116,7 +118,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         Ok(())
     }
 
-    /// Sends the earlier answers, and then waits for the turn of one that was withheld.
+    /// Sends the earlier answers, and then waits for the turn of one that was withheld, or for a pending group's completion.
     #[cold]
     pub(super) async fn await_answer_turn(&mut self, bytes: usize) -> Result<(), ConnectionEnd> {
         if !self.held.is_empty() {
@@ -125,7 +127,14 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         // A turn for an expected length is still there if the values are longer. The next one must then allow any length.
         let has_turn = self.turns.bytes() > 0;
         self.flush().await?;
-        self.turns.answer = Some(Box::pin(self.context.budget.answer_turn(bytes, has_turn)).await);
+        let budget = &self.context.budget;
+        // A long put keeps its turn while it waits for the bound on pending groups. This connection's groups must not block it.
+        let _exemption = budget.exempt_pending(self.session.pending_bytes());
+        tokio::select! {
+            biased;
+            turn = Box::pin(budget.answer_turn(bytes, has_turn)) => self.turns.answer = Some(turn),
+            () = self.session.completed() => {}
+        }
         Ok(())
     }
 
