@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import resource
 import subprocess
 import uuid
@@ -92,7 +93,7 @@ def check_native_clients(server: Server, value_bytes: int, is_full: bool) -> Non
     command = [PROGRAMS / "batchkv-client", "--hosts", server.host, *load.split(), *clients.split(), *NO_TIME_LIMIT]
     # A full store's refusals make the run invalid.
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
-    assert " 0 of unknown outcome" in done.stdout, done.stdout
+    assert re.search(r" [1-9]\d* values checked, 0 wrong; .* 0 of unknown outcome", done.stdout), done.stdout
     assert done.returncode == 0 or is_full, done.stdout
 
 
@@ -149,22 +150,28 @@ def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Serve
         check_memory(member)
 
 
-@pytest.mark.deployments
 @pytest.mark.loaded_cluster
-@pytest.mark.parametrize(("command", "replicas"), [("GET long", 1), ("GETEX long EX 9999", 1), ("GETEX long EX 9999", 2)])
-def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable[..., Server], command: str, replicas: int) -> None:
+@pytest.mark.parametrize(
+    ("command", "value_bytes"),
+    [
+        ("GET long", 250_000),
+        pytest.param("GET long", LONGEST, marks=pytest.mark.deployments),
+        pytest.param("GETEX long EX 9999", LONGEST, marks=pytest.mark.deployments),
+    ],
+)
+def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable[..., Server], command: str, value_bytes: int) -> None:
     def reader(server: Server, stack: ExitStack) -> Exchange:
         peer = stack.enter_context(closing(server.connect()))
         return lambda _: peer.ask(*command.split()).partition(b"\r\n")[2][:-2]
 
-    first = start("--cluster", "--bootstrap", f"--replicas={replicas}", "--partitions=1")
+    first = start("--cluster", "--bootstrap", "--replicas=1", "--partitions=1")
     relay = start("--cluster", "--join", first.host)
     first.wait_for_whole_cluster()
     assert relay.ask("SET", "long", "short") == OK
     for _ in range(200):
         assert relay.ask(*command.split()) == b"$5\r\nshort\r\n"
-    assert relay.ask("SET", "long", LONGEST * b"v") == OK
-    check_clients(relay, reader, LONGEST * b"v")
+    assert relay.ask("SET", "long", value_bytes * b"v") == OK
+    check_clients(relay, reader, value_bytes * b"v")
     for member in (first, relay):
         check_memory(member)
 

@@ -33,9 +33,9 @@ pub(crate) struct RequestBody {
 enum BodyTurn {
     /// The body is short so far.
     NotNeeded,
-    /// The frame that announced a long body waits too, because its reader would allocate the whole body.
+    /// The frame that announced a long body is held back, because tonic would allocate the whole body at once.
     Awaited(SendFuture<'static, ()>, Option<Frame<Bytes>>),
-    /// The future is the time limit of a client that is silent at present.
+    /// Holds the stall timer while the client sends nothing.
     Granted(Option<SendFuture<'static, ()>>),
 }
 

@@ -16,7 +16,6 @@ use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
 use crate::executor::Executor;
 use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
-use crate::executor::member_api::MemberApi;
 
 /// A member takes no further window into a batch with this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -27,6 +26,8 @@ const LONG_BATCH_BYTES: usize = 64 << 10;
 const OPERATION_BYTES: usize = 48;
 /// Bytes of values that a forwarded batch should bring, judged by the one before. They stay in memory until the peer reads them.
 const FORWARDED_BYTES: usize = 1 << 20;
+/// No protocol's reply needs more beside its value. So the turn of a fetched value also covers its reply.
+const REPLY_BYTES_MAX: usize = 1 << 10;
 /// Operations that return values in a connection's first forwarded batch, and most in a later one.
 const FIRST_VALUES: usize = 64;
 const VALUES_MAX: usize = 512;
@@ -359,12 +360,10 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let Some(request) = self.queue.unsent.take() else {
             return true;
         };
-        // A write cannot be repeated, so its value must have memory in advance.
-        let bytes_each = match self.dispatcher.member().map(MemberApi::longest_value_bytes) {
-            None | Some(0) => VALUE_BYTES_MAX,
-            Some(longest_bytes) => longest_bytes,
-        };
-        let expected_bytes = (request.values.count * bytes_each).min(FORWARDED_BYTES);
+        // A write cannot be repeated, and the length of the value that it returns is unknown. So it needs memory in advance.
+        let returns_value =
+            request.values.count > 0 && plan::has_write_that_returns_value(&request.batch);
+        let expected_bytes = if returns_value { VALUE_BYTES_MAX } else { 0 };
         if !self.limit.allows(expected_bytes) {
             self.queue.unsent = Some(request);
             return false;
@@ -429,7 +428,10 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
                 let value_bytes = response.answers.value_bytes();
                 let mean_bytes = value_bytes / response.values.max(1);
                 self.dispatcher.forwarder().values.note_fetched(mean_bytes);
-                if self.limit.allows(value_bytes.min(FORWARDED_BYTES)) {
+                if self
+                    .limit
+                    .allows(value_bytes.min(FORWARDED_BYTES) + REPLY_BYTES_MAX)
+                {
                     queue.fetched = response.answers;
                 } else {
                     queue.forget_fetch();
@@ -443,8 +445,9 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
 }
 
 impl Queue {
-    /// Makes the unanswered reads be fetched again.
+    /// Marks the unanswered reads for another fetch.
     fn forget_fetch(&mut self) {
+        self.fetched = Answers::default();
         for source in &mut self.sources[self.next..] {
             if matches!(source, Source::Fetched(_)) {
                 *source = Source::Replica;

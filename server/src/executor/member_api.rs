@@ -32,11 +32,6 @@ pub trait MemberApi: Send + Sync {
         0
     }
 
-    /// The length of the longest value that this member has stored; 0 if it has stored none.
-    fn longest_value_bytes(&self) -> usize {
-        0
-    }
-
     /// A sentence for each full memory or disk in the cluster: what is free, what is needed, and the cure.
     fn shortages(&self) -> Vec<String> {
         Vec::new()

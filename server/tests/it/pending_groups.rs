@@ -384,7 +384,7 @@ fn a_get_that_waits_for_its_turn_does_not_block_the_put_that_has_it() {
     let frames = reader.request(1, |_, place| place.get(b"long"));
     reader.send(&frames);
     let get = groups.recv_timeout(TIMEOUT).unwrap();
-    // The put takes the only turn. It does not fit beside the pending get.
+    // The put takes the only turn, and then waits: together with the get it would exceed the bound on pending groups.
     let received = || server.handle.observer().snapshot().bytes_received;
     let all_bytes = received() + send_put();
     wait_until("the put is not read", || received() >= all_bytes);

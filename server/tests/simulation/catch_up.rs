@@ -95,16 +95,25 @@ async fn await_catch_up(
         let are_equal = async |world: &SimCluster| are_equal(world, partition).await;
         world.until("equal replicas", are_equal).await?;
     }
-    check_snapshots(world)?;
-    check_writes(world, records, written_bytes)?;
+    check_effort(world, records, written_bytes)?;
     world.book.borrow_mut().close()
+}
+
+fn check_effort(world: &SimCluster, records: u64, bytes_before: u64) -> Result<(), String> {
+    match (
+        check_snapshots(world),
+        check_writes(world, records, bytes_before),
+    ) {
+        (Err(snapshots), Err(writes)) => Err(format!("{snapshots}, and {writes}")),
+        (snapshots, writes) => snapshots.and(writes),
+    }
 }
 
 fn check_snapshots(world: &SimCluster) -> Result<(), String> {
     let victim = world.machines[VICTIM].server.borrow().clone();
-    let begun = victim.unwrap().member.begun_snapshots();
+    let received = victim.unwrap().member.received_partitions();
     for partition in 0..world.partitions.get() {
-        let count = begun.iter().filter(|it| **it == partition).count();
+        let count = received.iter().filter(|it| **it == partition).count();
         if count > 2 {
             return Err(format!(
                 "the member has received partition {partition} {count} times"
@@ -177,8 +186,7 @@ async fn return_to_a_disk_that_is_too_small(world: &Rc<SimCluster>) -> Result<()
     let written_bytes = disk.written_bytes();
     world.join(VICTIM).await?;
     sleep(Duration::from_secs(100)).await;
-    check_snapshots(world)?;
-    check_writes(world, records, written_bytes)?;
+    check_effort(world, records, written_bytes)?;
     for (_, server) in world.servers() {
         let said = server.member.service().waiting_snapshots().concat();
         assert!(said.contains("enlarge the disk"), "{said}");
@@ -193,7 +201,7 @@ fn a_member_without_room_for_a_snapshot_says_so_and_waits_for_room() {
 }
 
 #[test]
-#[should_panic(expected = "the member has received")]
+#[should_panic(expected = "times, and the member has written")]
 fn a_snapshot_that_repeats_in_vain_is_caught() {
     run(Bound::Formula, async |world| {
         budget_mutant::choose(Some(BudgetMutant::SnapshotRepeats));

@@ -58,7 +58,7 @@ impl CatchUpMonitor {
             .iter()
             .map(|(it, local)| (*it, local.status.applied));
         let before = std::mem::replace(&mut self.applied, applied.collect());
-        // A lag of a few entries counts too if the replica applies none of them.
+        // A lag of a few entries is reported too, if the replica applies none of them.
         let is_stuck = |partition| before.get(partition) == self.applied.get(partition);
         let lagging: Vec<u32> = lags
             .iter()

@@ -204,14 +204,18 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// The partition of each snapshot that this member has begun to receive.
     #[cfg(feature = "simulation")]
     #[must_use]
-    pub fn begun_snapshots(&self) -> Vec<u32> {
-        self.shared.import_room.begun.lock().clone()
+    pub fn received_partitions(&self) -> Vec<u32> {
+        self.shared.import_room.received_partitions.lock().clone()
     }
 
     /// Sets the limit for records, and the limits for logs and snapshots that follow from it. Call it once.
     pub fn limit_memory(&self, max_bytes: u64) {
         self.shared.room.limit(max_bytes);
-        self.shared.keep_former_limit_if_needed();
+        let slots = self.shared.slots.engine_partitions();
+        self.shared
+            .room
+            .imports
+            .keep_former_limit_if_exceeded(&*self.shared.engine, slots);
         // If consensus has ended, the server ends too.
         let _ended = self
             .shared

@@ -100,16 +100,21 @@ impl<E: Engine> Room<E> {
         let _already_set = self.imports.configured_bytes.set(max_bytes);
     }
 
+    /// A full member takes the former limit over from another one that has it.
+    pub(super) fn follow_former_limit(&self) {
+        let Some(former) = self.imports.former_limit.get() else {
+            return;
+        };
+        let has_former = |other: &LimitedServer| other.max_bytes == former.max_bytes;
+        if self.others.lock().values().any(has_former) {
+            self.imports.keep_former_limit_if_full(&*self.engine);
+        }
+    }
+
     /// Lowers a cache's room to that of its disk, so that the leaders evict before the disk is full.
     pub fn limit_by_disk(&self, live_bytes_max: Option<u64>) {
         self.disk_bytes_max
             .store(live_bytes_max.unwrap_or(u64::MAX), Ordering::Relaxed);
-    }
-
-    /// The length of the longest value that this server's replicas have had; 0 if they have had none.
-    #[must_use]
-    pub fn longest_value_bytes(&self) -> usize {
-        self.imports.longest_value_bytes.load(Ordering::Relaxed)
     }
 
     /// This server's limit and room; `None` without a limit.
@@ -265,8 +270,6 @@ impl<E: Engine> Room<E> {
         let mut others = self.others.lock();
         others.retain(|id, _| is_there(*id));
         let servers = directory.servers().iter().filter(|it| is_there(it.id));
-        self.imports
-            .set_other_limits(others.values().map(|it| it.max_bytes).collect());
         self.servers
             .store(servers.count().max(1) as u64, Ordering::Relaxed);
         for (&partition, local) in local {
@@ -333,6 +336,37 @@ mod tests {
         assert_eq!(refusal(), None);
         engine.import(0, b"key", value).unwrap();
         assert_eq!(refusal(), Some(Refusal::Busy));
+    }
+
+    #[test]
+    fn a_running_member_takes_the_former_limit_only_from_another_one() {
+        const FORMER_BYTES: u64 = 2 * MAX_BYTES;
+        let engine = Arc::new(Dashmap::new(1, None));
+        let room = Room::new(Arc::clone(&engine), 1);
+        room.limit(MAX_BYTES);
+        let former = memory_limit::FormerLimit::new(FORMER_BYTES, String::new());
+        room.imports.former_limit.set(former).unwrap();
+        let limit_beside = |max_bytes| {
+            let memory = Some(MemoryRoom {
+                max_bytes,
+                room_bytes: 0,
+            });
+            room.receive(
+                2,
+                Announcement {
+                    memory,
+                    ..announcement(0)
+                },
+            );
+            room.follow_former_limit();
+            room.own().unwrap().max_bytes
+        };
+        assert_eq!(limit_beside(FORMER_BYTES), MAX_BYTES);
+        engine
+            .import(0, b"key", &vec![0; MAX_BYTES as usize])
+            .unwrap();
+        assert_eq!(limit_beside(MAX_BYTES), MAX_BYTES);
+        assert_eq!(limit_beside(FORMER_BYTES), FORMER_BYTES);
     }
 
     #[test]

@@ -138,16 +138,9 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
         now: Duration,
     ) {
         self.room.imports.settle(now);
+        self.room.follow_former_limit();
         self.room.update(directory, local);
-        self.keep_former_limit_if_needed();
         self.expect_checkpoint(local.len());
-    }
-
-    pub(super) fn keep_former_limit_if_needed(&self) {
-        let slots = self.slots.engine_partitions();
-        self.room
-            .imports
-            .keep_former_limit_if_needed(&*self.engine, slots);
     }
 
     /// Tells the journal the room for the next checkpoint, and for a snapshot of one of these `partitions`.

@@ -1,6 +1,6 @@
 //! The memory of the snapshots that a server receives: their limit, and whether they distort its count of live bytes.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,9 +23,6 @@ pub(crate) struct ImportMemory {
     pub(crate) configured_bytes: OnceLock<u64>,
     pub(crate) former_limit: OnceLock<FormerLimit>,
     keeps_former_limit: AtomicBool,
-    other_limits: Mutex<Vec<u64>>,
-    /// The length of the longest value that any replica has had.
-    pub(crate) longest_value_bytes: AtomicUsize,
     /// Its lock guards the changes of the two flags.
     activity: Mutex<ImportActivity>,
     is_catching_up: AtomicBool,
@@ -58,31 +55,28 @@ impl ImportMemory {
         }
     }
 
-    /// Records the `--max-memory` of the other members that have one.
-    pub(crate) fn set_other_limits(&self, max_bytes: Vec<u64>) {
-        *self.other_limits.lock() = max_bytes;
+    /// Switches to the former limit for good, if the records exceed what the configured limit admits.
+    ///
+    /// Call it only for recovered records and for first copies. While old replicas catch up, one may grow before another shrinks.
+    pub(crate) fn keep_former_limit_if_exceeded(&self, engine: &impl Exportable, slots: u32) {
+        self.keep_former_limit_if(|max_bytes| {
+            FormerLimit::is_needed(engine, slots, self.record_bytes(engine), max_bytes)
+        });
     }
 
-    /// Switches to the former limit for good, if the records exceed what the configured limit admits.
-    /// While another member announces the former limit, it is enough that they fill the configured one.
-    pub(crate) fn keep_former_limit_if_needed(&self, engine: &impl Exportable, slots: u32) {
+    /// The same if the records fill the configured limit. Call it while another member announces the former limit.
+    pub(crate) fn keep_former_limit_if_full(&self, engine: &impl Engine) {
+        self.keep_former_limit_if(|max_bytes| {
+            let room_bytes = memory_limit::room_bytes(engine, max_bytes);
+            !self.has_duplicates() && memory_limit::is_full(room_bytes, max_bytes)
+        });
+    }
+
+    fn keep_former_limit_if(&self, is_too_low: impl FnOnce(u64) -> bool) {
         let (Some(former), Some(max_bytes)) = (self.former_limit.get(), self.max_bytes()) else {
             return;
         };
-        if max_bytes == former.max_bytes {
-            return;
-        }
-        let others = self.other_limits.lock().clone();
-        // Members with a lower limit have not admitted an excess. It is temporary then: one partition has grown before another shrinks.
-        if !others.is_empty() && others.iter().all(|other| *other < former.max_bytes) {
-            return;
-        }
-        let is_full = || {
-            let room_bytes = memory_limit::room_bytes(engine, max_bytes);
-            !self.has_duplicates() && memory_limit::is_full(room_bytes, max_bytes)
-        };
-        let is_needed = others.contains(&former.max_bytes) && is_full()
-            || FormerLimit::is_needed(engine, slots, self.record_bytes(engine), max_bytes);
+        let is_needed = max_bytes < former.max_bytes && is_too_low(max_bytes);
         if is_needed && !self.keeps_former_limit.swap(true, SeqCst) {
             tracing::warn!("{}", former.warning);
         }
@@ -148,7 +142,7 @@ impl ImportMemory {
         engine: &impl Exportable,
         slots: u32,
     ) -> Result<(), String> {
-        self.keep_former_limit_if_needed(engine, slots);
+        self.keep_former_limit_if_exceeded(engine, slots);
         let Some(max_bytes) = self.max_bytes().filter(|max| engine.live_bytes() > *max) else {
             return Ok(());
         };
@@ -171,49 +165,5 @@ impl Drop for RunningImport {
         let mut activity = self.memory.activity.lock();
         activity.running -= 1;
         activity.replaced_bytes -= self.replaced_bytes;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use batchkv_store::Dashmap;
-
-    use super::*;
-
-    const MAX_BYTES: u64 = 1 << 20;
-    const FORMER_BYTES: u64 = 2 * MAX_BYTES;
-
-    #[test]
-    fn the_former_limit_is_kept_only_if_it_can_have_admitted_the_records() {
-        let cases: [(u64, &[u64], u64); 7] = [
-            (95, &[], FORMER_BYTES),
-            (95, &[MAX_BYTES, FORMER_BYTES], FORMER_BYTES),
-            (95, &[4 * MAX_BYTES], FORMER_BYTES),
-            (95, &[MAX_BYTES, MAX_BYTES], MAX_BYTES),
-            (90, &[FORMER_BYTES], FORMER_BYTES),
-            (90, &[], MAX_BYTES),
-            (50, &[FORMER_BYTES], MAX_BYTES),
-        ];
-        for (percent, others, expected_bytes) in cases {
-            let memory = ImportMemory {
-                configured_bytes: MAX_BYTES.into(),
-                former_limit: FormerLimit::new(FORMER_BYTES, String::new()).into(),
-                ..ImportMemory::default()
-            };
-            let engine = Dashmap::new(1, None);
-            for key in 0_u32.. {
-                if engine.live_bytes() >= MAX_BYTES / 100 * percent {
-                    break;
-                }
-                engine.import(0, &key.to_le_bytes(), &[7; 100]).unwrap();
-            }
-            memory.set_other_limits(others.to_vec());
-            memory.keep_former_limit_if_needed(&engine, 1);
-            assert_eq!(
-                memory.max_bytes(),
-                Some(expected_bytes),
-                "{percent} {others:?}"
-            );
-        }
     }
 }

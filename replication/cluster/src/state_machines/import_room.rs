@@ -36,7 +36,7 @@ pub(crate) struct ImportRoom {
     admission: Mutex<SnapshotAdmission>,
     /// The partition of each snapshot that has begun.
     #[cfg(feature = "simulation")]
-    pub(crate) begun: Mutex<Vec<u32>>,
+    pub(crate) received_partitions: Mutex<Vec<u32>>,
 }
 
 /// One snapshot's use of the room.
@@ -56,7 +56,7 @@ impl ImportRoom {
             disk,
             admission: Mutex::default(),
             #[cfg(feature = "simulation")]
-            begun: Mutex::default(),
+            received_partitions: Mutex::default(),
         }
     }
 
@@ -97,7 +97,7 @@ impl ImportRoom {
 
     pub(super) fn begin(&self, partition: u32, engine: &impl Exportable) -> ImportProgress {
         #[cfg(feature = "simulation")]
-        self.begun.lock().push(partition);
+        self.received_partitions.lock().push(partition);
         ImportProgress {
             partition,
             facts: self.admission.lock().facts(partition),

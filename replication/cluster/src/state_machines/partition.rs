@@ -94,7 +94,6 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
     #[must_use]
     pub(crate) fn copying_within(self, room: Arc<ImportRoom>) -> Self {
         let _set_once = self.member.room.set(room);
-        self.member.publish_value_bytes(&self.member.replica.lock());
         self
     }
 
@@ -213,13 +212,6 @@ impl<E: Exportable> ReplicaMember<E> {
         (share * self.engine.live_bytes() as f64).ceil() as u64
     }
 
-    fn publish_value_bytes(&self, replica: &Replica<E>) {
-        if let Some(room) = self.room.get() {
-            let longest = &room.memory.longest_value_bytes;
-            longest.fetch_max(replica.value_bytes_max(), Ordering::Relaxed);
-        }
-    }
-
     /// Runs `work` on the replica, on the partition's worker.
     async fn work<T: Send + 'static>(
         self: &Arc<Self>,
@@ -247,10 +239,10 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
             && let Some(mut replica) = self.member.replica.try_lock()
             && are_quick(&entries, replica.value_bytes_max())
         {
-            return apply_all(&mut replica, entries, slot, &self.member);
+            return apply_all(&mut replica, entries, slot, &self.member.time);
         }
         let member = Arc::clone(&self.member);
-        let work = move |replica: &mut Replica<E>| apply_all(replica, entries, slot, &member);
+        let work = move |replica: &mut Replica<E>| apply_all(replica, entries, slot, &member.time);
         let applied = self.member.work(work).await;
         applied.ok_or_else(|| "the partition's worker has ended".to_owned())?
     }
@@ -309,7 +301,6 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
             let newest = imported.applied();
             member.newest.fetch_max(newest, Ordering::Relaxed);
             *replica = imported;
-            member.publish_value_bytes(replica);
             let old = member.slots.swap(member.partition);
             member.time.store(replica.time(), Ordering::Release);
             member.engine.clear(old);
@@ -326,14 +317,13 @@ fn apply_all<E: Exportable, P: ProposalContext>(
     replica: &mut Replica<E>,
     entries: Vec<CommittedEntry<P>>,
     slot: u32,
-    member: &ReplicaMember<E>,
+    published_time: &AtomicU64,
 ) -> Result<Vec<P::Done>, String> {
     let mut done = Vec::new();
     let applied = entries
         .into_iter()
-        .map(|entry| apply(replica, entry, slot, &member.time, &mut done))
+        .map(|entry| apply(replica, entry, slot, published_time, &mut done))
         .fold(Ok(()), Result::and);
-    member.publish_value_bytes(replica);
     applied.map(|()| done).map_err(|fault| fault.to_string())
 }
 

@@ -169,13 +169,13 @@ impl SnapshotAdmission {
                 received_bytes: 0,
             });
         }
-        let has_lack = self.lack(partition, capacities).is_some();
+        let lacks_resource = self.lack(partition, capacities).is_some();
         let clearly_fits = fits(Resource::Disk, 1 + disk.running_snapshots);
         if !clearly_fits && !std::mem::replace(&mut self.has_requested_checkpoint, true) {
             return SnapshotDecision::Checkpoint;
         }
         let may_get_room = disk.awaits_checkpoint || disk.running_snapshots > 0;
-        if has_lack || !clearly_fits && may_get_room {
+        if lacks_resource || !clearly_fits && may_get_room {
             return SnapshotDecision::Wait;
         }
         self.failures.remove(&partition);

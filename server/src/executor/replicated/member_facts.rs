@@ -62,10 +62,6 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
         self.service.totals().acknowledging_followers
     }
 
-    fn longest_value_bytes(&self) -> usize {
-        self.room.longest_value_bytes()
-    }
-
     fn shortages(&self) -> Vec<String> {
         let servers = self.room.of_servers(self.id).into_iter();
         let full = servers.filter(|(_, it)| memory_limit::is_full(it.room_bytes, it.max_bytes));

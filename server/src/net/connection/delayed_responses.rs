@@ -94,7 +94,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             }
         }
         spare.set(buffers);
-        // The unsent rest no longer counts as pending. The memory has not grown, so the connection stays open in any case.
+        // Unsent answers move from the pending bytes to the connection's charge. That takes no new memory, so it closes no connection.
         self.update_charge();
     }
 }

@@ -194,7 +194,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
             .unwrap_or(0)
     }
 
-    /// The pending groups of a session that waits for a turn are exempt from their bound. So a session with many does not wait.
+    /// Only a session with few pending bytes waits for a turn, because their bound does not count these bytes during the wait.
     fn limit_answers(&mut self, bytes_max: usize) {
         let may_wait =
             || self.pending_bytes() <= SHORT_BYTES_MAX as u64 && !self.is_member_or_operator();

@@ -1,6 +1,6 @@
 //! A connection's waits for the [turns](crate::net::budget::turns) of its long requests and answers.
 //!
-//! A request's turn lasts until it is answered, or until the peer sends more. Until the answer, logs and leaders hold copies of it.
+//! A request's turn lasts until it is answered, or until the peer sends more. The turn includes the request's copies in logs.
 //! An answer's turn lasts until the socket has taken the answer, also if the answer waits for the disk.
 
 use std::time::Instant;
