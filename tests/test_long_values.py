@@ -43,6 +43,16 @@ def resp_client(server: Server, stack: ExitStack) -> Exchange:
     return exchange
 
 
+def resp_reader(*commands: str) -> Callable[[Server, ExitStack], Exchange]:
+    """Its clients write no value. They send the commands, and return the value at the end of the last reply."""
+
+    def connect(server: Server, stack: ExitStack) -> Exchange:
+        peer = stack.enter_context(closing(server.connect()))
+        return lambda value: [peer.ask(*command.split()) for command in commands][-1][-len(value) - 2 : -2]
+
+    return connect
+
+
 def http_client(server: Server, stack: ExitStack) -> Exchange:
     connection = stack.enter_context(closing(server.http()))
 
@@ -150,28 +160,32 @@ def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Serve
         check_memory(member)
 
 
+@pytest.mark.parametrize("commands", [["EVAL return(redis.call('GET',KEYS[1])) 1 long"], ["MULTI", "GET long", "EXEC"]], ids=["script", "transaction"])
+def test_a_full_server_answers_scripts_and_transactions_with_long_values(start: Callable[..., Server], commands: list[str]) -> None:
+    server, value = start(), LONGEST * b"v"
+    load(server, value, is_full=True)
+    check_clients(server, resp_reader(*commands), value)
+    check_memory(server)
+
+
 @pytest.mark.loaded_cluster
 @pytest.mark.parametrize(
     ("command", "value_bytes"),
     [
-        ("GET long", 250_000),
-        pytest.param("GET long", LONGEST, marks=pytest.mark.deployments),
+        ("MGET long long", LONGEST),
+        pytest.param("GET long", 250_000, marks=pytest.mark.deployments),
         pytest.param("GETEX long EX 9999", LONGEST, marks=pytest.mark.deployments),
     ],
 )
 def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable[..., Server], command: str, value_bytes: int) -> None:
-    def reader(server: Server, stack: ExitStack) -> Exchange:
-        peer = stack.enter_context(closing(server.connect()))
-        return lambda _: peer.ask(*command.split()).partition(b"\r\n")[2][:-2]
-
     first = start("--cluster", "--bootstrap", "--replicas=1", "--partitions=1")
     relay = start("--cluster", "--join", first.host)
     first.wait_for_whole_cluster()
     assert relay.ask("SET", "long", "short") == OK
     for _ in range(200):
-        assert relay.ask(*command.split()) == b"$5\r\nshort\r\n"
+        assert relay.ask(*command.split()).endswith(b"\nshort\r\n")
     assert relay.ask("SET", "long", value_bytes * b"v") == OK
-    check_clients(relay, reader, value_bytes * b"v")
+    check_clients(relay, resp_reader(command), value_bytes * b"v")
     for member in (first, relay):
         check_memory(member)
 

@@ -12,6 +12,7 @@
 #[cfg(feature = "cluster")]
 mod all_records;
 mod forwarder;
+pub(crate) mod length_estimate;
 mod own_records;
 mod pipeline;
 mod plan;

@@ -333,7 +333,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let bytes_each = if self.queue.replicas.has_unusable {
             VALUE_BYTES_MAX
         } else {
-            budget.fetched_value_bytes()
+            budget.fetched_length.bytes()
         };
         let values_max = budget.fetched_values_max(bytes_each).min(self.values_max);
         let (queue, mut batch) = (&mut self.queue, Batch::new());
@@ -427,7 +427,11 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             None => {
                 let value_bytes = response.answers.value_bytes();
                 let mean_bytes = value_bytes / response.values.max(1);
-                self.dispatcher.forwarder().values.note_fetched(mean_bytes);
+                self.dispatcher
+                    .forwarder()
+                    .values
+                    .fetched_length
+                    .observe(mean_bytes);
                 if self
                     .limit
                     .allows(value_bytes.min(FORWARDED_BYTES) + REPLY_BYTES_MAX)

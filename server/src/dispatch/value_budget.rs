@@ -6,13 +6,13 @@
 //! A value takes one permit. A fetched one that is expected to be long takes more, so that reads fit into a small container.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use batchkv_client::Batch;
 use batchkv_protocol::Partitioning;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::length_estimate::LengthEstimate;
 use super::plan;
 
 /// The common budget. Those of the partitions together are as large.
@@ -21,12 +21,10 @@ const VALUES_MAX: usize = (1 << 30) / VALUE_BYTES_MAX;
 const FETCHED_PART: u64 = 4;
 /// The common budget has room for at least this many fetches.
 const FETCHES_MIN: usize = 4;
-/// One response lowers the expected length of fetched values by at most one part in this many.
-const ESTIMATE_FALL_PART: usize = 16;
 
 pub(super) struct ValueBudget {
     permit_bytes: usize,
-    fetched_value_bytes: AtomicUsize,
+    pub(super) fetched_length: LengthEstimate,
     partitioning: Partitioning,
     common: Semaphore,
     of_partitions: Box<[Semaphore]>,
@@ -55,7 +53,7 @@ impl ValueBudget {
         let partition_values_max = VALUES_MAX.div_ceil(partitions);
         Self {
             permit_bytes: ((buffer_bytes_max / FETCHED_PART) as usize / VALUES_MAX).max(1),
-            fetched_value_bytes: AtomicUsize::new(VALUE_BYTES_MAX),
+            fetched_length: LengthEstimate::default(),
             partitioning,
             common: Semaphore::new(VALUES_MAX),
             of_partitions: (0..partitions)
@@ -63,18 +61,6 @@ impl ValueBudget {
                 .collect(),
             partition_values_max,
         }
-    }
-
-    /// The expected length of a fetched value. It begins with the greatest.
-    pub(super) fn fetched_value_bytes(&self) -> usize {
-        self.fetched_value_bytes.load(Relaxed)
-    }
-
-    pub(super) fn note_fetched(&self, mean_bytes: usize) {
-        let before = self.fetched_value_bytes();
-        let least = before - before / ESTIMATE_FALL_PART;
-        self.fetched_value_bytes
-            .store(mean_bytes.max(least), Relaxed);
     }
 
     /// The most values of this length that one batch should fetch.

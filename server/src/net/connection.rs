@@ -406,8 +406,11 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
                 .then_some(())
                 .ok_or(io::ErrorKind::WouldBlock.into())
         });
-        let room = timeout(self.context.time_limit, room).await;
-        Ok(room.map_err(|_| ConnectionEnd::WriteTimeout)??)
+        tokio::select! {
+            biased;
+            room = timeout(self.context.time_limit, room) => Ok(room.map_err(|_| ConnectionEnd::WriteTimeout)??),
+            () = stall_limit(&self.context.budget, self.turns.bytes() > 0) => Err(ConnectionEnd::Stalled),
+        }
     }
 
     /// Waits, without reading, until a pending group is completed or other connections have freed pending bytes.

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Update, UpdateStatus};
 use batchkv_protocol::{Answer, Refusal};
 #[cfg(feature = "simulation")]
@@ -29,9 +30,12 @@ use super::database::Database;
 use super::key_job::{Caller, KeyJob, Outcome, QueuedJob};
 use super::task::{self, TimeSlice};
 use crate::dispatch::Store;
+use crate::dispatch::length_estimate::LengthEstimate;
 
 /// Keys that share a read and a write. Each may have a value of the greatest length.
 pub(super) const ROUND_KEYS: usize = 64;
+/// A job holds its record's value this many times: as it was read, and in the reply or in the write.
+const VALUE_COPIES: usize = 2;
 /// How long jobs are repeated while other writers come first.
 const CONFLICT_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -44,6 +48,7 @@ pub(super) struct KeyQueues {
     queues: Mutex<Queues>,
     /// Runners that have met a conflict.
     contended: AtomicUsize,
+    value_length: LengthEstimate,
 }
 
 impl KeyQueues {
@@ -55,6 +60,11 @@ impl KeyQueues {
     #[inline]
     pub(super) fn is_contended(&self, database: &Database, key: &[u8]) -> bool {
         self.contended.load(Relaxed) > 0 && self.lock().contains_key(&database.stored(key))
+    }
+
+    /// The memory that this many jobs of one connection will probably need, by the values that recent jobs have read.
+    pub(super) fn expected_bytes(&self, jobs: usize) -> usize {
+        VALUE_COPIES * (jobs * self.value_length.bytes()).min(VALUE_BYTES_MAX)
     }
 
     /// The outcome of each job. Jobs of one key run in their order.
@@ -235,6 +245,11 @@ impl Runner {
             let answers = Arc::clone(&self.store)
                 .execute(std::mem::take(&mut batch))
                 .await;
+            if read_at.is_none() {
+                self.queues
+                    .value_length
+                    .observe(answers.value_bytes() / count);
+            }
             for (at, (index, mut jobs)) in std::mem::take(&mut open).into_iter().enumerate() {
                 match self.record_to_run_on(index, &answers, at, read_at) {
                     Ok(None) => jobs.into_iter().for_each(|job| job.finish(Ok(()))),

@@ -66,6 +66,8 @@ pub struct Session<X: ?Sized> {
     watch: Option<Watch>,
     /// The memory of `jobs`, of `transaction` and of a command that is being copied.
     queued_bytes: usize,
+    /// The memory that the running jobs are expected to need.
+    job_bytes: usize,
     header: ValueHeader,
     /// For the next call of [`advance`](Self::advance).
     pub(crate) answer_limit: AnswerLimit,
@@ -150,6 +152,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             transaction: None,
             watch: None,
             queued_bytes: 0,
+            job_bytes: 0,
             header: ValueHeader::of(0),
             answer_limit: AnswerLimit::NONE,
             client: ClientState::new(),
@@ -209,7 +212,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.operations.held_bytes() + self.queued_bytes
+        self.operations.held_bytes() + self.queued_bytes + self.job_bytes
     }
 
     /// The length that the incomplete command in `input` has announced so far.
@@ -323,7 +326,8 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
     ) -> Option<Progress> {
-        if context.replies.is_full() || context.tasks >= TURN_TASKS {
+        let is_withheld = context.replies.limit.withheld_bytes > 0;
+        if context.replies.is_full() || is_withheld || context.tasks >= TURN_TASKS {
             return Some(Progress::More);
         }
         let step = if self.inline.held().is_empty() {
@@ -390,6 +394,9 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             return drained;
         }
         if !self.jobs.is_empty() {
+            if !self.reserve_for_jobs(self.jobs.len(), &mut context.replies) {
+                return Drained::Full;
+            }
             self.start_jobs();
         }
         if let Phase::Running(task) = &self.phase {
@@ -402,6 +409,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                 self.queued_bytes = 0;
             }
         }
+        self.job_bytes = 0;
         self.phase = Phase::Reading;
         Drained::All
     }

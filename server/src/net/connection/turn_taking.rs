@@ -138,10 +138,12 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         Ok(())
     }
 
-    /// The socket has taken all output.
+    /// The socket has taken all output. A session that holds more values keeps the turn, so that it never waits with them.
     #[inline]
     pub(super) fn end_answer_turn(&mut self) {
-        self.turns.answer = None;
+        self.turns
+            .answer
+            .take_if(|_| self.session.held_bytes() <= SHORT_BYTES_MAX);
         self.update_charge();
     }
 

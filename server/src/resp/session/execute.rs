@@ -9,6 +9,7 @@ use batchkv_security::Rights;
 use super::{AdvanceContext, Phase, Session, SessionEnd};
 use crate::dispatch::{Drained, Store};
 use crate::dyn_executor::DynExecutor;
+use crate::net::budget::turns::SHORT_BYTES_MAX;
 use crate::resp::answers::Failure;
 use crate::resp::commands::{self, Command, Job, Words};
 use crate::resp::database::Database;
@@ -99,6 +100,12 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                 return false;
             }
             let replies = &mut context.replies;
+            if command.job == Job::Exec
+                && let Some(transaction) = &self.transaction
+                && !self.reserve_for_jobs(transaction.calls.len(), replies)
+            {
+                return false;
+            }
             if let Err(error) =
                 self.execute_alone(context.executor, command.job, arguments, replies)
             {
@@ -280,6 +287,20 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         if self.jobs.len() >= ROUND_KEYS {
             self.begin_draining();
         }
+    }
+
+    /// Counts the memory that `jobs` will need. Returns `false` if they must wait for it.
+    pub(super) fn reserve_for_jobs(&mut self, jobs: usize, replies: &mut Replies<'_>) -> bool {
+        // Long arguments would take their memory throughout the wait.
+        if self.queued_bytes > SHORT_BYTES_MAX {
+            return true;
+        }
+        let bytes = self.server.queues.expected_bytes(jobs);
+        if !replies.limit.allows(bytes) {
+            return false;
+        }
+        self.job_bytes = bytes;
+        true
     }
 
     fn run_jobs(&self, jobs: Vec<KeyJob>) -> impl Future<Output = Vec<Outcome>> + use<X> {
