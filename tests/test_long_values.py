@@ -48,7 +48,12 @@ def resp_reader(*commands: str) -> Callable[[Server, ExitStack], Exchange]:
 
     def connect(server: Server, stack: ExitStack) -> Exchange:
         peer = stack.enter_context(closing(server.connect()))
-        return lambda value: [peer.ask(*command.split()) for command in commands][-1][-len(value) - 2 : -2]
+
+        def exchange(value: bytes) -> bytes:
+            replies = [peer.ask(*command.split()) for command in commands]
+            return replies[-1].removesuffix(b"\r\n")[-len(value) :]
+
+        return exchange
 
     return connect
 

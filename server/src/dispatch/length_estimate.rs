@@ -22,8 +22,25 @@ impl LengthEstimate {
     }
 
     pub(crate) fn observe(&self, bytes: usize) {
-        let before = self.bytes();
+        let next = |before: usize| Some(bytes.max(before - before / FALL_PART));
         self.0
-            .store(bytes.max(before - before / FALL_PART), Relaxed);
+            .fetch_update(Relaxed, Relaxed, next)
+            .expect("each estimate has a next one");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_estimate_falls_slowly_and_rises_at_once() {
+        let estimate = LengthEstimate::default();
+        estimate.observe(100);
+        assert!(estimate.bytes() > VALUE_BYTES_MAX / 2);
+        (0..200).for_each(|_| estimate.observe(100));
+        assert_eq!(estimate.bytes(), 100);
+        estimate.observe(5000);
+        assert_eq!(estimate.bytes(), 5000);
     }
 }

@@ -10,6 +10,7 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use tokio::sync::Notify;
 
 use super::Dispatcher;
+use super::length_estimate::LengthEstimate;
 use super::plan::{self, MissingAnswer, Source};
 use super::value_budget::AwaitedValues;
 use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
@@ -26,8 +27,8 @@ const LONG_BATCH_BYTES: usize = 64 << 10;
 const OPERATION_BYTES: usize = 48;
 /// Bytes of values that a forwarded batch should bring, judged by the one before. They stay in memory until the peer reads them.
 const FORWARDED_BYTES: usize = 1 << 20;
-/// No protocol's reply needs more beside its value. So the turn of a fetched value also covers its reply.
-const REPLY_BYTES_MAX: usize = 1 << 10;
+/// The most bytes that a protocol adds to a value. The turn of a fetched value must cover the whole reply.
+const REPLY_OVERHEAD_BYTES_MAX: usize = 1 << 10;
 /// Operations that return values in a connection's first forwarded batch, and most in a later one.
 const FIRST_VALUES: usize = 64;
 const VALUES_MAX: usize = 512;
@@ -333,7 +334,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let bytes_each = if self.queue.replicas.has_unusable {
             VALUE_BYTES_MAX
         } else {
-            budget.fetched_length.bytes()
+            budget.value_estimate.bytes()
         };
         let values_max = budget.fetched_values_max(bytes_each).min(self.values_max);
         let (queue, mut batch) = (&mut self.queue, Batch::new());
@@ -360,10 +361,13 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let Some(request) = self.queue.unsent.take() else {
             return true;
         };
-        // A write cannot be repeated, and the length of the value that it returns is unknown. So it needs memory in advance.
-        let returns_value =
-            request.values.count > 0 && plan::has_write_that_returns_value(&request.batch);
-        let expected_bytes = if returns_value { VALUE_BYTES_MAX } else { 0 };
+        // A batch with writes cannot be repeated, so its values need memory in advance.
+        let count = request.values.count;
+        let expected_bytes = if count > 0 && plan::has_write_that_returns_value(&request.batch) {
+            VALUE_BYTES_MAX
+        } else {
+            (count * self.value_estimate().bytes()).min(FORWARDED_BYTES)
+        };
         if !self.limit.allows(expected_bytes) {
             self.queue.unsent = Some(request);
             return false;
@@ -406,6 +410,10 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         });
     }
 
+    fn value_estimate(&self) -> &LengthEstimate {
+        &self.dispatcher.forwarder().values.value_estimate
+    }
+
     /// Takes the response, if it has come. Fetched values above the limit are dropped, because a read can be repeated.
     fn receive(&mut self) -> bool {
         let Some(response) = self
@@ -417,30 +425,18 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         else {
             return false;
         };
-        if response.values > 0 {
-            let fitting = FORWARDED_BYTES * response.values / response.answers.value_bytes().max(1);
+        let value_bytes = response.answers.value_bytes();
+        if let Some(mean_bytes) = value_bytes.checked_div(response.values) {
+            let fitting = FORWARDED_BYTES * response.values / value_bytes.max(1);
             self.values_max = fitting.clamp(1, VALUES_MAX);
+            self.value_estimate().observe(mean_bytes);
         }
         let queue = &mut self.queue;
+        let reply_bytes = value_bytes.min(FORWARDED_BYTES) + REPLY_OVERHEAD_BYTES_MAX;
         match response.replicas {
             Some(replicas) => (queue.forwarded, queue.replicas) = (response.answers, replicas),
-            None => {
-                let value_bytes = response.answers.value_bytes();
-                let mean_bytes = value_bytes / response.values.max(1);
-                self.dispatcher
-                    .forwarder()
-                    .values
-                    .fetched_length
-                    .observe(mean_bytes);
-                if self
-                    .limit
-                    .allows(value_bytes.min(FORWARDED_BYTES) + REPLY_BYTES_MAX)
-                {
-                    queue.fetched = response.answers;
-                } else {
-                    queue.forget_fetch();
-                }
-            }
+            None if self.limit.allows(reply_bytes) => queue.fetched = response.answers,
+            None => queue.forget_fetch(),
         }
         queue.copied_bytes = 0;
         queue.is_waiting = false;

@@ -24,7 +24,7 @@ const FETCHES_MIN: usize = 4;
 
 pub(super) struct ValueBudget {
     permit_bytes: usize,
-    pub(super) fetched_length: LengthEstimate,
+    pub(super) value_estimate: LengthEstimate,
     partitioning: Partitioning,
     common: Semaphore,
     of_partitions: Box<[Semaphore]>,
@@ -53,7 +53,7 @@ impl ValueBudget {
         let partition_values_max = VALUES_MAX.div_ceil(partitions);
         Self {
             permit_bytes: ((buffer_bytes_max / FETCHED_PART) as usize / VALUES_MAX).max(1),
-            fetched_length: LengthEstimate::default(),
+            value_estimate: LengthEstimate::default(),
             partitioning,
             common: Semaphore::new(VALUES_MAX),
             of_partitions: (0..partitions)

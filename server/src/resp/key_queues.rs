@@ -34,7 +34,7 @@ use crate::dispatch::length_estimate::LengthEstimate;
 
 /// Keys that share a read and a write. Each may have a value of the greatest length.
 pub(super) const ROUND_KEYS: usize = 64;
-/// A job holds its record's value this many times: as it was read, and in the reply or in the write.
+/// The copies of a value that a job keeps: one from the read, and one in the reply or in the write.
 const VALUE_COPIES: usize = 2;
 /// How long jobs are repeated while other writers come first.
 const CONFLICT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -48,7 +48,7 @@ pub(super) struct KeyQueues {
     queues: Mutex<Queues>,
     /// Runners that have met a conflict.
     contended: AtomicUsize,
-    value_length: LengthEstimate,
+    value_estimate: LengthEstimate,
 }
 
 impl KeyQueues {
@@ -64,7 +64,7 @@ impl KeyQueues {
 
     /// The memory that this many jobs of one connection will probably need, by the values that recent jobs have read.
     pub(super) fn expected_bytes(&self, jobs: usize) -> usize {
-        VALUE_COPIES * (jobs * self.value_length.bytes()).min(VALUE_BYTES_MAX)
+        VALUE_COPIES * (jobs * self.value_estimate.bytes()).min(VALUE_BYTES_MAX)
     }
 
     /// The outcome of each job. Jobs of one key run in their order.
@@ -84,6 +84,7 @@ impl KeyQueues {
             let mut job = QueuedJob::new(job, &caller, sender);
             receivers.push(receiver);
             if let Err(failure) = Database::default().check_key(key.len()) {
+                self.value_estimate.observe(0);
                 let result = run_without_key(&store, &mut job, failure, &mut slice).await;
                 job.finish(result);
                 continue;
@@ -247,7 +248,7 @@ impl Runner {
                 .await;
             if read_at.is_none() {
                 self.queues
-                    .value_length
+                    .value_estimate
                     .observe(answers.value_bytes() / count);
             }
             for (at, (index, mut jobs)) in std::mem::take(&mut open).into_iter().enumerate() {

@@ -394,7 +394,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             return drained;
         }
         if !self.jobs.is_empty() {
-            if !self.reserve_for_jobs(self.jobs.len(), &mut context.replies) {
+            if !self.may_start_jobs(self.jobs.len(), &mut context.replies) {
                 return Drained::Full;
             }
             self.start_jobs();

@@ -95,11 +95,11 @@ async fn await_catch_up(
         let are_equal = async |world: &SimCluster| are_equal(world, partition).await;
         world.until("equal replicas", are_equal).await?;
     }
-    check_effort(world, records, written_bytes)?;
+    check_bounds(world, records, written_bytes)?;
     world.book.borrow_mut().close()
 }
 
-fn check_effort(world: &SimCluster, records: u64, bytes_before: u64) -> Result<(), String> {
+fn check_bounds(world: &SimCluster, records: u64, bytes_before: u64) -> Result<(), String> {
     match (
         check_snapshots(world),
         check_writes(world, records, bytes_before),
@@ -111,7 +111,7 @@ fn check_effort(world: &SimCluster, records: u64, bytes_before: u64) -> Result<(
 
 fn check_snapshots(world: &SimCluster) -> Result<(), String> {
     let victim = world.machines[VICTIM].server.borrow().clone();
-    let received = victim.unwrap().member.received_partitions();
+    let received = victim.unwrap().member.snapshot_partitions();
     for partition in 0..world.partitions.get() {
         let count = received.iter().filter(|it| **it == partition).count();
         if count > 2 {
@@ -186,7 +186,7 @@ async fn return_to_a_disk_that_is_too_small(world: &Rc<SimCluster>) -> Result<()
     let written_bytes = disk.written_bytes();
     world.join(VICTIM).await?;
     sleep(Duration::from_secs(100)).await;
-    check_effort(world, records, written_bytes)?;
+    check_bounds(world, records, written_bytes)?;
     for (_, server) in world.servers() {
         let said = server.member.service().waiting_snapshots().concat();
         assert!(said.contains("enlarge the disk"), "{said}");

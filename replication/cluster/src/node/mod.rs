@@ -204,8 +204,8 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// The partition of each snapshot that this member has begun to receive.
     #[cfg(feature = "simulation")]
     #[must_use]
-    pub fn received_partitions(&self) -> Vec<u32> {
-        self.shared.import_room.received_partitions.lock().clone()
+    pub fn snapshot_partitions(&self) -> Vec<u32> {
+        self.shared.import_room.snapshot_partitions.lock().clone()
     }
 
     /// Sets the limit for records, and the limits for logs and snapshots that follow from it. Call it once.

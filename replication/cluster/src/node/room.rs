@@ -100,7 +100,7 @@ impl<E: Engine> Room<E> {
         let _already_set = self.imports.configured_bytes.set(max_bytes);
     }
 
-    /// A full member takes the former limit over from another one that has it.
+    /// Switches a full member to the former limit, if another member announces that limit.
     pub(super) fn follow_former_limit(&self) {
         let Some(former) = self.imports.former_limit.get() else {
             return;

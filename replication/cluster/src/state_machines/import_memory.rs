@@ -57,14 +57,14 @@ impl ImportMemory {
 
     /// Switches to the former limit for good, if the records exceed what the configured limit admits.
     ///
-    /// Call it only for recovered records and for first copies. While old replicas catch up, one may grow before another shrinks.
+    /// Call it only for recovered records and for first copies. While a member catches up, one partition may grow before another shrinks.
     pub(crate) fn keep_former_limit_if_exceeded(&self, engine: &impl Exportable, slots: u32) {
         self.keep_former_limit_if(|max_bytes| {
             FormerLimit::is_needed(engine, slots, self.record_bytes(engine), max_bytes)
         });
     }
 
-    /// The same if the records fill the configured limit. Call it while another member announces the former limit.
+    /// Switches to the former limit for good, if the store is full. Call it while another member announces that limit.
     pub(crate) fn keep_former_limit_if_full(&self, engine: &impl Engine) {
         self.keep_former_limit_if(|max_bytes| {
             let room_bytes = memory_limit::room_bytes(engine, max_bytes);

@@ -36,7 +36,7 @@ pub(crate) struct ImportRoom {
     admission: Mutex<SnapshotAdmission>,
     /// The partition of each snapshot that has begun.
     #[cfg(feature = "simulation")]
-    pub(crate) received_partitions: Mutex<Vec<u32>>,
+    pub(crate) snapshot_partitions: Mutex<Vec<u32>>,
 }
 
 /// One snapshot's use of the room.
@@ -56,7 +56,7 @@ impl ImportRoom {
             disk,
             admission: Mutex::default(),
             #[cfg(feature = "simulation")]
-            received_partitions: Mutex::default(),
+            snapshot_partitions: Mutex::default(),
         }
     }
 
@@ -97,7 +97,7 @@ impl ImportRoom {
 
     pub(super) fn begin(&self, partition: u32, engine: &impl Exportable) -> ImportProgress {
         #[cfg(feature = "simulation")]
-        self.received_partitions.lock().push(partition);
+        self.snapshot_partitions.lock().push(partition);
         ImportProgress {
             partition,
             facts: self.admission.lock().facts(partition),

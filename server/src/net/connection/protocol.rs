@@ -194,7 +194,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
             .unwrap_or(0)
     }
 
-    /// Only a session with few pending bytes waits for a turn, because their bound does not count these bytes during the wait.
+    /// A session with many pending bytes never waits for a turn. During a wait, those bytes would be exempt from their bound.
     fn limit_answers(&mut self, bytes_max: usize) {
         let may_wait =
             || self.pending_bytes() <= SHORT_BYTES_MAX as u64 && !self.is_member_or_operator();

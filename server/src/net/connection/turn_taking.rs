@@ -1,6 +1,6 @@
 //! A connection's waits for the [turns](crate::net::budget::turns) of its long requests and answers.
 //!
-//! A request's turn lasts until it is answered, or until the peer sends more. The turn includes the request's copies in logs.
+//! A request's turn lasts until it is answered, or until the peer sends more. Until then, logs hold copies of the request.
 //! An answer's turn lasts until the socket has taken the answer, also if the answer waits for the disk.
 
 use std::time::Instant;
@@ -138,12 +138,12 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         Ok(())
     }
 
-    /// The socket has taken all output. A session that holds more values keeps the turn, so that it never waits with them.
+    /// The socket has taken all output. The turn goes on while the session holds much memory, such as the other values of an `MGET`.
     #[inline]
     pub(super) fn end_answer_turn(&mut self) {
-        self.turns
-            .answer
-            .take_if(|_| self.session.held_bytes() <= SHORT_BYTES_MAX);
+        if self.turns.answer.is_some() && self.session.held_bytes() <= SHORT_BYTES_MAX {
+            self.turns.answer = None;
+        }
         self.update_charge();
     }
 

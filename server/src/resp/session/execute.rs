@@ -100,10 +100,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                 return false;
             }
             let replies = &mut context.replies;
-            if command.job == Job::Exec
-                && let Some(transaction) = &self.transaction
-                && !self.reserve_for_jobs(transaction.calls.len(), replies)
-            {
+            if command.job == Job::Exec && !self.may_start_jobs(self.transaction_jobs(), replies) {
                 return false;
             }
             if let Err(error) =
@@ -289,9 +286,17 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         }
     }
 
-    /// Counts the memory that `jobs` will need. Returns `false` if they must wait for it.
-    pub(super) fn reserve_for_jobs(&mut self, jobs: usize, replies: &mut Replies<'_>) -> bool {
-        // Long arguments would take their memory throughout the wait.
+    /// The commands of the open transaction that read a record.
+    fn transaction_jobs(&self) -> usize {
+        let calls = self.transaction.iter().flat_map(|it| &it.calls);
+        calls
+            .filter(|it| it.command.has_keys() || it.command.is_script())
+            .count()
+    }
+
+    /// Whether this many jobs may start now. Their expected memory then counts until they end.
+    pub(super) fn may_start_jobs(&mut self, jobs: usize, replies: &mut Replies<'_>) -> bool {
+        // Long queued commands start without a reservation, because they would hold their own memory throughout a wait.
         if self.queued_bytes > SHORT_BYTES_MAX {
             return true;
         }
