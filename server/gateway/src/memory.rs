@@ -3,9 +3,11 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use hyper::body::Bytes;
 use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
 use crate::fault::{Fault, FaultKind};
 use crate::store::{Backend, RequestTurn};
@@ -17,6 +19,7 @@ const RESPONSE_BYTES: usize = 8 << 10;
 pub const SHORT_BYTES_MAX: usize = 20 << 10;
 /// A client that reads less than this has only received control frames.
 const PROGRESS_BYTES_MIN: u64 = 4 << 10;
+const PROGRESS_POLL_TIME: Duration = Duration::from_millis(500);
 
 /// Tells the server the bytes of a connection's requests and responses. Returns `false` if they grew beyond its share.
 pub type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
@@ -70,10 +73,19 @@ impl ConnectionMemory {
                 self.long_response_began.notified().await;
             }
             let before = self.sent_bytes.load(Ordering::Relaxed);
-            backend.stall_limit().await;
-            let sent_bytes = self.sent_bytes.load(Ordering::Relaxed) - before;
-            if sent_bytes < PROGRESS_BYTES_MIN && has_long_response() {
-                return backend.count_stalled();
+            let is_stalled = || {
+                let sent_bytes = self.sent_bytes.load(Ordering::Relaxed) - before;
+                sent_bytes < PROGRESS_BYTES_MIN && has_long_response()
+            };
+            let mut limit = backend.stall_limit();
+            while is_stalled() {
+                let is_late = timeout(PROGRESS_POLL_TIME, &mut limit).await.is_ok();
+                if is_late && is_stalled() {
+                    return backend.count_stalled();
+                }
+                if is_late {
+                    break;
+                }
             }
         }
     }

@@ -146,6 +146,7 @@ fn tiny_socket_buffers_on_both_sides_do_not_deadlock() {
 }
 
 #[test]
+#[ignore = "full tier"]
 fn a_peer_that_stalls_in_a_long_frame_is_closed_when_another_one_needs_its_memory() {
     // The turn of one such frame fits into the budget.
     const BUDGET_BYTES: u64 = 8 << 20;
@@ -167,7 +168,7 @@ fn a_peer_that_stalls_in_a_long_frame_is_closed_when_another_one_needs_its_memor
         let body = stalled.receive().expect("a reason");
         let told = Control::decode(&body);
         assert!(
-            matches!(&told, Ok(Control::Error(error)) if error.text.contains("has stalled for 5 s")),
+            matches!(&told, Ok(Control::Error(error)) if error.text.contains("has stalled while")),
             "{told:?}"
         );
     });

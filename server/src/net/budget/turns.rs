@@ -6,14 +6,15 @@
 //! 3. Values of medium length have their own queue and more of the budget. So peers that stall on the longest ones do not delay them.
 //!    New connections have a third queue and still more of the budget, so they wait for no long value.
 //! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
+//!    The next ones are closed sooner, because a queue of stalled peers would delay the others by that time again and again.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::net::budget::{Budget, Charge};
 
@@ -22,8 +23,10 @@ pub(crate) const SHORT_BYTES_MAX: usize = 20 << 10;
 const MEDIUM_BYTES_MAX: usize = 256 << 10;
 /// A request takes this many times its length: in its buffer, and in the copies that are logged or forwarded.
 const REQUEST_COPIES: usize = 3;
-/// A client on a busy machine, or one that has lost packets, goes on well within this time.
-pub(crate) const STALL_TIME_MAX: Duration = Duration::from_secs(5);
+/// One busy thread with hundreds of connections may leave each of them alone for over 5 s.
+const STALL_TIME_MAX: Duration = Duration::from_secs(20);
+/// The limit while the last peer was closed less than [`STALL_TIME_MAX`] ago.
+const NEXT_STALL_TIME_MAX: Duration = Duration::from_secs(5);
 /// The first connection of a queue looks for room this often. So freeing memory never has to wake anybody.
 const ROOM_POLL_TIME: Duration = Duration::from_millis(1);
 const WAITERS_POLL_TIME: Duration = Duration::from_millis(100);
@@ -36,6 +39,8 @@ pub(crate) struct TurnQueues {
     new_connections: TurnQueue,
     medium: TurnQueue,
     long: TurnQueue,
+    /// When a stalled peer was last closed.
+    last_closed: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +82,7 @@ impl TurnQueues {
             new_connections: queue(7),
             medium: queue(5),
             long: queue(4),
+            last_closed: Mutex::default(),
         }
     }
 
@@ -85,6 +91,19 @@ impl TurnQueues {
             TurnKind::NewConnection => &self.new_connections,
             TurnKind::Medium => &self.medium,
             TurnKind::Long => &self.long,
+        }
+    }
+
+    fn last_closed(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.last_closed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn stall_time_max(&self) -> Duration {
+        match *self.last_closed() {
+            Some(closed) if closed.elapsed() < STALL_TIME_MAX => NEXT_STALL_TIME_MAX,
+            _ => STALL_TIME_MAX,
         }
     }
 
@@ -162,10 +181,12 @@ impl Budget {
 
     /// Call it when a peer stalls. It is ready when that peer must be closed, to free its memory.
     pub(crate) async fn stall_limit(&self) {
-        sleep(STALL_TIME_MAX).await;
-        while !self.turns.have_waiters() {
+        let began = Instant::now();
+        sleep(NEXT_STALL_TIME_MAX).await;
+        while !self.turns.have_waiters() || began.elapsed() < self.turns.stall_time_max() {
             sleep(WAITERS_POLL_TIME).await;
         }
+        *self.turns.last_closed() = Some(Instant::now());
     }
 }
 
@@ -214,7 +235,7 @@ impl Drop for Waiter<'_> {
 #[derive(Debug)]
 pub struct SharedTurn {
     budget: Arc<Budget>,
-    turn: std::sync::Mutex<Option<Turn>>,
+    turn: Mutex<Option<Turn>>,
 }
 
 #[cfg(feature = "dispatch")]
@@ -227,10 +248,8 @@ impl SharedTurn {
         }
     }
 
-    pub(crate) fn get(&self) -> std::sync::MutexGuard<'_, Option<Turn>> {
-        self.turn
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    pub(crate) fn get(&self) -> MutexGuard<'_, Option<Turn>> {
+        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) async fn wait_for_request(&self, bytes: usize) {
@@ -324,6 +343,19 @@ mod tests {
         assert!(timeout(MOMENT, budget.request_turn(MIB)).await.is_err());
         drop(first);
         assert!(timeout(MOMENT, budget.request_turn(MIB)).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_may_pause_for_long_unless_another_one_was_just_closed() {
+        let (budget, _turns) = busy_budget().await;
+        let mut waiter = pin!(budget.request_turn(MIB));
+        assert!(timeout(MOMENT, &mut waiter).await.is_err());
+        for (earlier_secs, expected_secs) in [(0, 20), (0, 5), (19, 20)] {
+            sleep(Duration::from_secs(earlier_secs)).await;
+            let began = Instant::now();
+            budget.stall_limit().await;
+            assert_eq!(began.elapsed().as_secs(), expected_secs);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use super::{Connection, ConnectionEnd};
 use crate::buffers::{InputBuffer, OutputBuffer};
 use crate::dyn_executor::DynExecutor;
 use crate::native::session::Progress;
-use crate::net::budget::turns::{SHORT_BYTES_MAX, STALL_TIME_MAX, Turn};
+use crate::net::budget::turns::{SHORT_BYTES_MAX, Turn};
 use crate::net::budget::{Budget, KEPT_BYTES_MAX};
 use crate::stats::CloseReason;
 
@@ -153,9 +153,8 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
 
     pub(super) fn refuse_stalled_request(&mut self) -> ConnectionEnd {
         let text = format!(
-            "a long {} has stalled for {} s while other clients waited for its memory: send it without a pause",
-            P::REQUEST,
-            STALL_TIME_MAX.as_secs()
+            "a long {} has stalled while other clients waited for its memory: send it without a pause",
+            P::REQUEST
         );
         P::write_error(&text, &mut self.output);
         ConnectionEnd::ClosedWithReason(CloseReason::Exhausted)
