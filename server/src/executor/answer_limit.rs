@@ -1,5 +1,8 @@
 //! The bound on the length of a connection's next answer, while the server has little memory for connections.
 
+/// A request or an answer up to this length never waits for memory.
+pub(crate) const SHORT_BYTES_MAX: usize = 20 << 10;
+
 /// A longer answer is withheld. It is produced again when the connection has the memory for it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AnswerLimit {

@@ -16,10 +16,9 @@ use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
+pub(crate) use crate::executor::answer_limit::SHORT_BYTES_MAX;
 use crate::net::budget::{Budget, Charge};
 
-/// A request or an answer up to this length needs no turn.
-pub(crate) const SHORT_BYTES_MAX: usize = 20 << 10;
 const MEDIUM_BYTES_MAX: usize = 256 << 10;
 /// A request takes this many times its length: in its buffer, and in the copies that are logged or forwarded.
 const REQUEST_COPIES: usize = 3;

@@ -9,7 +9,7 @@ use batchkv_security::Rights;
 use super::{AdvanceContext, Phase, Session, SessionEnd};
 use crate::dispatch::{Drained, Store};
 use crate::dyn_executor::DynExecutor;
-use crate::net::budget::turns::SHORT_BYTES_MAX;
+use crate::executor::answer_limit::SHORT_BYTES_MAX;
 use crate::resp::answers::Failure;
 use crate::resp::commands::{self, Command, Job, Words};
 use crate::resp::database::Database;
