@@ -92,14 +92,18 @@ def test_a_server_says_at_its_start_that_the_disk_is_too_small(servers: Servers,
         flags = ("--sync=none", "--data-dir", place.data)
         old = old_servers.start(*flags)
         stack.callback(old.kill)
-        write(old, 100)
+        # Too little for a checkpoint, and nothing is overwritten. So no checkpoint can free any part of the log.
+        run("batchkv-client", "--hosts", old.host, "--workload=C", "--records=800", f"--value-bytes={VALUE_BYTES}", "--operations=1", *NO_TIME_LIMIT)
         old.process.terminate()
         old.process.wait()
         roomy = servers.start(*flags)
         stack.callback(roomy.kill)
-        write(roomy, 100, "--no-load")
+        assert roomy.ask("SET", "key", "value") == b"+OK\r\n"
         roomy.kill()
         assert "too small" not in roomy.log.read_text()
+        # A start frees the unused part of the last segment. After the first start on a full disk that part is short.
+        place.fill_disk()
+        servers.start(*flags).kill()
         place.fill_disk()
         short = servers.start(*flags)
         stack.callback(short.kill)
