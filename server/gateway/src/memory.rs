@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::body::Bytes;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use crate::fault::{Fault, FaultKind};
 use crate::store::{Backend, RequestTurn};
@@ -77,14 +77,15 @@ impl ConnectionMemory {
                 let sent_bytes = self.sent_bytes.load(Ordering::Relaxed) - before;
                 sent_bytes < PROGRESS_BYTES_MIN && has_long_response()
             };
-            let mut limit = backend.stall_limit();
-            while is_stalled() {
-                let is_late = timeout(PROGRESS_POLL_TIME, &mut limit).await.is_ok();
-                if is_late && is_stalled() {
-                    return backend.count_stalled();
+            let resumed = async {
+                while is_stalled() {
+                    sleep(PROGRESS_POLL_TIME).await;
                 }
-                if is_late {
-                    break;
+            };
+            tokio::select! {
+                () = resumed => {}
+                () = backend.stall_limit() => if is_stalled() {
+                    return backend.count_stalled();
                 }
             }
         }
