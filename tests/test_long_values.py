@@ -28,6 +28,7 @@ CLIENTS = 500
 LONGEST = 1 << 20
 SLOW_CASES = [pytest.param(value_bytes, False, marks=pytest.mark.deployments) for value_bytes in (300_000, LONGEST)]
 OK = b"+OK\r\n"
+SCRIPT = "EVAL return(redis.call('GET',KEYS[1])) 1 long"
 # A put and a get on one connection. The result is the value, and a put may only be refused by a full store.
 Exchange = Callable[[bytes], bytes]
 
@@ -43,14 +44,14 @@ def resp_client(server: Server, stack: ExitStack) -> Exchange:
     return exchange
 
 
-def resp_reader(*commands: str) -> Callable[[Server, ExitStack], Exchange]:
-    """Its clients write no value. They send the commands, and return the value at the end of the last reply."""
+def resp_commands(*commands: str) -> Callable[[Server, ExitStack], Exchange]:
+    """Its clients send the commands one by one, with the value for VALUE. They return the value at the end of the last reply."""
 
     def connect(server: Server, stack: ExitStack) -> Exchange:
         peer = stack.enter_context(closing(server.connect()))
 
         def exchange(value: bytes) -> bytes:
-            replies = [peer.ask(*command.split()) for command in commands]
+            replies = [peer.ask(*(value if word == "VALUE" else word for word in command.split())) for command in commands]
             return replies[-1].removesuffix(b"\r\n")[-len(value) :]
 
         return exchange
@@ -165,11 +166,13 @@ def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Serve
         check_memory(member)
 
 
-@pytest.mark.parametrize("commands", [["EVAL return(redis.call('GET',KEYS[1])) 1 long"], ["MULTI", "GET long", "EXEC"]], ids=["script", "transaction"])
-def test_a_full_server_answers_scripts_and_transactions_with_long_values(start: Callable[..., Server], commands: list[str]) -> None:
-    server, value = start(), LONGEST * b"v"
+def test_a_full_server_answers_a_burst_of_scripts_and_transactions_with_long_values(start: Callable[..., Server], tmp_path: Path) -> None:
+    server, value = start("--data-dir", tmp_path / "data"), LONGEST * b"v"
     load(server, value, is_full=True)
-    check_clients(server, resp_reader(*commands), value)
+    for _ in range(200):
+        assert server.ask(*SCRIPT.replace("long", "missing").split()) == b"$-1\r\n"
+    check_clients(server, resp_commands(SCRIPT), value)
+    check_clients(server, resp_commands("MULTI", "SET long VALUE", "EXEC", "MULTI", "GET long", "EXEC"), value)
     check_memory(server)
 
 
@@ -178,6 +181,7 @@ def test_a_full_server_answers_scripts_and_transactions_with_long_values(start: 
     ("command", "value_bytes"),
     [
         ("MGET long long", LONGEST),
+        pytest.param(SCRIPT, LONGEST, marks=pytest.mark.deployments),
         pytest.param("GET long", 250_000, marks=pytest.mark.deployments),
         pytest.param("GETEX long EX 9999", LONGEST, marks=pytest.mark.deployments),
     ],
@@ -190,9 +194,20 @@ def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable
     for _ in range(200):
         assert relay.ask(*command.split()).endswith(b"\nshort\r\n")
     assert relay.ask("SET", "long", value_bytes * b"v") == OK
-    check_clients(relay, resp_reader(command), value_bytes * b"v")
+    check_clients(relay, resp_commands(command), value_bytes * b"v")
     for member in (first, relay):
         check_memory(member)
+
+
+def test_conflicting_scripts_on_a_long_value_each_take_effect_once(servers: Servers) -> None:
+    members, old_bytes, appends = servers.three("--partitions=1"), 30_000, 300
+    assert members[0].ask("SET", "long", old_bytes * b"v") == OK
+
+    def append(number: int) -> bytes:
+        return members[number % 3].ask("EVAL", "return redis.call('APPEND', KEYS[1], 'x')", 1, "long")
+
+    with ThreadPoolExecutor(6) as pool:
+        assert set(pool.map(append, range(appends))) == {b":%d\r\n" % (old_bytes + 1 + number) for number in range(appends)}
 
 
 def test_a_busy_pool_keeps_no_memory_for_the_long_values_that_it_once_wrote(start: Callable[..., Server]) -> None:

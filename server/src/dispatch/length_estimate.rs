@@ -8,7 +8,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 const FALL_PART: usize = 16;
 
 /// It begins with the greatest length, rises at once, and falls slowly.
-pub(crate) struct LengthEstimate(AtomicUsize);
+pub(super) struct LengthEstimate(AtomicUsize);
 
 impl Default for LengthEstimate {
     fn default() -> Self {
@@ -17,11 +17,11 @@ impl Default for LengthEstimate {
 }
 
 impl LengthEstimate {
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.0.load(Relaxed)
     }
 
-    pub(crate) fn observe(&self, bytes: usize) {
+    pub(super) fn observe(&self, bytes: usize) {
         let next = |before: usize| Some(bytes.max(before - before / FALL_PART));
         self.0
             .fetch_update(Relaxed, Relaxed, next)

@@ -12,7 +12,7 @@
 #[cfg(feature = "cluster")]
 mod all_records;
 mod forwarder;
-pub(crate) mod length_estimate;
+mod length_estimate;
 mod own_records;
 mod pipeline;
 mod plan;
@@ -63,6 +63,17 @@ pub trait Store: Send + Sync {
         self.execute(batch)
     }
 
+    /// As [`execute`](Self::execute), but it may stop before a read with which the values would exceed `bytes_max`.
+    /// It then returns fewer answers than the batch has operations. A batch with writes needs `usize::MAX`.
+    fn execute_within(
+        self: Arc<Self>,
+        batch: Batch,
+        bytes_max: usize,
+    ) -> SendFuture<'static, Answers> {
+        let _ = bytes_max;
+        self.execute(batch)
+    }
+
     /// See [`Executor::shortage`](crate::executor::Executor::shortage).
     fn shortage(&self, refusal: Refusal) -> Option<String> {
         let _ = refusal;
@@ -100,6 +111,14 @@ pub trait Store: Send + Sync {
         let _ = partition;
         Some(clock::now())
     }
+}
+
+/// The memory for the values of a batch's answers.
+enum AnswerMemory {
+    /// The batch stops at this many bytes.
+    Fixed(usize),
+    /// The batch waits until this turn has enough.
+    Turn(Arc<SharedTurn>),
 }
 
 /// Executes operations here, or has them executed by their leaders. All threads share it.
@@ -172,11 +191,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             .expect("only members queue operations")
     }
 
-    async fn execute_batch(
-        self: Arc<Self>,
-        batch: Batch,
-        turn: Option<Arc<SharedTurn>>,
-    ) -> Answers {
+    async fn execute_batch(self: Arc<Self>, batch: Batch, memory: AnswerMemory) -> Answers {
         if let Some(forwarder) = self
             .forwarder
             .as_ref()
@@ -195,9 +210,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             return forwarder.execute(0, batch).await;
         }
         let mut pipeline = Pipeline::new(Arc::clone(&self));
-        let answers = self
-            .submit_all(&batch, &mut pipeline, turn.as_deref())
-            .await;
+        let answers = self.submit_all(&batch, &mut pipeline, &memory).await;
         let counters = pipeline.counters();
         let full = (0..answers.len())
             .filter(|at| answers.to_answer(*at) == Answer::Refused(Refusal::OutOfMemory));
@@ -217,15 +230,16 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
         &self,
         batch: &Batch,
         pipeline: &mut Pipeline<X>,
-        turn: Option<&SharedTurn>,
+        memory: &AnswerMemory,
     ) -> Answers {
         let mut sink = BatchAnswers::new();
         let (mut window, mut next) = (Vec::new(), 0);
         while next < batch.len() || !pipeline.is_empty() {
-            if let Some(turn) = turn {
-                sink.limit = AnswerLimit::new(Turn::answer_bytes_max(turn.get().as_ref()));
-                pipeline.limit = sink.limit;
-            }
+            sink.limit = AnswerLimit::new(match memory {
+                AnswerMemory::Fixed(bytes) => *bytes,
+                AnswerMemory::Turn(turn) => Turn::answer_bytes_max(turn.get().as_ref()),
+            });
+            pipeline.limit = sink.limit;
             let end = batch.len().min(next + WINDOW_OPERATIONS);
             if next < end {
                 window.clear();
@@ -236,7 +250,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
                 while pipeline.drain_by(X::apply_for_batch, &mut sink) == Drained::Waiting {
                     pipeline.ready().await;
                     // While memory is free, fetched values are kept without a turn. Otherwise they would be fetched twice.
-                    if let Some(turn) = turn {
+                    if let AnswerMemory::Turn(turn) = memory {
                         pipeline.limit = AnswerLimit::new(turn.answer_bytes_max());
                     }
                 }
@@ -244,11 +258,14 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             // The remaining values are probably as long as those so far.
             let all_bytes = sink.limit.withheld_bytes * batch.len() / (sink.answers.len() + 1);
             let wanted_bytes = all_bytes.max(pipeline.limit.withheld_bytes);
-            if let Some(turn) = turn.filter(|_| wanted_bytes > 0) {
+            if wanted_bytes > 0 {
+                let AnswerMemory::Turn(turn) = memory else {
+                    break;
+                };
                 turn.wait_for_answer(wanted_bytes.min(TURN_BYTES_MAX)).await;
             }
         }
-        if let Some(turn) = turn {
+        if let AnswerMemory::Turn(turn) = memory {
             turn.cover(sink.answers.value_bytes());
         }
         sink.answers
@@ -262,7 +279,15 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
 
 impl<X: DynExecutor + ?Sized> Store for Dispatcher<X> {
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers> {
-        Box::pin(self.execute_batch(batch, None))
+        self.execute_within(batch, usize::MAX)
+    }
+
+    fn execute_within(
+        self: Arc<Self>,
+        batch: Batch,
+        bytes_max: usize,
+    ) -> SendFuture<'static, Answers> {
+        Box::pin(self.execute_batch(batch, AnswerMemory::Fixed(bytes_max)))
     }
 
     fn execute_in_turn(
@@ -270,7 +295,7 @@ impl<X: DynExecutor + ?Sized> Store for Dispatcher<X> {
         batch: Batch,
         turn: Arc<SharedTurn>,
     ) -> SendFuture<'static, Answers> {
-        Box::pin(self.execute_batch(batch, Some(turn)))
+        Box::pin(self.execute_batch(batch, AnswerMemory::Turn(turn)))
     }
 
     fn shortage(&self, refusal: Refusal) -> Option<String> {

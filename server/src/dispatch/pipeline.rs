@@ -10,7 +10,6 @@ use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 use tokio::sync::Notify;
 
 use super::Dispatcher;
-use super::length_estimate::LengthEstimate;
 use super::plan::{self, MissingAnswer, Source};
 use super::value_budget::AwaitedValues;
 use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
@@ -361,13 +360,8 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let Some(request) = self.queue.unsent.take() else {
             return true;
         };
-        // A batch with writes cannot be repeated, so its values need memory in advance.
-        let count = request.values.count;
-        let expected_bytes = if count > 0 && plan::has_write_that_returns_value(&request.batch) {
-            VALUE_BYTES_MAX
-        } else {
-            (count * self.value_estimate().bytes()).min(FORWARDED_BYTES)
-        };
+        // A batch with writes cannot be repeated, so it needs the memory for the longest value in advance.
+        let expected_bytes = request.values.count.min(1) * VALUE_BYTES_MAX;
         if !self.limit.allows(expected_bytes) {
             self.queue.unsent = Some(request);
             return false;
@@ -410,10 +404,6 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         });
     }
 
-    fn value_estimate(&self) -> &LengthEstimate {
-        &self.dispatcher.forwarder().values.value_estimate
-    }
-
     /// Takes the response, if it has come. Fetched values above the limit are dropped, because a read can be repeated.
     fn receive(&mut self) -> bool {
         let Some(response) = self
@@ -429,7 +419,8 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         if let Some(mean_bytes) = value_bytes.checked_div(response.values) {
             let fitting = FORWARDED_BYTES * response.values / value_bytes.max(1);
             self.values_max = fitting.clamp(1, VALUES_MAX);
-            self.value_estimate().observe(mean_bytes);
+            let budget = &self.dispatcher.forwarder().values;
+            budget.value_estimate.observe(mean_bytes);
         }
         let queue = &mut self.queue;
         let reply_bytes = value_bytes.min(FORWARDED_BYTES) + REPLY_OVERHEAD_BYTES_MAX;

@@ -34,11 +34,6 @@ pub(super) fn values(batch: &Batch) -> usize {
         .count()
 }
 
-pub(super) fn has_write_that_returns_value(batch: &Batch) -> bool {
-    let mut operations = (0..batch.len()).map(|at| batch.operation(at));
-    operations.any(|it| it.is_write() && returns_value(&it))
-}
-
 fn returns_value(operation: &Operation<'_>) -> bool {
     match operation {
         Operation::Put { .. } | Operation::Delete { .. } => false,

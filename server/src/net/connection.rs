@@ -455,6 +455,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         } else {
             self.frame_since = None;
         }
+        let is_long = self.turns.reads_request(self.session.frames());
         let deadline = match self.frame_since {
             Some(since) if self.refusal().is_some() => since + RESERVE_HELLO_TIME,
             Some(since) => since + self.context.time_limit,
@@ -466,7 +467,8 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             true => PIPELINE_BYTES,
             false => INPUT_BYTES,
         };
-        let is_long = self.turns.reads_request(self.session.frames());
+        // A connection that has a turn must stay subject to the stall limit, so it does not become quiet.
+        let has_deadline = self.frame_since.is_some() || !is_long;
         let stalled = stall_limit(&self.context.budget, is_long);
         let spare = self.input.spare_within(input_bytes);
         let read = self.ahead.read(&mut self.stream, spare);
@@ -478,7 +480,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             () = notified => return Ok(()),
             () = Self::map_changed(&mut self.maps) => return Ok(()),
             received = read => received?,
-            () = sleep_until(deadline.into()) => return self.late().await,
+            () = sleep_until(deadline.into()), if has_deadline => return self.late().await,
             () = stalled => return Err(self.refuse_stalled_request()),
         };
         self.take(received)
@@ -533,7 +535,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         if received == 0 {
             return Err(ConnectionEnd::PeerClosed);
         }
-        self.turns.end_request_before(self.session.frames());
+        self.end_request_turn();
         self.read_at = Instant::now();
         self.session.read_at(self.read_at);
         self.socket_buffer.received(self.stream.socket(), received);

@@ -20,6 +20,7 @@ use super::replies::{Error, Replies};
 use super::reply_tag::Format;
 use super::strings::{self, Plan};
 use crate::dispatch::Store;
+use crate::executor::answer_limit::SHORT_BYTES_MAX;
 
 /// The store's clock for one key.
 #[derive(Clone)]
@@ -53,6 +54,8 @@ pub(super) struct BufferedRecord {
     /// `None` until a command changes the record. A time to live stays relative: only the leader's clock may set deadlines.
     expiry: Option<Expiry>,
     has_new_value: bool,
+    /// The write returns the old value only if that was short, because each replica keeps a copy of a returned value.
+    returns: Returns,
     /// Whether a command has failed at the limit on values.
     pub(super) has_met_limit: bool,
     /// Those of the running job.
@@ -81,7 +84,13 @@ impl BufferedRecord {
 
     /// A record for jobs that store nothing and ask for no deadline. They need no time, so they also run on a member that has none.
     pub(super) fn without_deadline(value: Option<&[u8]>, clock: RecordClock) -> Self {
+        let is_long = value.is_some_and(|value| value.len() > SHORT_BYTES_MAX);
         Self {
+            returns: if is_long {
+                Returns::Nothing
+            } else {
+                Returns::Old
+            },
             value: value.map(Arc::from),
             deadline: 0,
             version: 0,
@@ -98,7 +107,7 @@ impl BufferedRecord {
         self.expiry.is_none() && self.version == version
     }
 
-    /// The write of all changes, if there are any. After a conflict its answer has the record for the next attempt.
+    /// The write of all changes, if there are any. After a conflict its answer [may have](Self::returns) the record for the next attempt.
     pub(super) fn write(&self) -> Option<Update<'_>> {
         let change = match &self.value {
             None => Change::Remove,
@@ -111,7 +120,7 @@ impl BufferedRecord {
             Update::new(change)
                 .expiry(self.expiry?)
                 .when(When::Version(self.version))
-                .returns(Returns::Old),
+                .returns(self.returns),
         )
     }
 

@@ -39,11 +39,21 @@ pub(super) struct KeyJob {
 /// The replies to a job's steps; `None` if its watched record has changed.
 pub(super) type Outcome = Result<Option<Vec<Vec<u8>>>, Failure>;
 
+/// How a job leaves its key's queue.
+pub(super) enum JobEnd {
+    Finished(Outcome),
+    /// The job has had no effect, because its connection lacks the memory for a long value.
+    Postponed(KeyJob),
+}
+
 /// The common part of jobs that are submitted together.
 pub(super) struct Caller {
     rights: Rights,
     is_resp3: bool,
     reply_bytes: AtomicUsize,
+    /// The jobs' reads, their replies, and each written value must be shorter than this.
+    /// It is 0 once a job is postponed, so that no later job overtakes that one.
+    bytes_limit: AtomicUsize,
     counters: Arc<ClientCounters>,
 }
 
@@ -53,8 +63,13 @@ impl Caller {
             rights,
             is_resp3,
             reply_bytes: AtomicUsize::new(0),
+            bytes_limit: AtomicUsize::new(usize::MAX),
             counters: Arc::clone(counters),
         })
+    }
+
+    pub(super) fn limit_bytes(&self, bytes: usize) {
+        self.bytes_limit.store(bytes, Relaxed);
     }
 }
 
@@ -69,15 +84,11 @@ pub(super) struct QueuedJob {
     reply_bytes: usize,
     /// Those of the last attempt.
     lookups: Lookups,
-    outcome: oneshot::Sender<Outcome>,
+    end: oneshot::Sender<JobEnd>,
 }
 
 impl QueuedJob {
-    pub(super) fn new(
-        job: KeyJob,
-        caller: &Arc<Caller>,
-        outcome: oneshot::Sender<Outcome>,
-    ) -> Self {
+    pub(super) fn new(job: KeyJob, caller: &Arc<Caller>, end: oneshot::Sender<JobEnd>) -> Self {
         Self {
             job,
             caller: Arc::clone(caller),
@@ -85,7 +96,7 @@ impl QueuedJob {
             replies: None,
             reply_bytes: 0,
             lookups: Lookups::default(),
-            outcome,
+            end,
         }
     }
 
@@ -104,11 +115,41 @@ impl QueuedJob {
     /// Gives the client the replies of the last attempt, or the failure.
     pub(super) fn finish(self, result: Result<(), Failure>) {
         self.caller.counters.add(0, self.lookups);
-        let _stopped = self.outcome.send(result.map(|()| self.replies));
+        let outcome = result.map(|()| self.replies);
+        let _stopped = self.end.send(JobEnd::Finished(outcome));
     }
 
-    /// Makes one attempt.
-    pub(super) async fn run(&mut self, record: &mut BufferedRecord, slice: &mut TimeSlice) {
+    /// See [`Caller::bytes_limit`].
+    pub(super) fn bytes_limit(&self) -> usize {
+        self.caller.bytes_limit.load(Relaxed)
+    }
+
+    /// Gives the job back to its caller.
+    pub(super) fn postpone(self) {
+        self.caller.limit_bytes(0);
+        self.caller.reply_bytes.fetch_sub(self.reply_bytes, Relaxed);
+        let _stopped = self.end.send(JobEnd::Postponed(self.job));
+    }
+
+    /// Makes one attempt. If its results exceed the caller's limit, it restores `record`, postpones the job, and returns `None`.
+    pub(super) async fn attempt(
+        mut self,
+        record: &mut BufferedRecord,
+        slice: &mut TimeSlice,
+    ) -> Option<Self> {
+        let before = record.clone();
+        self.run(record, slice).await;
+        let reply_bytes = self.caller.reply_bytes.load(Relaxed);
+        let written_bytes = record.write().and_then(|write| write.added_bytes());
+        if reply_bytes.max(written_bytes.unwrap_or(0)) < self.bytes_limit() {
+            return Some(self);
+        }
+        *record = before;
+        self.postpone();
+        None
+    }
+
+    async fn run(&mut self, record: &mut BufferedRecord, slice: &mut TimeSlice) {
         let Caller {
             rights,
             is_resp3,

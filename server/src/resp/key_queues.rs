@@ -9,6 +9,7 @@
 //! 2. A runner takes jobs before it reads, so jobs that write nothing are linearizable, too.
 //! 3. Only a write that has certainly not taken effect is repeated.
 //! 4. No job is refused for another one. If the store refuses the content of a shared write, each of its jobs runs again alone.
+//! 5. A job with a long value is postponed until its connection has the memory. Meanwhile other connections' jobs on that key go on.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -16,7 +17,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Update, UpdateStatus};
 use batchkv_protocol::{Answer, Refusal};
 #[cfg(feature = "simulation")]
@@ -27,15 +27,12 @@ use tokio::time::Instant;
 use super::answers::Failure;
 use super::buffered_record::{BufferedRecord, RecordClock};
 use super::database::Database;
-use super::key_job::{Caller, KeyJob, Outcome, QueuedJob};
-use super::task::{self, TimeSlice};
+use super::key_job::{Caller, JobEnd, KeyJob, Outcome, QueuedJob};
+use super::task::{self, TaskHandle, TimeSlice};
 use crate::dispatch::Store;
-use crate::dispatch::length_estimate::LengthEstimate;
 
 /// Keys that share a read and a write. Each may have a value of the greatest length.
 pub(super) const ROUND_KEYS: usize = 64;
-/// The copies of a value that a job keeps: one from the read, and one in the reply or in the write.
-const VALUE_COPIES: usize = 2;
 /// How long jobs are repeated while other writers come first.
 const CONFLICT_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -48,7 +45,6 @@ pub(super) struct KeyQueues {
     queues: Mutex<Queues>,
     /// Runners that have met a conflict.
     contended: AtomicUsize,
-    value_estimate: LengthEstimate,
 }
 
 impl KeyQueues {
@@ -62,36 +58,59 @@ impl KeyQueues {
         self.contended.load(Relaxed) > 0 && self.lock().contains_key(&database.stored(key))
     }
 
-    /// The memory that this many jobs of one connection will probably need, by the values that recent jobs have read.
-    pub(super) fn expected_bytes(&self, jobs: usize) -> usize {
-        VALUE_COPIES * (jobs * self.value_estimate.bytes()).min(VALUE_BYTES_MAX)
-    }
-
     /// The outcome of each job. Jobs of one key run in their order.
     pub(super) async fn run(
         self: Arc<Self>,
         store: Arc<dyn Store>,
         jobs: Vec<KeyJob>,
         caller: Arc<Caller>,
+        task: TaskHandle,
     ) -> Vec<Outcome> {
+        let mut outcomes = vec![Ok(None); jobs.len()];
+        let mut indexes: Vec<usize> = (0..jobs.len()).collect();
+        let mut ends = self.run_once(&store, jobs, &caller).await;
+        loop {
+            let mut postponed = Vec::new();
+            for (index, end) in std::mem::take(&mut indexes).into_iter().zip(ends) {
+                match end {
+                    JobEnd::Finished(outcome) => outcomes[index] = outcome,
+                    JobEnd::Postponed(job) => {
+                        indexes.push(index);
+                        postponed.push(job);
+                    }
+                }
+            }
+            if postponed.is_empty() {
+                return outcomes;
+            }
+            task.wait_for_memory().await;
+            caller.limit_bytes(usize::MAX);
+            ends = self.run_once(&store, postponed, &caller).await;
+        }
+    }
+
+    async fn run_once(
+        self: &Arc<Self>,
+        store: &Arc<dyn Store>,
+        jobs: Vec<KeyJob>,
+        caller: &Arc<Caller>,
+    ) -> Vec<JobEnd> {
         // Each partition has its own runner, so that an unavailable one delays no job of another.
         let mut runners = BTreeMap::new();
         let mut slice = TimeSlice::new();
         let mut receivers = Vec::with_capacity(jobs.len());
-        for mut job in jobs {
-            let key = std::mem::take(&mut job.key);
+        for job in jobs {
+            let key = job.key.clone();
             let (sender, receiver) = oneshot::channel();
-            let mut job = QueuedJob::new(job, &caller, sender);
+            let job = QueuedJob::new(job, caller, sender);
             receivers.push(receiver);
             if let Err(failure) = Database::default().check_key(key.len()) {
-                self.value_estimate.observe(0);
-                let result = run_without_key(&store, &mut job, failure, &mut slice).await;
-                job.finish(result);
+                run_without_key(store, job, failure, &mut slice).await;
                 continue;
             }
             let own = |key: &Vec<u8>| {
                 let runner = runners.entry(store.partitioning().of(key));
-                let runner = runner.or_insert_with(|| Runner::new(&self, &store));
+                let runner = runner.or_insert_with(|| Runner::new(self, store));
                 runner.keys.push_back(key.clone());
                 Jobs::new()
             };
@@ -104,16 +123,15 @@ impl KeyQueues {
             task::start(runner.run());
             slice.check().await;
         }
-        let mut outcomes = Vec::with_capacity(receivers.len());
+        let mut ends = Vec::with_capacity(receivers.len());
         let aborted = |_| {
-            Err(Failure::Unknown(
-                "the server has aborted the command".into(),
-            ))
+            let failure = Failure::Unknown("the server has aborted the command".into());
+            JobEnd::Finished(Err(failure))
         };
         for receiver in receivers {
-            outcomes.push(receiver.await.unwrap_or_else(aborted));
+            ends.push(receiver.await.unwrap_or_else(aborted));
         }
-        outcomes
+        ends
     }
 
     /// The next jobs of an owned key that may share a write.
@@ -167,13 +185,22 @@ impl KeyQueues {
 /// Runs a job whose key is missing or impossible. `failure` is its outcome if it writes.
 async fn run_without_key(
     store: &Arc<dyn Store>,
-    job: &mut QueuedJob,
+    job: QueuedJob,
     failure: Failure,
     slice: &mut TimeSlice,
-) -> Result<(), Failure> {
+) {
     let mut record = BufferedRecord::without_deadline(None, RecordClock::new(store, None));
-    job.run(&mut record, slice).await;
-    record.write().map_or(Ok(()), |_| Err(failure))
+    if let Some(job) = job.attempt(&mut record, slice).await {
+        job.finish(record.write().map_or(Ok(()), |_| Err(failure)));
+    }
+}
+
+/// The next step of a key's jobs, after their read or their write.
+enum NextStep {
+    Run(BufferedRecord),
+    /// The write has met a conflict, and its answer lacks the value.
+    ReadAgain,
+    Finish,
 }
 
 /// Owns keys of one partition until their queues are empty.
@@ -227,7 +254,7 @@ impl Runner {
     /// Runs the next jobs of the first `count` keys.
     async fn round(&mut self, count: usize) {
         let mut batch = Batch::new();
-        // For each operation of the batch: the index of its key, and the jobs that wait for it.
+        // For each operation of the batch: the index of its key, the jobs that wait for it, and whether it writes.
         let mut open = Vec::with_capacity(count);
         for (index, key) in self.keys.iter().enumerate().take(count) {
             let jobs = self.queues.take(key);
@@ -237,31 +264,41 @@ impl Runner {
                 batch.update(key, Update::get())
             };
             added.expect("the key was checked");
-            open.push((index, jobs));
+            open.push((index, jobs, false));
         }
+        let all_jobs = open.iter().flat_map(|(_, jobs, _)| jobs);
+        let mut bytes_max = all_jobs.map(QueuedJob::bytes_limit).max().unwrap_or(0);
         let mut read_at = None;
         let mut puts = 0;
         while !open.is_empty() {
             let sent_puts = std::mem::take(&mut puts);
             let answers = Arc::clone(&self.store)
-                .execute(std::mem::take(&mut batch))
+                .execute_within(std::mem::take(&mut batch), bytes_max)
                 .await;
-            if read_at.is_none() {
-                self.queues
-                    .value_estimate
-                    .observe(answers.value_bytes() / count);
-            }
-            for (at, (index, mut jobs)) in std::mem::take(&mut open).into_iter().enumerate() {
-                match self.record_to_run_on(index, &answers, at, read_at) {
-                    Ok(None) => jobs.into_iter().for_each(|job| job.finish(Ok(()))),
-                    Ok(Some(mut record)) => {
+            // A write cannot be postponed once it is sent.
+            bytes_max = usize::MAX;
+            for (at, (index, mut jobs, is_write)) in
+                std::mem::take(&mut open).into_iter().enumerate()
+            {
+                if at >= answers.len() {
+                    jobs.into_iter().for_each(QueuedJob::postpone);
+                    continue;
+                }
+                match self.next_step(index, &answers, at, read_at.filter(|_| is_write)) {
+                    Ok(NextStep::Finish) => jobs.into_iter().for_each(|job| job.finish(Ok(()))),
+                    Ok(NextStep::ReadAgain) => {
+                        let added = batch.update(&self.keys[index], Update::get());
+                        added.expect("the key was checked");
+                        open.push((index, jobs, false));
+                    }
+                    Ok(NextStep::Run(mut record)) => {
                         self.attempt(&mut jobs, &mut record).await;
                         if let Some(write) = record.write() {
                             puts += usize::from(write.added_bytes().is_some());
                             batch
                                 .update(&self.keys[index], write)
                                 .expect("the value was checked");
-                            open.push((index, jobs));
+                            open.push((index, jobs, true));
                         }
                     }
                     Err(failure) => {
@@ -274,20 +311,24 @@ impl Runner {
         }
     }
 
-    /// The record that a read or a conflicting write has found; `None` if the write has succeeded.
-    /// `read_at` is the time of the round's reads, if the answers are those of writes.
-    fn record_to_run_on(
+    /// `read_at` is the time of the round's first reads, if answer `at` is that of a write.
+    fn next_step(
         &mut self,
         index: usize,
         answers: &Answers,
         at: usize,
         read_at: Option<Instant>,
-    ) -> Result<Option<BufferedRecord>, Failure> {
+    ) -> Result<NextStep, Failure> {
         let clock = || RecordClock::new(&self.store, Some(&self.keys[index]));
-        let plain = |value| Ok(Some(BufferedRecord::without_deadline(value, clock())));
+        let plain = |value| {
+            Ok(NextStep::Run(BufferedRecord::without_deadline(
+                value,
+                clock(),
+            )))
+        };
         let found = match (answers.update(at), answers.to_answer(at)) {
             (Some(written), _) if read_at.is_some() && written.status != UpdateStatus::Unmet => {
-                return Ok(None);
+                return Ok(NextStep::Finish);
             }
             (Some(found), _) => found,
             (None, Answer::Value(value)) => return plain(Some(value)),
@@ -302,14 +343,19 @@ impl Runner {
                 self.queues.contended.fetch_add(1, Relaxed);
             }
         }
-        BufferedRecord::new(found.value, found.meta, clock()).map(Some)
+        if found.existed && found.value.is_none() {
+            return Ok(NextStep::ReadAgain);
+        }
+        BufferedRecord::new(found.value, found.meta, clock()).map(NextStep::Run)
     }
 
     /// Runs the jobs in order. Those before the first change end at once, and the others stay in `jobs`.
     async fn attempt(&mut self, jobs: &mut Jobs, record: &mut BufferedRecord) {
         for _ in 0..jobs.len() {
-            let mut job = jobs.pop_front().expect("the jobs were counted");
-            job.run(record, &mut self.slice).await;
+            let job = jobs.pop_front().expect("the jobs were counted");
+            let Some(job) = job.attempt(record, &mut self.slice).await else {
+                continue;
+            };
             if record.write().is_none() {
                 job.finish(Ok(()));
             } else {

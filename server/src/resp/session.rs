@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use batchkv_protocol::Counters;
-use batchkv_protocol::limits::FRAME_BYTES_MAX;
+use batchkv_protocol::limits::{FRAME_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_security::{PeerAccess, Rights};
 
 use self::input::InputState;
@@ -47,6 +47,8 @@ use crate::stats::Stats;
 const STRANGER_BYTES_MAX: usize = 16 << 10;
 /// Each task may use a time slice. After so many, the thread's other connections have their turn.
 const TURN_TASKS: usize = 16;
+/// Jobs keep two copies of a long value: one from the read, and one in the reply or in the write.
+const LONG_JOB_BYTES: usize = 2 * VALUE_BYTES_MAX;
 
 /// The protocol state of one connection.
 ///
@@ -66,7 +68,7 @@ pub struct Session<X: ?Sized> {
     watch: Option<Watch>,
     /// The memory of `jobs`, of `transaction` and of a command that is being copied.
     queued_bytes: usize,
-    /// The memory that the running jobs are expected to need.
+    /// The memory that the running jobs have reserved for long values.
     job_bytes: usize,
     header: ValueHeader,
     /// For the next call of [`advance`](Self::advance).
@@ -236,7 +238,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         async move {
             let completed = async {
                 match (task, answered) {
-                    (Some(task), _) => task.ended.notified().await,
+                    (Some(task), _) => task.changed.notified().await,
                     (None, Some(answered)) => answered.await,
                     (None, None) => std::future::pending().await,
                 }
@@ -394,12 +396,16 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             return drained;
         }
         if !self.jobs.is_empty() {
-            if !self.may_start_jobs(self.jobs.len(), &mut context.replies) {
-                return Drained::Full;
-            }
             self.start_jobs();
         }
         if let Phase::Running(task) = &self.phase {
+            if task.waits_for_memory() {
+                if !context.replies.limit.allows(LONG_JOB_BYTES) {
+                    return Drained::Full;
+                }
+                self.job_bytes = LONG_JOB_BYTES;
+                task.grant_memory();
+            }
             let Some(replies) = task.replies.get() else {
                 return Drained::Waiting;
             };

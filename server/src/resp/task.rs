@@ -1,11 +1,11 @@
 //! Asynchronous work of a connection. Work that needs no waiting costs no task and no wake-up.
 
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::replies::{Error, Replies};
@@ -42,22 +42,81 @@ pub(super) fn start(work: impl Future<Output = ()> + Send + 'static) {
 #[derive(Default)]
 pub(super) struct Task {
     pub(super) replies: OnceLock<Vec<u8>>,
-    pub(super) ended: Notify,
+    /// The work waits for memory until this sender is dropped.
+    memory_request: Mutex<Option<oneshot::Sender<()>>>,
+    /// Signals the replies, or a request for memory.
+    pub(super) changed: Notify,
 }
 
+/// The work's reference to its task, which ends with the connection.
+pub(super) struct TaskHandle(Weak<Task>);
+
 impl Task {
-    pub(super) fn start(
-        work: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
-    ) -> Arc<Self> {
+    pub(super) fn start<W>(work: impl FnOnce(TaskHandle) -> W) -> Arc<Self>
+    where
+        W: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
+    {
         let task = Arc::new(Self::default());
-        let running = Arc::clone(&task);
+        let running = Arc::downgrade(&task);
+        let work = work(TaskHandle(running.clone()));
         start(async move {
             let replies = work
                 .await
                 .unwrap_or_else(|error| Replies::collect(false, |_| Err(error)));
-            running.replies.get_or_init(|| replies);
-            running.ended.notify_one();
+            if let Some(task) = running.upgrade() {
+                task.replies.get_or_init(|| replies);
+                task.changed.notify_one();
+            }
         });
         task
+    }
+
+    pub(super) fn waits_for_memory(&self) -> bool {
+        self.memory_request().is_some()
+    }
+
+    pub(super) fn grant_memory(&self) {
+        *self.memory_request() = None;
+    }
+
+    fn memory_request(&self) -> MutexGuard<'_, Option<oneshot::Sender<()>>> {
+        self.memory_request
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TaskHandle {
+    /// Waits until the connection has the memory for long values. If it closes, the work goes on, so that no transaction stays half done.
+    pub(super) async fn wait_for_memory(&self) {
+        let (request, granted) = oneshot::channel();
+        match self.0.upgrade() {
+            Some(task) => {
+                *task.memory_request() = Some(request);
+                task.changed.notify_one();
+            }
+            None => return,
+        }
+        let _dropped = granted.await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_that_waits_for_memory_goes_on_when_its_connection_closes() {
+        let (end, mut ended) = oneshot::channel();
+        let task = Task::start(|task| async move {
+            task.wait_for_memory().await;
+            end.send(()).unwrap();
+            Ok(Vec::new())
+        });
+        tokio::task::yield_now().await;
+        assert!(task.waits_for_memory());
+        assert!(ended.try_recv().is_err());
+        drop(task);
+        ended.await.unwrap();
     }
 }

@@ -243,6 +243,34 @@ fn replies_are_written_only_as_far_as_there_is_room() {
 }
 
 #[test]
+fn jobs_that_are_postponed_for_a_long_value_run_once_and_in_order() {
+    let append =
+        |key, letter| format!("EVAL return(redis.call('APPEND',KEYS[1],'{letter}')) 1 {key}");
+    let lines = [
+        append("a", 'x'),
+        append("b", 'x'),
+        // The first job's write is long, and the second one's reply.
+        "SETRANGE a 99999 y".into(),
+        "EVAL return(string.rep('z',30000)) 0".into(),
+        append("b", 'y'),
+        append("a", 'z'),
+        // This transaction reads a long value.
+        "MULTI".into(),
+        "GET b".into(),
+        "GETRANGE a -2 -1".into(),
+        "EXEC".into(),
+    ];
+    let mut bench = Bench::new();
+    let commands = lines.iter().flat_map(|line| encode_line(line));
+    bench.feed(&commands.collect::<Vec<_>>(), 4000);
+    let long = "z".repeat(30_000);
+    let expected =
+        format!(":1 :1 :100000 $30000 {long} :2 :100001 +OK +QUEUED +QUEUED *2 $2 xy $2 yz ");
+    let replied = String::from_utf8(bench.replied).unwrap();
+    assert_eq!(replied.replace("\r\n", " "), expected);
+}
+
+#[test]
 fn nothing_runs_in_a_database_that_the_server_does_not_have() {
     let commands = [
         "SET k new",

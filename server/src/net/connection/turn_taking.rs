@@ -1,6 +1,7 @@
 //! A connection's waits for the [turns](crate::net::budget::turns) of its long requests and answers.
 //!
 //! A request's turn lasts until it is answered, or until the peer sends more. Until then, logs hold copies of the request.
+//! A request that the session keeps, such as a command of a Redis transaction, counts as incomplete.
 //! An answer's turn lasts until the socket has taken the answer, also if the answer waits for the disk.
 
 use std::time::Instant;
@@ -42,12 +43,6 @@ impl ConnectionTurns {
     pub(super) fn reads_request(&self, frames: u64) -> bool {
         self.request.is_some() && frames == self.request_frames
     }
-
-    /// Ends the turn of a request that is complete.
-    #[inline]
-    pub(super) fn end_request_before(&mut self, frames: u64) {
-        self.request.take_if(|_| frames != self.request_frames);
-    }
 }
 
 /// As [`Budget::stall_limit`] if the peer `holds_much` memory. Otherwise it is never ready.
@@ -70,7 +65,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         }
         let is_answered = !self.session.has_pending() && self.held.is_empty();
         if is_answered || !self.input.is_empty() {
-            self.turns.end_request_before(self.session.frames());
+            self.end_request_turn();
         }
         let request_bytes = self.session.request_bytes(&self.input);
         // A command's later argument may be longer than its turn.
@@ -86,12 +81,27 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             self.input.shrink();
         }
         let has_changed = charged != (self.turns.bytes(), self.input.capacity());
-        // A session may keep a long request beyond its turn, as Redis' transactions do.
+        // A Redis transaction may outgrow its turn.
         if has_changed && !self.update_charge() && self.session.held_bytes() > SHORT_BYTES_MAX {
             return Err(self.refuse_for_memory());
         }
         let needs_turn = request_bytes > SHORT_BYTES_MAX && self.turns.request.is_none();
         Ok(needs_turn.then_some(request_bytes))
+    }
+
+    /// Ends the turn of a complete request, unless the session keeps that request and the turn still covers it.
+    #[inline]
+    pub(super) fn end_request_turn(&mut self) {
+        let Some(turn) = &self.turns.request else {
+            return;
+        };
+        let frames = self.session.frames();
+        if (SHORT_BYTES_MAX..=turn.bytes()).contains(&self.session.held_bytes()) {
+            self.turns.request_frames = frames;
+        }
+        self.turns
+            .request
+            .take_if(|_| frames != self.turns.request_frames);
     }
 
     /// Waits for the turn of a request, for `notified`, or for other work.

@@ -100,9 +100,6 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                 return false;
             }
             let replies = &mut context.replies;
-            if command.job == Job::Exec && !self.may_start_jobs(self.transaction_jobs(), replies) {
-                return false;
-            }
             if let Err(error) =
                 self.execute_alone(context.executor, command.job, arguments, replies)
             {
@@ -231,7 +228,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         &mut self,
         work: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     ) {
-        self.phase = Phase::Running(Task::start(work));
+        self.phase = Phase::Running(Task::start(|_| work));
     }
 
     /// Queues a script, or a command of a transaction.
@@ -286,52 +283,34 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         }
     }
 
-    /// The commands of the open transaction that read a record.
-    fn transaction_jobs(&self) -> usize {
-        let calls = self.transaction.iter().flat_map(|it| &it.calls);
-        calls
-            .filter(|it| it.command.has_keys() || it.command.is_script())
-            .count()
-    }
-
-    /// Whether this many jobs may start now. Their expected memory then counts until they end.
-    pub(super) fn may_start_jobs(&mut self, jobs: usize, replies: &mut Replies<'_>) -> bool {
-        // Long queued commands start without a reservation, because they would hold their own memory throughout a wait.
-        if self.queued_bytes > SHORT_BYTES_MAX {
-            return true;
-        }
-        let bytes = self.server.queues.expected_bytes(jobs);
-        if !replies.limit.allows(bytes) {
-            return false;
-        }
-        self.job_bytes = bytes;
-        true
-    }
-
-    fn run_jobs(&self, jobs: Vec<KeyJob>) -> impl Future<Output = Vec<Outcome>> + use<X> {
-        Arc::clone(&self.server.queues).run(
-            self.store(),
-            jobs,
-            Caller::new(
-                self.client.peer.rights(),
-                self.client.is_resp3,
-                &self.counted.0,
-            ),
-        )
+    /// Starts a task that runs the jobs, and makes the replies from their outcomes.
+    fn run_jobs(
+        &mut self,
+        jobs: Vec<KeyJob>,
+        reply: impl FnOnce(Vec<Outcome>) -> Vec<u8> + Send + 'static,
+    ) {
+        let rights = self.client.peer.rights();
+        let caller = Caller::new(rights, self.client.is_resp3, &self.counted.0);
+        // The turn of a long command also covers the values that its jobs read and write.
+        caller.limit_bytes((SHORT_BYTES_MAX + self.queued_bytes).min(self.answer_limit.bytes_max));
+        let queues = Arc::clone(&self.server.queues);
+        let store = self.store();
+        self.phase = Phase::Running(Task::start(|task| async move {
+            Ok(reply(queues.run(store, jobs, caller, task).await))
+        }));
     }
 
     pub(super) fn start_jobs(&mut self) {
         let jobs = std::mem::take(&mut self.jobs);
-        let outcomes = self.run_jobs(jobs);
-        self.start(async move {
+        self.run_jobs(jobs, |outcomes| {
             let mut replies = Vec::new();
-            for outcome in outcomes.await {
+            for outcome in outcomes {
                 match outcome {
                     Ok(steps) => replies.extend(steps.into_iter().flatten()),
                     Err(failure) => replies.push(Replies::collect(false, |_| Err(failure.into()))),
                 }
             }
-            Ok(replies.concat())
+            replies.concat()
         });
     }
 
@@ -403,14 +382,10 @@ impl<X: DynExecutor + ?Sized> Session<X> {
                 split.add_steps(call.command, self.steps(call));
             }
         }
-        let outcomes = self
-            .run_jobs(split.take_jobs(watch.as_ref(), self.server.has_single_key_transactions)?);
+        let jobs = split.take_jobs(watch.as_ref(), self.server.has_single_key_transactions)?;
         self.queued_bytes = queued_bytes;
-        self.start(async move {
-            let outcomes = outcomes.await;
-            Ok(Replies::collect(is_resp3, |replies| {
-                split.reply(outcomes, replies)
-            }))
+        self.run_jobs(jobs, move |outcomes| {
+            Replies::collect(is_resp3, |replies| split.reply(outcomes, replies))
         });
         Ok(())
     }
