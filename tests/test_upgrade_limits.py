@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from confinement import MIB, Confinement, why_not
-from logged_servers import Server, Servers, wait_until
+from logged_servers import LONE_MEMBER, Server, Servers, wait_until
 from support import CHECKOUT, NO_TIME_LIMIT, run
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
@@ -46,7 +46,7 @@ def write(server: Server, record_mib: int, *flags: str) -> None:
         pytest.param("4441fbbd", 110, True, marks=pytest.mark.deployments),
     ],
 )
-def test_members_keep_their_former_limit_if_their_records_exceed_the_default(
+def test_upgraded_members_take_writes_and_keep_a_former_limit_only_if_needed(
     servers: Servers, tmp_path: Path, commit: str, record_mib: int, has_disks: bool
 ) -> None:
     with released_servers(tmp_path, commit) as old_servers, ExitStack() as stack:
@@ -108,3 +108,18 @@ def test_a_server_says_at_its_start_that_the_disk_is_too_small(servers: Servers,
         short = servers.start(*flags)
         stack.callback(short.kill)
         wait_until("the warning", lambda: "the disk is too small for the records of this directory" in short.log.read_text())
+
+
+@pytest.mark.deployments
+def test_a_member_warns_at_its_start_if_the_disk_has_no_room_for_a_snapshot(servers: Servers, old_servers: Servers, tmp_path: Path) -> None:
+    with Confinement(tmp_path / "disk", 2048, 512) as place, ExitStack() as stack:
+        flags = (*LONE_MEMBER, "--sync=none", "--data-dir", place.data)
+        old = old_servers.start(*flags)
+        stack.callback(old.kill)
+        old.wait_for_whole_cluster()
+        run("batchkv-client", "--hosts", old.host, "--workload=C", "--records=2600", f"--value-bytes={VALUE_BYTES}", "--operations=1", *NO_TIME_LIMIT)
+        old.process.terminate()
+        old.process.wait()
+        new = servers.start(*flags, listen=old.host)
+        stack.callback(new.kill)
+        wait_until("the warning", lambda: "the disk is too small for the records of this directory" in new.log.read_text())

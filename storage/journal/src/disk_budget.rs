@@ -71,17 +71,17 @@ impl DiskBudget {
         });
         let kept_bytes = self.plan().kept_bytes();
         log.keep_free(kept_bytes);
-        // A member learns the size of its records shortly after its start.
-        if needed_bytes > 0 && self.needs_start_check.swap(false, Relaxed) {
-            self.check_found_records(needed_bytes);
-        }
     }
 
     /// Warns of a disk that is too small for the records, before a checkpoint replaces any file of an earlier release.
-    fn check_found_records(&self, record_bytes: u64) {
-        let plan = self.plan();
-        let free_mib = plan.free_bytes_after_checkpoint(record_bytes) >> 20;
-        let needed_mib = plan.space.puts_need_bytes >> 20;
+    /// Call it after a measurement, once the size of the records is known. Only the first call after a start has an effect.
+    pub fn check_found_records(&self, record_bytes: u64) {
+        if !self.needs_start_check.swap(false, Relaxed) {
+            return;
+        }
+        let space = self.plan().space_after_checkpoint(record_bytes);
+        let free_mib = space.free_bytes >> 20;
+        let needed_mib = space.puts_need_bytes >> 20;
         if free_mib < needed_mib {
             tracing::warn!(
                 "the disk is too small for the records of this directory: a checkpoint will leave about {free_mib} MiB free, and puts \

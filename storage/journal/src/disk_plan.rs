@@ -203,11 +203,18 @@ impl DiskPlan {
         (bytes > 0 && bytes < free_bytes).then_some(bytes)
     }
 
-    /// The free bytes after a checkpoint of `record_bytes` has replaced the log and the newest checkpoint.
-    pub(crate) fn free_bytes_after_checkpoint(&self, record_bytes: u64) -> u64 {
-        let replaced_bytes = self.checkpoint_bytes + self.log_bytes();
-        let freed_bytes = replaced_bytes.saturating_sub(record_bytes);
-        self.space.free_bytes.saturating_add(freed_bytes)
+    /// The space after a checkpoint of `record_bytes` has replaced the log and the newest checkpoint.
+    pub(crate) fn space_after_checkpoint(&self, record_bytes: u64) -> DiskSpace {
+        let taken_bytes = self.checkpoint_bytes + self.log_bytes() + self.copied_bytes();
+        let freed_bytes = taken_bytes.saturating_sub(record_bytes);
+        let free_bytes = self.space.free_bytes.saturating_add(freed_bytes);
+        let mut later = Self {
+            checkpoint_bytes: record_bytes,
+            running: None,
+            ..*self
+        };
+        later.measure(self.measured_at, free_bytes, record_bytes);
+        later.space
     }
 
     /// The log since the newest checkpoint began.

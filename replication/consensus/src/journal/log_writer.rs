@@ -299,13 +299,17 @@ impl LogCommitter {
 
     /// Measures the disk, prepares the next segment, and publishes the state.
     fn maintain(&mut self, now: std::time::Instant) {
+        let snapshot_bytes = self.state.snapshot_bytes.load(Ordering::Relaxed);
         let checkpoint_bytes = self.state.checkpoint_bytes.load(Ordering::Relaxed);
-        self.budget
-            .expect_snapshot(self.state.snapshot_bytes.load(Ordering::Relaxed));
+        self.budget.expect_snapshot(snapshot_bytes);
         if self.state.take_checkpoint_request() {
             self.budget.request_checkpoint();
         }
         self.budget.measure(&self.disk, &self.log, checkpoint_bytes);
+        // Until the node's owner reports its records, `checkpoint_bytes` is only the length of the last checkpoint.
+        if snapshot_bytes > 0 {
+            self.budget.check_found_records(checkpoint_bytes);
+        }
         let space = self.budget.space();
         self.state.publish(space, self.budget.has_request());
         self.schedule.set_space(space);

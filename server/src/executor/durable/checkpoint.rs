@@ -109,6 +109,7 @@ impl<E: Exportable> Checkpointer<E> {
         log.budget
             .expect_compaction(files.is_some_and(DiskEngine::is_compacting));
         log.budget.measure(&self.store.disk, log, needed_bytes);
+        log.budget.check_found_records(needed_bytes);
         if let Some(evictor) = self.store.shared.eviction.evictor.get() {
             evictor.limit_by_disk(log.budget.space().cache_bytes_max);
         }
