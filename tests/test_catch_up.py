@@ -41,13 +41,13 @@ class Cluster(ExitStack):
         self.callback(member.kill)
         return member
 
-    def put(self, keys: Iterable[int]) -> int:
+    def put(self, keys: Iterable[int], value: bytes = VALUE) -> int:
         """Writes records until one is refused, and returns their number. A full store refuses overwrites, so each key is deleted first."""
         stored = 0
         with closing(self.members[0].connect()) as peer:
             for key in keys:
                 wait_until("the delete", lambda key=key: peer.ask("DEL", key).startswith(b":"))
-                reply = peer.ask("SET", key, VALUE)
+                reply = peer.ask("SET", key, value)
                 if reply.startswith((b"-OOM", b"-MISCONF")):
                     break
                 stored += 1
@@ -91,6 +91,19 @@ def test_a_member_catches_up_with_all_records_that_its_disk_has_taken(cluster: C
     cluster.found(partitions, 1024, disk_mib)
     records = cluster.put(range(disk_mib * 16))
     cluster.leave_victim_behind(records)
+    cluster.restart_victim()
+    cluster.check_catch_up(records)
+
+
+@pytest.mark.deployments
+def test_a_member_catches_up_after_short_values_have_replaced_long_ones(cluster: Cluster) -> None:
+    cluster.found(2, 1024, 320)
+    long_records = cluster.put(range(320), 16 * VALUE)
+    wait_until("three replicas", cluster.members[0].has_three_current_replicas)
+    cluster.members[2].kill()
+    wait_until("the deletes", lambda: cluster.members[0].ask("DEL", *range(long_records)).startswith(b":"))
+    wait_until("room for puts", lambda: cluster.put([0]))
+    records = cluster.put(range(320 * 16))
     cluster.restart_victim()
     cluster.check_catch_up(records)
 

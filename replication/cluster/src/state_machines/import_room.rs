@@ -78,8 +78,11 @@ impl ImportRoom {
         admission.shortage(&self.capacities(engine))
     }
 
-    /// Whether a partition's snapshot may begin now.
-    pub(super) fn admits(&self, partition: u32, engine: &impl Exportable) -> bool {
+    /// Whether a partition's snapshot may begin now. It would replace `own_bytes` of records.
+    pub(super) fn admits(&self, partition: u32, own_bytes: u64, engine: &impl Exportable) -> bool {
+        self.admission
+            .lock()
+            .set_sampled_bytes(partition, own_bytes);
         let activity = DiskActivity {
             awaits_checkpoint: self.awaits_checkpoint(),
             running_snapshots: self.memory.running() as u64,
@@ -106,7 +109,7 @@ impl ImportRoom {
         }
     }
 
-    /// Counts a chunk of `bytes`, unless the disk or the container has no room for it.
+    /// Counts a chunk of `bytes`. Fails the snapshot if the disk or the container cannot hold it.
     pub(super) fn check_chunk(
         &self,
         progress: &mut ImportProgress,

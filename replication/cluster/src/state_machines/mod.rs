@@ -8,6 +8,7 @@ mod import_memory;
 mod import_room;
 mod inline_apply;
 mod partition;
+mod partition_size;
 mod partition_slots;
 mod proposal_context;
 mod snapshot_admission;

@@ -3,6 +3,7 @@
 use super::import_memory::RunningImport;
 use super::import_room::{ImportProgress, ImportRoom};
 use super::inline_apply::are_quick;
+use super::partition_size;
 use super::partition_slots::PartitionSlots;
 use super::proposal_context::{AppliedPosition, ProposalContext};
 use super::snapshot_admission::Resource;
@@ -205,11 +206,8 @@ impl<E: Exportable> ReplicaMember<E> {
         self.engine.records(self.slots.of(self.partition)) > 0
     }
 
-    /// The partition's share of the live bytes, by its number of records.
     fn record_bytes(&self) -> u64 {
-        let records = self.engine.records(self.slots.of(self.partition));
-        let share = records as f64 / self.engine.usage().records.max(1) as f64;
-        (share * self.engine.live_bytes() as f64).ceil() as u64
+        partition_size::estimate(&*self.engine, self.slots.of(self.partition))
     }
 
     /// Runs `work` on the replica, on the partition's worker.
@@ -271,7 +269,9 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
     fn admits_import(&mut self) -> bool {
         let member = &self.member;
         let room = member.room.get();
-        room.is_none_or(|room| room.admits(member.partition, &*member.engine))
+        room.is_none_or(|room| {
+            room.admits(member.partition, member.record_bytes(), &*member.engine)
+        })
     }
 
     fn import(&mut self) -> PartitionImport<E> {

@@ -94,6 +94,8 @@ pub(crate) struct DiskActivity {
 pub(crate) struct SnapshotAdmission {
     /// The partitions that have a known leader.
     partitions: BTreeMap<u32, PartitionFacts>,
+    /// The sizes of replicas that are behind, from samples of their records. They are more exact than those in `partitions`.
+    sampled_bytes: BTreeMap<u32, u64>,
     failures: BTreeMap<u32, FailedSnapshot>,
     /// Whether a checkpoint was requested after the last snapshot's bytes.
     has_requested_checkpoint: bool,
@@ -132,10 +134,21 @@ impl SnapshotAdmission {
     ) {
         self.partitions = partitions;
         self.failures.retain(|partition, _| is_behind(*partition));
+        self.sampled_bytes
+            .retain(|partition, _| is_behind(*partition));
+    }
+
+    pub(crate) fn set_sampled_bytes(&mut self, partition: u32, bytes: u64) {
+        self.sampled_bytes.insert(partition, bytes);
     }
 
     pub(crate) fn facts(&self, partition: u32) -> PartitionFacts {
-        self.partitions.get(&partition).copied().unwrap_or_default()
+        let facts = self.partitions.get(&partition).copied().unwrap_or_default();
+        let sampled_bytes = self.sampled_bytes.get(&partition).copied();
+        PartitionFacts {
+            own_bytes: sampled_bytes.unwrap_or(facts.own_bytes),
+            ..facts
+        }
     }
 
     pub(crate) fn has_failures(&self) -> bool {
