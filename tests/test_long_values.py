@@ -17,7 +17,7 @@ import pytest
 from confinement import Confinement, why_not
 from logged_servers import Server, Servers
 from support import NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
-from test_redis_clients import Peer
+from test_redis_clients import Peer, encode
 
 pytestmark = [pytest.mark.full, pytest.mark.cgroup_v1, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
 
@@ -172,7 +172,22 @@ def test_a_full_server_answers_a_burst_of_scripts_and_transactions_with_long_val
     for _ in range(200):
         assert server.ask(*SCRIPT.replace("long", "missing").split()) == b"$-1\r\n"
     check_clients(server, resp_commands(SCRIPT), value)
+    check_clients(server, resp_commands(f"EVAL return(string.rep('v',{LONGEST})) 1 missing"), value)
     check_clients(server, resp_commands("MULTI", "SET long VALUE", "EXEC", "MULTI", "GET long", "EXEC"), value)
+    check_memory(server)
+
+
+@pytest.mark.deployments
+@pytest.mark.parametrize(
+    "commands",
+    [[f"GET k{number}" for number in range(5)], ["SET k0 " + 150_000 * "v", "SET long VALUE"], 20 * ["SET k0 " + 19_000 * "v"]],
+    ids=["long gets", "growing puts", "short puts"],
+)
+def test_a_full_server_answers_transactions_with_several_values(start: Callable[..., Server], commands: list[str]) -> None:
+    server, value = start(), LONGEST * b"v"
+    assert {server.ask("SET", f"k{number}", value) for number in range(5)} == {OK}
+    load(server, value, is_full=True)
+    check_clients(server, resp_commands("MULTI", *commands, "GET long", "EXEC"), value)
     check_memory(server)
 
 
@@ -197,6 +212,18 @@ def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable
     check_clients(relay, resp_commands(command), value_bytes * b"v")
     for member in (first, relay):
         check_memory(member)
+
+
+def test_a_client_that_stalls_in_a_long_transaction_is_closed_while_others_wait(start: Callable[..., Server]) -> None:
+    server, put = start(), encode([b"SET", b"long", LONGEST * b"v"])
+    with closing(server.connect()) as stalled, ThreadPoolExecutor(10) as pool, ExitStack() as stack:
+        # Four puts outgrow the transaction's turn.
+        stalled.send(b"MULTI\r\n" + 4 * put)
+        assert [stalled.reply() for _ in range(5)] == [OK, *4 * [b"+QUEUED\r\n"]]
+        for _ in range(10):
+            pool.submit(stack.enter_context(closing(server.connect())).send, b"MULTI\r\n" + put)
+        assert b"transaction has stalled" in stalled.reply()
+        server.kill()
 
 
 def test_conflicting_scripts_on_a_long_value_each_take_effect_once(servers: Servers) -> None:

@@ -7,7 +7,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 /// One observation lowers the estimate by at most one part in this many.
 const FALL_PART: usize = 16;
 
-/// It begins with the greatest length, rises at once, and falls slowly.
+/// The estimate starts at [`VALUE_BYTES_MAX`], rises at once, and falls slowly.
 pub(super) struct LengthEstimate(AtomicUsize);
 
 impl Default for LengthEstimate {

@@ -63,15 +63,16 @@ pub trait Store: Send + Sync {
         self.execute(batch)
     }
 
-    /// As [`execute`](Self::execute), but it may stop before a read with which the values would exceed `bytes_max`.
-    /// It then returns fewer answers than the batch has operations. A batch with writes needs `usize::MAX`.
-    fn execute_within(
+    /// As [`execute`](Self::execute), for a batch without writes. It may stop before a value with which the answers would exceed
+    /// `bytes_max`. It returns the earlier answers, and that value's length or 0.
+    fn read_within(
         self: Arc<Self>,
         batch: Batch,
         bytes_max: usize,
-    ) -> SendFuture<'static, Answers> {
+    ) -> SendFuture<'static, (Answers, usize)> {
         let _ = bytes_max;
-        self.execute(batch)
+        let answers = self.execute(batch);
+        Box::pin(async { (answers.await, 0) })
     }
 
     /// See [`Executor::shortage`](crate::executor::Executor::shortage).
@@ -114,9 +115,9 @@ pub trait Store: Send + Sync {
 }
 
 /// The memory for the values of a batch's answers.
-enum AnswerMemory {
-    /// The batch stops at this many bytes.
-    Fixed(usize),
+enum AnswerMemory<'a> {
+    /// The batch stops at this limit, which then has the length of the withheld value.
+    Fixed(&'a mut AnswerLimit),
     /// The batch waits until this turn has enough.
     Turn(Arc<SharedTurn>),
 }
@@ -191,7 +192,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             .expect("only members queue operations")
     }
 
-    async fn execute_batch(self: Arc<Self>, batch: Batch, memory: AnswerMemory) -> Answers {
+    async fn execute_batch(self: Arc<Self>, batch: Batch, memory: AnswerMemory<'_>) -> Answers {
         if let Some(forwarder) = self
             .forwarder
             .as_ref()
@@ -210,7 +211,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             return forwarder.execute(0, batch).await;
         }
         let mut pipeline = Pipeline::new(Arc::clone(&self));
-        let answers = self.submit_all(&batch, &mut pipeline, &memory).await;
+        let answers = self.submit_all(&batch, &mut pipeline, memory).await;
         let counters = pipeline.counters();
         let full = (0..answers.len())
             .filter(|at| answers.to_answer(*at) == Answer::Refused(Refusal::OutOfMemory));
@@ -230,13 +231,13 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
         &self,
         batch: &Batch,
         pipeline: &mut Pipeline<X>,
-        memory: &AnswerMemory,
+        mut memory: AnswerMemory<'_>,
     ) -> Answers {
         let mut sink = BatchAnswers::new();
         let (mut window, mut next) = (Vec::new(), 0);
         while next < batch.len() || !pipeline.is_empty() {
-            sink.limit = AnswerLimit::new(match memory {
-                AnswerMemory::Fixed(bytes) => *bytes,
+            sink.limit = AnswerLimit::new(match &memory {
+                AnswerMemory::Fixed(limit) => limit.bytes_max,
                 AnswerMemory::Turn(turn) => Turn::answer_bytes_max(turn.get().as_ref()),
             });
             pipeline.limit = sink.limit;
@@ -250,7 +251,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
                 while pipeline.drain_by(X::apply_for_batch, &mut sink) == Drained::Waiting {
                     pipeline.ready().await;
                     // While memory is free, fetched values are kept without a turn. Otherwise they would be fetched twice.
-                    if let AnswerMemory::Turn(turn) = memory {
+                    if let AnswerMemory::Turn(turn) = &memory {
                         pipeline.limit = AnswerLimit::new(turn.answer_bytes_max());
                     }
                 }
@@ -258,11 +259,19 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             // The remaining values are probably as long as those so far.
             let all_bytes = sink.limit.withheld_bytes * batch.len() / (sink.answers.len() + 1);
             let wanted_bytes = all_bytes.max(pipeline.limit.withheld_bytes);
-            if wanted_bytes > 0 {
-                let AnswerMemory::Turn(turn) = memory else {
+            match &mut memory {
+                _ if wanted_bytes == 0 => {}
+                AnswerMemory::Turn(turn) => {
+                    turn.wait_for_answer(wanted_bytes.min(TURN_BYTES_MAX)).await
+                }
+                AnswerMemory::Fixed(limit) => {
+                    let next_bytes = sink
+                        .limit
+                        .withheld_bytes
+                        .saturating_sub(sink.answers.value_bytes());
+                    limit.withheld_bytes = next_bytes.max(pipeline.limit.withheld_bytes);
                     break;
-                };
-                turn.wait_for_answer(wanted_bytes.min(TURN_BYTES_MAX)).await;
+                }
             }
         }
         if let AnswerMemory::Turn(turn) = memory {
@@ -279,15 +288,25 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
 
 impl<X: DynExecutor + ?Sized> Store for Dispatcher<X> {
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers> {
-        self.execute_within(batch, usize::MAX)
+        Box::pin(async {
+            let mut no_limit = AnswerLimit::NONE;
+            self.execute_batch(batch, AnswerMemory::Fixed(&mut no_limit))
+                .await
+        })
     }
 
-    fn execute_within(
+    fn read_within(
         self: Arc<Self>,
         batch: Batch,
         bytes_max: usize,
-    ) -> SendFuture<'static, Answers> {
-        Box::pin(self.execute_batch(batch, AnswerMemory::Fixed(bytes_max)))
+    ) -> SendFuture<'static, (Answers, usize)> {
+        Box::pin(async move {
+            let mut limit = AnswerLimit::new(bytes_max);
+            let answers = self
+                .execute_batch(batch, AnswerMemory::Fixed(&mut limit))
+                .await;
+            (answers, limit.withheld_bytes)
+        })
     }
 
     fn execute_in_turn(

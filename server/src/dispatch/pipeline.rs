@@ -361,7 +361,11 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
             return true;
         };
         // A batch with writes cannot be repeated, so it needs the memory for the longest value in advance.
-        let expected_bytes = request.values.count.min(1) * VALUE_BYTES_MAX;
+        let expected_bytes = if request.values.count > 0 {
+            VALUE_BYTES_MAX
+        } else {
+            0
+        };
         if !self.limit.allows(expected_bytes) {
             self.queue.unsent = Some(request);
             return false;

@@ -75,7 +75,7 @@ pub struct Budget {
     finished: Notify,
     stalled_peers: AtomicUsize,
     turns: TurnQueues,
-    /// The bytes for the buffers that HTTP and gRPC connections keep while they are idle. They leave a quarter to others.
+    /// Permits for the fixed buffers of HTTP and gRPC connections: three quarters of the budget.
     #[cfg(feature = "gateway")]
     pub(crate) gateway_connections: tokio::sync::Semaphore,
     pub(crate) socket_buffers: Arc<SocketBufferPool>,

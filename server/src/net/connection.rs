@@ -455,7 +455,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         } else {
             self.frame_since = None;
         }
-        let is_long = self.turns.reads_request(self.session.frames());
+        let is_long = self.has_long_input();
         let deadline = match self.frame_since {
             Some(since) if self.refusal().is_some() => since + RESERVE_HELLO_TIME,
             Some(since) => since + self.context.time_limit,
@@ -467,7 +467,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             true => PIPELINE_BYTES,
             false => INPUT_BYTES,
         };
-        // A connection that has a turn must stay subject to the stall limit, so it does not become quiet.
+        // `late` waits without a stall limit, so it must not run during a long transaction.
         let has_deadline = self.frame_since.is_some() || !is_long;
         let stalled = stall_limit(&self.context.budget, is_long);
         let spare = self.input.spare_within(input_bytes);

@@ -124,6 +124,12 @@ impl BufferedRecord {
         )
     }
 
+    /// The length of the value that [`write`](Self::write) stores, or 0.
+    pub(super) fn written_bytes(&self) -> usize {
+        let new_value = self.value.as_ref().filter(|_| self.has_new_value);
+        new_value.map_or(0, |value| value.len())
+    }
+
     /// Executes a command, given the arguments after its key.
     pub(super) fn execute(
         &mut self,

@@ -1,7 +1,7 @@
 //! A job: the steps of one client that take effect together on one key.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use batchkv_security::Rights;
 use tokio::sync::oneshot;
@@ -42,8 +42,11 @@ pub(super) type Outcome = Result<Option<Vec<Vec<u8>>>, Failure>;
 /// How a job leaves its key's queue.
 pub(super) enum JobEnd {
     Finished(Outcome),
-    /// The job has had no effect, because its connection lacks the memory for a long value.
-    Postponed(KeyJob),
+    /// The job has had no effect, because its connection lacks the memory for about `bytes` of values.
+    Postponed {
+        job: KeyJob,
+        bytes: usize,
+    },
 }
 
 /// The common part of jobs that are submitted together.
@@ -51,9 +54,10 @@ pub(super) struct Caller {
     rights: Rights,
     is_resp3: bool,
     reply_bytes: AtomicUsize,
-    /// The jobs' reads, their replies, and each written value must be shorter than this.
-    /// It is 0 once a job is postponed, so that no later job overtakes that one.
-    bytes_limit: AtomicUsize,
+    /// The bound on the values of one read, on the replies together, and on each written value.
+    bytes_max: AtomicUsize,
+    /// Set once a job is postponed. The caller's remaining jobs follow it, to keep their order.
+    has_postponed_job: AtomicBool,
     counters: Arc<ClientCounters>,
 }
 
@@ -63,13 +67,16 @@ impl Caller {
             rights,
             is_resp3,
             reply_bytes: AtomicUsize::new(0),
-            bytes_limit: AtomicUsize::new(usize::MAX),
+            bytes_max: AtomicUsize::new(0),
+            has_postponed_job: AtomicBool::new(false),
             counters: Arc::clone(counters),
         })
     }
 
-    pub(super) fn limit_bytes(&self, bytes: usize) {
-        self.bytes_limit.store(bytes, Relaxed);
+    /// Call it before jobs are submitted, while none of this caller is queued.
+    pub(super) fn allow_bytes(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Relaxed);
+        self.has_postponed_job.store(false, Relaxed);
     }
 }
 
@@ -119,16 +126,20 @@ impl QueuedJob {
         let _stopped = self.end.send(JobEnd::Finished(outcome));
     }
 
-    /// See [`Caller::bytes_limit`].
-    pub(super) fn bytes_limit(&self) -> usize {
-        self.caller.bytes_limit.load(Relaxed)
+    /// See [`Caller::bytes_max`].
+    pub(super) fn bytes_max(&self) -> usize {
+        self.caller.bytes_max.load(Relaxed)
     }
 
-    /// Gives the job back to its caller.
-    pub(super) fn postpone(self) {
-        self.caller.limit_bytes(0);
+    /// Gives the job back to its caller, with the expected length of a value. Each step may copy that value.
+    pub(super) fn postpone(self, value_bytes: usize) {
+        let bytes = value_bytes * self.job.steps.len();
+        self.caller.has_postponed_job.store(true, Relaxed);
         self.caller.reply_bytes.fetch_sub(self.reply_bytes, Relaxed);
-        let _stopped = self.end.send(JobEnd::Postponed(self.job));
+        let _stopped = self.end.send(JobEnd::Postponed {
+            job: self.job,
+            bytes,
+        });
     }
 
     /// Makes one attempt. If its results exceed the caller's limit, it restores `record`, postpones the job, and returns `None`.
@@ -138,18 +149,24 @@ impl QueuedJob {
         slice: &mut TimeSlice,
     ) -> Option<Self> {
         let before = record.clone();
-        self.run(record, slice).await;
-        let reply_bytes = self.caller.reply_bytes.load(Relaxed);
-        let written_bytes = record.write().and_then(|write| write.added_bytes());
-        if reply_bytes.max(written_bytes.unwrap_or(0)) < self.bytes_limit() {
+        if self.run(record, slice).await {
             return Some(self);
         }
+        let bytes = self.reply_bytes.max(record.written_bytes());
         *record = before;
-        self.postpone();
+        self.postpone(bytes);
+        slice.check().await;
         None
     }
 
-    async fn run(&mut self, record: &mut BufferedRecord, slice: &mut TimeSlice) {
+    fn fits(&self, record: &BufferedRecord) -> bool {
+        let reply_bytes = self.caller.reply_bytes.load(Relaxed);
+        let is_within_limit = reply_bytes.max(record.written_bytes()) <= self.bytes_max();
+        is_within_limit && !self.caller.has_postponed_job.load(Relaxed)
+    }
+
+    /// Returns `false` if it has stopped at a step whose results do not fit.
+    async fn run(&mut self, record: &mut BufferedRecord, slice: &mut TimeSlice) -> bool {
         let Caller {
             rights,
             is_resp3,
@@ -163,9 +180,9 @@ impl QueuedJob {
             .watched
             .is_none_or(|version| record.is_unchanged_since(version))
             .then(Vec::new);
-        let Some(replies) = &mut self.replies else {
-            return;
-        };
+        if self.replies.is_none() {
+            return self.fits(record);
+        }
         for step in &self.job.steps {
             let mut reply = Replies::collect(*is_resp3, |replies| match step {
                 Step::Command(command, arguments) => {
@@ -180,9 +197,14 @@ impl QueuedJob {
                     reply = format!("-ERR executed, but the replies exceed {REPLY_BYTES_MAX} bytes: read less at once\r\n").into();
                 }
             }
-            replies.push(reply);
+            self.replies.get_or_insert_default().push(reply);
+            // Stop before yielding. Otherwise many connections would hold long replies at once.
+            if !self.fits(record) {
+                return false;
+            }
             slice.check().await;
         }
         self.lookups = std::mem::take(&mut record.lookups);
+        true
     }
 }

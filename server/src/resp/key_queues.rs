@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Update, UpdateStatus};
 use batchkv_protocol::{Answer, Refusal};
 #[cfg(feature = "simulation")]
@@ -33,6 +34,10 @@ use crate::dispatch::Store;
 
 /// Keys that share a read and a write. Each may have a value of the greatest length.
 pub(super) const ROUND_KEYS: usize = 64;
+/// The copies of a value that a job keeps: one from the read, and one in the reply or in the write.
+const VALUE_COPIES: usize = 2;
+/// The most values of maximum length for which postponed jobs reserve memory. The least is one, because a value may grow meanwhile.
+const RESERVED_VALUES_MAX: usize = 8;
 /// How long jobs are repeated while other writers come first.
 const CONFLICT_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -67,25 +72,27 @@ impl KeyQueues {
         task: TaskHandle,
     ) -> Vec<Outcome> {
         let mut outcomes = vec![Ok(None); jobs.len()];
-        let mut indexes: Vec<usize> = (0..jobs.len()).collect();
-        let mut ends = self.run_once(&store, jobs, &caller).await;
+        let mut open: Vec<(usize, KeyJob)> = jobs.into_iter().enumerate().collect();
+        // The second pass has no limit, so it is the last.
         loop {
-            let mut postponed = Vec::new();
-            for (index, end) in std::mem::take(&mut indexes).into_iter().zip(ends) {
+            let (indexes, jobs): (Vec<_>, Vec<_>) = open.drain(..).unzip();
+            let ends = self.run_once(&store, jobs, &caller).await;
+            let mut value_bytes = 0;
+            for (index, end) in indexes.into_iter().zip(ends) {
                 match end {
                     JobEnd::Finished(outcome) => outcomes[index] = outcome,
-                    JobEnd::Postponed(job) => {
-                        indexes.push(index);
-                        postponed.push(job);
+                    JobEnd::Postponed { job, bytes } => {
+                        open.push((index, job));
+                        value_bytes += bytes;
                     }
                 }
             }
-            if postponed.is_empty() {
+            if open.is_empty() {
                 return outcomes;
             }
-            task.wait_for_memory().await;
-            caller.limit_bytes(usize::MAX);
-            ends = self.run_once(&store, postponed, &caller).await;
+            let bytes = value_bytes.clamp(VALUE_BYTES_MAX, RESERVED_VALUES_MAX * VALUE_BYTES_MAX);
+            task.wait_for_memory(VALUE_COPIES * bytes).await;
+            caller.allow_bytes(usize::MAX);
         }
     }
 
@@ -195,6 +202,14 @@ async fn run_without_key(
     }
 }
 
+/// A key whose jobs wait for the answer to one operation of a batch.
+struct OpenKey {
+    /// The key's position in [`Runner::keys`].
+    index: usize,
+    jobs: Jobs,
+    is_write: bool,
+}
+
 /// The next step of a key's jobs, after their read or their write.
 enum NextStep {
     Run(BufferedRecord),
@@ -254,7 +269,53 @@ impl Runner {
     /// Runs the next jobs of the first `count` keys.
     async fn round(&mut self, count: usize) {
         let mut batch = Batch::new();
-        // For each operation of the batch: the index of its key, the jobs that wait for it, and whether it writes.
+        let (mut open, mut answers) = self.read(count).await;
+        let mut read_at = None;
+        let mut puts = 0;
+        loop {
+            let sent_puts = std::mem::take(&mut puts);
+            for (at, mut key) in std::mem::take(&mut open).into_iter().enumerate() {
+                let index = key.index;
+                match self.next_step(index, &answers, at, read_at.filter(|_| key.is_write)) {
+                    Ok(NextStep::Finish) => key.jobs.into_iter().for_each(|job| job.finish(Ok(()))),
+                    Ok(NextStep::ReadAgain) => {
+                        let added = batch.update(&self.keys[index], Update::get());
+                        added.expect("the key was checked");
+                        key.is_write = false;
+                        open.push(key);
+                    }
+                    Ok(NextStep::Run(mut record)) => {
+                        self.attempt(&mut key.jobs, &mut record).await;
+                        if let Some(write) = record.write() {
+                            puts += usize::from(write.added_bytes().is_some());
+                            let added = batch.update(&self.keys[index], write);
+                            added.expect("the value was checked");
+                            key.is_write = true;
+                            open.push(key);
+                        }
+                    }
+                    Err(failure) => {
+                        let store = &*self.store;
+                        self.queues
+                            .fail(&self.keys[index], key.jobs, failure, sent_puts, store);
+                    }
+                }
+            }
+            if open.is_empty() {
+                return;
+            }
+            // The values must not stay in memory throughout the write.
+            drop(answers);
+            read_at.get_or_insert_with(Instant::now);
+            answers = Arc::clone(&self.store)
+                .execute(std::mem::take(&mut batch))
+                .await;
+        }
+    }
+
+    /// Takes the next jobs of the first `count` keys, and reads their records. It postpones those whose values need more memory.
+    async fn read(&self, count: usize) -> (Vec<OpenKey>, Answers) {
+        let mut batch = Batch::new();
         let mut open = Vec::with_capacity(count);
         for (index, key) in self.keys.iter().enumerate().take(count) {
             let jobs = self.queues.take(key);
@@ -264,54 +325,23 @@ impl Runner {
                 batch.update(key, Update::get())
             };
             added.expect("the key was checked");
-            open.push((index, jobs, false));
+            open.push(OpenKey {
+                index,
+                jobs,
+                is_write: false,
+            });
         }
-        let all_jobs = open.iter().flat_map(|(_, jobs, _)| jobs);
-        let mut bytes_max = all_jobs.map(QueuedJob::bytes_limit).max().unwrap_or(0);
-        let mut read_at = None;
-        let mut puts = 0;
-        while !open.is_empty() {
-            let sent_puts = std::mem::take(&mut puts);
-            let answers = Arc::clone(&self.store)
-                .execute_within(std::mem::take(&mut batch), bytes_max)
-                .await;
-            // A write cannot be postponed once it is sent.
-            bytes_max = usize::MAX;
-            for (at, (index, mut jobs, is_write)) in
-                std::mem::take(&mut open).into_iter().enumerate()
-            {
-                if at >= answers.len() {
-                    jobs.into_iter().for_each(QueuedJob::postpone);
-                    continue;
-                }
-                match self.next_step(index, &answers, at, read_at.filter(|_| is_write)) {
-                    Ok(NextStep::Finish) => jobs.into_iter().for_each(|job| job.finish(Ok(()))),
-                    Ok(NextStep::ReadAgain) => {
-                        let added = batch.update(&self.keys[index], Update::get());
-                        added.expect("the key was checked");
-                        open.push((index, jobs, false));
-                    }
-                    Ok(NextStep::Run(mut record)) => {
-                        self.attempt(&mut jobs, &mut record).await;
-                        if let Some(write) = record.write() {
-                            puts += usize::from(write.added_bytes().is_some());
-                            batch
-                                .update(&self.keys[index], write)
-                                .expect("the value was checked");
-                            open.push((index, jobs, true));
-                        }
-                    }
-                    Err(failure) => {
-                        self.queues
-                            .fail(&self.keys[index], jobs, failure, sent_puts, &*self.store)
-                    }
-                }
-            }
-            read_at.get_or_insert_with(Instant::now);
+        let all_jobs = open.iter().flat_map(|key| &key.jobs);
+        let bytes_max = all_jobs.map(QueuedJob::bytes_max).max().unwrap_or(0);
+        let (answers, withheld_bytes) = Arc::clone(&self.store).read_within(batch, bytes_max).await;
+        // The later values are probably as long as the withheld one.
+        for job in open.drain(answers.len()..).flat_map(|key| key.jobs) {
+            job.postpone(withheld_bytes);
         }
+        (open, answers)
     }
 
-    /// `read_at` is the time of the round's first reads, if answer `at` is that of a write.
+    /// Decides a key's next step from answer `at`. `read_at` is the time of the round's first read, and `Some` only after a write.
     fn next_step(
         &mut self,
         index: usize,

@@ -96,7 +96,7 @@ pub(super) fn argument(held: &[u8], from: usize) -> Result<Option<Argument>, Fau
     unusual_argument(held, from)
 }
 
-/// The length of `held` once its last argument is complete. It begins with an incomplete command, or with an argument of one.
+/// The length that `held` will have when its last argument is complete. `held` starts at a command or at an argument.
 pub(super) fn announced_bytes(held: &[u8]) -> usize {
     let mut end = match count(held) {
         Ok(Some((_, line_bytes))) if held.starts_with(b"*") => line_bytes,

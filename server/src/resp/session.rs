@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use batchkv_protocol::Counters;
-use batchkv_protocol::limits::{FRAME_BYTES_MAX, VALUE_BYTES_MAX};
+use batchkv_protocol::limits::FRAME_BYTES_MAX;
 use batchkv_security::{PeerAccess, Rights};
 
 use self::input::InputState;
@@ -39,7 +39,7 @@ use super::task::Task;
 use super::transaction::{Transaction, Watch};
 use crate::dispatch::{Dispatcher, Drained};
 use crate::dyn_executor::DynExecutor;
-use crate::executor::answer_limit::AnswerLimit;
+use crate::executor::answer_limit::{AnswerLimit, SHORT_BYTES_MAX};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
 use crate::stats::Stats;
 
@@ -47,8 +47,6 @@ use crate::stats::Stats;
 const STRANGER_BYTES_MAX: usize = 16 << 10;
 /// Each task may use a time slice. After so many, the thread's other connections have their turn.
 const TURN_TASKS: usize = 16;
-/// Jobs keep two copies of a long value: one from the read, and one in the reply or in the write.
-const LONG_JOB_BYTES: usize = 2 * VALUE_BYTES_MAX;
 
 /// The protocol state of one connection.
 ///
@@ -217,13 +215,16 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         self.operations.held_bytes() + self.queued_bytes + self.job_bytes
     }
 
-    /// The length that the incomplete command in `input` has announced so far.
+    /// The length that the incomplete command in `input` has announced so far, together with the queued arguments and commands.
     /// It is at most a frame, and 0 before the client has logged in.
     pub(crate) fn request_bytes(&self, input: &Bytes) -> usize {
-        if input.held().is_empty() || self.is_stranger() {
+        if self.is_stranger() {
             return 0;
         }
-        parse::announced_bytes(input.held()).min(FRAME_BYTES_MAX)
+        if input.held().is_empty() {
+            return self.queued_bytes.min(FRAME_BYTES_MAX);
+        }
+        (self.queued_bytes + parse::announced_bytes(input.held())).min(FRAME_BYTES_MAX)
     }
 
     /// Ready when a session that has returned [`Progress::Waiting`] can go on, or the cluster has changed.
@@ -399,11 +400,17 @@ impl<X: DynExecutor + ?Sized> Session<X> {
             self.start_jobs();
         }
         if let Phase::Running(task) = &self.phase {
-            if task.waits_for_memory() {
-                if !context.replies.limit.allows(LONG_JOB_BYTES) {
+            if let Some(bytes) = task.wanted_bytes() {
+                if !context.replies.limit.allows(bytes) {
                     return Drained::Full;
                 }
-                self.job_bytes = LONG_JOB_BYTES;
+                // The turn of a long command cannot grow, and a mere estimate must not close the connection.
+                let has_long_command = self.queued_bytes > SHORT_BYTES_MAX;
+                self.job_bytes = if has_long_command {
+                    bytes.min(FRAME_BYTES_MAX)
+                } else {
+                    bytes
+                };
                 task.grant_memory();
             }
             let Some(replies) = task.replies.get() else {

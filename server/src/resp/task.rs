@@ -42,13 +42,18 @@ pub(super) fn start(work: impl Future<Output = ()> + Send + 'static) {
 #[derive(Default)]
 pub(super) struct Task {
     pub(super) replies: OnceLock<Vec<u8>>,
-    /// The work waits for memory until this sender is dropped.
-    memory_request: Mutex<Option<oneshot::Sender<()>>>,
+    memory_request: Mutex<Option<MemoryRequest>>,
     /// Signals the replies, or a request for memory.
     pub(super) changed: Notify,
 }
 
-/// The work's reference to its task, which ends with the connection.
+/// The work waits for its memory until this is dropped.
+struct MemoryRequest {
+    bytes: usize,
+    _waiter: oneshot::Sender<()>,
+}
+
+/// The work's reference to its task. It is weak, because the connection owns the task.
 pub(super) struct TaskHandle(Weak<Task>);
 
 impl Task {
@@ -71,15 +76,15 @@ impl Task {
         task
     }
 
-    pub(super) fn waits_for_memory(&self) -> bool {
-        self.memory_request().is_some()
+    pub(super) fn wanted_bytes(&self) -> Option<usize> {
+        self.memory_request().as_ref().map(|request| request.bytes)
     }
 
     pub(super) fn grant_memory(&self) {
         *self.memory_request() = None;
     }
 
-    fn memory_request(&self) -> MutexGuard<'_, Option<oneshot::Sender<()>>> {
+    fn memory_request(&self) -> MutexGuard<'_, Option<MemoryRequest>> {
         self.memory_request
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -87,12 +92,12 @@ impl Task {
 }
 
 impl TaskHandle {
-    /// Waits until the connection has the memory for long values. If it closes, the work goes on, so that no transaction stays half done.
-    pub(super) async fn wait_for_memory(&self) {
-        let (request, granted) = oneshot::channel();
+    /// Waits until the connection has reserved `bytes`. If it closes, the work goes on, so that no transaction stays half done.
+    pub(super) async fn wait_for_memory(&self, bytes: usize) {
+        let (_waiter, granted) = oneshot::channel();
         match self.0.upgrade() {
             Some(task) => {
-                *task.memory_request() = Some(request);
+                *task.memory_request() = Some(MemoryRequest { bytes, _waiter });
                 task.changed.notify_one();
             }
             None => return,
@@ -109,12 +114,12 @@ mod tests {
     async fn work_that_waits_for_memory_goes_on_when_its_connection_closes() {
         let (end, mut ended) = oneshot::channel();
         let task = Task::start(|task| async move {
-            task.wait_for_memory().await;
+            task.wait_for_memory(1000).await;
             end.send(()).unwrap();
             Ok(Vec::new())
         });
         tokio::task::yield_now().await;
-        assert!(task.waits_for_memory());
+        assert_eq!(task.wanted_bytes(), Some(1000));
         assert!(ended.try_recv().is_err());
         drop(task);
         ended.await.unwrap();

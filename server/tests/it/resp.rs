@@ -249,9 +249,8 @@ fn jobs_that_are_postponed_for_a_long_value_run_once_and_in_order() {
     let lines = [
         append("a", 'x'),
         append("b", 'x'),
-        // The first job's write is long, and the second one's reply.
-        "SETRANGE a 99999 y".into(),
-        "EVAL return(string.rep('z',30000)) 0".into(),
+        // Its write is long, and would be doubled if the first attempt were not undone.
+        "EVAL return(redis.call('APPEND',KEYS[1],string.rep('y',99999))) 1 a".into(),
         append("b", 'y'),
         append("a", 'z'),
         // This transaction reads a long value.
@@ -259,13 +258,14 @@ fn jobs_that_are_postponed_for_a_long_value_run_once_and_in_order() {
         "GET b".into(),
         "GETRANGE a -2 -1".into(),
         "EXEC".into(),
+        "EVAL return(string.rep('z',30000)) 0".into(),
     ];
     let mut bench = Bench::new();
     let commands = lines.iter().flat_map(|line| encode_line(line));
     bench.feed(&commands.collect::<Vec<_>>(), 4000);
     let long = "z".repeat(30_000);
     let expected =
-        format!(":1 :1 :100000 $30000 {long} :2 :100001 +OK +QUEUED +QUEUED *2 $2 xy $2 yz ");
+        format!(":1 :1 :100000 :2 :100001 +OK +QUEUED +QUEUED *2 $2 xy $2 yz $30000 {long} ");
     let replied = String::from_utf8(bench.replied).unwrap();
     assert_eq!(replied.replace("\r\n", " "), expected);
 }

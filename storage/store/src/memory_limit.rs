@@ -87,7 +87,7 @@ fn size_text(bytes: u64) -> String {
     }
 }
 
-/// An upper bound on the records with an expiry time in the first `partitions`. Even a full store adds expiry times to its records.
+/// An upper bound on the records with an expiry time in the first `partitions`.
 #[must_use]
 pub fn expiring_records(engine: &(impl Exportable + ?Sized), partitions: u32) -> u64 {
     let count = |partition| match engine.keyspace(partition) {

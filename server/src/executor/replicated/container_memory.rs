@@ -15,7 +15,7 @@ impl ContainerMemory for OwnContainer {
         self.0.memory_limit_bytes()
     }
 
-    /// The resident size, because the group's own figure also has file pages, which the kernel can free.
+    /// The resident size plus a margin. The control group's figure would include file pages, which the kernel can free.
     fn used_bytes(&self) -> u64 {
         let resident_bytes = process_memory_bytes().unwrap_or_else(|error| {
             tracing::warn!("snapshots may exceed the container's memory: {error}");

@@ -3,29 +3,28 @@
 //! 1. A connection reserves the memory of a long request before it reads the request, and that of a long answer before it is produced.
 //!    Short ones never wait.
 //! 2. Turns are granted in order while the budget has room. A queue that has no turn outstanding always gets one, so all make progress.
-//! 3. Values of medium length have their own queue and more of the budget. So peers that stall on the longest ones do not delay them.
+//! 3. Values of medium length have their own queue and more of the budget. So peers that stall in the longest values do not delay them.
 //!    New connections have a third queue and still more of the budget, so they wait for no long value.
 //! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
-//!    The next ones are closed sooner, because a queue of stalled peers would delay the others by that time again and again.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+#[cfg(feature = "dispatch")]
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 pub(crate) use crate::executor::answer_limit::SHORT_BYTES_MAX;
 use crate::net::budget::{Budget, Charge};
 
-const MEDIUM_BYTES_MAX: usize = 256 << 10;
+pub(crate) const MEDIUM_BYTES_MAX: usize = 256 << 10;
 /// A request takes this many times its length: in its buffer, and in the copies that are logged or forwarded.
 const REQUEST_COPIES: usize = 3;
 /// One busy thread with hundreds of connections may leave each of them alone for over 5 s.
 const STALL_TIME_MAX: Duration = Duration::from_secs(20);
-/// The limit while the last peer was closed less than [`STALL_TIME_MAX`] ago.
-const NEXT_STALL_TIME_MAX: Duration = Duration::from_secs(5);
 /// The first connection of a queue looks for room this often. So freeing memory never has to wake anybody.
 const ROOM_POLL_TIME: Duration = Duration::from_millis(1);
 const WAITERS_POLL_TIME: Duration = Duration::from_millis(100);
@@ -38,8 +37,6 @@ pub(crate) struct TurnQueues {
     new_connections: TurnQueue,
     medium: TurnQueue,
     long: TurnQueue,
-    /// When a stalled peer was last closed.
-    last_closed: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +78,6 @@ impl TurnQueues {
             new_connections: queue(7),
             medium: queue(5),
             long: queue(4),
-            last_closed: Mutex::default(),
         }
     }
 
@@ -90,19 +86,6 @@ impl TurnQueues {
             TurnKind::NewConnection => &self.new_connections,
             TurnKind::Medium => &self.medium,
             TurnKind::Long => &self.long,
-        }
-    }
-
-    fn last_closed(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.last_closed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn stall_time_max(&self) -> Duration {
-        match *self.last_closed() {
-            Some(closed) if closed.elapsed() < STALL_TIME_MAX => NEXT_STALL_TIME_MAX,
-            _ => STALL_TIME_MAX,
         }
     }
 
@@ -134,7 +117,7 @@ impl Budget {
         Turn::answer_bytes_max(turn)
     }
 
-    /// Waits for the turn of a request of `bytes`. The caller holds no other turn.
+    /// Waits for the turn of a request of `bytes`. A caller with a medium turn may ask only for a long one.
     pub(crate) async fn request_turn(self: &Arc<Self>, bytes: usize) -> Turn {
         self.turn(REQUEST_COPIES * bytes, TurnKind::of_value(bytes))
             .await
@@ -180,12 +163,10 @@ impl Budget {
 
     /// Call it when a peer stalls. It is ready when that peer must be closed, to free its memory.
     pub(crate) async fn stall_limit(&self) {
-        let began = Instant::now();
-        sleep(NEXT_STALL_TIME_MAX).await;
-        while !self.turns.have_waiters() || began.elapsed() < self.turns.stall_time_max() {
+        sleep(STALL_TIME_MAX).await;
+        while !self.turns.have_waiters() {
             sleep(WAITERS_POLL_TIME).await;
         }
-        *self.turns.last_closed() = Some(Instant::now());
     }
 }
 
@@ -193,10 +174,14 @@ impl Turn {
     /// The longest answer that needs no further turn.
     pub(crate) fn answer_bytes_max(turn: Option<&Self>) -> usize {
         match turn {
-            Some(turn) if turn.kind == TurnKind::Long => usize::MAX,
+            Some(turn) if turn.is_long() => usize::MAX,
             Some(turn) => turn.bytes().max(SHORT_BYTES_MAX),
             None => SHORT_BYTES_MAX,
         }
+    }
+
+    pub(crate) fn is_long(&self) -> bool {
+        self.kind == TurnKind::Long
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -261,7 +246,7 @@ impl SharedTurn {
         self.budget.answer_bytes_max(self.get().as_ref())
     }
 
-    /// Makes a turn cover values of `bytes` that were longer than expected, so that later turns wait for them.
+    /// Enlarges the turn to `bytes`, so that the budget counts unexpectedly long values.
     pub(crate) fn cover(&self, bytes: usize) {
         if let Some(turn) = &mut *self.get() {
             turn.resize(bytes.max(turn.bytes()));
@@ -279,7 +264,7 @@ impl SharedTurn {
 mod tests {
     use std::pin::pin;
 
-    use tokio::time::timeout;
+    use tokio::time::{Instant, timeout};
 
     use super::*;
 
@@ -345,16 +330,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_may_pause_for_long_unless_another_one_was_just_closed() {
+    async fn a_peer_may_pause_for_20_s_while_another_one_waits() {
         let (budget, _turns) = busy_budget().await;
         let mut waiter = pin!(budget.request_turn(MIB));
         assert!(timeout(MOMENT, &mut waiter).await.is_err());
-        for (earlier_secs, expected_secs) in [(0, 20), (0, 5), (19, 20)] {
-            sleep(Duration::from_secs(earlier_secs)).await;
-            let began = Instant::now();
-            budget.stall_limit().await;
-            assert_eq!(began.elapsed().as_secs(), expected_secs);
-        }
+        let began = Instant::now();
+        budget.stall_limit().await;
+        assert_eq!(began.elapsed().as_secs(), 20);
     }
 
     #[tokio::test(start_paused = true)]

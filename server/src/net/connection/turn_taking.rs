@@ -6,12 +6,14 @@
 
 use std::time::Instant;
 
+use batchkv_protocol::limits::FRAME_BYTES_MAX;
+
 use super::protocol::Protocol;
 use super::{Connection, ConnectionEnd};
 use crate::buffers::{InputBuffer, OutputBuffer};
 use crate::dyn_executor::DynExecutor;
 use crate::native::session::Progress;
-use crate::net::budget::turns::{SHORT_BYTES_MAX, Turn};
+use crate::net::budget::turns::{MEDIUM_BYTES_MAX, SHORT_BYTES_MAX, Turn};
 use crate::net::budget::{Budget, KEPT_BYTES_MAX};
 use crate::stats::CloseReason;
 
@@ -38,11 +40,6 @@ impl ConnectionTurns {
     pub(super) fn answer_bytes_max(&self, budget: &Budget) -> usize {
         budget.answer_bytes_max(self.answer.as_ref().or(self.request.as_ref()))
     }
-
-    /// Whether the request that has the turn is incomplete. `frames` is the session's count of complete requests.
-    pub(super) fn reads_request(&self, frames: u64) -> bool {
-        self.request.is_some() && frames == self.request_frames
-    }
 }
 
 /// As [`Budget::stall_limit`] if the peer `holds_much` memory. Otherwise it is never ready.
@@ -68,10 +65,6 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             self.end_request_turn();
         }
         let request_bytes = self.session.request_bytes(&self.input);
-        // A command's later argument may be longer than its turn.
-        if request_bytes > Turn::answer_bytes_max(self.turns.request.as_ref()) {
-            self.turns.request = None;
-        }
         let kept_bytes = self.context.budget.kept_input_bytes();
         if self.input.is_empty() && self.input.capacity() > kept_bytes {
             self.input.release();
@@ -85,23 +78,28 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         if has_changed && !self.update_charge() && self.session.held_bytes() > SHORT_BYTES_MAX {
             return Err(self.refuse_for_memory());
         }
-        let needs_turn = request_bytes > SHORT_BYTES_MAX && self.turns.request.is_none();
+        // A later argument or command may need more than the request's first turn.
+        let needs_turn = request_bytes > Turn::answer_bytes_max(self.turns.request.as_ref());
         Ok(needs_turn.then_some(request_bytes))
     }
 
-    /// Ends the turn of a complete request, unless the session keeps that request and the turn still covers it.
+    /// Ends the turn of a complete request, unless the session keeps that request.
+    ///
+    /// A growing transaction keeps its medium turn while it waits for a long one, which limits the number of open transactions.
+    /// If it outgrows the long turn too, it must give that up before it can wait again.
     #[inline]
     pub(super) fn end_request_turn(&mut self) {
         let Some(turn) = &self.turns.request else {
             return;
         };
         let frames = self.session.frames();
-        if (SHORT_BYTES_MAX..=turn.bytes()).contains(&self.session.held_bytes()) {
+        let held_bytes = self.session.held_bytes();
+        let is_outgrown = turn.is_long() && held_bytes > turn.bytes();
+        if held_bytes > SHORT_BYTES_MAX && !is_outgrown {
             self.turns.request_frames = frames;
+        } else if frames != self.turns.request_frames {
+            self.turns.request = None;
         }
-        self.turns
-            .request
-            .take_if(|_| frames != self.turns.request_frames);
     }
 
     /// Waits for the turn of a request, for `notified`, or for other work.
@@ -113,6 +111,14 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     ) -> Result<(), ConnectionEnd> {
         let mut shutdown = self.context.shutdown.clone();
         let completed = self.session.completed();
+        // A request that the session keeps may grow further, and the holder of a long turn cannot wait for more.
+        let is_kept_and_long = self.session.held_bytes() > 0 && bytes > MEDIUM_BYTES_MAX;
+        let needs_longest = is_kept_and_long || self.turns.request.is_some();
+        let bytes = if needs_longest {
+            FRAME_BYTES_MAX
+        } else {
+            bytes
+        };
         let turn = Box::pin(self.context.budget.request_turn(bytes));
         tokio::select! {
             biased;
@@ -157,16 +163,18 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         self.update_charge();
     }
 
+    /// Whether the request that has the turn is incomplete.
+    pub(super) fn has_long_input(&self) -> bool {
+        self.turns.request.is_some() && self.session.frames() == self.turns.request_frames
+    }
+
     pub(super) fn has_long_output(&self) -> bool {
         self.output.capacity() > SHORT_BYTES_MAX || self.turns.bytes() > 0
     }
 
     pub(super) fn refuse_stalled_request(&mut self) -> ConnectionEnd {
-        let text = format!(
-            "a long {} has stalled while other clients waited for its memory: send it without a pause",
-            P::REQUEST
-        );
-        P::write_error(&text, &mut self.output);
+        let text = "a long request or transaction has stalled while other clients waited for its memory: send it without a pause";
+        P::write_error(text, &mut self.output);
         ConnectionEnd::ClosedWithReason(CloseReason::Exhausted)
     }
 }
