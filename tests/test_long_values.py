@@ -26,7 +26,11 @@ CONTAINER_MIB = 256
 RELEASE_CODE_MIB = 12
 CLIENTS = 500
 LONGEST = 1 << 20
-SLOW_CASES = [pytest.param(value_bytes, False, marks=pytest.mark.deployments) for value_bytes in (300_000, LONGEST)]
+SLOW_CASES = [
+    pytest.param(value_bytes, value_bytes, is_full, marks=pytest.mark.deployments) for value_bytes, is_full in ((300_000, False), (LONGEST, True))
+]
+# The native client gives up after 10 s without an answer. A debug build on a busy machine needs longer for 500 values of 1 MiB.
+QUICK_NATIVE_BYTES = 50_000
 OK = b"+OK\r\n"
 SCRIPT = "EVAL return(redis.call('GET',KEYS[1])) 1 long"
 # A put and a get on one connection. The result is the value, and a put may only be refused by a full store.
@@ -129,16 +133,16 @@ def start(servers: Servers, tmp_path: Path) -> Iterator[Callable[..., Server]]:
 
 
 def load(server: Server, value: bytes, is_full: bool) -> None:
-    run("batchkv-client", "--hosts", server.host, "--workload=C", "--records=4", f"--value-bytes={len(value)}", "--operations=1", *NO_TIME_LIMIT)
     with closing(server.connect()) as peer:
         assert peer.ask("SET", "long", value) == OK
         while is_full and not peer.ask("SET", uuid.uuid4(), 50_000 * b"v").startswith(b"-OOM"):
             pass
 
 
-def check_protocols(server: Server, value: bytes, is_full: bool) -> None:
+def check_protocols(server: Server, value: bytes, native_bytes: int, is_full: bool) -> None:
+    run("batchkv-client", "--hosts", server.host, "--workload=C", "--records=4", f"--value-bytes={native_bytes}", "--operations=1", *NO_TIME_LIMIT)
     load(server, value, is_full)
-    check_native_clients(server, len(value), is_full)
+    check_native_clients(server, native_bytes, is_full)
     for connect in (resp_client, http_client, grpc_client):
         check_clients(server, connect, value)
 
@@ -148,10 +152,10 @@ def check_memory(server: Server) -> None:
     assert server.memory_mib() - server.memory_mib("RssFile") + RELEASE_CODE_MIB <= CONTAINER_MIB
 
 
-@pytest.mark.parametrize(("value_bytes", "is_full"), [(LONGEST, True), *SLOW_CASES])
-def test_a_single_server_serves_all_clients_of_each_protocol(start: Callable[..., Server], value_bytes: int, is_full: bool) -> None:
+@pytest.mark.parametrize(("value_bytes", "native_bytes", "is_full"), [(LONGEST, QUICK_NATIVE_BYTES, True), *SLOW_CASES])
+def test_a_single_server_serves_all_clients_of_each_protocol(start: Callable[..., Server], value_bytes: int, native_bytes: int, is_full: bool) -> None:
     server = start()
-    check_protocols(server, value_bytes * b"v", is_full)
+    check_protocols(server, value_bytes * b"v", native_bytes, is_full)
     check_memory(server)
 
 
@@ -161,7 +165,7 @@ def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Serve
     first = start("--cluster", "--bootstrap")
     members = [first, *(start("--cluster", "--join", first.host) for _ in range(2))]
     first.wait_for_whole_cluster()
-    check_protocols(first, LONGEST * b"v", is_full=False)
+    check_protocols(first, LONGEST * b"v", LONGEST, is_full=False)
     for member in members:
         check_memory(member)
 
