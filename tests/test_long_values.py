@@ -113,7 +113,7 @@ def check_native_clients(server: Server, value_bytes: int, is_full: bool) -> Non
     command = [PROGRAMS / "batchkv-client", "--hosts", server.host, *load.split(), *clients.split(), *NO_TIME_LIMIT]
     # A full store's refusals make the run invalid.
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
-    assert re.search(r" [1-9]\d* values checked, 0 wrong; .* 0 of unknown outcome", done.stdout), done.stdout
+    assert re.search(r" [1-9][\d,]* values checked, 0 wrong; .* 0 of unknown outcome", done.stdout), done.stdout
     assert done.returncode == 0 or is_full, done.stdout
 
 
