@@ -21,6 +21,9 @@
 //!    at its floor, because the outcomes above the floor are kept until that group is answered.
 //! 5. A session expires when it has received no group for [`SESSION_IDLE_MAX`] of log time. All of this depends only on
 //!    the applied entries and their order.
+//! 6. A client raises its floor only with its next group, so idle clients could fill the table with long values. The leader
+//!    prevents that with a *release*: a proposal that raises a session's floor past applied groups, and executes nothing.
+//!    A client that resends a released group learns no outcome, but the group is not applied again.
 //!
 //! # Encoding
 //!
@@ -125,6 +128,29 @@ impl ClientSessions {
         }
     }
 
+    /// The sequences of the releases that shrink the table to `bytes_max`, as far as long outcomes allow. The longest idle sessions
+    /// come first.
+    pub(crate) fn releases(&self, bytes_max: usize) -> Vec<Sequence> {
+        let mut bytes = self.bytes;
+        let mut releases = Vec::new();
+        for &(_, name) in &self.by_use {
+            if bytes <= bytes_max {
+                break;
+            }
+            let Some((floor, freed_bytes)) = self.sessions[&name].releasable() else {
+                continue;
+            };
+            bytes -= freed_bytes;
+            releases.push(Sequence {
+                stream: name,
+                // Every version raises the floor, and then refuses this number as too far ahead.
+                number: u64::MAX,
+                floor,
+            });
+        }
+        releases
+    }
+
     /// Log time, in milliseconds.
     #[must_use]
     pub fn now_millis(&self) -> u64 {
@@ -177,6 +203,23 @@ impl ClientSession {
         }
         self.bytes -= freed;
         freed
+    }
+
+    /// The floor after the last group with a long outcome, and the bytes below that floor.
+    /// The search ends at the first number that was not applied, because its group may still come.
+    fn releasable(&self) -> Option<(u64, usize)> {
+        let mut releasable = None;
+        let mut bytes = 0;
+        for (offset, (&number, outcomes)) in (0..).zip(&self.remembered) {
+            if number - self.floor != offset || number == u64::MAX {
+                break;
+            }
+            bytes += bytes_of(outcomes);
+            if outcomes.iter().any(WriteOutcome::is_long) {
+                releasable = Some((number + 1, bytes));
+            }
+        }
+        releasable
     }
 
     fn admit(&self, number: u64, is_table_full: bool) -> Admission {
@@ -315,5 +358,71 @@ fn not_a_table(reason: &str) -> Malformed {
     Malformed::Content {
         what: "table of sessions",
         reason: reason.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG_BYTES: usize = 10_000;
+
+    fn sequence(stream: u64, number: u64) -> Sequence {
+        Sequence {
+            stream,
+            number,
+            floor: 0,
+        }
+    }
+
+    /// Applies a group whose update returns `value_bytes`.
+    fn apply(table: &mut ClientSessions, sequence: Sequence, value_bytes: usize) {
+        assert_eq!(table.admit(sequence), Admission::Apply);
+        let outcome = WriteOutcome::Updated(vec![7; value_bytes].into());
+        table.remember(sequence, &[outcome].into());
+    }
+
+    fn release(table: &mut ClientSessions, releases: &[Sequence]) {
+        for release in releases {
+            let refusal = Admission::Refuse(GroupRefusal::TooFarAhead);
+            assert_eq!(table.admit(*release), refusal);
+        }
+    }
+
+    #[test]
+    fn the_oldest_long_outcomes_are_released_and_short_ones_never() {
+        let mut table = ClientSessions::default();
+        for (time, name, value_bytes) in [(1, 9, 100), (2, 8, LONG_BYTES), (3, 7, LONG_BYTES)] {
+            table.advance(time);
+            table.open(name).unwrap();
+            apply(&mut table, sequence(name, 0), value_bytes);
+        }
+        let names =
+            |bytes_max| Vec::from_iter(table.releases(bytes_max).iter().map(|it| it.stream));
+        assert_eq!(names(table.bytes()), []);
+        assert_eq!(names(table.bytes() - 1), [8]);
+        assert_eq!(names(0), [8, 7]);
+    }
+
+    #[test]
+    fn a_release_frees_only_applied_groups_and_none_is_applied_again() {
+        let mut table = ClientSessions::default();
+        table.open(7).unwrap();
+        for (number, value_bytes) in [(0, 100), (1, LONG_BYTES), (2, 100), (4, LONG_BYTES)] {
+            apply(&mut table, sequence(7, number), value_bytes);
+        }
+        let releases = table.releases(0);
+        release(&mut table, &releases);
+        assert_eq!(table.releases(0), []);
+        let answered = Admission::Refuse(GroupRefusal::Answered);
+        assert_eq!(table.admit(sequence(7, 1)), answered);
+        assert!(matches!(table.admit(sequence(7, 2)), Admission::Repeat(_)));
+        apply(&mut table, sequence(7, 3), 100);
+        let later_releases = table.releases(0);
+        release(&mut table, &later_releases);
+        // A release that a former leader has proposed may come late.
+        release(&mut table, &releases);
+        assert_eq!(table.bytes(), 0);
+        apply(&mut table, sequence(7, 5), 100);
     }
 }

@@ -27,6 +27,8 @@ pub const GROUP_BYTES_MAX: usize = 4 << 20;
 /// Memory for the outcomes of all sessions of a partition, in bytes. From this size on, the partition accepts no new
 /// group of any session.
 pub const SESSIONS_BYTES_MAX: usize = 16 << 20;
+/// A leader may release an outcome above this size. One shorter outcome in each session cannot fill the partition's table.
+pub(crate) const SHORT_OUTCOME_BYTES_MAX: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;
 
 /// Maximum size of a snapshot chunk, in bytes.
 pub const CHUNK_BYTES: usize = batchkv_consensus::limits::CHUNK_BYTES;
@@ -41,6 +43,13 @@ pub(crate) fn log_pool_bytes(max_bytes: u64) -> usize {
     usize::try_from(max_bytes / 3)
         .unwrap_or(usize::MAX)
         .clamp(32 << 20, 512 << 20)
+}
+
+/// The memory for remembered outcomes that the partitions of a member share, beside `max_bytes` for records.
+pub(crate) fn outcome_pool_bytes(max_bytes: u64) -> usize {
+    usize::try_from(max_bytes / 4)
+        .unwrap_or(usize::MAX)
+        .max(SESSIONS_BYTES_MAX)
 }
 
 /// Takes the place of [`SNAPSHOT_BYTES_MAX`] on a member with `max_bytes` for records.

@@ -1,5 +1,6 @@
 //! Outcomes of a group's writes, as plain data.
 
+use crate::limits::SHORT_OUTCOME_BYTES_MAX;
 use std::sync::Arc;
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -48,6 +49,13 @@ pub enum WriteOutcome {
 const _: () = assert!(size_of::<WriteOutcome>() == 32);
 
 impl WriteOutcome {
+    /// Whether it has a value so long that a leader may [release](crate::node::LocalGroups::release_outcomes) it.
+    #[inline]
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.bytes() > SHORT_OUTCOME_BYTES_MAX
+    }
+
     /// Its size in memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let value_bytes = match self {
@@ -69,7 +77,7 @@ pub enum GroupRefusal {
     /// first sent.
     #[error("the partition does not know the session")]
     SessionExpired,
-    /// The number is below the lowest unanswered one: the client already has its answer.
+    /// The number is below the session's floor: the client already has its answer, or the leader has released the outcomes.
     #[error("the group was answered before, as its session says")]
     Answered,
     /// The number is [`NUMBERS_AHEAD_MAX`](crate::limits::NUMBERS_AHEAD_MAX) or more above the lowest unanswered one.

@@ -14,6 +14,8 @@ pub enum BudgetMutant {
     FullMemberStays,
     /// A member forgets that a snapshot did not fit, and receives it again.
     SnapshotRepeats,
+    /// A leader releases no long outcome.
+    OutcomesNeverReleased,
 }
 
 thread_local! {

@@ -7,8 +7,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use batchkv_client::{Answers, Batch, ConnectionError};
-use batchkv_protocol::record::{Change, Returns, Update};
 use batchkv_protocol::{Answer, Operation, Refusal};
+
+use crate::executor::answer_limit::returns_value;
 
 /// Where an operation gets its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,15 +33,6 @@ pub(super) fn values(batch: &Batch) -> usize {
     (0..batch.len())
         .filter(|at| returns_value(&batch.operation(*at)))
         .count()
-}
-
-fn returns_value(operation: &Operation<'_>) -> bool {
-    match operation {
-        Operation::Put { .. } | Operation::Delete { .. } => false,
-        Operation::Get { .. } | Operation::List { .. } => true,
-        Operation::Update { update, .. } => Update::decode(update)
-            .is_ok_and(|it| it.returns != Returns::Nothing && !matches!(it.change, Change::Add(_))),
-    }
 }
 
 /// Adds the sources of further operations, until `values_max` forwarded ones return values. Returns that number, and the batch to
@@ -150,6 +142,7 @@ pub(super) fn answer_after<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use batchkv_protocol::record::Update;
     use batchkv_protocol::{AnswerSink as _, Position};
     use proptest::prelude::*;
 

@@ -1,5 +1,11 @@
 //! The bound on the length of a connection's next answer, while the server has little memory for connections.
 
+#[cfg(any(feature = "dispatch", feature = "cluster"))]
+use batchkv_protocol::{
+    Operation,
+    record::{Change, Returns, Update},
+};
+
 /// A request or an answer up to this length never waits for memory.
 pub(crate) const SHORT_BYTES_MAX: usize = 20 << 10;
 
@@ -30,5 +36,16 @@ impl AnswerLimit {
             return false;
         }
         true
+    }
+}
+
+/// Whether the operation's answer can be as long as a value.
+#[cfg(any(feature = "dispatch", feature = "cluster"))]
+pub(crate) fn returns_value(operation: &Operation<'_>) -> bool {
+    match operation {
+        Operation::Put { .. } | Operation::Delete { .. } => false,
+        Operation::Get { .. } | Operation::List { .. } => true,
+        Operation::Update { update, .. } => Update::decode(update)
+            .is_ok_and(|it| it.returns != Returns::Nothing && !matches!(it.change, Change::Add(_))),
     }
 }

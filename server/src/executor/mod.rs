@@ -232,6 +232,18 @@ pub trait Executor: Send + Sync + 'static {
 
     // A server that defers groups.
 
+    /// The expected length of the values with which the deferred ones among a frame's groups will be [answered](PendingGroup::answer).
+    /// The connection reserves that memory before it submits them.
+    #[doc(hidden)]
+    #[inline]
+    fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize
+    where
+        Self: Sized,
+    {
+        drop(groups);
+        0
+    }
+
     /// Takes a group with the decision [`Defer`](GroupDecision::Defer). The executor may complete it at once, and from
     /// any thread. The default is for executors that defer no group.
     fn submit(&self, group: PendingGroup<Self::Resumption>) {

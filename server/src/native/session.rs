@@ -15,19 +15,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_protocol::frame::Kind;
-use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
+use batchkv_protocol::limits::{REQUEST_FRAME_BYTES, VALUE_BYTES_MAX};
 use batchkv_protocol::{
     AnswerBuffer, AnswerBufferCursor, Control, Counters, Hello, ReceiveBuffer, RequestFrame, Role,
     SendBuffer, ValueDedup, frame,
 };
 use batchkv_security::{PeerAccess, Rights};
 
-use crate::executor::Executor;
 use crate::executor::admin_api::is_admin_request;
 use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::pending::{Completion, PendingGroupData, PendingGroups};
 pub use crate::executor::request_reader::WindowBuffer;
 use crate::executor::request_reader::WindowCursor;
+use crate::executor::{Executor, Group};
 use crate::native::handshake::HandshakeResult;
 pub use crate::native::handshake::ServerIdentity;
 use crate::native::open_requests::{FinishedRequest, OpenRequests};
@@ -38,6 +38,8 @@ use crate::net::connection_limit::{TooManyConnections, may_use_reserve};
 
 /// A peer that has sent more than this without a hello is disconnected.
 const FIRST_BYTES_MAX: usize = 3 * REQUEST_FRAME_BYTES;
+/// A turn may exceed the connections' budget, so a turn for more returned bytes than this could close other connections.
+const RETURNED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// Why [`Session::advance`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +86,8 @@ pub struct Session<R = ()> {
     map_version: u64,
     /// For the next call of [`advance`](Self::advance).
     pub(crate) answer_limit: AnswerLimit,
+    /// A frame whose deferred groups return more than this waits until the connection has a longer turn.
+    pub(crate) returned_bytes_max: usize,
 }
 
 /// The request frame at the front of the input that is being answered.
@@ -92,6 +96,8 @@ struct CurrentFrame {
     id: u64,
     last: bool,
     cursor: WindowCursor,
+    /// See [`Executor::returned_bytes`].
+    returned_bytes: usize,
 }
 
 /// A pending group that is being answered.
@@ -105,7 +111,7 @@ enum CompletedGroup<R> {
 enum SessionStep {
     /// There may be more to do.
     Done,
-    /// There is no complete frame.
+    /// There is no complete frame, or the frame lacks its turn.
     Starved,
     /// Pending groups must be completed first.
     Blocked,
@@ -139,6 +145,7 @@ impl<R: Send + 'static> Session<R> {
             asked: false,
             map_version: 0,
             answer_limit: AnswerLimit::NONE,
+            returned_bytes_max: usize::MAX,
         }
     }
 
@@ -219,6 +226,11 @@ impl<R: Send + 'static> Session<R> {
     #[must_use]
     pub fn is_mid_frame(&self) -> bool {
         self.current.is_some() || self.completed.is_some()
+    }
+
+    /// The expected length of the values that the current frame's deferred groups return.
+    pub(crate) fn returned_bytes(&self) -> usize {
+        self.current.map_or(0, |current| current.returned_bytes)
     }
 
     /// Whether groups are pending, or completed and not yet answered.
@@ -367,8 +379,12 @@ impl<R: Send + 'static> Session<R> {
     ) -> Result<SessionStep, ProtocolError> {
         let mut current = match self.current.take() {
             Some(current) => current,
-            None => self.accept(body, greeted)?,
+            None => self.accept(turn.executor, body, greeted)?,
         };
+        if current.returned_bytes > self.returned_bytes_max {
+            self.current = Some(current);
+            return Ok(SessionStep::Starved);
+        }
         let (id, last) = (current.id, current.last);
         let head = FrameHeader {
             id,
@@ -402,6 +418,7 @@ impl<R: Send + 'static> Session<R> {
     /// Validates a new request frame before any of its operations is applied.
     fn accept(
         &mut self,
+        executor: &impl Executor,
         body: &[u8],
         greeted: HandshakeResult,
     ) -> Result<CurrentFrame, ProtocolError> {
@@ -411,10 +428,12 @@ impl<R: Send + 'static> Session<R> {
         let frame = RequestFrame::parse(body)?;
         let content = frame.validate(self.identity.map.live().partitioning())?;
         let first_group = self.requests.accept(&frame, content)?;
+        let returned_bytes = executor.returned_bytes(Group::all_of(&frame, body, first_group));
         Ok(CurrentFrame {
             id: frame.id,
             last: frame.last,
             cursor: WindowCursor::of_frame(&frame, first_group, self.peer.rights()),
+            returned_bytes: returned_bytes.min(RETURNED_BYTES_MAX),
         })
     }
 

@@ -309,8 +309,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         let buffers = P::buffers(self.context);
         let mut answers = buffers.answers.take();
         let mut scratch = self.context.scratch.take();
-        self.session
-            .limit_answers(self.turns.answer_bytes_max(&self.context.budget));
+        self.limit_session();
         let mut progress = self.session.advance(
             &*self.context.executor,
             &mut scratch,

@@ -26,6 +26,9 @@ use batchkv_workload::random::Random;
 type Outcomes = Vec<Option<Answer<'static>>>;
 type Parked = PendingGroup<Outcomes>;
 
+/// The executor expects the longest value as the answer to an operation on this key.
+const RETURNING_KEY: &[u8] = b"returning";
+
 /// Defers all groups. With `some_now`, those of every third partition are executed at once.
 struct Later {
     store: Arc<ImmediateExecutor<Dashmap>>,
@@ -54,6 +57,12 @@ impl Executor for Later {
         counters: &mut Counters,
     ) -> usize {
         self.store.apply(window, answers, counters)
+    }
+
+    fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize {
+        let operations = groups.flat_map(|group| group.operations());
+        let returning = operations.filter(|it| it.key().bytes() == RETURNING_KEY);
+        returning.count() * VALUE_BYTES_MAX
     }
 
     fn submit(&self, group: Parked) {
@@ -391,6 +400,49 @@ fn a_get_that_waits_for_its_turn_does_not_block_the_put_that_has_it() {
     get.resume(Vec::new());
     store_next();
     assert_eq!(reader.answers(1), [Answered::Value(value)]);
+}
+
+#[test]
+fn a_write_that_returns_a_long_value_waits_for_its_turn_and_a_short_one_passes_it() {
+    let one_turn = Config {
+        buffer_bytes_max: 8 * VALUE_BYTES_MAX as u64,
+        ..config()
+    };
+    let (server, store, groups) = start_with(one_turn, false);
+    let received = || server.handle.observer().snapshot().bytes_received;
+    let send_delete = |peer: &mut Peer, key: &[u8]| {
+        let frames = peer.request(1, |_, place| place.delete(key));
+        let all_bytes = received() + frames.len() as u64;
+        peer.send(&frames);
+        wait_until("the delete is not read", || received() >= all_bytes);
+    };
+    let mut peers = [(); 3].map(|()| Peer::greeted(server.address));
+    wait_until("a hello is not counted", || {
+        server.handle.observer().snapshot().frames == 3
+    });
+    send_delete(&mut peers[0], RETURNING_KEY);
+    send_delete(&mut peers[1], RETURNING_KEY);
+    send_delete(&mut peers[2], b"short");
+    let next_group = || groups.recv_timeout(TIMEOUT).unwrap();
+    let answer = |group: Parked| {
+        let (kept, counters) = execute(&store, &group);
+        group.answer(kept, counters);
+    };
+    let first_groups = [next_group(), next_group()];
+    let is_short = |group: &Parked| {
+        group
+            .group()
+            .operations()
+            .all(|it| it.key().bytes() == b"short")
+    };
+    assert!(first_groups.iter().any(is_short));
+    assert!(groups.try_recv().is_err());
+    first_groups.into_iter().for_each(answer);
+    answer(next_group());
+    for peer in &mut peers {
+        let deleted = Answered::Other(Answer::Deleted { existed: false });
+        assert_eq!(peer.answers(1), [deleted]);
+    }
 }
 
 #[test]

@@ -45,6 +45,7 @@ mod founding;
 mod full_disks;
 mod full_store;
 mod large_values;
+mod long_answers;
 mod member_clients;
 mod membership;
 mod mutants;

@@ -35,7 +35,8 @@ pub enum Refusal {
     /// whether it took effect then.
     #[error("the partition does not know the session")]
     SessionExpired,
-    /// The group's number is below the lowest for which the session's client waits.
+    /// The group's number is below the lowest for which the session's client waits. Or the group has taken effect, and the partition
+    /// had no memory to keep its long answer.
     #[error("the group was answered before, as its session says")]
     Answered,
     /// The group's number is too far above the lowest for which the session's client waits.

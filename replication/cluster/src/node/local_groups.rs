@@ -58,6 +58,10 @@ impl<E: Exportable, P: ProposalContext> LocalGroups<E, P> {
         running.as_ref().map(act)
     }
 
+    pub(super) fn partitions(&self) -> u32 {
+        self.slots.len() as u32
+    }
+
     /// Each group that runs on this server, or has stopped by a fault and was not started again.
     pub(super) fn local(&self, bytes: impl Fn(u32) -> u64) -> BTreeMap<u32, LocalReplica> {
         let local = |partition| {
@@ -68,7 +72,7 @@ impl<E: Exportable, P: ProposalContext> LocalGroups<E, P> {
             });
             Some((partition, local?))
         };
-        (0..self.slots.len() as u32).filter_map(local).collect()
+        (0..self.partitions()).filter_map(local).collect()
     }
 
     /// Number of partitions that are being copied to this server.
@@ -77,7 +81,7 @@ impl<E: Exportable, P: ProposalContext> LocalGroups<E, P> {
             let is_importing = self.with(*partition, |running| running.replica.is_importing());
             is_importing == Some(true)
         };
-        (0..self.slots.len() as u32).filter(is_copied).count() as u32
+        (0..self.partitions()).filter(is_copied).count() as u32
     }
 
     pub(super) fn set(&self, partition: u32, running: Option<LocalGroup<E, P>>) {

@@ -18,6 +18,7 @@
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts and snapshots | `room`, `disk_room`, `catch_up` |
+//! | bound remembered outcomes | `outcome_release` |
 //! | agree on time and features | `announcer`, `member_clocks`, `upgrade` |
 //! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts`, `questions` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
@@ -47,6 +48,7 @@ mod join;
 mod leader_transfer;
 mod local_groups;
 mod member_clocks;
+mod outcome_release;
 mod own_name;
 pub mod peer_liveness;
 mod questions;

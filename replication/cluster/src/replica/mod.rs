@@ -155,6 +155,10 @@ impl<E: Engine> Replica<E> {
         self.value_bytes_max
     }
 
+    pub(crate) fn sessions(&self) -> &ClientSessions {
+        &self.state.sessions
+    }
+
     /// Why the replica has stopped, if it has.
     #[must_use]
     pub fn fault(&self) -> Option<&ReplicaFault> {

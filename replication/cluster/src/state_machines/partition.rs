@@ -14,6 +14,7 @@ use crate::replica::{self, ProposalAnswer, Replica, ReplicaFault, SnapshotId};
 use batchkv_consensus::{
     BacklogReserver, CommittedEntry, ProposeError, SnapshotImport, SnapshotStream, StateMachine,
 };
+use batchkv_protocol::Sequence;
 use batchkv_store::Exportable;
 use batchkv_store::memory_limit::Reservations;
 use bytes::Bytes;
@@ -48,6 +49,9 @@ struct ReplicaMember<E> {
     newest: AtomicU64,
     /// The partition's time. It is raised after the records have changed, and before a proposal is answered.
     time: AtomicU64,
+    /// These two are copies of the replica's figures, so that readers need not wait for its lock.
+    value_bytes_max: AtomicUsize,
+    outcome_bytes: AtomicUsize,
 }
 
 impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
@@ -79,6 +83,8 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 engine,
                 slots,
                 workers,
+                value_bytes_max: AtomicUsize::new(replica.value_bytes_max()),
+                outcome_bytes: AtomicUsize::new(replica.sessions().bytes()),
                 replica: Mutex::new(replica),
                 import: AtomicU64::new(0),
                 imports: AtomicUsize::new(0),
@@ -156,6 +162,24 @@ impl<E: Exportable> PartitionView<E> {
         self.0.time.load(Ordering::Acquire)
     }
 
+    /// An upper bound on the length of the partition's values.
+    #[must_use]
+    pub fn value_bytes_max(&self) -> usize {
+        self.0.value_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the outcomes that the replica remembers for resent groups.
+    #[must_use]
+    pub fn outcome_bytes(&self) -> usize {
+        self.0.outcome_bytes.load(Ordering::Relaxed)
+    }
+
+    /// See [`ClientSessions::releases`](crate::ClientSessions::releases). There are none if the partition's worker has ended.
+    pub(crate) async fn releases(&self, bytes_max: usize) -> Vec<Sequence> {
+        let select = move |replica: &mut Replica<E>| replica.sessions().releases(bytes_max);
+        self.0.work(select).await.unwrap_or_default()
+    }
+
     /// Runs `work` on the partition's worker, between two entries; `None` if the worker has ended.
     pub async fn on_worker<T: Send + 'static>(
         &self,
@@ -210,6 +234,13 @@ impl<E: Exportable> ReplicaMember<E> {
         partition_size::estimate(&*self.engine, self.slots.of(self.partition))
     }
 
+    fn publish_sizes(&self, replica: &Replica<E>) {
+        self.value_bytes_max
+            .store(replica.value_bytes_max(), Ordering::Relaxed);
+        self.outcome_bytes
+            .store(replica.sessions().bytes(), Ordering::Relaxed);
+    }
+
     /// Runs `work` on the replica, on the partition's worker.
     async fn work<T: Send + 'static>(
         self: &Arc<Self>,
@@ -237,10 +268,10 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
             && let Some(mut replica) = self.member.replica.try_lock()
             && are_quick(&entries, replica.value_bytes_max())
         {
-            return apply_all(&mut replica, entries, slot, &self.member.time);
+            return apply_all(&mut replica, entries, slot, &self.member);
         }
         let member = Arc::clone(&self.member);
-        let work = move |replica: &mut Replica<E>| apply_all(replica, entries, slot, &member.time);
+        let work = move |replica: &mut Replica<E>| apply_all(replica, entries, slot, &member);
         let applied = self.member.work(work).await;
         applied.ok_or_else(|| "the partition's worker has ended".to_owned())?
     }
@@ -303,6 +334,7 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
             *replica = imported;
             let old = member.slots.swap(member.partition);
             member.time.store(replica.time(), Ordering::Release);
+            member.publish_sizes(replica);
             member.engine.clear(old);
             Ok(())
         };
@@ -317,13 +349,14 @@ fn apply_all<E: Exportable, P: ProposalContext>(
     replica: &mut Replica<E>,
     entries: Vec<CommittedEntry<P>>,
     slot: u32,
-    published_time: &AtomicU64,
+    member: &ReplicaMember<E>,
 ) -> Result<Vec<P::Done>, String> {
     let mut done = Vec::new();
     let applied = entries
         .into_iter()
-        .map(|entry| apply(replica, entry, slot, published_time, &mut done))
+        .map(|entry| apply(replica, entry, slot, &member.time, &mut done))
         .fold(Ok(()), Result::and);
+    member.publish_sizes(replica);
     applied.map(|()| done).map_err(|fault| fault.to_string())
 }
 

@@ -20,6 +20,7 @@ mod container_memory;
 mod eviction;
 mod expiry;
 mod host_load;
+mod long_answers;
 mod mass_deletes;
 mod member_facts;
 mod read_index;
@@ -28,7 +29,7 @@ mod service;
 mod single_voter_reads;
 mod writes;
 
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -110,6 +111,8 @@ struct ReplicatedPartition<E: Exportable> {
     order: Mutex<ConnectionOrder<PendingReplicated<E>>>,
     /// Number of groups that were acknowledged when they were appended and are not applied yet.
     early: AtomicUsize,
+    /// Whether a task releases the partition's remembered outcomes.
+    is_releasing: AtomicBool,
     reads: Arc<ReadIndexQueue<E>>,
 }
 
@@ -179,6 +182,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
                 shared: Arc::clone(&shared),
                 order: Mutex::default(),
                 early: AtomicUsize::new(0),
+                is_releasing: AtomicBool::new(false),
                 reads: Arc::new(reads),
             })
         };
@@ -242,6 +246,10 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
     ) -> usize {
         self.shared
             .read_confirmed(replicas, window, answers, counters)
+    }
+
+    fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize {
+        groups.map(|group| self.shared.returned_bytes(&group)).sum()
     }
 
     fn submit(&self, group: PendingReplicated<E>) {

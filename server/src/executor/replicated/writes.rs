@@ -226,6 +226,7 @@ impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
     fn applied(mut self, answer: Applied, place: AppliedPosition) {
         // Before the answer leaves, so that the client's next put finds this memory counted only once.
         self.memory = None;
+        self.turn.partition.release_outcomes_after(&answer);
         let Some(group) = &self.group else {
             return;
         };

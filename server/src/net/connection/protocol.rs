@@ -59,8 +59,11 @@ pub(crate) trait Protocol<X: DynExecutor + ?Sized>: Sized {
         bytes: usize,
     ) -> Progress;
 
-    /// The length that the incomplete request in `input` has announced so far; 0 if it must not wait for a turn.
+    /// The length for which the next request in `input` needs a turn, as far as it is known; 0 if it must not wait for one.
     fn request_bytes(&self, input: &Self::Input) -> usize;
+
+    /// Tells the session the length that the request's turn covers, for the next call of [`advance`](Self::advance).
+    fn limit_request(&mut self, _bytes_max: usize) {}
 
     /// Bounds each answer of the next call of [`advance`](Self::advance).
     fn limit_answers(&mut self, bytes_max: usize);
@@ -187,11 +190,19 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
 
     /// A member forwards requests that already have a turn, and a peer without a hello may send only little.
     fn request_bytes(&self, input: &ReceiveBuffer) -> usize {
-        let takes_turns = self.is_greeted() && !self.is_member_or_operator();
-        input
-            .first_frame_bytes()
-            .filter(|_| takes_turns)
-            .unwrap_or(0)
+        if !self.is_greeted() || self.is_member_or_operator() {
+            return 0;
+        }
+        let frame_bytes = input.first_frame_bytes().unwrap_or(0);
+        frame_bytes.max(self.returned_bytes())
+    }
+
+    fn limit_request(&mut self, bytes_max: usize) {
+        self.returned_bytes_max = if self.is_member_or_operator() {
+            usize::MAX
+        } else {
+            bytes_max
+        };
     }
 
     /// A session with many pending bytes never waits for a turn. During a wait, those bytes would be exempt from their bound.

@@ -1,6 +1,7 @@
 //! A connection's waits for the [turns](crate::net::budget::turns) of its long requests and answers.
 //!
 //! A request's turn lasts until it is answered, or until the peer sends more. Until then, logs hold copies of the request.
+//! On a member, a write that will return long values takes a request's turn for them.
 //! A request that the session keeps, such as a command of a Redis transaction, counts as incomplete.
 //! An answer's turn lasts until the socket has taken the answer, also if the answer waits for the disk.
 
@@ -35,11 +36,6 @@ impl ConnectionTurns {
             .map(Turn::bytes)
             .sum()
     }
-
-    #[inline]
-    pub(super) fn answer_bytes_max(&self, budget: &Budget) -> usize {
-        budget.answer_bytes_max(self.answer.as_ref().or(self.request.as_ref()))
-    }
 }
 
 /// As [`Budget::stall_limit`] if the peer `holds_much` memory. Otherwise it is never ready.
@@ -52,8 +48,18 @@ pub(super) async fn stall_limit(budget: &Budget, holds_much: bool) {
 }
 
 impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
+    /// Keeps the session's next step within the connection's turns.
+    #[inline]
+    pub(super) fn limit_session(&mut self) {
+        let request = self.turns.request.as_ref();
+        let turn = self.turns.answer.as_ref().or(request);
+        self.session
+            .limit_answers(self.context.budget.answer_bytes_max(turn));
+        self.session.limit_request(Turn::answer_bytes_max(request));
+    }
+
     /// Ends the turns and frees the input memory that the next read does not need.
-    /// Returns the length of the incomplete request if that must wait for a turn.
+    /// Returns the length of the next request if that must wait for a turn.
     #[inline]
     pub(super) fn prepare_input(&mut self) -> Result<Option<usize>, ConnectionEnd> {
         let charged = (self.turns.bytes(), self.input.capacity());
