@@ -103,13 +103,14 @@ def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_pa
     ("kind", "seed"),
     [
         ("members", 2),
-        pytest.param("cache", 2, marks=pytest.mark.deployments),
-        pytest.param("lsm", 2, marks=pytest.mark.deployments),
+        ("cache", 2),
+        ("lsm", 2),
         # These seeds have 1 and 4 partitions, on disks of exactly the formula's size.
-        pytest.param("members", 12, marks=pytest.mark.deployments),
-        pytest.param("cache-members", 4, marks=pytest.mark.deployments),
+        ("members", 12),
+        ("cache-members", 4),
     ],
 )
+@pytest.mark.deployments
 @pytest.mark.loaded_cluster
 def test_full_servers_keep_their_budgets_through_all_faults(tmp_path: Path, kind: str, seed: int) -> None:
     with Trial(kind, seed, 256, PROGRAMS, tmp_path) as trial:
@@ -266,6 +267,7 @@ def test_idle_http_connections_leave_memory_for_other_clients(confined: tuple[Se
 
 @needs_confinement
 @pytest.mark.cgroup_v1
+@pytest.mark.deployments
 @pytest.mark.loaded_cluster
 def test_a_member_that_relays_long_values_stays_in_its_container(servers: Servers, tmp_path: Path) -> None:
     with Confinement(tmp_path / "disk", 256, 800) as place, ExitStack() as stack:

@@ -20,7 +20,7 @@ pytestmark = [
 ]
 
 
-@pytest.mark.parametrize(("seed", "servers"), [(1, 3), (2, 5)])
+@pytest.mark.parametrize(("seed", "servers"), [(1, 3), pytest.param(2, 5, marks=pytest.mark.deployments)])
 @pytest.mark.loaded_cluster
 def test_a_cluster_keeps_its_word_through_all_faults(tmp_path: Path, seed: int, servers: int) -> None:
     verdict = run(seed, servers, tmp_path, PROGRAMS, mutant=None)

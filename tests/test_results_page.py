@@ -227,6 +227,7 @@ def test_a_report_and_a_chart_become_pictures(tmp_path: Path) -> None:
 @pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
 @pytest.mark.loaded_cluster
 @pytest.mark.cgroup_v1
+@pytest.mark.deployments
 def test_a_server_has_peaks_within_its_limits(tmp_path: Path) -> None:
     (row,) = table_of(replace(sections.PEAKS, kinds={256: "single"}), tmp_path)
     assert (row["kind"], row["container, MiB"], row["the formula allows, MiB"]) == ("`single`", "256", "992")
