@@ -223,7 +223,7 @@ def test_many_clients_that_do_not_read_long_values_do_not_end_a_full_server(conf
 
 @needs_confinement
 @pytest.mark.cgroup_v1
-def test_long_answers_that_have_waited_for_the_disk_count_until_they_are_read(servers: Servers, tmp_path: Path) -> None:
+def test_unread_answers_stay_charged_after_their_fsync(servers: Servers, tmp_path: Path) -> None:
     with Confinement(tmp_path / "disk", 256, 1024) as place, ExitStack() as stack:
         server = servers.start("--data-dir", place.data, "--sync=always", wrapper=place.wrapper())
         stack.callback(server.kill)

@@ -25,7 +25,7 @@ pub struct StoreState {
     pub full_disks: Vec<u64>,
     /// For each full memory or disk that the server knows of, a sentence: what is free, what is needed, and the cure.
     pub shortages: Vec<String>,
-    /// The same for each member that has no room for a snapshot, and so does not catch up.
+    /// For each member whose snapshot does not fit, a sentence: what is free, what is needed, and the cure.
     pub waiting_snapshots: Vec<String>,
 }
 

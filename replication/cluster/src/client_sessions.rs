@@ -15,7 +15,7 @@
 //! 2. Each group carries the session's lowest unanswered number. The highest such number received is the session's
 //!    floor. Below the floor no group is applied and no outcome is remembered.
 //! 3. From the floor on, a number is applied at most once. A resent group gets the remembered outcomes.
-//! 4. The table never evicts outcomes that a client may still ask for: when it is full, it refuses new groups. The one
+//! 4. By itself the table evicts no outcomes that a client may still ask for: when it is full, it refuses new groups. The one
 //!    exception is the values returned by gets, whose size the number of groups does not bound. If a group's outcomes
 //!    exceed [`GROUP_BYTES_MAX`], its values become [`WriteOutcome::Forgotten`]. A full session still accepts the group
 //!    at its floor, because the outcomes above the floor are kept until that group is answered.
@@ -34,7 +34,7 @@
 use crate::codec::{self, Malformed, within};
 use crate::limits::{
     GROUP_BYTES_MAX, NUMBERS_AHEAD_MAX, SESSION_BYTES_MAX, SESSION_IDLE_MAX, SESSIONS_BYTES_MAX,
-    SESSIONS_MAX,
+    SESSIONS_MAX, SHORT_ANSWER_BYTES,
 };
 use crate::outcome::{GroupRefusal, WriteOutcome, WriteOutcomes};
 use batchkv_protocol::Sequence;
@@ -45,9 +45,6 @@ const FORMAT: u8 = 1;
 /// Memory that a remembered group takes besides its outcomes, in bytes: its map entry, the list's counters, and the
 /// allocator's overhead.
 const GROUP_BYTES: usize = 64;
-
-/// Answers to updates up to this length are never forgotten. That includes each answer with a counter's value.
-const SHORT_ANSWER_BYTES: usize = 64;
 
 /// How a group is to be handled.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -205,7 +202,7 @@ impl ClientSession {
         freed
     }
 
-    /// The floor after the last group with a long outcome, and the bytes below that floor.
+    /// The floor after the last group with long outcomes, and the bytes below that floor.
     /// The search ends at the first number that was not applied, because its group may still come.
     fn releasable(&self) -> Option<(u64, usize)> {
         let mut releasable = None;
@@ -215,7 +212,7 @@ impl ClientSession {
                 break;
             }
             bytes += bytes_of(outcomes);
-            if outcomes.iter().any(WriteOutcome::is_long) {
+            if WriteOutcome::are_long(outcomes) {
                 releasable = Some((number + 1, bytes));
             }
         }
@@ -390,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_long_outcomes_are_released_and_short_ones_never() {
+    fn the_oldest_sessions_with_long_outcomes_are_released_first() {
         let mut table = ClientSessions::default();
         for (time, name, value_bytes) in [(1, 9, 100), (2, 8, LONG_BYTES), (3, 7, LONG_BYTES)] {
             table.advance(time);
@@ -402,6 +399,24 @@ mod tests {
         assert_eq!(names(table.bytes()), []);
         assert_eq!(names(table.bytes() - 1), [8]);
         assert_eq!(names(0), [8, 7]);
+    }
+
+    #[test]
+    fn many_returned_values_make_a_group_long_but_counters_and_short_gets_do_not() {
+        let updated = |bytes| WriteOutcome::Updated(vec![7; bytes].into());
+        let got = |bytes| WriteOutcome::Value {
+            version: 1,
+            value: vec![7; bytes].into(),
+        };
+        for (outcome, count, is_long) in [
+            (updated(4000), 1, false),
+            (updated(4000), 2, true),
+            (updated(40), 1000, false),
+            (got(1000), 1000, false),
+            (got(LONG_BYTES), 1, true),
+        ] {
+            assert_eq!(WriteOutcome::are_long(&vec![outcome; count]), is_long);
+        }
     }
 
     #[test]

@@ -27,8 +27,10 @@ pub const GROUP_BYTES_MAX: usize = 4 << 20;
 /// Memory for the outcomes of all sessions of a partition, in bytes. From this size on, the partition accepts no new
 /// group of any session.
 pub const SESSIONS_BYTES_MAX: usize = 16 << 20;
-/// A leader may release an outcome above this size. One shorter outcome in each session cannot fill the partition's table.
-pub(crate) const SHORT_OUTCOME_BYTES_MAX: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;
+/// A leader may release a group whose values exceed this size. One shorter group in each session cannot fill the partition's table.
+pub(crate) const SHORT_GROUP_BYTES_MAX: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;
+/// An answer to an update up to this length counts as having no value. That includes each answer with a counter's value.
+pub(crate) const SHORT_ANSWER_BYTES: usize = 64;
 
 /// Maximum size of a snapshot chunk, in bytes.
 pub const CHUNK_BYTES: usize = batchkv_consensus::limits::CHUNK_BYTES;

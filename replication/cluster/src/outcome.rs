@@ -1,6 +1,6 @@
 //! Outcomes of a group's writes, as plain data.
 
-use crate::limits::SHORT_OUTCOME_BYTES_MAX;
+use crate::limits::{SHORT_ANSWER_BYTES, SHORT_GROUP_BYTES_MAX};
 use std::sync::Arc;
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -49,11 +49,17 @@ pub enum WriteOutcome {
 const _: () = assert!(size_of::<WriteOutcome>() == 32);
 
 impl WriteOutcome {
-    /// Whether it has a value so long that a leader may [release](crate::node::LocalGroups::release_outcomes) it.
-    #[inline]
+    /// Whether a leader may [release](crate::node::LocalGroups::release_outcomes) the outcomes of this group.
+    ///
+    /// Counters and the short values of gets never make a group long. Busy clients have megabytes of them, and free them soon.
     #[must_use]
-    pub fn is_long(&self) -> bool {
-        self.bytes() > SHORT_OUTCOME_BYTES_MAX
+    pub fn are_long(outcomes: &[Self]) -> bool {
+        let counted_bytes = |outcome: &Self| match outcome {
+            Self::Updated(answer) if answer.len() > SHORT_ANSWER_BYTES => answer.len(),
+            Self::Value { value, .. } if value.len() > SHORT_GROUP_BYTES_MAX => value.len(),
+            _ => 0,
+        };
+        outcomes.iter().map(counted_bytes).sum::<usize>() > SHORT_GROUP_BYTES_MAX
     }
 
     /// Its size in memory, in bytes.

@@ -63,8 +63,8 @@ pub trait Store: Send + Sync {
         self.execute(batch)
     }
 
-    /// As [`execute`](Self::execute), for a batch without writes. It may stop before a value with which the answers would exceed
-    /// `bytes_max`. It returns the earlier answers, and that value's length or 0.
+    /// Executes a batch of reads, and may stop before their values exceed `bytes_max`.
+    /// Returns the answers so far, and the length of the withheld value; 0 if there is none.
     fn read_within(
         self: Arc<Self>,
         batch: Batch,

@@ -38,8 +38,8 @@ use crate::net::connection_limit::{TooManyConnections, may_use_reserve};
 
 /// A peer that has sent more than this without a hello is disconnected.
 const FIRST_BYTES_MAX: usize = 3 * REQUEST_FRAME_BYTES;
-/// A turn may exceed the connections' budget, so a turn for more returned bytes than this could close other connections.
-const RETURNED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// A frame expects at most this many returned bytes. Its turn may exceed the budget, so a larger one could close other connections.
+const EXPECTED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// Why [`Session::advance`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -433,7 +433,7 @@ impl<R: Send + 'static> Session<R> {
             id: frame.id,
             last: frame.last,
             cursor: WindowCursor::of_frame(&frame, first_group, self.peer.rights()),
-            returned_bytes: returned_bytes.min(RETURNED_BYTES_MAX),
+            returned_bytes: returned_bytes.min(EXPECTED_BYTES_MAX),
         })
     }
 

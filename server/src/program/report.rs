@@ -110,8 +110,9 @@ pub(crate) struct Report {
     last_time: Instant,
     /// Whether the refusal of puts was reported.
     is_memory_short: bool,
-    /// The closed connections for each reason at their last report, and its time.
+    /// The counts of closed connections at the last warning, by reason.
     reported_closed: Vec<u64>,
+    /// The time of that warning.
     connections_reported: Option<Instant>,
 }
 

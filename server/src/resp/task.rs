@@ -92,7 +92,7 @@ impl Task {
 }
 
 impl TaskHandle {
-    /// Waits until the connection has reserved `bytes`. If it closes, the work goes on, so that no transaction stays half done.
+    /// Waits until the connection has reserved `bytes`, or has closed. The job continues in both cases, so no transaction stays half done.
     pub(super) async fn wait_for_memory(&self, bytes: usize) {
         let (_waiter, granted) = oneshot::channel();
         match self.0.upgrade() {

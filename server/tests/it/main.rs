@@ -22,6 +22,7 @@ mod full_store;
 mod in_process;
 mod linearizability;
 mod logs;
+mod long_answers;
 mod lost_connections;
 mod old_directories;
 mod ownership_changes;

@@ -16,6 +16,7 @@ use crate::operation_history::{SHARED_KEYS, Span};
 use crate::sim_cluster::{PARTITIONS, SimCluster};
 use crate::single_writer_keys::{self, SingleWriterKeys};
 
+pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 const CLIENTS: u64 = 3;
 const OPERATIONS_MAX: u64 = 5;
 const PAUSE_TIME_MAX: Duration = Duration::from_millis(40);
@@ -37,7 +38,7 @@ pub(crate) async fn connect(world: &SimCluster) -> Client {
     loop {
         let mut options = Options {
             connections_per_server: NonZeroUsize::MIN,
-            deadline: Duration::from_secs(4),
+            deadline: CLIENT_TIMEOUT,
             ..Options::default()
         };
         options.connect.connect_time = Duration::from_secs(1);

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use batchkv_client::protocol::record::Returns;
 use batchkv_client::{Batch, Client, Outcome, Update};
+use batchkv_protocol::request::{EncodedOperations, GroupHeader};
+use batchkv_server::executor::{Executor as _, Group};
 use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use batchkv_simulation::mutant::Mutant;
 use batchkv_simulation::{net, up_to};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::clients::connect;
+use crate::clients::{CLIENT_TIMEOUT, connect};
 use crate::sim_cluster::{REPLICAS, Setup, SimCluster, join_all, run_in};
 use crate::{chosen, membership};
 
@@ -30,6 +32,8 @@ const SETUP: Setup = Setup {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AppendOutcome {
     Answered,
+    /// The outcome became unknown before the client's timeout, so a resend has met a release.
+    Released,
     Unknown,
     Refused,
 }
@@ -50,12 +54,14 @@ async fn append(client: &Client, key: u8, mark: &[u8]) -> AppendOutcome {
     let mut batch = Batch::new();
     let update = Update::append(mark).returns(Returns::New);
     batch.update(&[key], update).unwrap();
+    let began = Instant::now();
     let answers = client.execute(batch).await;
     if let Some(answer) = answers.update(0) {
         assert!(answer.value.unwrap().ends_with(mark));
         return AppendOutcome::Answered;
     }
     match answers.get(0).unwrap() {
+        Outcome::Unknown if began.elapsed() < CLIENT_TIMEOUT / 2 => AppendOutcome::Released,
         Outcome::Unknown => AppendOutcome::Unknown,
         _ => AppendOutcome::Refused,
     }
@@ -82,7 +88,7 @@ async fn burst(world: &Rc<SimCluster>, partitions: u32, keys: u8) -> Result<(), 
     world.until("bounded outcomes", is_bounded).await
 }
 
-/// Answers get lost while leaders release outcomes. Returns the number of unknown outcomes.
+/// Answers get lost while leaders release outcomes. Returns the number of appends whose resend has met a release.
 async fn with_resends(world: &Rc<SimCluster>) -> Result<usize, String> {
     found(world, 1, 1).await?;
     net::set_delay(Duration::from_millis(20));
@@ -113,7 +119,7 @@ async fn with_resends(world: &Rc<SimCluster>) -> Result<usize, String> {
             .filter(|it| it == mark)
             .count();
         let allowed = match outcome {
-            AppendOutcome::Answered => 1..=1,
+            AppendOutcome::Answered | AppendOutcome::Released => 1..=1,
             AppendOutcome::Unknown => 0..=1,
             AppendOutcome::Refused => 0..=0,
         };
@@ -123,8 +129,10 @@ async fn with_resends(world: &Rc<SimCluster>) -> Result<usize, String> {
             ));
         }
     }
-    let is_unknown = |(_, outcome): &&(_, AppendOutcome)| *outcome == AppendOutcome::Unknown;
-    Ok(appends.iter().filter(is_unknown).count())
+    Ok(appends
+        .iter()
+        .filter(|it| it.1 == AppendOutcome::Released)
+        .count())
 }
 
 #[test]
@@ -136,16 +144,55 @@ fn idle_clients_with_long_answers_block_no_partition_and_take_bounded_memory() {
 }
 
 #[test]
+fn a_leader_expects_the_true_length_of_the_values_that_a_write_returns() {
+    let run = run_in(0, None, SETUP, async |world| {
+        found(world, 1, 1).await?;
+        let (leader, _) = world.leader(0).unwrap();
+        let expected_bytes = |updates: &[(u8, Update<'_>)]| {
+            let mut batch = Batch::new();
+            let mut operations = EncodedOperations::default();
+            for (at, (key, update)) in updates.iter().enumerate() {
+                batch.update(&[*key], *update).unwrap();
+                operations.push(batch.operation(at));
+            }
+            let header = GroupHeader {
+                partition: 0,
+                epoch: 0,
+                flags: 0,
+                operations: updates.len() as u16,
+            };
+            let group = Group {
+                header,
+                number: 0,
+                bytes: operations.as_bytes(),
+            };
+            leader.executor().returned_bytes([group].into_iter())
+        };
+        let (long, missing) = (0, 1);
+        let take = Update::delete().returns(Returns::Old);
+        assert!(expected_bytes(&[(long, take)]) >= FIRST_BYTES);
+        assert_eq!(expected_bytes(&[(missing, take)]), 0);
+        assert_eq!(expected_bytes(&[(long, Update::delete())]), 0);
+        assert_eq!(expected_bytes(&[(long, Update::get())]), 0);
+        let mut many = vec![(missing, take); 10];
+        many.push((long, take));
+        assert_eq!(expected_bytes(&many), FIRST_BYTES);
+        Ok(())
+    });
+    assert_eq!(run.outcome, Ok(()));
+}
+
+#[test]
 fn an_append_whose_answer_was_released_takes_effect_once() {
-    let mut unknown = 0;
+    let mut released = 0;
     for seed in chosen(0..3) {
         let run = run_in(seed, None, SETUP, async |world| {
-            unknown += with_resends(world).await?;
+            released += with_resends(world).await?;
             Ok(())
         });
         assert_eq!(run.outcome, Ok(()), "seed {seed}");
     }
-    assert!(unknown > 0, "no client has resent a released append");
+    assert!(released > 0, "no client has resent a released append");
 }
 
 #[test]

@@ -85,6 +85,10 @@ pub(crate) struct Reached {
 }
 
 impl Server {
+    pub(crate) fn executor(&self) -> &ReplicatedExecutor<Store> {
+        &self.service.executor
+    }
+
     /// Becomes a member and accepts connections. `durability` has the settings of the disk, if there is one.
     pub(crate) async fn start(
         reached: Reached,

@@ -115,8 +115,8 @@ impl FormerLimit {
         Self { max_bytes, warning }
     }
 
-    /// Whether a server with the limit `max_bytes` cannot have admitted these records itself. `record_bytes` are the part of the
-    /// engine's live bytes without second copies.
+    /// Whether the records exceed what `max_bytes` admits, so that an earlier release must have stored them.
+    /// `record_bytes` excludes the copies that snapshots make.
     #[must_use]
     pub fn is_needed(
         engine: &(impl Exportable + ?Sized),

@@ -16,7 +16,7 @@ use batchkv_store::Exportable;
 const KEPT_BYTES_MAX: usize = SESSIONS_BYTES_MAX / 2;
 
 impl<E: Exportable, P: ProposalContext> LocalGroups<E, P> {
-    /// Releases the oldest long outcomes of a partition that this server leads, until the others are within their bound.
+    /// Releases the oldest long outcomes of a partition that this server leads, until its table is within its bound.
     /// `max_bytes` is the server's limit for records.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ impl<E: Exportable, P: ProposalContext> LocalGroups<E, P> {
         }
     }
 
-    /// A partition keeps what the others leave of the pool, but at least an equal share. So all together keep at most twice the pool.
+    /// A partition keeps what the others leave of the pool, but at least an equal share. So all partitions keep at most twice the pool.
     fn kept_bytes(&self, partition: u32, max_bytes: Option<u64>) -> usize {
         let Some(pool_bytes) = max_bytes.map(outcome_pool_bytes) else {
             return KEPT_BYTES_MAX;

@@ -4,7 +4,7 @@
 //! Afterwards each replica remembers the answer for a resend, until the client's next write or a release by the leader.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
 use batchkv_cluster::{GroupRefusal, ProposalAnswer, WriteOutcome};
 use batchkv_protocol::Key;
@@ -15,7 +15,7 @@ use super::{ReplicatedPartition, ReplicatedShared};
 use crate::executor::Group;
 use crate::executor::answer_limit::{SHORT_BYTES_MAX, returns_value};
 
-/// Only this many operations of a group are looked up, because each lookup copies a value.
+/// Each lookup copies a value. So a group that returns more values than this is expected to return the partition's longest one.
 const LOOKUPS_MAX: usize = 4;
 
 impl<E: Exportable> ReplicatedShared<E> {
@@ -25,12 +25,16 @@ impl<E: Exportable> ReplicatedShared<E> {
         let longest = self
             .groups
             .with(partition, |it| it.replica.value_bytes_max());
-        if longest.unwrap_or(0) <= SHORT_BYTES_MAX || !group.writes() {
+        let longest_bytes = longest.unwrap_or(0);
+        if longest_bytes <= SHORT_BYTES_MAX || !group.writes() {
             return 0;
         }
+        let returning = || group.operations().filter(returns_value);
+        if returning().nth(LOOKUPS_MAX).is_some() {
+            return longest_bytes;
+        }
         let slot = self.slots.of(partition);
-        let returning = group.operations().filter(returns_value).take(LOOKUPS_MAX);
-        returning.map(|it| self.value_bytes(slot, it.key())).sum()
+        returning().map(|it| self.value_bytes(slot, it.key())).sum()
     }
 
     fn value_bytes(&self, slot: u32, key: Key<'_>) -> usize {
@@ -47,23 +51,30 @@ impl<E: Exportable> ReplicatedPartition<E> {
     /// Starts a task that releases outcomes, if this answer shows that the partition may remember too much.
     pub(super) fn release_outcomes_after(self: &Arc<Self>, answer: &ProposalAnswer) {
         let is_due = match answer {
-            ProposalAnswer::Applied(outcomes) => outcomes.iter().any(WriteOutcome::is_long),
+            ProposalAnswer::Applied(outcomes) => WriteOutcome::are_long(outcomes),
             // A former leader may have left a full table.
             ProposalAnswer::Refused(reason) => *reason == GroupRefusal::Full,
             ProposalAnswer::Opened { .. } | ProposalAnswer::Unknown => false,
         };
-        if !is_due || self.is_releasing.swap(true, Relaxed) {
-            return;
+        if is_due && self.release_requests.fetch_add(1, AcqRel) == 0 {
+            self.shared
+                .runtime
+                .spawn(Arc::clone(self).release_outcomes());
         }
-        let partition = Arc::clone(self);
-        self.shared.runtime.spawn(async move {
-            let Self { number, shared, .. } = &*partition;
+    }
+
+    async fn release_outcomes(self: Arc<Self>) {
+        let Self { number, shared, .. } = &*self;
+        loop {
+            let requests = self.release_requests.load(Acquire);
             let max_bytes = shared.room.own().map(|own| own.max_bytes);
             if let Err(error) = shared.groups.release_outcomes(*number, max_bytes).await {
                 // The next long answer starts another task, here or at the next leader.
                 tracing::debug!("the release of outcomes in partition {number} has ended: {error}");
             }
-            partition.is_releasing.store(false, Relaxed);
-        });
+            if self.release_requests.fetch_sub(requests, AcqRel) == requests {
+                return;
+            }
+        }
     }
 }

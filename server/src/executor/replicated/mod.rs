@@ -29,7 +29,7 @@ mod service;
 mod single_voter_reads;
 mod writes;
 
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -111,8 +111,8 @@ struct ReplicatedPartition<E: Exportable> {
     order: Mutex<ConnectionOrder<PendingReplicated<E>>>,
     /// Number of groups that were acknowledged when they were appended and are not applied yet.
     early: AtomicUsize,
-    /// Whether a task releases the partition's remembered outcomes.
-    is_releasing: AtomicBool,
+    /// Number of answers after which outcomes must be released. One task does that while the number is above 0.
+    release_requests: AtomicUsize,
     reads: Arc<ReadIndexQueue<E>>,
 }
 
@@ -182,7 +182,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
                 shared: Arc::clone(&shared),
                 order: Mutex::default(),
                 early: AtomicUsize::new(0),
-                is_releasing: AtomicBool::new(false),
+                release_requests: AtomicUsize::new(0),
                 reads: Arc::new(reads),
             })
         };

@@ -38,7 +38,7 @@ impl ConnectionTurns {
     }
 }
 
-/// As [`Budget::stall_limit`] if the peer `holds_much` memory. Otherwise it is never ready.
+/// Ready when a stalled peer must be closed. It is never ready unless the peer `holds_much` memory.
 pub(super) async fn stall_limit(budget: &Budget, holds_much: bool) {
     if !holds_much {
         return std::future::pending().await;
@@ -52,7 +52,9 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     #[inline]
     pub(super) fn limit_session(&mut self) {
         let request = self.turns.request.as_ref();
-        let turn = self.turns.answer.as_ref().or(request);
+        // The holder of a long turn must never wait for another one.
+        let long_request = request.filter(|turn| turn.is_long());
+        let turn = long_request.or(self.turns.answer.as_ref()).or(request);
         self.session
             .limit_answers(self.context.budget.answer_bytes_max(turn));
         self.session.limit_request(Turn::answer_bytes_max(request));
