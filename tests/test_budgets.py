@@ -301,7 +301,7 @@ def test_a_cache_evicts_for_a_disk_that_is_smaller_than_its_memory_needs(servers
 def test_a_refusal_names_what_is_free_and_needed_and_the_cure(servers: Servers, tmp_path: Path) -> None:
     with disk(tmp_path / "disk", "100m") as (seen, _):
         for flag, pattern in [
-            ("--max-memory=20MiB", r"leaves \d+ KiB free, and a put needs up to \d+ KiB: delete records, or raise --max-memory"),
+            ("--max-memory=20MiB", r"leaves \d+ KiB free, and each put in progress needs up to \d+ KiB: delete records, or raise --max-memory"),
             (f"--data-dir={seen / 'data'}", r"has \d+ MiB free, and puts need \d+ MiB .*: enlarge the disk, or delete records"),
         ]:
             server = servers.start(flag)

@@ -15,7 +15,7 @@ from threading import Barrier
 import grpc
 import pytest
 from confinement import Confinement, why_not
-from logged_servers import Server, Servers
+from logged_servers import Server, Servers, wait_until
 from support import NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
 from test_redis_clients import Peer, encode
 
@@ -168,6 +168,7 @@ def test_a_member_serves_all_clients_of_each_protocol(start: Callable[..., Serve
     check_protocols(first, LONGEST * b"v", LONGEST, is_full=False)
     for member in members:
         check_memory(member)
+    wait_until("the return of freed memory", lambda: all(member.memory_mib("RssAnon") <= CONTAINER_MIB / 2 for member in members))
 
 
 def test_a_full_server_answers_a_burst_of_scripts_and_transactions_with_long_values(start: Callable[..., Server], tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ pub const GROUP_BYTES_MAX: usize = 4 << 20;
 /// Memory for the outcomes of all sessions of a partition, in bytes. From this size on, the partition accepts no new
 /// group of any session.
 pub const SESSIONS_BYTES_MAX: usize = 16 << 20;
-/// A leader may release a group whose values exceed this size. One shorter group in each session cannot fill the partition's table.
+/// A leader may release a group whose returned values exceed this size. This much in each session just fills the partition's table.
 pub(crate) const SHORT_GROUP_BYTES_MAX: usize = SESSIONS_BYTES_MAX / SESSIONS_MAX;
 /// An answer to an update up to this length counts as having no value. That includes each answer with a counter's value.
 pub(crate) const SHORT_ANSWER_BYTES: usize = 64;
@@ -49,9 +49,9 @@ pub(crate) fn log_pool_bytes(max_bytes: u64) -> usize {
 
 /// The memory for remembered outcomes that the partitions of a member share, beside `max_bytes` for records.
 pub(crate) fn outcome_pool_bytes(max_bytes: u64) -> usize {
-    usize::try_from(max_bytes / 4)
+    usize::try_from(max_bytes / 8)
         .unwrap_or(usize::MAX)
-        .max(SESSIONS_BYTES_MAX)
+        .max(8 << 20)
 }
 
 /// Takes the place of [`SNAPSHOT_BYTES_MAX`] on a member with `max_bytes` for records.

@@ -165,6 +165,10 @@ fn fit_memory(settings: &ServerSettings) -> anyhow::Result<()> {
     if let Some(bytes) = settings.config.max_memory_bytes.or(limit_bytes) {
         allocator::limit_arenas(bytes);
     }
+    #[cfg(target_env = "gnu")]
+    if let Some(bytes) = limit_bytes.filter(|_| settings.cluster.is_some()) {
+        allocator::trim_within(bytes)?;
+    }
     Ok(())
 }
 

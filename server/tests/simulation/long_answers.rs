@@ -18,9 +18,9 @@ use crate::{chosen, membership};
 
 const CLIENTS: u8 = 48;
 const FIRST_BYTES: usize = 1_000_000;
-/// This limit for records gives the remembered outcomes a pool of 16 MiB.
+/// This limit for records gives the remembered outcomes a pool of 8 MiB.
 const RECORD_BYTES_MAX: u64 = 64 << 20;
-const OUTCOME_BYTES_MAX: usize = 2 * (16 << 20);
+const OUTCOME_BYTES_MAX: usize = 2 * (8 << 20);
 const SETUP: Setup = Setup {
     machines: Some(3),
     sync: None,

@@ -72,7 +72,7 @@ pub fn is_full(room_bytes: u64, max_bytes: u64) -> bool {
 #[must_use]
 pub fn shortage(room_bytes: u64, max_bytes: u64) -> String {
     format!(
-        "--max-memory {} leaves {} free, and a put needs up to {}: delete records, or raise --max-memory and any container's limit",
+        "--max-memory {} leaves {} free, and each put in progress needs up to {}: delete records, or raise --max-memory and any container's limit",
         size_text(max_bytes),
         size_text(room_bytes),
         size_text(block_bytes(VALUE_BYTES_MAX)),

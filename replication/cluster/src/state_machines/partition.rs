@@ -492,7 +492,8 @@ impl<E: Exportable> SnapshotImport for PartitionImport<E> {
 
     async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
         if chunk.is_empty() {
-            return Err("the sender aborted the snapshot".to_owned());
+            let reason = "the sender aborted the snapshot, usually because new writes were faster than the copy";
+            return Err(reason.to_owned());
         }
         let (member, number, import) = (Arc::clone(&self.member), self.number, self.import.take());
         let progress = self.progress;
