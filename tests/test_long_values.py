@@ -100,11 +100,12 @@ def check_clients(server: Server, connect: Callable[[Server, ExitStack], Exchang
     with ExitStack() as stack, ThreadPoolExecutor(CLIENTS) as pool:
         start = Barrier(CLIENTS)
 
-        def is_served(exchange: Exchange) -> bool:
+        def wrong_reply(exchange: Exchange) -> bytes | None:
             start.wait()
-            return exchange(value) == value
+            reply = exchange(value)
+            return None if reply == value else reply[-300:]
 
-        assert all(pool.map(is_served, [connect(server, stack) for _ in range(CLIENTS)]))
+        assert set(pool.map(wrong_reply, [connect(server, stack) for _ in range(CLIENTS)])) == {None}
 
 
 def check_native_clients(server: Server, value_bytes: int, is_full: bool) -> None:

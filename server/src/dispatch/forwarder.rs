@@ -4,15 +4,13 @@
 
 use std::sync::Arc;
 
-use batchkv_client::client::DEADLINE;
 use batchkv_client::error::Loss;
-use batchkv_client::{Answers, Batch, Client, ConnectionError, Options};
+use batchkv_client::{Answers, Batch, Client, ConnectionError, Options, Outcome};
 use batchkv_protocol::Refusal;
 use batchkv_security::AccessControl;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 #[cfg(feature = "cluster")]
 use super::all_records::{count, delete, retry};
@@ -81,10 +79,19 @@ impl Forwarder {
 
     async fn send_part(&self, partition: u32, batch: Batch, bytes_each: usize) -> Answers {
         let permits = self.values.of_partition(partition, &batch, bytes_each);
-        match timeout(DEADLINE, permits).await {
-            Ok(_permits) => self.send(batch).await,
-            Err(_elapsed) => Answers::refused(batch.len(), Refusal::Busy),
+        let Some(_permits) = permits.await else {
+            return Answers::refused(batch.len(), Refusal::Busy);
+        };
+        let answers = self.send(batch).await;
+        let is_answered = match answers.get(0) {
+            Some(Outcome::Refused(reason)) => !reason.passes(),
+            Some(Outcome::WrongOwner(_) | Outcome::Unknown | Outcome::NotSent) | None => false,
+            Some(_) => true,
+        };
+        if is_answered {
+            self.values.count_answered(partition);
         }
+        answers
     }
 
     async fn send(&self, batch: Batch) -> Answers {

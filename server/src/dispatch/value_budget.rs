@@ -6,11 +6,15 @@
 //! A value takes one permit. A fetched one that is expected to be long takes more, so that reads fit into a small container.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use batchkv_client::Batch;
+use batchkv_client::client::DEADLINE;
 use batchkv_protocol::Partitioning;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
 use super::length_estimate::LengthEstimate;
 use super::plan;
@@ -27,8 +31,14 @@ pub(super) struct ValueBudget {
     pub(super) value_estimate: LengthEstimate,
     partitioning: Partitioning,
     common: Semaphore,
-    of_partitions: Box<[Semaphore]>,
+    of_partitions: Box<[PartitionBudget]>,
     partition_values_max: usize,
+}
+
+struct PartitionBudget {
+    permits: Semaphore,
+    /// Number of batches that had permits of this budget, and were answered.
+    answered: AtomicU64,
 }
 
 /// The values that a batch may return.
@@ -57,7 +67,10 @@ impl ValueBudget {
             partitioning,
             common: Semaphore::new(VALUES_MAX),
             of_partitions: (0..partitions)
-                .map(|_| Semaphore::new(partition_values_max))
+                .map(|_| PartitionBudget {
+                    permits: Semaphore::new(partition_values_max),
+                    answered: AtomicU64::new(0),
+                })
                 .collect(),
             partition_values_max,
         }
@@ -81,17 +94,33 @@ impl ValueBudget {
     }
 
     /// Waits until the partition's budget allows the values of `batch`. A larger batch takes the whole budget.
+    /// Returns `None` if the partition has answered no earlier batch for a whole timeout.
     pub(super) async fn of_partition(
         &self,
         partition: u32,
         batch: &Batch,
         bytes_each: usize,
-    ) -> SemaphorePermit<'_> {
+    ) -> Option<SemaphorePermit<'_>> {
         let count = self
             .permits(plan::values(batch), bytes_each)
             .min(self.partition_values_max);
-        let permits = self.of_partitions[partition as usize].acquire_many(count as u32);
-        permits.await.expect("the semaphore is never closed")
+        let budget = &self.of_partitions[partition as usize];
+        let mut permits = pin!(budget.permits.acquire_many(count as u32));
+        loop {
+            let answered = budget.answered.load(Relaxed);
+            if let Ok(permits) = timeout(DEADLINE, &mut permits).await {
+                return Some(permits.expect("the semaphore is never closed"));
+            }
+            if budget.answered.load(Relaxed) == answered {
+                return None;
+            }
+        }
+    }
+
+    /// The partition has answered a batch, so the batches that wait for its budget wait on.
+    pub(super) fn count_answered(&self, partition: u32) {
+        let budget = &self.of_partitions[partition as usize];
+        budget.answered.fetch_add(1, Relaxed);
     }
 
     pub(super) fn split(&self, batch: Batch) -> BTreeMap<u32, BatchPart> {
@@ -110,5 +139,34 @@ impl ValueBudget {
             plan::forward(&mut part.batch, &operation);
         }
         parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use batchkv_protocol::PartitionMap;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_waits_as_long_as_its_partition_answers_earlier_ones() {
+        let budget = ValueBudget::new(PartitionMap::fixed(1, 1).unwrap().partitioning(), 1 << 20);
+        let mut batch = Batch::new();
+        batch.get(b"long").unwrap();
+        let whole_budget = || budget.of_partition(0, &batch, VALUE_BYTES_MAX);
+        let first = whole_budget().await;
+        let answer_slowly = async {
+            for _ in 0..5 {
+                sleep(DEADLINE * 2 / 3).await;
+                budget.count_answered(0);
+            }
+            drop(first);
+        };
+        let (second, ()) = tokio::join!(whole_budget(), answer_slowly);
+        assert!(second.is_some());
+        let began = Instant::now();
+        assert!(whole_budget().await.is_none());
+        assert!(began.elapsed() < 2 * DEADLINE);
     }
 }
