@@ -352,10 +352,13 @@ fn apply_all<E: Exportable, P: ProposalContext>(
     member: &ReplicaMember<E>,
 ) -> Result<Vec<P::Done>, String> {
     let mut done = Vec::new();
-    let applied = entries
-        .into_iter()
-        .map(|entry| apply(replica, entry, slot, &member.time, &mut done))
-        .fold(Ok(()), Result::and);
+    let mut applied = Ok(());
+    for entry in entries {
+        if let Some(room) = member.room.get() {
+            room.count_entry(&entry);
+        }
+        applied = applied.and(apply(replica, entry, slot, &member.time, &mut done));
+    }
     member.publish_sizes(replica);
     applied.map(|()| done).map_err(|fault| fault.to_string())
 }

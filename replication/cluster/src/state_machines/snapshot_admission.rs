@@ -71,6 +71,7 @@ pub(crate) struct FailedSnapshot {
     pub(crate) resource: Resource,
     /// The facts when it began.
     pub(crate) facts: PartitionFacts,
+    /// The least size of the partition's records, by the part that had arrived.
     pub(crate) received_bytes: u64,
 }
 
