@@ -51,7 +51,17 @@ impl Bytes {
     #[inline]
     pub(super) fn reserve(&mut self, count: usize) {
         if self.bytes.len() < self.end + count {
-            self.bytes.resize(self.end + count, 0);
+            self.grow(self.end + count);
+        }
+    }
+
+    /// Appends zeros in blocks. In a debug build `Vec::resize` writes single bytes, which makes long values ten times as slow.
+    fn grow(&mut self, len: usize) {
+        static ZEROS: [u8; 4 << 10] = [0; _];
+        self.bytes.reserve(len - self.bytes.len());
+        while self.bytes.len() < len {
+            let count = ZEROS.len().min(len - self.bytes.len());
+            self.bytes.extend_from_slice(&ZEROS[..count]);
         }
     }
 
