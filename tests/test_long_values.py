@@ -26,9 +26,8 @@ CONTAINER_MIB = 256
 RELEASE_CODE_MIB = 12
 CLIENTS = 500
 LONGEST = 1 << 20
-SLOW_CASES = [
-    pytest.param(value_bytes, value_bytes, is_full, marks=pytest.mark.deployments) for value_bytes, is_full in ((300_000, False), (LONGEST, True))
-]
+SLOW_MARKS = [pytest.mark.deployments, pytest.mark.loaded_cluster]
+SLOW_CASES = [pytest.param(300_000, 300_000, False, marks=SLOW_MARKS), pytest.param(LONGEST, LONGEST, True, marks=SLOW_MARKS)]
 # The native client gives up after 10 s without an answer. A debug build on a busy machine needs longer for 500 values of 1 MiB.
 QUICK_NATIVE_BYTES = 50_000
 OK = b"+OK\r\n"
