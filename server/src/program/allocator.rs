@@ -66,10 +66,7 @@ fn keep_trimming(limit_bytes: u64) {
             }
         };
         let is_idle = std::mem::replace(&mut last_bytes, resident_bytes) == resident_bytes;
-        if is_idle && last_trim.elapsed() < TRIM_INTERVAL {
-            continue;
-        }
-        if is_trim_due(resident_bytes, limit_bytes, last_trim.elapsed()) {
+        if is_trim_due(resident_bytes, limit_bytes, last_trim.elapsed(), is_idle) {
             last_trim = Instant::now();
             // SAFETY: the call takes an integer, and returns only free pages, under the allocator's own locks.
             unsafe { nix::libc::malloc_trim(0) };
@@ -78,10 +75,13 @@ fn keep_trimming(limit_bytes: u64) {
     }
 }
 
-fn is_trim_due(resident_bytes: u64, limit_bytes: u64, since_trim: Duration) -> bool {
+fn is_trim_due(resident_bytes: u64, limit_bytes: u64, since_trim: Duration, is_idle: bool) -> bool {
     let free_bytes = limit_bytes.saturating_sub(resident_bytes);
     let is_tight = free_bytes < TIGHT_BYTES.min(limit_bytes / 4);
-    is_tight || free_bytes < limit_bytes / 2 && since_trim >= TRIM_INTERVAL
+    if is_tight && !is_idle {
+        return true;
+    }
+    free_bytes < limit_bytes / 2 && since_trim >= TRIM_INTERVAL
 }
 
 #[cfg(test)]
@@ -90,16 +90,17 @@ mod tests {
 
     #[test]
     fn pages_are_returned_at_once_near_the_limit_and_rarely_below_it() {
-        for (resident_mib, limit_mib, since_secs, is_due) in [
-            (200, 256, 0, true),
-            (150, 256, 0, false),
-            (150, 256, 10, true),
-            (100, 256, 10, false),
-            (900, 1024, 0, false),
-            (80, 128, 0, false),
+        for (resident_mib, limit_mib, since_secs, is_idle, is_due) in [
+            (200, 256, 0, false, true),
+            (200, 256, 0, true, false),
+            (150, 256, 0, false, false),
+            (150, 256, 10, true, true),
+            (100, 256, 10, false, false),
+            (900, 1024, 0, false, false),
+            (80, 128, 0, false, false),
         ] {
             let since_trim = Duration::from_secs(since_secs);
-            let decided = is_trim_due(resident_mib << 20, limit_mib << 20, since_trim);
+            let decided = is_trim_due(resident_mib << 20, limit_mib << 20, since_trim, is_idle);
             assert_eq!(decided, is_due, "{resident_mib} of {limit_mib} MiB");
         }
     }
