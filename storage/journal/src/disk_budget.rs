@@ -23,7 +23,7 @@ pub struct DiskBudget {
     log_end: AtomicU64,
     is_exhausted: AtomicBool,
     is_due: AtomicBool,
-    /// Whether the start has found records, and their room is not checked yet.
+    /// Whether recovery found records, and `check_found_records` has not run yet.
     needs_start_check: AtomicBool,
 }
 
@@ -106,12 +106,12 @@ impl DiskBudget {
         self.plan().is_compacting = is_compacting;
     }
 
-    /// Makes a checkpoint due at the next measurement, if the disk has room for it. It frees the present log.
+    /// Makes a checkpoint due at the first measurement that finds room for it. It frees the present log.
     pub fn request_checkpoint(&self) {
         self.plan().request_checkpoint();
     }
 
-    /// Whether a requested checkpoint has not ended yet.
+    /// Whether a requested checkpoint is due, or has not ended yet.
     pub fn has_request(&self) -> bool {
         self.plan().has_request()
     }

@@ -41,7 +41,7 @@ pub(crate) struct DiskPlan {
     /// The room that the next checkpoint and a snapshot need, and the free bytes beyond that room and a margin.
     needed_bytes: u64,
     spare_bytes: u64,
-    /// The free bytes beyond the next checkpoint's own room.
+    /// The free bytes that remain after the next checkpoint and the next segment, without a margin.
     unneeded_bytes: u64,
     pub(crate) space: DiskSpace,
     /// The room for a snapshot, by rule 5.
@@ -152,10 +152,6 @@ impl DiskPlan {
             snapshots_leave_bytes,
             cache_bytes_max: self.cache_bytes_max(free_bytes, record_bytes),
         };
-        if self.unneeded_bytes == 0 && self.running.is_none() {
-            // The checkpoint would only fill the disk.
-            self.is_requested = false;
-        }
         self.needed_without_room = self
             .lacks_room()
             .then(|| self.needed_without_room.unwrap_or(needed_bytes));
@@ -245,16 +241,21 @@ impl DiskPlan {
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        self.measured_at >= self.due_at || self.is_requested || self.is_due_early()
+        self.measured_at >= self.due_at || self.is_request_due() || self.is_due_early()
     }
 
     pub(crate) fn request_checkpoint(&mut self) {
         self.is_requested = true;
     }
 
-    /// Whether a requested checkpoint has not ended yet.
+    /// A request waits while its checkpoint would only fill the disk.
+    fn is_request_due(&self) -> bool {
+        self.is_requested && (self.unneeded_bytes > 0 || self.running.is_some())
+    }
+
+    /// Whether a requested checkpoint is due, or has not ended yet.
     pub(crate) fn has_request(&self) -> bool {
-        self.is_requested || self.running.is_some_and(|running| running.is_requested)
+        self.is_request_due() || self.running.is_some_and(|running| running.is_requested)
     }
 
     /// The least that an early checkpoint must free.

@@ -217,6 +217,16 @@ fn a_snapshot_keeps_its_room_while_a_checkpoint_removes_old_files() {
 }
 
 #[test]
+fn a_requested_checkpoint_becomes_due_when_the_disk_has_room_again() {
+    let mut plan = Model::new(0).plan;
+    plan.request_checkpoint();
+    for (free_mib, is_due) in [(100, false), (2000, true)] {
+        plan.measure(0, free_mib * MIB, 300 * MIB);
+        assert_eq!((plan.is_due(), plan.has_request()), (is_due, is_due));
+    }
+}
+
+#[test]
 fn records_that_grow_without_room_overdraw_the_plan() {
     let mut plan = Model::new(0).plan;
     for (free_mib, needed_mib, expected) in [
