@@ -45,20 +45,19 @@ impl Forwarder {
 
     /// The answers to a batch in which `count` operations return values.
     pub(super) async fn execute(self: &Arc<Self>, count: usize, batch: Batch) -> Answers {
-        self.execute_awaiting(
-            AwaitedValues {
-                count,
-                bytes_each: 0,
-            },
-            batch,
-        )
-        .await
+        let values = AwaitedValues {
+            count,
+            bytes_each: 0,
+        };
+        self.execute_awaiting(values, batch, || true).await
     }
 
+    /// A batch that waits for memory is given up after a timeout once `is_awaited` returns `false`.
     pub(super) async fn execute_awaiting(
         self: &Arc<Self>,
         values: AwaitedValues,
         batch: Batch,
+        is_awaited: impl Fn() -> bool + Clone + Send + Sync + 'static,
     ) -> Answers {
         if batch.is_empty() {
             return Answers::default();
@@ -69,16 +68,25 @@ impl Forwarder {
         let mut parts = JoinSet::new();
         for (partition, BatchPart { indexes, batch }) in self.values.split(batch) {
             let forwarder = Arc::clone(self);
+            let is_awaited = is_awaited.clone();
             parts.spawn(async move {
-                let answers = forwarder.send_part(partition, batch, values.bytes_each);
+                let answers = forwarder.send_part(partition, batch, values.bytes_each, is_awaited);
                 (indexes, answers.await)
             });
         }
         Answers::joined(parts.join_all().await)
     }
 
-    async fn send_part(&self, partition: u32, batch: Batch, bytes_each: usize) -> Answers {
-        let permits = self.values.of_partition(partition, &batch, bytes_each);
+    async fn send_part(
+        &self,
+        partition: u32,
+        batch: Batch,
+        bytes_each: usize,
+        is_awaited: impl Fn() -> bool,
+    ) -> Answers {
+        let permits = self
+            .values
+            .of_partition(partition, &batch, bytes_each, is_awaited);
         let Some(_permits) = permits.await else {
             return Answers::refused(batch.len(), Refusal::Busy);
         };

@@ -1,6 +1,6 @@
 //! The operations of one connection, which are answered in their order.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use batchkv_client::{Answers, Batch};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
@@ -388,14 +388,18 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let dispatcher = Arc::clone(&self.dispatcher);
         let inbox = Arc::downgrade(&self.inbox);
         tokio::spawn(async move {
+            let caller = Weak::clone(&inbox);
+            let is_awaited = move || caller.strong_count() > 0;
             // The connection may have been closed for the memory of this batch.
+            if !is_awaited() {
+                return;
+            }
+            let forwarder = dispatcher.forwarder();
+            let confirmed = async { Some(dispatcher.executor.confirm(partitions?).await) };
+            let (answers, replicas) = tokio::join!(biased; forwarder.execute_awaiting(values, batch, is_awaited), confirmed);
             let Some(inbox) = inbox.upgrade() else {
                 return;
             };
-            let forwarder = dispatcher.forwarder();
-            let confirmed = async { Some(dispatcher.executor.confirm(partitions?).await) };
-            let (answers, replicas) =
-                tokio::join!(biased; forwarder.execute_awaiting(values, batch), confirmed);
             *inbox
                 .response
                 .lock()

@@ -94,12 +94,13 @@ impl ValueBudget {
     }
 
     /// Waits until the partition's budget allows the values of `batch`. A larger batch takes the whole budget.
-    /// Returns `None` if the partition has answered no earlier batch for a whole timeout.
+    /// Returns `None` if the partition has answered no earlier batch for a whole timeout, or if the batch is no longer awaited then.
     pub(super) async fn of_partition(
         &self,
         partition: u32,
         batch: &Batch,
         bytes_each: usize,
+        is_awaited: impl Fn() -> bool,
     ) -> Option<SemaphorePermit<'_>> {
         let count = self
             .permits(plan::values(batch), bytes_each)
@@ -111,13 +112,13 @@ impl ValueBudget {
             if let Ok(permits) = timeout(DEADLINE, &mut permits).await {
                 return Some(permits.expect("the semaphore is never closed"));
             }
-            if budget.answered.load(Relaxed) == answered {
+            if budget.answered.load(Relaxed) == answered || !is_awaited() {
                 return None;
             }
         }
     }
 
-    /// The partition has answered a batch, so the batches that wait for its budget wait on.
+    /// Records that the partition has answered a batch. This extends the timeout of the batches that wait for its budget.
     pub(super) fn count_answered(&self, partition: u32) {
         let budget = &self.of_partitions[partition as usize];
         budget.answered.fetch_add(1, Relaxed);
@@ -150,12 +151,13 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_waits_as_long_as_its_partition_answers_earlier_ones() {
+    async fn a_batch_waits_as_long_as_it_is_awaited_and_its_partition_answers() {
         let budget = ValueBudget::new(PartitionMap::fixed(1, 1).unwrap().partitioning(), 1 << 20);
         let mut batch = Batch::new();
         batch.get(b"long").unwrap();
-        let whole_budget = || budget.of_partition(0, &batch, VALUE_BYTES_MAX);
-        let first = whole_budget().await;
+        let whole_budget =
+            |is_awaited| budget.of_partition(0, &batch, VALUE_BYTES_MAX, move || is_awaited);
+        let first = whole_budget(true).await;
         let answer_slowly = async {
             for _ in 0..5 {
                 sleep(DEADLINE * 2 / 3).await;
@@ -163,10 +165,12 @@ mod tests {
             }
             drop(first);
         };
-        let (second, ()) = tokio::join!(whole_budget(), answer_slowly);
+        let (abandoned, second, ()) =
+            tokio::join!(biased; whole_budget(false), whole_budget(true), answer_slowly);
+        assert!(abandoned.is_none());
         assert!(second.is_some());
         let began = Instant::now();
-        assert!(whole_budget().await.is_none());
+        assert!(whole_budget(true).await.is_none());
         assert!(began.elapsed() < 2 * DEADLINE);
     }
 }
