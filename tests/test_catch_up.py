@@ -50,18 +50,16 @@ class Cluster(ExitStack):
                 reply = peer.ask("SET", key, value)
                 if reply.startswith((b"-OOM", b"-MISCONF")):
                     break
+                assert reply == OK
                 stored += 1
         return stored
-
-    def put_past_refusals(self, records: int) -> None:
-        done = 0
-        while done < records:
-            done += self.put(range(done, records)) + 1
 
     def leave_victim_behind(self, records: int) -> None:
         wait_until("three replicas", self.members[0].has_three_current_replicas)
         self.members[2].kill()
-        self.put_past_refusals(records)
+        done = 0
+        while done < records:
+            done += self.put(range(done, records)) + 1
 
     def restart_victim(self) -> None:
         self.members[2] = self.start(self.places[2], listen=self.members[2].host)
@@ -105,11 +103,11 @@ def test_a_member_catches_up_after_short_values_have_replaced_long_ones(cluster:
     wait_until("three replicas", cluster.members[0].has_three_current_replicas)
     cluster.members[2].kill()
     wait_until("the deletes", lambda: cluster.members[0].ask("DEL", *range(long_records)).startswith(b":"))
-    wait_until("room for puts", lambda: cluster.put([0]))
-    # Puts are refused again until the last checkpoint with long values is replaced.
-    records = long_records * 8
-    cluster.put_past_refusals(records)
-    records += cluster.put(range(records, 320 * 16))
+    # The first puts may be refused until a checkpoint has freed the long values.
+    records = 0
+    while records < long_records * 8:
+        wait_until("room for puts", lambda key=records: cluster.put([key]))
+        records += 1 + cluster.put(range(records + 1, 320 * 16))
     cluster.restart_victim()
     cluster.check_catch_up(records)
 

@@ -33,21 +33,21 @@ impl CatchUpMonitor {
         shrunk: Option<u32>,
     ) -> Option<String> {
         let mut partitions = BTreeMap::new();
+        let mut lags = BTreeMap::new();
+        let applied_entries: u64 = view.groups.values().map(|it| it.status.applied).sum();
         for led in view.known_leaders().into_iter().flatten().map(|it| it.led) {
             let facts = PartitionFacts {
                 leader_bytes: led.bytes,
                 own_bytes: view.groups.get(&led.partition).map_or(0, |it| it.bytes),
-                leader_last: led.last,
+                entries: led.last + applied_entries,
                 at: view.now,
                 makes_room: shrunk == Some(led.partition),
             };
             partitions.insert(led.partition, facts);
+            if let Some(local) = view.groups.get(&led.partition) {
+                lags.insert(led.partition, led.last.saturating_sub(local.status.applied));
+            }
         }
-        let lag = |(partition, facts): (&u32, &PartitionFacts)| {
-            let applied = view.groups.get(partition)?.status.applied;
-            Some((*partition, facts.leader_last.saturating_sub(applied)))
-        };
-        let lags: BTreeMap<u32, u64> = partitions.iter().filter_map(lag).collect();
         let is_behind = |partition| lags.get(&partition).is_some_and(|lag| *lag > 0);
         shared.import_room.update(partitions, is_behind);
         let shortage = shared.import_room.shortage(&*shared.engine);

@@ -3,10 +3,9 @@
 //! [`SnapshotAdmission`] decides when a snapshot begins. This module measures the resources for it, and ends a snapshot that runs out.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use batchkv_consensus::{CommittedEntry, DiskState};
+use batchkv_consensus::DiskState;
 #[cfg(feature = "simulation")]
 use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use batchkv_store::Exportable;
@@ -17,9 +16,6 @@ use super::snapshot_admission::{
     SnapshotAdmission, SnapshotDecision,
 };
 use crate::mutex::Mutex;
-
-/// A record takes at most this many times its length in an entry or a chunk. The shortest records come near that.
-const MEMORY_PER_BYTE_MAX: u64 = 16;
 
 /// The memory of a server's container. A limit may change while the server runs.
 pub trait ContainerMemory: std::fmt::Debug + Send + Sync {
@@ -38,21 +34,17 @@ pub(crate) struct ImportRoom {
     /// `None` without a data directory.
     disk: Option<Arc<DiskState>>,
     admission: Mutex<SnapshotAdmission>,
-    /// The bytes of all chunks, and of the entries that were applied during a catch-up.
-    incoming_bytes: AtomicU64,
     /// The partition of each snapshot that has begun.
     #[cfg(feature = "simulation")]
     pub(crate) snapshot_partitions: Mutex<Vec<u32>>,
 }
 
-/// One snapshot's use of the room.
+/// A snapshot that is being received.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ImportProgress {
+pub(super) struct ImportAttempt {
     partition: u32,
+    /// The facts when it began.
     facts: PartitionFacts,
-    live_bytes_before: u64,
-    incoming_bytes_before: u64,
-    chunk_bytes: u64,
 }
 
 impl ImportRoom {
@@ -62,7 +54,6 @@ impl ImportRoom {
             container: OnceLock::new(),
             disk,
             admission: Mutex::default(),
-            incoming_bytes: AtomicU64::new(0),
             #[cfg(feature = "simulation")]
             snapshot_partitions: Mutex::default(),
         }
@@ -106,82 +97,51 @@ impl ImportRoom {
         decision == SnapshotDecision::Begin
     }
 
-    pub(super) fn begin(&self, partition: u32, engine: &impl Exportable) -> ImportProgress {
+    pub(super) fn begin(&self, partition: u32) -> ImportAttempt {
         #[cfg(feature = "simulation")]
         self.snapshot_partitions.lock().push(partition);
-        ImportProgress {
+        ImportAttempt {
             partition,
             facts: self.admission.lock().facts(partition),
-            live_bytes_before: engine.live_bytes(),
-            incoming_bytes_before: self.incoming_bytes.load(Relaxed),
-            chunk_bytes: 0,
         }
     }
 
-    /// Counts an entry of any partition, so that its records do not count as part of a running snapshot.
-    pub(super) fn count_entry<P>(&self, entry: &CommittedEntry<P>) {
-        if self.memory.is_catching_up() {
-            let bytes: usize = entry.proposals.iter().map(|it| it.bytes.len()).sum();
-            self.incoming_bytes.fetch_add(bytes as u64, Relaxed);
-        }
-    }
-
-    /// Counts a chunk of `bytes`. Fails the snapshot if the disk or the container cannot hold it.
+    /// Fails the snapshot if the disk or the container cannot hold a chunk of `bytes`.
     pub(super) fn check_chunk(
         &self,
-        progress: &mut ImportProgress,
+        attempt: ImportAttempt,
         bytes: u64,
         engine: &impl Exportable,
     ) -> Result<(), String> {
-        progress.chunk_bytes += bytes;
-        self.incoming_bytes.fetch_add(bytes, Relaxed);
         if let Some(disk) = &self.disk {
             disk.expect_checkpoint(self.memory.record_bytes(engine));
         }
         let capacities = self.capacities(engine);
-        let makes_room = self.admission.lock().facts(progress.partition).makes_room;
+        let makes_room = self.admission.lock().facts(attempt.partition).makes_room;
         if capacities.disk.free_bytes() < bytes && !makes_room {
-            self.fail(*progress, Resource::Disk, engine);
+            self.fail(attempt, Resource::Disk);
             return Err("the disk has no room for it beside the next checkpoint".to_owned());
         }
         if capacities.container.free_bytes() < bytes {
-            self.fail(*progress, Resource::Container, engine);
+            self.fail(attempt, Resource::Container);
             return Err("the container has no memory left for it".to_owned());
         }
         Ok(())
     }
 
     /// Records that a snapshot has run out of a resource.
-    pub(super) fn fail(
-        &self,
-        progress: ImportProgress,
-        resource: Resource,
-        engine: &impl Exportable,
-    ) {
-        let failure = FailedSnapshot {
-            resource,
-            facts: progress.facts,
-            received_bytes: self.received_bytes(progress, engine),
-        };
+    pub(super) fn fail(&self, attempt: ImportAttempt, resource: Resource) {
         // A restart would otherwise read the chunks into memory again.
         self.request_checkpoint();
         #[cfg(feature = "simulation")]
         if budget_mutant::is(BudgetMutant::SnapshotRepeats) {
             return;
         }
-        self.admission.lock().fail(progress.partition, failure);
-    }
-
-    /// A lower bound on the memory of a snapshot's records so far. A figure that is too high would make the snapshot wait for ever.
-    fn received_bytes(&self, progress: ImportProgress, engine: &impl Exportable) -> u64 {
-        let growth_bytes = engine
-            .live_bytes()
-            .saturating_sub(progress.live_bytes_before);
-        let incoming_bytes = self.incoming_bytes.load(Relaxed) - progress.incoming_bytes_before;
-        // The engine counts the memory of all partitions together.
-        let others_bytes_max = MEMORY_PER_BYTE_MAX * (incoming_bytes - progress.chunk_bytes);
-        let own_bytes = growth_bytes.saturating_sub(others_bytes_max);
-        own_bytes.max(progress.chunk_bytes)
+        let failure = FailedSnapshot {
+            resource,
+            facts: attempt.facts,
+        };
+        self.admission.lock().fail(attempt.partition, failure);
     }
 
     fn request_checkpoint(&self) {
@@ -223,54 +183,5 @@ impl ImportRoom {
             container: container.unwrap_or(Capacity::UNLIMITED),
             record_limit: record_limit.unwrap_or(Capacity::UNLIMITED),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use batchkv_consensus::Proposal;
-    use batchkv_store::{Dashmap, Engine as _};
-
-    use super::*;
-
-    const RECORDS: u32 = 1000;
-    const KEY_BYTES: usize = size_of::<u32>();
-
-    fn import_records(engine: &Dashmap, slot: u32) {
-        for key in 0..RECORDS {
-            let key = (slot * RECORDS + key).to_le_bytes();
-            engine.import(slot, &key, &[7; KEY_BYTES]).unwrap();
-        }
-    }
-
-    #[test]
-    fn records_from_the_log_of_another_partition_do_not_count_as_part_of_a_snapshot() {
-        let engine = Dashmap::new(2, None);
-        let room = ImportRoom::new(Arc::default(), None);
-        let _running = room.memory.begin(0, 0);
-        let mut progress = room.begin(0, &engine);
-        let bytes = RECORDS as usize * 2 * KEY_BYTES;
-        room.check_chunk(&mut progress, bytes as u64, &engine)
-            .unwrap();
-        import_records(&engine, 0);
-        let own_bytes = engine.live_bytes();
-        assert_eq!(room.received_bytes(progress, &engine), own_bytes);
-
-        let proposal = Proposal::<()> {
-            bytes: vec![0; bytes].into(),
-            context: None,
-        };
-        room.count_entry(&CommittedEntry {
-            index: 1,
-            term: 1,
-            time_millis: 0,
-            proposals: vec![proposal],
-        });
-        import_records(&engine, 1);
-        let received_bytes = room.received_bytes(progress, &engine);
-        assert!(
-            (bytes as u64..=own_bytes).contains(&received_bytes),
-            "{received_bytes} of {own_bytes}"
-        );
     }
 }

@@ -1,7 +1,7 @@
 //! A partition's replica as a state machine of its Raft group.
 
 use super::import_memory::RunningImport;
-use super::import_room::{ImportProgress, ImportRoom};
+use super::import_room::{ImportAttempt, ImportRoom};
 use super::inline_apply::are_quick;
 use super::partition_size;
 use super::partition_slots::PartitionSlots;
@@ -52,6 +52,14 @@ struct ReplicaMember<E> {
     /// These two are copies of the replica's figures, so that readers need not wait for its lock.
     value_bytes_max: AtomicUsize,
     outcome_bytes: AtomicUsize,
+    size_estimate: Mutex<Option<SizeEstimate>>,
+}
+
+/// The memory of a replica's records when `newest` was the index of its newest entry.
+#[derive(Debug, Clone, Copy)]
+struct SizeEstimate {
+    newest: u64,
+    bytes: u64,
 }
 
 impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
@@ -85,6 +93,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 workers,
                 value_bytes_max: AtomicUsize::new(replica.value_bytes_max()),
                 outcome_bytes: AtomicUsize::new(replica.sessions().bytes()),
+                size_estimate: Mutex::default(),
                 replica: Mutex::new(replica),
                 import: AtomicU64::new(0),
                 imports: AtomicUsize::new(0),
@@ -230,8 +239,16 @@ impl<E: Exportable> ReplicaMember<E> {
         self.engine.records(self.slots.of(self.partition)) > 0
     }
 
+    /// A waiting snapshot asks often, and a sample may scan the whole partition. So the estimate is kept until the next entry.
     fn record_bytes(&self) -> u64 {
-        partition_size::estimate(&*self.engine, self.slots.of(self.partition))
+        let newest = self.newest.load(Ordering::Relaxed);
+        let mut kept = self.size_estimate.lock();
+        if let Some(estimate) = kept.filter(|it| it.newest == newest) {
+            return estimate.bytes;
+        }
+        let bytes = partition_size::estimate(&*self.engine, self.slots.of(self.partition));
+        *kept = Some(SizeEstimate { newest, bytes });
+        bytes
     }
 
     fn publish_sizes(&self, replica: &Replica<E>) {
@@ -314,7 +331,7 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
             number: self.member.import.fetch_add(1, Ordering::Relaxed) + 1,
             import: None,
             running: room.map(|it| it.memory.begin(member.record_bytes(), live_bytes)),
-            progress: room.map(|it| it.begin(member.partition, &*member.engine)),
+            attempt: room.map(|it| it.begin(member.partition)),
             _importing: ImportCounter::begin(&self.member),
         }
     }
@@ -352,13 +369,10 @@ fn apply_all<E: Exportable, P: ProposalContext>(
     member: &ReplicaMember<E>,
 ) -> Result<Vec<P::Done>, String> {
     let mut done = Vec::new();
-    let mut applied = Ok(());
-    for entry in entries {
-        if let Some(room) = member.room.get() {
-            room.count_entry(&entry);
-        }
-        applied = applied.and(apply(replica, entry, slot, &member.time, &mut done));
-    }
+    let applied = entries
+        .into_iter()
+        .map(|entry| apply(replica, entry, slot, &member.time, &mut done))
+        .fold(Ok(()), Result::and);
     member.publish_sizes(replica);
     applied.map(|()| done).map_err(|fault| fault.to_string())
 }
@@ -464,7 +478,7 @@ pub struct PartitionImport<E: Exportable> {
     import: Option<replica::ReplicaImport<E>>,
     /// Kept until the replaced records, or the aborted copy, are deleted.
     running: Option<RunningImport>,
-    progress: Option<ImportProgress>,
+    attempt: Option<ImportAttempt>,
     _importing: ImportCounter<E>,
 }
 
@@ -487,10 +501,10 @@ impl<E> Drop for ImportCounter<E> {
 
 impl<E: Exportable> SnapshotImport for PartitionImport<E> {
     fn check_room(&mut self, bytes: usize) -> Result<(), String> {
-        let (Some(room), Some(progress)) = (self.member.room.get(), &mut self.progress) else {
+        let (Some(room), Some(attempt)) = (self.member.room.get(), self.attempt) else {
             return Ok(());
         };
-        room.check_chunk(progress, bytes as u64, &*self.member.engine)
+        room.check_chunk(attempt, bytes as u64, &*self.member.engine)
     }
 
     async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
@@ -499,8 +513,8 @@ impl<E: Exportable> SnapshotImport for PartitionImport<E> {
             return Err(reason.to_owned());
         }
         let (member, number, import) = (Arc::clone(&self.member), self.number, self.import.take());
-        let progress = self.progress;
-        let work = move || take(&member, number, import, progress, &chunk);
+        let attempt = self.attempt;
+        let work = move || take(&member, number, import, attempt, &chunk);
         let taken = self.member.workers.run(self.member.partition, work).await;
         self.import = Some(taken.ok_or("the partition's worker has ended")??);
         Ok(())
@@ -531,7 +545,7 @@ fn take<E: Exportable>(
     member: &ReplicaMember<E>,
     number: u64,
     import: Option<replica::ReplicaImport<E>>,
-    progress: Option<ImportProgress>,
+    attempt: Option<ImportAttempt>,
     chunk: &[u8],
 ) -> Result<replica::ReplicaImport<E>, String> {
     if member.import.load(Ordering::Relaxed) != number {
@@ -544,11 +558,11 @@ fn take<E: Exportable>(
     let mut import = import.unwrap_or_else(begin);
     let mut taken = import.take(chunk).map_err(|error| error.to_string());
     let slots = member.slots.engine_partitions();
-    if let (Some(room), Some(progress)) = (member.room.get(), progress)
+    if let (Some(room), Some(attempt)) = (member.room.get(), attempt)
         && !member.has_records()
         && let Err(reason) = room.memory.check_first_copy(&*member.engine, slots)
     {
-        room.fail(progress, Resource::RecordLimit, &*member.engine);
+        room.fail(attempt, Resource::RecordLimit);
         taken = Err(reason);
     }
     match taken {

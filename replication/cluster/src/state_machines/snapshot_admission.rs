@@ -3,7 +3,8 @@
 //! 1. A snapshot that clearly fits begins at once. Its size is the leader's estimate.
 //! 2. A snapshot that may not fit on the disk waits for a checkpoint, which frees the log. Then it is tried, whatever the estimate says.
 //! 3. After a snapshot has run out of a resource, snapshots wait until their estimate fits into that resource.
-//! 4. No snapshot is tried whose estimate exceeds the container, because the kernel would kill the server.
+//! 4. A snapshot that fails twice needs double its estimate. During other writes it gets more tries, because those also take room.
+//! 5. No snapshot is tried whose estimate exceeds the container, because the kernel would kill the server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +12,9 @@ use std::time::Duration;
 const MIB: u64 = 1 << 20;
 /// An estimate may be wrong by one part in this many.
 const ERROR_PART: u64 = 8;
+/// After this many failures the estimate counts as too low: on an idle member, and on one that has had writes.
+const IDLE_FAILURES_MAX: u32 = 2;
+const BUSY_FAILURES_MAX: u32 = 4;
 /// A snapshot that has exceeded its estimate during writes is tried again after this time, because it may fit without them.
 const RETRY_TIME: Duration = Duration::from_secs(300);
 
@@ -57,8 +61,8 @@ pub(crate) struct PartitionFacts {
     /// The size of its records at the leader and here.
     pub(crate) leader_bytes: u64,
     pub(crate) own_bytes: u64,
-    /// The index of the leader's last entry.
-    pub(crate) leader_last: u64,
+    /// A number that grows with each entry of the leader, and with each entry that any replica of this member applies.
+    pub(crate) entries: u64,
     /// The time of these facts.
     pub(crate) at: Duration,
     /// Whether the disk is full, and the snapshot would make room on it.
@@ -71,8 +75,14 @@ pub(crate) struct FailedSnapshot {
     pub(crate) resource: Resource,
     /// The facts when it began.
     pub(crate) facts: PartitionFacts,
-    /// The least size of the partition's records, by the part that had arrived.
-    pub(crate) received_bytes: u64,
+}
+
+/// The snapshots of one partition since its replica fell behind.
+#[derive(Debug, Clone, Copy)]
+struct Attempts {
+    failures: u32,
+    /// The multiple of its estimate for which the last one had room.
+    factor: u64,
 }
 
 /// The result of [`SnapshotAdmission::decide`].
@@ -98,6 +108,7 @@ pub(crate) struct SnapshotAdmission {
     /// The sizes of replicas that are behind, from samples of their records. They are more exact than those in `partitions`.
     sampled_bytes: BTreeMap<u32, u64>,
     failures: BTreeMap<u32, FailedSnapshot>,
+    attempts: BTreeMap<u32, Attempts>,
     /// Whether a checkpoint was requested after the last snapshot's bytes.
     has_requested_checkpoint: bool,
 }
@@ -126,6 +137,13 @@ impl PartitionFacts {
     }
 }
 
+impl FailedSnapshot {
+    fn has_shrunk(&self, facts: PartitionFacts) -> bool {
+        let earlier_bytes = self.facts.leader_bytes;
+        facts.leader_bytes < earlier_bytes - earlier_bytes / ERROR_PART
+    }
+}
+
 impl SnapshotAdmission {
     /// Replaces the facts. `is_behind` tells whether a partition's replica may still need a snapshot.
     pub(crate) fn update(
@@ -135,6 +153,7 @@ impl SnapshotAdmission {
     ) {
         self.partitions = partitions;
         self.failures.retain(|partition, _| is_behind(*partition));
+        self.attempts.retain(|partition, _| is_behind(*partition));
         self.sampled_bytes
             .retain(|partition, _| is_behind(*partition));
     }
@@ -159,6 +178,11 @@ impl SnapshotAdmission {
     /// Records a failure. The caller requests a checkpoint, which removes the received chunks from the log.
     pub(crate) fn fail(&mut self, partition: u32, failure: FailedSnapshot) {
         self.failures.insert(partition, failure);
+        let first = Attempts {
+            failures: 0,
+            factor: 1,
+        };
+        self.attempts.entry(partition).or_insert(first).failures += 1;
         self.has_requested_checkpoint = true;
     }
 
@@ -177,11 +201,9 @@ impl SnapshotAdmission {
             .into_iter()
             .find(|it| (*it == Resource::Container || has_run_out(*it)) && !fits(*it, 1));
         if let Some(resource) = lacking {
-            self.failures.entry(partition).or_insert(FailedSnapshot {
-                resource,
-                facts,
-                received_bytes: 0,
-            });
+            self.failures
+                .entry(partition)
+                .or_insert(FailedSnapshot { resource, facts });
         }
         let lacks_resource = self.lack(partition, capacities).is_some();
         let clearly_fits = fits(Resource::Disk, 1 + disk.running_snapshots);
@@ -192,30 +214,50 @@ impl SnapshotAdmission {
         if lacks_resource || !clearly_fits && may_get_room {
             return SnapshotDecision::Wait;
         }
+        let factor = self.factor(partition);
+        self.attempts
+            .entry(partition)
+            .and_modify(|it| it.factor = factor);
         self.failures.remove(&partition);
         self.has_requested_checkpoint = false;
         SnapshotDecision::Begin
     }
 
+    /// The multiple of its estimate that a partition's next snapshot needs of the resource that the last one ran out of.
+    fn factor(&self, partition: u32) -> u64 {
+        let (Some(failure), Some(attempts)) =
+            (self.failures.get(&partition), self.attempts.get(&partition))
+        else {
+            return 1;
+        };
+        let facts = self.facts(partition);
+        let has_writes = facts.entries != failure.facts.entries;
+        let is_retry_due = has_writes && facts.at >= failure.facts.at + RETRY_TIME;
+        let failures_max = if has_writes {
+            BUSY_FAILURES_MAX
+        } else {
+            IDLE_FAILURES_MAX
+        };
+        if attempts.failures < failures_max || is_retry_due || failure.has_shrunk(facts) {
+            return 1;
+        }
+        attempts.factor.saturating_mul(2)
+    }
+
     /// The resource for which a partition waits, and the bytes of it that its snapshot needs.
     fn lack(&self, partition: u32, capacities: &Capacities) -> Option<(Resource, u64)> {
         let failure = self.failures.get(&partition)?;
-        let mut facts = self.facts(partition);
-        let earlier_bytes = failure.facts.leader_bytes;
-        let has_shrunk = facts.leader_bytes < earlier_bytes - earlier_bytes / ERROR_PART;
-        // The received bytes correct an estimate that was too low. Writes during the copy have added to them.
-        let has_writes = facts.leader_last != failure.facts.leader_last;
-        let is_retry_due = has_writes && facts.at >= failure.facts.at + RETRY_TIME;
-        if !has_shrunk && !is_retry_due {
-            let least_bytes = failure.received_bytes + failure.received_bytes / ERROR_PART;
-            facts.leader_bytes = facts.leader_bytes.max(least_bytes);
-        }
-        let lack_of = |resource| {
-            let bytes = facts.needed_bytes(resource);
+        let facts = self.facts(partition);
+        let lack_of = |resource, bytes| {
             (bytes > capacities.of(resource).free_bytes()).then_some((resource, bytes))
         };
-        let earlier_lack = lack_of(failure.resource).filter(|_| !has_shrunk);
-        earlier_lack.or(lack_of(Resource::Container))
+        let needed_bytes = facts.needed_bytes(failure.resource) * self.factor(partition);
+        let earlier_lack =
+            lack_of(failure.resource, needed_bytes).filter(|_| !failure.has_shrunk(facts));
+        earlier_lack.or(lack_of(
+            Resource::Container,
+            facts.needed_bytes(Resource::Container),
+        ))
     }
 
     /// Describes the waiting snapshot that needs the most: the resource, what is free, what is needed, and the cure.
@@ -234,10 +276,18 @@ impl SnapshotAdmission {
                 "the disk has {size_mib} MiB free, and needs {wanted_mib} MiB for it and the next checkpoint: enlarge the disk, or \
                  delete records"
             ),
-            Resource::Container => format!(
-                "it needs {needed_mib} MiB of memory, and the container has {free_mib} of {size_mib} MiB free: raise the container's \
-                 memory limit to {wanted_mib} MiB, or restart this server with an empty data directory"
-            ),
+            Resource::Container => {
+                let has_old_copy = self.facts(partition).own_bytes > 0;
+                let other_cure = if has_old_copy {
+                    "restart this server with an empty data directory"
+                } else {
+                    "delete records"
+                };
+                format!(
+                    "it needs {needed_mib} MiB of memory, and the container has {free_mib} of {size_mib} MiB free: raise the \
+                     container's memory limit to {wanted_mib} MiB, or {other_cure}"
+                )
+            }
             Resource::RecordLimit => format!(
                 "it needs {needed_mib} MiB of memory, and --max-memory leaves {free_mib} of {size_mib} MiB free: raise --max-memory \
                  to {wanted_mib} MiB, add servers, or delete records"
@@ -254,11 +304,11 @@ mod tests {
     use super::SnapshotDecision::{Begin, Checkpoint, Wait};
     use super::*;
 
-    fn partition(leader_mib: u64, leader_last: u64) -> PartitionFacts {
+    fn partition(leader_mib: u64, entries: u64) -> PartitionFacts {
         PartitionFacts {
             leader_bytes: leader_mib * MIB,
             own_bytes: 100 * MIB,
-            leader_last,
+            entries,
             at: Duration::ZERO,
             makes_room: false,
         }
@@ -290,11 +340,10 @@ mod tests {
         admission.decide(partition, &free(disk_mib, 1000), DiskActivity::default())
     }
 
-    fn fail(admission: &mut SnapshotAdmission, received_mib: u64) {
+    fn fail(admission: &mut SnapshotAdmission) {
         let failure = FailedSnapshot {
             resource: Resource::Disk,
             facts: admission.facts(0),
-            received_bytes: received_mib * MIB,
         };
         admission.fail(0, failure);
     }
@@ -316,7 +365,7 @@ mod tests {
     #[test]
     fn after_a_failure_all_snapshots_wait_until_the_disk_has_room() {
         let admission = &mut member_with(partition(100, 7));
-        fail(admission, 60);
+        fail(admission);
         assert_eq!([0, 1].map(|it| decide(admission, it, 60)), [Wait; 2]);
         let shortage = admission.shortage(&free(60, 1000)).unwrap();
         assert!(
@@ -326,28 +375,46 @@ mod tests {
         assert_eq!(decide(admission, 0, 115), Begin);
     }
 
-    #[test]
-    fn a_partition_that_exceeds_its_estimate_is_copied_again_only_long_after_writes() {
-        let admission = &mut member_with(partition(100, 7));
-        fail(admission, 120);
-        for (leader_last, at, expected) in [
-            (7, RETRY_TIME, Wait),
-            (8, Duration::ZERO, Wait),
-            (8, RETRY_TIME, Begin),
-        ] {
-            let facts = PartitionFacts {
-                at,
-                ..partition(100, leader_last)
-            };
+    /// Lets each snapshot of partition 0 fail, while `entries` arrive during each. Returns the number of snapshots.
+    fn fail_until_wait(admission: &mut SnapshotAdmission, disk_mib: u64, entries: u64) -> usize {
+        let mut snapshots = 0;
+        while snapshots < 100 && decide(admission, 0, disk_mib) == Begin {
+            snapshots += 1;
+            fail(admission);
+            let mut facts = admission.facts(0);
+            facts.entries += entries;
             admission.update([(0, facts)].into(), |_| true);
-            assert_eq!(decide(admission, 0, 120), expected);
+        }
+        snapshots
+    }
+
+    #[test]
+    fn an_idle_member_stops_after_two_failures_and_asks_for_double_the_room() {
+        let admission = &mut member_with(partition(100, 7));
+        assert_eq!(fail_until_wait(admission, 120, 0), 2);
+        let shortage = admission.shortage(&free(120, 1000)).unwrap();
+        assert!(shortage.contains("needs 429 MiB"), "{shortage}");
+        assert_eq!(fail_until_wait(admission, 229, 0), 1);
+        assert_eq!(fail_until_wait(admission, 399, 0), 0);
+        assert_eq!(decide(admission, 0, 400), Begin);
+    }
+
+    #[test]
+    fn a_snapshot_that_fails_during_writes_gets_more_tries_and_then_rare_ones() {
+        let admission = &mut member_with(partition(100, 7));
+        assert_eq!(fail_until_wait(admission, 120, 1), 4);
+        for (entries, expected) in [(1, 1), (0, 1), (0, 0)] {
+            let mut facts = admission.facts(0);
+            facts.at += RETRY_TIME;
+            admission.update([(0, facts)].into(), |_| true);
+            assert_eq!(fail_until_wait(admission, 120, entries), expected);
         }
     }
 
     #[test]
     fn a_partition_that_has_shrunk_is_tried_again() {
         let admission = &mut member_with(partition(100, 7));
-        fail(admission, 60);
+        fail(admission);
         admission.update([(0, partition(80, 8))].into(), |_| true);
         assert_eq!(decide(admission, 0, 60), Begin);
     }
