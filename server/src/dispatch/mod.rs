@@ -114,7 +114,7 @@ pub trait Store: Send + Sync {
     }
 }
 
-/// The memory for the values of a batch's answers.
+/// How a batch behaves when its values exceed its memory: it stops, or it waits.
 enum AnswerMemory<'a> {
     /// The batch stops at this limit, which then has the length of the withheld value.
     Fixed(&'a mut AnswerLimit),

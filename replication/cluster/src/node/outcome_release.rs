@@ -16,7 +16,7 @@ use batchkv_store::Exportable;
 const KEPT_BYTES_MAX: usize = SESSIONS_BYTES_MAX / 2;
 
 impl<E: Exportable, P: ProposalContext> LocalGroups<E, P> {
-    /// Releases the oldest long outcomes of a partition that this server leads, until its table is within its bound.
+    /// Releases the oldest long outcomes until the partition's session table is within its bound. Call it only on the leader.
     /// `max_bytes` is the server's limit for records.
     ///
     /// # Errors

@@ -306,7 +306,7 @@ impl LogCommitter {
             self.budget.request_checkpoint();
         }
         self.budget.measure(&self.disk, &self.log, checkpoint_bytes);
-        // Until the node's owner reports its records, `checkpoint_bytes` is only the length of the last checkpoint.
+        // `snapshot_bytes` is 0 until the node's owner reports its records. Until then `checkpoint_bytes` is the last checkpoint's length.
         if snapshot_bytes > 0 {
             self.budget.check_found_records(checkpoint_bytes);
         }

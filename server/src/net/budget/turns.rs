@@ -23,7 +23,7 @@ use crate::net::budget::{Budget, Charge};
 pub(crate) const MEDIUM_BYTES_MAX: usize = 256 << 10;
 /// A request takes this many times its length: in its buffer, and in the copies that are logged or forwarded.
 const REQUEST_COPIES: usize = 3;
-/// One busy thread with hundreds of connections may leave each of them alone for over 5 s.
+/// The limit is long because a client thread with hundreds of connections may not serve one of them for over 5 s.
 const STALL_TIME_MAX: Duration = Duration::from_secs(20);
 /// The first connection of a queue looks for room this often. So freeing memory never has to wake anybody.
 const ROOM_POLL_TIME: Duration = Duration::from_millis(1);

@@ -162,7 +162,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         Ok(())
     }
 
-    /// The socket has taken all output. The turn goes on while the session holds much memory, such as the other values of an `MGET`.
+    /// Call it after a flush. It ends the answer's turn, unless the session still holds long values, such as the rest of an `MGET`.
     #[inline]
     pub(super) fn end_answer_turn(&mut self) {
         if self.turns.answer.is_some() && self.session.held_bytes() <= SHORT_BYTES_MAX {
