@@ -52,7 +52,7 @@ impl Forwarder {
         self.execute_awaiting(values, batch, || true).await
     }
 
-    /// A batch that waits for memory is given up after a timeout once `is_awaited` returns `false`.
+    /// At each timeout, a batch that waits for memory is refused if `is_awaited` returns `false`.
     pub(super) async fn execute_awaiting(
         self: &Arc<Self>,
         values: AwaitedValues,

@@ -388,6 +388,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
         let dispatcher = Arc::clone(&self.dispatcher);
         let inbox = Arc::downgrade(&self.inbox);
         tokio::spawn(async move {
+            // A cancelled call of HTTP or gRPC drops its pipeline. A Redis connection keeps it, and counts against the connection limit.
             let caller = Weak::clone(&inbox);
             let is_awaited = move || caller.strong_count() > 0;
             // The connection may have been closed for the memory of this batch.

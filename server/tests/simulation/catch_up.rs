@@ -112,7 +112,10 @@ fn check_bounds(world: &SimCluster, records: u64, bytes_before: u64) -> Result<(
 fn check_snapshots(world: &SimCluster) -> Result<(), String> {
     let victim = world.machines[VICTIM].server.borrow().clone();
     let received = victim.unwrap().member.snapshot_partitions();
-    assert!(!received.is_empty(), "the scenario needs no snapshot");
+    assert!(
+        !received.is_empty(),
+        "the member has received no snapshot, so this scenario tests nothing"
+    );
     for partition in 0..world.partitions.get() {
         let count = received.iter().filter(|it| **it == partition).count();
         if count > 2 {

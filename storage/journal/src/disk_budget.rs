@@ -111,7 +111,7 @@ impl DiskBudget {
         self.plan().request_checkpoint();
     }
 
-    /// Whether a requested checkpoint is due, or has not ended yet.
+    /// Whether a requested checkpoint is due or running, and will probably succeed.
     pub fn has_request(&self) -> bool {
         self.plan().has_request()
     }

@@ -162,8 +162,8 @@ impl DiskPlan {
         self.awaits_room = self.lacks_room() && self.running.is_none();
     }
 
-    /// The rest of the last measurement's room, while a saved checkpoint removes the files that it replaces.
-    /// The disk then seems to lack room for the next checkpoint, which must not abort a snapshot.
+    /// The snapshot room of the last measurement, minus the log written since. `None` unless a saved checkpoint removes old files.
+    /// During the removal the disk seems to lack room for the next checkpoint, which must not abort a snapshot.
     fn snapshot_room_during_removal(&self, written_bytes: u64) -> Option<u64> {
         if !self.running?.is_saved {
             return None;
@@ -248,14 +248,15 @@ impl DiskPlan {
         self.is_requested = true;
     }
 
-    /// A request waits while its checkpoint would only fill the disk.
+    /// A requested checkpoint is not due until it fits on the disk.
     fn is_request_due(&self) -> bool {
         self.is_requested && (self.unneeded_bytes > 0 || self.running.is_some())
     }
 
-    /// Whether a requested checkpoint is due, or has not ended yet.
+    /// Whether a requested checkpoint is due or running, and will probably succeed.
     pub(crate) fn has_request(&self) -> bool {
-        self.is_request_due() || self.running.is_some_and(|running| running.is_requested)
+        let is_running = self.running.is_some_and(|running| running.is_requested);
+        (self.is_request_due() || is_running) && !self.keeps_failing()
     }
 
     /// The least that an early checkpoint must free.
@@ -362,7 +363,8 @@ impl DiskPlan {
     }
 
     pub(crate) fn end(&mut self, is_saved: bool) {
-        self.running = None;
+        let was_requested = self.running.take().is_some_and(|it| it.is_requested);
+        self.is_requested |= was_requested && !is_saved;
         self.failures = if is_saved {
             0
         } else {

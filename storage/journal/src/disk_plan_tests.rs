@@ -217,12 +217,17 @@ fn a_snapshot_keeps_its_room_while_a_checkpoint_removes_old_files() {
 }
 
 #[test]
-fn a_requested_checkpoint_becomes_due_when_the_disk_has_room_again() {
+fn a_request_for_a_checkpoint_outlasts_a_full_disk_and_a_failure() {
     let mut plan = Model::new(0).plan;
     plan.request_checkpoint();
     for (free_mib, is_due) in [(100, false), (2000, true)] {
         plan.measure(0, free_mib * MIB, 300 * MIB);
         assert_eq!((plan.is_due(), plan.has_request()), (is_due, is_due));
+    }
+    for is_saved in [false, true] {
+        plan.begin(0);
+        plan.end(is_saved);
+        assert_eq!(plan.is_due(), !is_saved);
     }
 }
 

@@ -239,7 +239,7 @@ impl<E: Exportable> ReplicaMember<E> {
         self.engine.records(self.slots.of(self.partition)) > 0
     }
 
-    /// A waiting snapshot asks often, and a sample may scan the whole partition. So the estimate is kept until the next entry.
+    /// The estimate is cached until the next entry, because a waiting snapshot polls it, and a sample may scan the whole partition.
     fn record_bytes(&self) -> u64 {
         let newest = self.newest.load(Ordering::Relaxed);
         let mut kept = self.size_estimate.lock();

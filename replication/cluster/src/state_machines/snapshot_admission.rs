@@ -3,7 +3,7 @@
 //! 1. A snapshot that clearly fits begins at once. Its size is the leader's estimate.
 //! 2. A snapshot that may not fit on the disk waits for a checkpoint, which frees the log. Then it is tried, whatever the estimate says.
 //! 3. After a snapshot has run out of a resource, snapshots wait until their estimate fits into that resource.
-//! 4. A snapshot that fails twice needs double its estimate. During other writes it gets more tries, because those also take room.
+//! 4. After two failures a snapshot waits for twice its estimate. Other load may have taken its room, so it gets a few later tries.
 //! 5. No snapshot is tried whose estimate exceeds the container, because the kernel would kill the server.
 
 use std::collections::BTreeMap;
@@ -12,10 +12,11 @@ use std::time::Duration;
 const MIB: u64 = 1 << 20;
 /// An estimate may be wrong by one part in this many.
 const ERROR_PART: u64 = 8;
-/// After this many failures the estimate counts as too low: on an idle member, and on one that has had writes.
+/// After this many failures, each one doubles a snapshot's estimate.
 const IDLE_FAILURES_MAX: u32 = 2;
+/// The same if the member has had writes, or [`RETRY_TIME`] has passed since the last failure.
 const BUSY_FAILURES_MAX: u32 = 4;
-/// A snapshot that has exceeded its estimate during writes is tried again after this time, because it may fit without them.
+/// A snapshot that has failed during writes is always tried again after this time, because it may fit without them.
 const RETRY_TIME: Duration = Duration::from_secs(300);
 
 /// The things that a snapshot can run out of.
@@ -61,7 +62,7 @@ pub(crate) struct PartitionFacts {
     /// The size of its records at the leader and here.
     pub(crate) leader_bytes: u64,
     pub(crate) own_bytes: u64,
-    /// A number that grows with each entry of the leader, and with each entry that any replica of this member applies.
+    /// A counter that changes with each write to this partition, and with each write or snapshot that a local replica applies.
     pub(crate) entries: u64,
     /// The time of these facts.
     pub(crate) at: Duration,
@@ -73,15 +74,15 @@ pub(crate) struct PartitionFacts {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FailedSnapshot {
     pub(crate) resource: Resource,
-    /// The facts when it began.
+    /// The facts when it began, but with the time of its failure.
     pub(crate) facts: PartitionFacts,
 }
 
 /// The snapshots of one partition since its replica fell behind.
 #[derive(Debug, Clone, Copy)]
-struct Attempts {
+struct FailureHistory {
     failures: u32,
-    /// The multiple of its estimate for which the last one had room.
+    /// The multiplier of the estimate with which the last snapshot was admitted.
     factor: u64,
 }
 
@@ -108,7 +109,7 @@ pub(crate) struct SnapshotAdmission {
     /// The sizes of replicas that are behind, from samples of their records. They are more exact than those in `partitions`.
     sampled_bytes: BTreeMap<u32, u64>,
     failures: BTreeMap<u32, FailedSnapshot>,
-    attempts: BTreeMap<u32, Attempts>,
+    histories: BTreeMap<u32, FailureHistory>,
     /// Whether a checkpoint was requested after the last snapshot's bytes.
     has_requested_checkpoint: bool,
 }
@@ -126,13 +127,15 @@ impl Capacities {
 impl PartitionFacts {
     /// The bytes of a resource that the partition's snapshot takes.
     fn needed_bytes(&self, resource: Resource) -> u64 {
-        let growth_bytes = self.leader_bytes.saturating_sub(self.own_bytes);
+        // An estimate of 0 would always fit, however often it is doubled.
+        let bytes = self.leader_bytes.max(1);
+        let growth_bytes = bytes.saturating_sub(self.own_bytes);
         match resource {
             Resource::Disk if self.makes_room => 0,
             // New records need room in the log and in two checkpoints.
-            Resource::Disk => self.leader_bytes + 2 * growth_bytes,
+            Resource::Disk => bytes + 2 * growth_bytes,
             Resource::RecordLimit if self.own_bytes > 0 => 0,
-            Resource::Container | Resource::RecordLimit => self.leader_bytes,
+            Resource::Container | Resource::RecordLimit => bytes,
         }
     }
 }
@@ -153,7 +156,7 @@ impl SnapshotAdmission {
     ) {
         self.partitions = partitions;
         self.failures.retain(|partition, _| is_behind(*partition));
-        self.attempts.retain(|partition, _| is_behind(*partition));
+        self.histories.retain(|partition, _| is_behind(*partition));
         self.sampled_bytes
             .retain(|partition, _| is_behind(*partition));
     }
@@ -176,13 +179,14 @@ impl SnapshotAdmission {
     }
 
     /// Records a failure. The caller requests a checkpoint, which removes the received chunks from the log.
-    pub(crate) fn fail(&mut self, partition: u32, failure: FailedSnapshot) {
+    pub(crate) fn fail(&mut self, partition: u32, mut failure: FailedSnapshot) {
+        failure.facts.at = failure.facts.at.max(self.facts(partition).at);
         self.failures.insert(partition, failure);
-        let first = Attempts {
+        let first = FailureHistory {
             failures: 0,
             factor: 1,
         };
-        self.attempts.entry(partition).or_insert(first).failures += 1;
+        self.histories.entry(partition).or_insert(first).failures += 1;
         self.has_requested_checkpoint = true;
     }
 
@@ -215,7 +219,7 @@ impl SnapshotAdmission {
             return SnapshotDecision::Wait;
         }
         let factor = self.factor(partition);
-        self.attempts
+        self.histories
             .entry(partition)
             .and_modify(|it| it.factor = factor);
         self.failures.remove(&partition);
@@ -223,25 +227,27 @@ impl SnapshotAdmission {
         SnapshotDecision::Begin
     }
 
-    /// The multiple of its estimate that a partition's next snapshot needs of the resource that the last one ran out of.
+    /// The multiplier for the estimate of a partition's next snapshot. It applies to the resource that ran out.
     fn factor(&self, partition: u32) -> u64 {
-        let (Some(failure), Some(attempts)) =
-            (self.failures.get(&partition), self.attempts.get(&partition))
-        else {
+        let (Some(failure), Some(history)) = (
+            self.failures.get(&partition),
+            self.histories.get(&partition),
+        ) else {
             return 1;
         };
         let facts = self.facts(partition);
         let has_writes = facts.entries != failure.facts.entries;
-        let is_retry_due = has_writes && facts.at >= failure.facts.at + RETRY_TIME;
-        let failures_max = if has_writes {
+        let is_late = facts.at >= failure.facts.at + RETRY_TIME;
+        let is_retry_due = has_writes && is_late;
+        let failures_max = if has_writes || is_late {
             BUSY_FAILURES_MAX
         } else {
             IDLE_FAILURES_MAX
         };
-        if attempts.failures < failures_max || is_retry_due || failure.has_shrunk(facts) {
+        if history.failures < failures_max || is_retry_due || failure.has_shrunk(facts) {
             return 1;
         }
-        attempts.factor.saturating_mul(2)
+        history.factor.saturating_mul(2)
     }
 
     /// The resource for which a partition waits, and the bytes of it that its snapshot needs.
@@ -251,7 +257,9 @@ impl SnapshotAdmission {
         let lack_of = |resource, bytes| {
             (bytes > capacities.of(resource).free_bytes()).then_some((resource, bytes))
         };
-        let needed_bytes = facts.needed_bytes(failure.resource) * self.factor(partition);
+        let needed_bytes = facts
+            .needed_bytes(failure.resource)
+            .saturating_mul(self.factor(partition));
         let earlier_lack =
             lack_of(failure.resource, needed_bytes).filter(|_| !failure.has_shrunk(facts));
         earlier_lack.or(lack_of(
@@ -375,7 +383,7 @@ mod tests {
         assert_eq!(decide(admission, 0, 115), Begin);
     }
 
-    /// Lets each snapshot of partition 0 fail, while `entries` arrive during each. Returns the number of snapshots.
+    /// Fails snapshots of partition 0 until one must wait, and returns their number. Each adds `entries` log entries.
     fn fail_until_wait(admission: &mut SnapshotAdmission, disk_mib: u64, entries: u64) -> usize {
         let mut snapshots = 0;
         while snapshots < 100 && decide(admission, 0, disk_mib) == Begin {
@@ -386,6 +394,12 @@ mod tests {
             admission.update([(0, facts)].into(), |_| true);
         }
         snapshots
+    }
+
+    fn pass_retry_time(admission: &mut SnapshotAdmission) {
+        let mut facts = admission.facts(0);
+        facts.at += RETRY_TIME;
+        admission.update([(0, facts)].into(), |_| true);
     }
 
     #[test]
@@ -400,15 +414,30 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_fails_during_writes_gets_more_tries_and_then_rare_ones() {
+    fn during_writes_a_snapshot_is_tried_four_times_and_then_every_five_minutes() {
         let admission = &mut member_with(partition(100, 7));
         assert_eq!(fail_until_wait(admission, 120, 1), 4);
         for (entries, expected) in [(1, 1), (0, 1), (0, 0)] {
-            let mut facts = admission.facts(0);
-            facts.at += RETRY_TIME;
-            admission.update([(0, facts)].into(), |_| true);
+            pass_retry_time(admission);
             assert_eq!(fail_until_wait(admission, 120, entries), expected);
         }
+    }
+
+    #[test]
+    fn an_idle_member_makes_two_late_tries_because_reads_may_have_taken_the_room() {
+        let admission = &mut member_with(partition(100, 7));
+        for expected in [2, 1, 1, 0] {
+            assert_eq!(fail_until_wait(admission, 120, 0), expected);
+            pass_retry_time(admission);
+        }
+    }
+
+    #[test]
+    fn the_snapshot_of_an_empty_partition_is_not_repeated_on_a_full_disk() {
+        let admission = &mut member_with(partition(0, 7));
+        fail(admission);
+        assert_eq!(decide(admission, 0, 0), Wait);
+        assert_eq!(decide(admission, 0, 1), Begin);
     }
 
     #[test]
