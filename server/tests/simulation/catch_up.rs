@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use batchkv_client::{Batch, Client, Outcome};
 use batchkv_journal::{Directory as _, SyncPolicy};
-use batchkv_protocol::Refusal;
+use batchkv_protocol::{PartitionMap, Refusal};
 use batchkv_simulation::below;
 use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use batchkv_simulation::disk::Faulty;
@@ -33,6 +33,8 @@ enum Bound {
     /// [`RECORDS`] records, on disks of exactly the manual's size.
     Formula,
     FullDisks,
+    /// Full disks, with all records in one partition.
+    SkewedDisks,
     FullMemory,
 }
 
@@ -59,23 +61,30 @@ async fn write(client: &Client, key: u64, value: Option<&[u8]>) -> bool {
 /// Fills the store, ends the victim, and writes all records again. Returns their number.
 async fn leave_behind(world: &Rc<SimCluster>, bound: Bound) -> Result<u64, String> {
     let capacity_bytes = match bound {
-        Bound::FullDisks => (400 << 10) + below(400 << 10),
+        Bound::FullDisks | Bound::SkewedDisks => (400 << 10) + below(400 << 10),
         Bound::Formula | Bound::FullMemory => FORMULA_BYTES,
     };
     (0..3).for_each(|machine| disk_of(machine).set_capacity(Some(capacity_bytes)));
     world.limit_bytes.set(|_| RECORDS * RECORD_BYTES);
     world.found().await?;
     let client = connect(world).await;
+    let partitioning = PartitionMap::fixed(world.partitions.get(), 1)
+        .unwrap()
+        .partitioning();
+    let is_used =
+        |key: &u64| bound != Bound::SkewedDisks || partitioning.of(&key.to_le_bytes()) == 0;
     let mut records = 0;
-    while (bound != Bound::Formula || records < RECORDS)
-        && write(&client, records, Some(&VALUE)).await
-    {
+    for key in (0..).filter(is_used) {
+        let is_complete = bound == Bound::Formula && records == RECORDS;
+        if is_complete || !write(&client, key, Some(&VALUE)).await {
+            break;
+        }
         records += 1;
     }
     assert!(records == RECORDS || bound != Bound::Formula, "{records}");
     world.until("a whole cluster", SimCluster::is_whole).await?;
     world.end_process(VICTIM).await;
-    for key in 0..records {
+    for key in (0..).filter(is_used).take(records as usize) {
         // A full store refuses overwrites.
         assert!(write(&client, key, None).await);
         let is_stored = write(&client, key, Some(&VALUE)).await;
@@ -156,7 +165,12 @@ fn run(bound: Bound, live: impl AsyncFn(&Rc<SimCluster>) -> Result<(), String>) 
 }
 
 fn run_with_each_bound(is_replaced: bool) {
-    for bound in [Bound::Formula, Bound::FullDisks, Bound::FullMemory] {
+    for bound in [
+        Bound::Formula,
+        Bound::FullDisks,
+        Bound::SkewedDisks,
+        Bound::FullMemory,
+    ] {
         run(bound, async |world| {
             let records = leave_behind(world, bound).await?;
             let disk = disk_of(VICTIM);

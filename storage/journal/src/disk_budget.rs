@@ -86,7 +86,7 @@ impl DiskBudget {
             tracing::warn!(
                 "the disk is too small for the records of this directory: a checkpoint will leave about {free_mib} MiB free, and puts \
                  need {needed_mib} MiB. So the server will probably refuse puts. Releases up to 0.1.1 took them until no checkpoint \
-                 fitted, and then stopped all writes. Enlarge the disk or delete records before you upgrade another server"
+                 fitted, and then stopped all writes. Enlarge the disk or delete records; during an upgrade, do so before the next server"
             );
         }
     }

@@ -8,7 +8,7 @@
 //! 3. The log leaves room on the disk for the next checkpoint. That one is due early when the log has taken half of the rest.
 //!    It leaves an eighth more, which the checkpoint releases as it advances. So writers on a small disk wait often, but briefly.
 //! 4. If the log may not grow and no checkpoint can help, the plan is *exhausted*: puts are refused, and deletes go on.
-//! 5. A member also leaves room for one partition's snapshot in its log. Snapshots use that room, so they do not exhaust the plan.
+//! 5. A member also leaves room for its largest partition's snapshot. Snapshots use that room, so they do not exhaust the plan.
 //!    A member that catches up may take more: all but the next checkpoint's room and a margin for deletes.
 
 use crate::disk_space::DiskSpace;

@@ -140,17 +140,18 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
         self.room.imports.settle(now);
         self.room.follow_former_limit();
         self.room.update(directory, local);
-        self.expect_checkpoint(local.len());
+        self.expect_checkpoint(local);
     }
 
-    /// Tells the journal the room for the next checkpoint, and for a snapshot of one of these `partitions`.
+    /// Tells the journal the room for the next checkpoint, and for a snapshot of the largest `local` replica.
     /// A checkpoint logs the writes to a partition while it copies it. The snapshot's room also covers those.
-    fn expect_checkpoint(&self, partitions: usize) {
+    fn expect_checkpoint(&self, local: &BTreeMap<u32, LocalReplica>) {
         let record_bytes = self.room.imports.record_bytes(&*self.engine);
         self.disks.own.expect_checkpoint(record_bytes);
+        let largest_bytes = local.values().map(|replica| replica.bytes).max();
         self.disks
             .own
-            .expect_snapshot(record_bytes / partitions.max(1) as u64);
+            .expect_snapshot(largest_bytes.unwrap_or(record_bytes));
     }
 
     /// This server's load.

@@ -154,8 +154,9 @@ impl ImportMemory {
             return Ok(());
         }
         Err(format!(
-            "the records of this server's partitions need more than its limit of {max_bytes} bytes: raise --max-memory, add \
-             servers, or delete records"
+            "the records of this server's partitions need more than its limit of {} MiB; if that lasts, `batchkv-admin status` names \
+             the size that they need: raise --max-memory, add servers, or delete records",
+            max_bytes >> 20
         ))
     }
 }

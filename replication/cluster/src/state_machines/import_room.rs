@@ -17,6 +17,10 @@ use super::snapshot_admission::{
 };
 use crate::mutex::Mutex;
 
+/// Ends the message of a failed snapshot. The size that it needs is known only after a checkpoint has removed its chunks.
+const NEXT_STEP: &str =
+    "the server will try again if room returns, or else log the size that it needs";
+
 /// The memory of a server's container. A limit may change while the server runs.
 pub trait ContainerMemory: std::fmt::Debug + Send + Sync {
     /// The most memory that the server may use, if there is a limit.
@@ -120,11 +124,15 @@ impl ImportRoom {
         let makes_room = self.admission.lock().facts(attempt.partition).makes_room;
         if capacities.disk.free_bytes() < bytes && !makes_room {
             self.fail(attempt, Resource::Disk);
-            return Err("the disk has no room for it beside the next checkpoint".to_owned());
+            return Err(format!(
+                "the disk has no room for it beside the next checkpoint; {NEXT_STEP}"
+            ));
         }
         if capacities.container.free_bytes() < bytes {
             self.fail(attempt, Resource::Container);
-            return Err("the container has no memory left for it".to_owned());
+            return Err(format!(
+                "the container has no memory left for it; {NEXT_STEP}"
+            ));
         }
         Ok(())
     }
