@@ -90,6 +90,8 @@ async fn leave_behind(world: &Rc<SimCluster>, bound: Bound) -> Result<u64, Strin
         let is_stored = write(&client, key, Some(&VALUE)).await;
         assert!(is_stored || bound != Bound::Formula);
     }
+    // The bounds are for an idle cluster. A leader may still be offering a snapshot from before the last writes.
+    sleep(Duration::from_secs(20)).await;
     Ok(records)
 }
 
