@@ -94,7 +94,7 @@ impl ValueBudget {
     }
 
     /// Waits until the partition's budget allows the values of `batch`. A larger batch takes the whole budget.
-    /// Returns `None` if the partition has answered no earlier batch for a whole timeout, or if the batch is no longer awaited then.
+    /// At each timeout it returns `None` if the partition has answered nothing meanwhile, or if the caller has gone.
     pub(super) async fn of_partition(
         &self,
         partition: u32,
