@@ -37,7 +37,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use batchkv_cli::credentials::CredentialArgs;
-use batchkv_cli::parse_with_config;
+use batchkv_cli::{failure, parse_with_config};
 use batchkv_report::files::directory::prepare;
 use batchkv_report::files::{Results, merge, report};
 use batchkv_report::verdict::{self, Finding, Verdict};
@@ -65,13 +65,13 @@ fn main() -> ExitCode {
         Ok(read) => read,
         Err(code) => return code,
     };
-    let loaded = match args.run.check || args.run.deal.is_some() {
-        true => args.credentials.check(),
-        false => args.credentials.load(),
+    let loaded = if args.run.check || args.run.print_settings || args.run.deal.is_some() {
+        args.credentials.check()
+    } else {
+        args.credentials.load()
     };
     if let Err(reason) = loaded {
-        complain(reason);
-        return ExitCode::from(WRONG_USAGE);
+        return refuse(reason);
     }
     let done = match args.command {
         None => measure(&args.run, &args.credentials, notice),
@@ -86,14 +86,30 @@ fn main() -> ExitCode {
         Some(Command::VerifyWorkload { run, servers }) => verify_workload(&run, servers),
         Some(Command::Key(command)) => one(&command),
     };
-    done.unwrap_or_else(|error| {
-        complain(format_args!("{error:#}"));
-        if error.is::<OverwriteRefused>() && !args.run.refuse_overwrite {
-            show_short_help();
-        }
-        let usage = error.is::<ConfigError>() || error.is::<OverwriteRefused>();
-        ExitCode::from(if usage { WRONG_USAGE } else { FAILED })
-    })
+    done.unwrap_or_else(|error| fail(&error, &args.run))
+}
+
+fn fail(error: &anyhow::Error, typed: &RunArgs) -> ExitCode {
+    let message = format!("{error:#}");
+    if error.is::<ConfigError>() {
+        return refuse(message);
+    }
+    complain(&message);
+    let Some(refused) = error.downcast_ref::<OverwriteRefused>() else {
+        failure::report("failed", &message, &[]);
+        return ExitCode::from(FAILED);
+    };
+    refused.report();
+    if !typed.refuse_overwrite {
+        show_short_help();
+    }
+    ExitCode::from(WRONG_USAGE)
+}
+
+fn refuse(reason: String) -> ExitCode {
+    failure::report_usage(&reason);
+    complain(reason);
+    ExitCode::from(WRONG_USAGE)
 }
 
 fn show_short_help() {
@@ -106,10 +122,6 @@ fn show_short_help() {
 fn read_command_line() -> Result<(Args, Option<String>), ExitCode> {
     let parse = |words: &[OsString]| {
         parse_with_config::<Args>(words).map_err(|said| batchkv_cli::terminal::end(&said))
-    };
-    let refuse = |reason: String| {
-        complain(reason);
-        ExitCode::from(WRONG_USAGE)
     };
     let mut words = ycsb::command_line::rewrite(std::env::args_os().collect()).map_err(refuse)?;
     let args = parse(&words)?;
@@ -137,6 +149,10 @@ fn measure(
         // These errors exit with 1: the launcher checks flags whose files are on other machines.
         credentials.load().map_err(anyhow::Error::msg)?;
         credentials.access().map_err(anyhow::Error::msg)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if typed.print_settings {
+        say(format_args!("{:#}", run::build_results::settings(&config)?));
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(request) = typed.deal {

@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 
 use batchkv_security::{AccessControl, CredentialFiles, Credentials, ServerFiles};
 
+use crate::failure::PART_IS_MISSING;
+
 /// A program has one identity, which all of its connections use.
 static LOADED: OnceLock<Credentials> = OnceLock::new();
 
@@ -32,16 +34,15 @@ impl CredentialArgs {
     /// Checks that the program has what the flags need.
     ///
     /// # Errors
-    /// When it was built without TLS. run-cluster.sh knows the error by its words.
+    /// When it was built without TLS.
     pub fn check(&self) -> Result<(), String> {
         let is_given = self.files() != CredentialFiles::default();
-        match is_given && !batchkv_security::IS_BUILT_IN {
-            true => Err(
-                "--tls-ca, --token-file: this program was built without that part; `cargo build --release` builds it"
-                    .to_owned(),
-            ),
-            false => Ok(()),
+        if is_given && !batchkv_security::IS_BUILT_IN {
+            return Err(format!(
+                "--tls-ca, --token-file: {PART_IS_MISSING}; `cargo build --release` builds it"
+            ));
         }
+        Ok(())
     }
 
     /// Reads the files, for [`credentials`].

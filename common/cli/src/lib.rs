@@ -10,12 +10,14 @@
 //! passwords        no message repeats the login of a URL
 //! unknown_flag     the error for an unknown long flag with one dash
 //! help             the layout of -h and --help
+//! failure          a failure as data, for the launcher
 //! ```
 //! Start at [`parse_with_config`]. Apart from those of `credentials`, the crate knows no flag of any program.
 
 mod completions;
 mod config_file;
 pub mod credentials;
+pub mod failure;
 mod flag_spelling;
 mod help;
 pub mod home;

@@ -6,6 +6,8 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::failure;
+
 /// Prints a line immediately.
 pub fn say(line: impl Display) {
     let mut out = io::stdout().lock();
@@ -71,7 +73,11 @@ fn utc(seconds: u64) -> String {
 /// or 0.
 pub fn end(said: &clap::Error) -> ExitCode {
     let _ = said.print();
-    ExitCode::from(if said.use_stderr() { 2 } else { 0 })
+    if !said.use_stderr() {
+        return ExitCode::SUCCESS;
+    }
+    failure::report_parse_error(said, &one_line(&said.to_string()));
+    ExitCode::from(2)
 }
 
 /// Like [`end`], for a program that writes to a log. Its reader sees the last line first, so that line has the error.
@@ -79,10 +85,9 @@ pub fn end_in_log(program: &str, said: &clap::Error) -> ExitCode {
     if !said.use_stderr() || io::stderr().is_terminal() {
         return end(said);
     }
-    complain(
-        program,
-        format_args!("{}; see --help", one_line(&said.to_string())),
-    );
+    let message = one_line(&said.to_string());
+    complain(program, format_args!("{message}; see --help"));
+    failure::report_parse_error(said, &message);
     ExitCode::from(2)
 }
 

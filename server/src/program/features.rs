@@ -3,6 +3,8 @@
 
 use std::sync::LazyLock;
 
+use batchkv_cli::failure::PART_IS_MISSING;
+
 const IS_MINIMAL: bool = cfg!(not(any(
     feature = "cluster",
     feature = "gateway",
@@ -35,9 +37,7 @@ pub(crate) fn check(flag: &str, is_given: bool, has_part: bool) -> Result<(), St
     }
 }
 
-/// The error for a flag whose part is missing. run-cluster.sh knows it by its words.
+/// The error for a flag whose part is missing.
 pub(crate) fn absent(flag: &str) -> String {
-    format!(
-        "{flag}: this program was built without that part; `cargo build --release -p batchkv-server` builds them all"
-    )
+    format!("{flag}: {PART_IS_MISSING}; `cargo build --release -p batchkv-server` builds them all")
 }

@@ -68,7 +68,9 @@ fn main() -> ExitCode {
             start_again()
         ));
     }
-    log.write_failure(&format!("{error:#}"));
+    let message = format!("{error:#}");
+    log.write_failure(&message);
+    batchkv_cli::failure::report("failed", &message, &[]);
     if member::has_lost_membership(&error) {
         ExitCode::from(START_AGAIN)
     } else {

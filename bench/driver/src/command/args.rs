@@ -351,6 +351,9 @@ pub(crate) struct RunArgs {
     /// Only checks the other flags, and reads certificates and the token: exits 2 for a wrong flag, 1 for an unusable file
     #[arg(long, help_heading = help::NO_RUN)]
     pub(crate) check: bool,
+    /// Only prints the settings of a run with the other flags, as JSON: the keys `flags` and `workload` of its summary
+    #[arg(long, help_heading = help::NO_RUN)]
+    pub(crate) print_settings: bool,
 }
 
 /// The QUALIFIED runs that count as failures.

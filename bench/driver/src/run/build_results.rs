@@ -345,6 +345,14 @@ fn not_judged() -> Judgement {
 }
 
 /// The names and values that define the workload, its one-line description and the fingerprint.
+/// The output of `--print-settings`. Once it has connected, a client may still fit its default load to the servers.
+pub(crate) fn settings(config: &Config) -> anyhow::Result<serde_json::Value> {
+    Ok(serde_json::json!({
+        "flags": named(config.flags()),
+        "workload": workload(config)?,
+    }))
+}
+
 fn workload(config: &Config) -> anyhow::Result<BTreeMap<String, String>> {
     let mut workload = named(config.spec.description());
     workload.insert("line".into(), config.spec.to_string());

@@ -23,6 +23,13 @@ const CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark 
 #[error("{0}. The benchmark did not start, and wrote no record.\n{CURE}")]
 pub(crate) struct OverwriteRefused(String);
 
+impl OverwriteRefused {
+    pub(crate) fn report(&self) {
+        let details = [("finding", self.0.as_str()), ("cure", CURE)];
+        batchkv_cli::failure::report("overwrite-refused", &self.to_string(), &details);
+    }
+}
+
 impl Run {
     /// # Errors
     /// When the run must not write.

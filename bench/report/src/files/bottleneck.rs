@@ -19,6 +19,17 @@ pub(super) struct Bottleneck {
     pub(super) kind: Resource,
     /// Completes the words "limited by".
     pub(super) text: String,
+    /// Whether the store may be faster than this run shows, because it waited for its client.
+    pub(super) client_limits: ClientLimits,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum ClientLimits {
+    Yes,
+    /// A thread of the store may have been full, too.
+    Maybe,
+    No,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -49,7 +60,11 @@ pub(super) struct ResourceUse<'a> {
 impl Bottleneck {
     fn new(kind: Resource, text: impl Into<String>) -> Self {
         let text = text.into();
-        Self { kind, text }
+        Self {
+            kind,
+            text,
+            client_limits: ClientLimits::No,
+        }
     }
 }
 
@@ -58,10 +73,38 @@ impl ResourceUse<'_> {
         if self.has_offered_rate {
             return Bottleneck::new(Resource::OfferedRate, "the offered rate (--rate)");
         }
-        self.full_link()
+        let mut found = self
+            .full_link()
             .or_else(|| self.full_machine())
             .or_else(|| self.full_thread())
-            .unwrap_or_else(|| self.unknown())
+            .unwrap_or_else(|| self.unknown());
+        found.client_limits = self.client_limits(found.kind);
+        found
+    }
+
+    /// Even on a full machine the store may wait for a thread of the client.
+    fn client_limits(&self, kind: Resource) -> ClientLimits {
+        let has_full_worker = self.busiest_worker.is_some_and(|used| used > CPU_FULL);
+        match kind {
+            Resource::MachineCpu | Resource::ClientCpu if has_full_worker => {
+                if self.server_thread_max() > CPU_FULL {
+                    ClientLimits::Maybe
+                } else {
+                    ClientLimits::Yes
+                }
+            }
+            Resource::ClientCpu => ClientLimits::Yes,
+            _ => ClientLimits::No,
+        }
+    }
+
+    /// The most that a server's thread can have used of a core. If the store does not report its threads, its process bounds them.
+    fn server_thread_max(&self) -> f64 {
+        let servers = self.nodes.iter().filter(|node| node.role == Role::Server);
+        let processes = servers.map(|node| node.usage.process_cpu_secs / node.usage.secs);
+        self.busiest_server_thread
+            .or(processes.reduce(f64::max))
+            .unwrap_or(1.0)
     }
 
     fn full_link(&self) -> Option<Bottleneck> {
@@ -202,6 +245,30 @@ mod tests {
                 found.kind == kind && found.text.contains(words),
                 "{found:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_full_worker_limits_unless_the_store_may_be_full_too() {
+        for (worker, store_thread, store_process, expected) in [
+            (0.99, Some(0.4), 3.0, ClientLimits::Yes),
+            (0.99, None, 0.7, ClientLimits::Yes),
+            (0.92, Some(0.99), 3.0, ClientLimits::Maybe),
+            (0.99, None, 1.0, ClientLimits::Maybe),
+            (0.5, Some(0.5), 3.0, ClientLimits::No),
+        ] {
+            let nodes = [
+                node(Role::Client, 16.0, 0.0),
+                node(Role::Server, store_process, 0.0),
+            ];
+            let used = ResourceUse {
+                nodes: &nodes,
+                shares_machines: true,
+                busiest_worker: Some(worker),
+                busiest_server_thread: store_thread,
+                ..ResourceUse::default()
+            };
+            assert_eq!(used.bottleneck().client_limits, expected, "{used:?}");
         }
     }
 

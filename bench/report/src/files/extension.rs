@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use batchkv_workload::Kind;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::busiest_threads::{BusiestThread, one_per_program};
 use crate::measurement::latency::{Latencies, LatencyMicros};
@@ -19,6 +20,20 @@ pub struct SummaryExtension {
     /// The total latency of each kind of operation, by its name in a mix.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub latency_by_kind_us: BTreeMap<String, KindLatency>,
+    /// Those of [`LAUNCHER_KEYS`] that an earlier summary of the same run had.
+    #[serde(flatten, skip_deserializing)]
+    pub(super) launcher_keys: Map<String, Value>,
+}
+
+/// The launcher adds these keys after its merge, and no other file has their values.
+const LAUNCHER_KEYS: [&str; 5] = ["hardware", "store", "server_args", "projection", "programs"];
+
+/// Reads the launcher's keys from the text of `summary.json`.
+pub(super) fn launcher_keys(text: &str) -> Result<Map<String, Value>, String> {
+    let mut keys: Map<String, Value> =
+        serde_json::from_str(text).map_err(|error| error.to_string())?;
+    keys.retain(|key, _| LAUNCHER_KEYS.contains(&key.as_str()));
+    Ok(keys)
 }
 
 /// The operations of one kind in the measured window.
@@ -44,6 +59,7 @@ impl SummaryExtension {
         Self {
             busiest_threads: one_per_program(threads),
             latency_by_kind_us: Kind::ALL.into_iter().filter_map(of_kind).collect(),
+            launcher_keys: Map::new(),
         }
     }
 

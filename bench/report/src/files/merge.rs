@@ -15,7 +15,7 @@ use crate::files::cluster::ClusterFigures;
 use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
 use crate::files::deployment::{Deployment, has_only_clients};
 use crate::files::directory::{DEPLOYMENT_FILE, SUMMARY_FILE, parse};
-use crate::files::extension::SummaryExtension;
+use crate::files::extension::{SummaryExtension, launcher_keys};
 use crate::files::gather::{
     Client, MergeError, ServerTotals, read_clients, read_nodes, read_servers,
 };
@@ -66,7 +66,9 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     let latency = merge_latency(&clients, secs);
     let latencies = latency.total();
     let threads = clients.iter().flat_map(|it| &it.extension.busiest_threads);
-    let extension = SummaryExtension::new(threads.cloned().collect(), &latencies);
+    let mut extension = SummaryExtension::new(threads.cloned().collect(), &latencies);
+    // The first merge finds no summary.
+    extension.launcher_keys = parse(dir, SUMMARY_FILE, launcher_keys).unwrap_or_default();
     let mut summary = merge_summaries(&clients, &series, &latencies);
     let nodes = read_nodes(dir, &clients, &summary, &mut faults)?;
     let start = latency.start_unix_time;
