@@ -152,7 +152,7 @@ source tests/steps.sh
 source tests/install.sh
 
 check_tools() {
-    python3 -m bench.launcher.tools
+    python3 -m bench.launcher.programs.tools
     clippy-driver --version &>/dev/null || lacks 'clippy is missing: rustup component add clippy rustfmt'
     cargo fmt --version &>/dev/null || lacks 'rustfmt is missing: rustup component add rustfmt'
     if runs system interfaces packages; then check_history; fi
@@ -177,7 +177,7 @@ check_format() {
 }
 
 install_python_packages() {
-    python3 -m bench.launcher.tools plots/requirements.txt tests/requirements.txt
+    python3 -m bench.launcher.programs.tools plots/requirements.txt tests/requirements.txt
 }
 
 # build_test NAME FEATURE: builds a test program that needs a feature, as $records/NAME. It has the features of the whole workspace,

@@ -18,8 +18,8 @@ from statistics import median
 import grpc
 from grpc_tools import protoc
 
-from bench.launcher.study.idle import cpu_secs
-from bench.launcher.tools import CHECKOUT
+from bench.launcher.programs.tools import CHECKOUT
+from bench.launcher.study.cluster_studies.idle import cpu_secs
 
 RECORDS = 100_000
 BATCH = 1000

@@ -25,7 +25,7 @@ from pathlib import Path
 CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(CHECKOUT))
 
-from bench.launcher.preflight import local_ports  # noqa: E402 (found by the line above)
+from bench.launcher.machines.preflight import local_ports  # noqa: E402 (found by the line above)
 
 WAIT_SECS = 300
 # A server that is asked to end may wait for others that are being copied to.

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support import PROGRAMS, PROGRAMS_ABSENT, programs_absent, run
 
-from bench.launcher.study import servers
+from bench.launcher.study.stores_study import servers
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 RECORDS = 2000

@@ -15,7 +15,7 @@ from documents import code_lines
 from own_machine import until
 from support import ANSWERS, CHECKOUT, NO_TIME_LIMIT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
-from bench.launcher.nodes import manifest_nodes
+from bench.launcher.machines.nodes import manifest_nodes
 
 GENI_PYTHON = CHECKOUT / ".cache/geni/bin/python"
 TIMES = " ".join(NO_TIME_LIMIT)

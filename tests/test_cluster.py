@@ -15,7 +15,7 @@ import pytest
 from load_balancer import load_balancer
 from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, children, programs_absent, run
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 ADMIN = PROGRAMS / "batchkv-admin"
 SERVERS = 3

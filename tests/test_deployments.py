@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 from support import BY_COUNT, CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent, run
 
-from bench.launcher import calibration, projection
-from bench.launcher.arguments import parse
-from bench.launcher.preflight import local_ports
-from bench.launcher.testbeds import M510
+from bench.launcher.command_line.arguments import parse
+from bench.launcher.machines.preflight import local_ports
+from bench.launcher.machines.testbeds import M510
+from bench.launcher.result_files import calibration, projection
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 needs_root = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("tc"), reason="needs root and iproute2")

@@ -22,10 +22,10 @@ from documents import BY_HAND, DOCUMENTS, commands, fenced_block, readme_runs
 from source_trees import packages
 from support import BY_COUNT, CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
-from bench.launcher import events
-from bench.launcher.arguments import parse
-from bench.launcher.flags import window_secs
-from bench.launcher.preflight import local_ports
+from bench.launcher.command_line.arguments import parse
+from bench.launcher.command_line.flags import window_secs
+from bench.launcher.faults import events
+from bench.launcher.machines.preflight import local_ports
 from bench.launcher.study.turns_commands import OWN_FLAGS
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)

@@ -17,7 +17,7 @@ from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, children, programs_
 from test_cluster import is_whole, run, until
 from test_metrics import fetch
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 # A small disk has space for the writes that wait while the disk is full, which become one segment of the log, and for
 # more after it. A large disk has space for all writes.

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from support import BY_COUNT, PROGRAMS, PROGRAMS_ABSENT, programs_absent, run
 
-from bench.launcher.study import servers
+from bench.launcher.study.stores_study import servers
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 SHORT = ("--records", "500", "--tasks", "4", "--batch-size", "64", *BY_COUNT)

@@ -22,7 +22,7 @@ from own_machine import OwnMachine, until
 from restarts import LOAD, judge
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
-from bench.launcher.stateful_set import StatefulSet
+from bench.launcher.run.stateful_set import StatefulSet
 
 SET = "statefulset/batchkv"
 SERVERS = "batchkv.default.svc:8080"

@@ -42,7 +42,7 @@ def nodes(fake: Launcher, tmp_path: Path) -> tuple[str, ...]:
 
 
 def free_port() -> int:
-    from bench.launcher.preflight import local_ports
+    from bench.launcher.machines.preflight import local_ports
 
     return local_ports(1)[0]
 

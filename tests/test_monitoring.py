@@ -18,7 +18,7 @@ import pytest
 from own_machine import until
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 RULES = CHECKOUT / "deploy" / "prometheus" / "batchkv-alerts.yml"
 DASHBOARD = CHECKOUT / "deploy" / "grafana" / "batchkv.json"

@@ -12,8 +12,8 @@ import pytest
 from logged_servers import LONE_MEMBER, Servers
 from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, Launcher, run
 
-from bench.launcher.study import measurement
-from bench.launcher.study import servers as stores
+from bench.launcher.study.engine import measurement
+from bench.launcher.study.stores_study import servers as stores
 
 CLIENT = PROGRAMS / "batchkv-client"
 SHORT = ("--records", "100", "--operations", "100", "--tasks", "2", "--batch-size", "64")

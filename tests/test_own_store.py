@@ -16,9 +16,11 @@ from support import ANSWERS, BY_COUNT, CHECKOUT, NO_TIME_LIMIT, PACED, PROGRAMS,
 from test_deployments import hottest, needs_root, rules
 from test_target_refusals import MEMCACHED, REDIS, client, store
 
-from bench.launcher.errors import LaunchError
-from bench.launcher.preflight import local_ports
-from bench.launcher.study import measurement, saved_results, servers
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.machines.preflight import local_ports
+from bench.launcher.study.compare_study import saved_results
+from bench.launcher.study.engine import measurement
+from bench.launcher.study.stores_study import servers
 
 MISSING = [name for name in ("go", "redis-server", "memcached", "etcd") if not shutil.which(name)]
 pytestmark = [pytest.mark.full, pytest.mark.skipif(bool(MISSING), reason=f"not installed: {MISSING}")]

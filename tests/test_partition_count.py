@@ -11,7 +11,7 @@ import pytest
 from logged_servers import Servers
 from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, run
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 pytestmark = pytest.mark.full
 FOUNDER = ("--cluster", "--bootstrap", "--replicas", 1)

@@ -16,9 +16,9 @@ from documents import commands, readme_commands, readme_runs
 from test_own_store import example
 from user_shell import FEW_RECORDS, UserShell, check_course_lines, check_grid, check_report, check_summary, read_json
 
-from bench.launcher.study import arguments
-from bench.launcher.study.outcome import OUTPUT
-from bench.launcher.study.presets import PRESETS
+from bench.launcher.study.engine.outcome import OUTPUT
+from bench.launcher.study.grid_studies import arguments
+from bench.launcher.study.grid_studies.presets import PRESETS
 
 
 def test_each_command_has_a_test() -> None:

@@ -24,7 +24,7 @@ from support import PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, ru
 from test_redis_clients import Peer
 from test_redis_libraries import NODE_MODULES
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 PAGE = "docs/redis-clients.md"
 NAMES = ("kv1", "kv2", "kv3")

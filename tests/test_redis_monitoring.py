@@ -18,7 +18,7 @@ from support import RUN_SECS_MAX
 from test_redis_clients import Peer, needs_redis, redis
 from test_redis_records import command
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 EXPORTER = "prometheus-redis-exporter"
 

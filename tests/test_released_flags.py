@@ -10,8 +10,8 @@ import pytest
 from source_trees import output_of
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
-from bench.launcher import arguments
-from bench.launcher.study import arguments as study_arguments
+from bench.launcher.command_line import arguments
+from bench.launcher.study.grid_studies import arguments as study_arguments
 
 LINES = (CHECKOUT / "tests/data/released-flags.txt").read_text(encoding="utf-8").replace("\n    ", " ").splitlines()
 OF_PROGRAMS = dict(line.split(":", 1) for line in LINES if not line.startswith("#"))

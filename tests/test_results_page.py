@@ -15,7 +15,7 @@ from documents import code_lines
 from PIL import Image
 from support import BY_COUNT, CHECKOUT, PACED, PROGRAMS, PROGRAMS_ABSENT, programs_absent
 
-from bench.launcher.errors import LaunchError, UsageError
+from bench.launcher.common.errors import LaunchError, UsageError
 from bench.results import __main__ as script
 from bench.results import generators, page, pictures, run_series, sections
 from bench.results.__main__ import common_commit, measured

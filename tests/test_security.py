@@ -17,7 +17,7 @@ from documents import fenced_block
 from restarts import Cluster, judge, load
 from support import PACED, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, SHORT, programs_absent, run
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 

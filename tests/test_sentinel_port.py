@@ -14,7 +14,7 @@ from logged_servers import LONE_MEMBER, Server, Servers, wait_until
 from support import BY_COUNT, CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 from test_redis_clients import encode
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 APPLICATION = CHECKOUT / ".cache/redis-rs/debug/redis-rs-application"
 SENTINEL = ("--sentinel-listen", "127.0.0.1:0", "--sentinel-name", "mymaster")

@@ -21,8 +21,8 @@ from pathlib import Path
 import pytest
 from support import BY_COUNT, CHECKOUT, PROGRAMS, RUN_SECS_MAX, SHORT, Launcher, programs_absent, wait_for_end
 
-from bench.launcher.isolation import Isolation, isolated
-from bench.launcher.preflight import claim, local_ports
+from bench.launcher.faults.isolation import Isolation, isolated
+from bench.launcher.machines.preflight import claim, local_ports
 
 SSHD = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
 MANIFEST = CHECKOUT / "bench" / "launcher" / "tests" / "data" / "geni-get.json"

@@ -23,7 +23,8 @@ from user_shell import (
     write_script,
 )
 
-from bench.launcher.study import arguments, servers
+from bench.launcher.study.grid_studies import arguments
+from bench.launcher.study.stores_study import servers
 from bench.launcher.study.turns_commands import OWN_FLAGS
 
 STUDIES = (*arguments.COMMANDS, *OWN_FLAGS)
@@ -35,7 +36,8 @@ MARKS = {
 # The rows of the standard job are left out: unoptimised clusters may need seconds for their first answer to it.
 SHORT_REPLICATION_COST = f"""
 import sys
-from bench.launcher.study import idle, main, replication_cost as study
+from bench.launcher.study.cluster_studies import idle, replication_cost as study
+from bench.launcher.study import main
 short = " {shlex.join([*FEW_RECORDS, *BY_COUNT])}"
 kept = {{name: study.ROWS[name] for name in ("3 replicas, equal load, B", "redis, WAIT 1, B", "etcd, B")}}
 study.ROWS = {{name: (store, flags + short) for name, (store, flags) in kept.items()}}

@@ -14,7 +14,7 @@ import pytest
 from own_machine import until
 from support import ANSWERS, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 SHORT = f"--records 2000 --tasks 4 --batch-size 64 {' '.join(ANSWERS)}"

@@ -16,8 +16,8 @@ from own_machine import until
 from source_trees import output_of
 from support import BY_COUNT, CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
-from bench.launcher.preflight import local_ports
-from bench.launcher.study import servers
+from bench.launcher.machines.preflight import local_ports
+from bench.launcher.study.stores_study import servers
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 SHORT = ("--records", "2000", "--tasks", "4", "--batch-size", "64", "--secs", "1", "--warmup-secs", "0")

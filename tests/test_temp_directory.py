@@ -11,7 +11,7 @@ from source_trees import output_of
 from support import BY_COUNT, SHORT, Launcher
 from user_shell import write_script
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 pytestmark = pytest.mark.full
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="a mount of its own needs root")

@@ -12,9 +12,9 @@ from source_trees import VERSION, commit_all, output_of, own_build
 from support import CHECKOUT, NAMES, PROGRAMS, run
 from test_metrics import fetch
 
-from bench.launcher.cluster import Cluster
-from bench.launcher.nodes import Node
-from bench.launcher.shell import shell_for
+from bench.launcher.deployments.cluster_admin import Cluster
+from bench.launcher.machines.nodes import Node
+from bench.launcher.machines.shell import shell_for
 
 PLACEHOLDER = "$Format:%H$\n"
 # A download of the sources has its commit there.

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from support import ANSWERS, CHECKOUT, NAMES, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX
 
-from bench.launcher.study.outcome import COUNTED
+from bench.launcher.study.engine.outcome import COUNTED
 
 FEW_RECORDS = ("--records", "2000")
 # A study has tens of runs.

@@ -48,3 +48,7 @@
 
 The launcher uses only the standard library, because it runs before anything is installed.
 """
+
+from bench.launcher import old_paths
+
+old_paths.install()

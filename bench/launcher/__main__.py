@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import sys
 
-from bench.launcher.command import execute
+from bench.launcher.run.command import execute
 
 
 def main(argv: list[str]) -> int:

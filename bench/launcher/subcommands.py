@@ -8,13 +8,16 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from bench.launcher import installation, launch, results, tools
 from bench.launcher.__main__ import main as run
-from bench.launcher.errors import LaunchError, UsageError, reason
-from bench.launcher.passwords import hidden
-from bench.launcher.plan import CLIENT_BINARY
+from bench.launcher.common import installation
+from bench.launcher.common.errors import LaunchError, UsageError, reason
+from bench.launcher.common.passwords import hidden
+from bench.launcher.common.terminal import note, say, warn
+from bench.launcher.programs import tools
+from bench.launcher.result_files import results
+from bench.launcher.run import launch
+from bench.launcher.run.plan import CLIENT_BINARY
 from bench.launcher.study.main import main as study
-from bench.launcher.terminal import note, say, warn
 
 USAGE = """\
 Usage: batchkv COMMAND [arguments]

@@ -10,13 +10,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import preflight
-from bench.launcher.errors import LaunchError
-from bench.launcher.study import measurement, servers, store_forms
-from bench.launcher.study.servers import Server
-from bench.launcher.study.store_catalog import Store
-from bench.launcher.study.store_nodes import checked
-from bench.launcher.terminal import say
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.common.terminal import say
+from bench.launcher.machines import preflight
+from bench.launcher.study.engine import measurement
+from bench.launcher.study.stores_study import servers, store_forms
+from bench.launcher.study.stores_study.servers import Server
+from bench.launcher.study.stores_study.store_catalog import Store
+from bench.launcher.study.stores_study.store_nodes import checked
 from bench.results.page import Row, spread
 from bench.results.section import ROUNDS, Data
 

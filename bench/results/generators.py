@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher.errors import LaunchError
-from bench.launcher.plan import CLIENT_BINARY
-from bench.launcher.study import servers
-from bench.launcher.study.store_catalog import STORES, Form
-from bench.launcher.study.store_nodes import checked
-from bench.launcher.terminal import say
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.common.terminal import say
+from bench.launcher.run.plan import CLIENT_BINARY
+from bench.launcher.study.stores_study import servers
+from bench.launcher.study.stores_study.store_catalog import STORES, Form
+from bench.launcher.study.stores_study.store_nodes import checked
 from bench.results.client_series import output
 from bench.results.page import Row, spread
 from bench.results.section import Data

@@ -7,7 +7,7 @@ import textwrap
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from statistics import median
 
-from bench.launcher.errors import LaunchError
+from bench.launcher.common.errors import LaunchError
 
 BLOCK = re.compile(r"^<!-- (?!end )([a-z0-9-]+) -->\n(.*?)^<!-- end -->$", re.DOTALL | re.MULTILINE)
 # With its backslash, a line of a command has at most 140 characters.

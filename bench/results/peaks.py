@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher import installation, tools
-from bench.launcher.errors import LaunchError
+from bench.launcher.common import installation
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.programs import tools
 from bench.results.page import Row
 from bench.results.section import Data, as_root, run_script
 

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-from bench.launcher.errors import LaunchError
-from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
-from bench.launcher.terminal import say
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.common.terminal import say
+from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.results.client_series import output
 from bench.results.page import Row, spread
 from bench.results.section import Data

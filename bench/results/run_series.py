@@ -10,10 +10,11 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from bench.launcher import installation
-from bench.launcher.errors import LaunchError
-from bench.launcher.study import measurement, tables
-from bench.launcher.study.measurement import Summary
+from bench.launcher.common import installation
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.study.engine import measurement
+from bench.launcher.study.engine.measurement import Summary
+from bench.launcher.study.grid_studies import tables
 from bench.results.page import Row, spread
 from bench.results.section import ROUNDS, Data
 from plots.units import ms_text, ops_text

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol, TextIO
 
-from bench.launcher import installation
-from bench.launcher.errors import LaunchError
+from bench.launcher.common import installation
+from bench.launcher.common.errors import LaunchError
 from bench.results.page import Row
 
 ROUNDS = 3

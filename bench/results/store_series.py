@@ -9,8 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher.errors import LaunchError
-from bench.launcher.known_stores import STORES
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.other_stores.known_stores import STORES
 from bench.results.page import Row
 from bench.results.section import Data, run_study
 from plots.units import ops_text

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.launcher.study import arguments, presets
-from bench.launcher.study.metrics import METRICS, RECORD_WORKLOAD
-from bench.launcher.study.study_dir import KEYS, StudyDir
+from bench.launcher.study.analysis.metrics import METRICS, RECORD_WORKLOAD
+from bench.launcher.study.grid_studies import arguments, presets
+from bench.launcher.study.grid_studies.study_dir import KEYS, StudyDir
 from plots import deployment, findings, plot, run_page, study_page
 from plots.page import Page
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from support import PROGRAMS, RUN_SECS_MAX, SLOW_ELECTIONS, run
 
-from bench.launcher.preflight import local_ports
+from bench.launcher.machines.preflight import local_ports
 
 SERVERS = {"single": 1, "static": 2, "cluster": 3}
 

@@ -11,34 +11,28 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 
-from bench.launcher import installation, isolation, launch, sudo_user, tools
-from bench.launcher.arguments import Config
-from bench.launcher.arguments import parse as parse_launcher_args
-from bench.launcher.errors import LaunchError, UsageError, reason
-from bench.launcher.passwords import hidden
-from bench.launcher.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
-from bench.launcher.study import (
-    arguments,
-    course,
-    labels,
-    logout,
-    other_stores,
-    presets,
-    programs,
-    runner,
-    tables,
-    time_estimate,
-    usage,
-)
-from bench.launcher.study.arguments import Arguments
-from bench.launcher.study.description import Mislabelled
-from bench.launcher.study.outcome import COUNTED, VERDICTS
-from bench.launcher.study.plan import Definition, Run, all_axes
-from bench.launcher.study.progress import Progress, describe, duration
-from bench.launcher.study.report import complain, report
-from bench.launcher.study.study_dir import LOG, Row, StudyDir, default_placement
+from bench.launcher.command_line.arguments import Config
+from bench.launcher.command_line.arguments import parse as parse_launcher_args
+from bench.launcher.common import installation, sudo_user
+from bench.launcher.common.errors import LaunchError, UsageError, reason
+from bench.launcher.common.passwords import hidden
+from bench.launcher.common.terminal import copied_to, run_shown, say
+from bench.launcher.faults import isolation
+from bench.launcher.programs import digests as programs
+from bench.launcher.programs import tools
+from bench.launcher.run import launch
+from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.study import usage
+from bench.launcher.study.analysis.description import Mislabelled
+from bench.launcher.study.engine import logout, runner, time_estimate
+from bench.launcher.study.engine.outcome import COUNTED, VERDICTS
+from bench.launcher.study.engine.progress import Progress, describe, duration
+from bench.launcher.study.engine.report import complain, report
+from bench.launcher.study.grid_studies import arguments, course, labels, other_stores, presets, tables
+from bench.launcher.study.grid_studies.arguments import Arguments
+from bench.launcher.study.grid_studies.plan import Definition, Run, all_axes
+from bench.launcher.study.grid_studies.study_dir import LOG, Row, StudyDir, default_placement
 from bench.launcher.study.turns_commands import OWN_FLAGS
-from bench.launcher.terminal import copied_to, run_shown, say
 
 LAUNCHER = installation.LAUNCHER
 # The flags of the study `record` where it has no nodes.

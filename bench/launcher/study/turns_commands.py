@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-from bench.launcher import installation, ssh_masters
-from bench.launcher.arguments import parse as parse_launcher_args
-from bench.launcher.errors import UsageError
-from bench.launcher.nodes import Node, parse_hosts_file
-from bench.launcher.study import (
-    compare,
-    description,
-    idle,
-    interleaved,
-    knee,
-    logout,
-    measurement,
-    replication_cost,
-    saved_results,
-    stores,
-    time_estimate,
-)
-from bench.launcher.study.comparison import ORDER
-from bench.launcher.study.progress import duration
+from bench.launcher.command_line.arguments import parse as parse_launcher_args
+from bench.launcher.common import installation
+from bench.launcher.common.errors import UsageError
+from bench.launcher.machines import ssh_masters
+from bench.launcher.machines.nodes import Node, parse_hosts_file
+from bench.launcher.study.analysis import description
+from bench.launcher.study.cluster_studies import idle, replication_cost
+from bench.launcher.study.compare_study import compare, interleaved, saved_results
+from bench.launcher.study.compare_study.comparison import ORDER
+from bench.launcher.study.engine import logout, measurement, time_estimate
+from bench.launcher.study.engine.progress import duration
+from bench.launcher.study.knee_study import knee
+from bench.launcher.study.stores_study import stores
 
 
 def start_compare(argv: list[str]) -> int:

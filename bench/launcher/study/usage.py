@@ -1,6 +1,6 @@
 """The help of run-study.sh: one screen for -h, and everything for --help."""
 
-from bench.launcher.installation import IS_INSTALLED, RUN_NAME, STUDY
+from bench.launcher.common.installation import IS_INSTALLED, RUN_NAME, STUDY
 
 _PLACE = "the current directory" if IS_INSTALLED else "the checkout"
 

@@ -30,7 +30,7 @@ use crate::observation::sampling::sampler_for;
 use crate::run::end_signals::EndSignals;
 use crate::terminal::say;
 
-// bench/launcher/scripts.py has the same marks.
+// bench/launcher/machines/scripts.py has the same marks.
 const READY: &str = "batchkv-answer ready";
 const SUSPENDED: &str = "batchkv-answer suspended";
 const NOTICE: &str = "batchkv notice: ";

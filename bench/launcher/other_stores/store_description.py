@@ -1,0 +1,127 @@
+"""--store FILE: how to start another store's server. docs/your-store.md has all keys and placeholders.
+
+    name = "mine"
+    protocol = "redis"
+    command = "./server -listen {host}"
+    files = ["server.conf"]
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from bench.launcher.common import config_file
+from bench.launcher.common.errors import UsageError
+
+PROTOCOLS = ("redis", "memcached", "etcd")
+KEYS = ("name", "protocol", "command", "files", "ready-secs")
+PLACEHOLDERS = ("address", "port", "host", "peer", "peer_host", "dir", "threads", "index")
+READY_SECS_DEFAULT = 30
+READY_SECS_MAX = 3600
+# `{{word}}` stands for the text `{word}`, and `${word}` is a shell's.
+_PLACEHOLDER = re.compile(r"\{(\{\w+\})\}|(?<!\$)\{(\w+)\}")
+_SHELL_OPERATOR = re.compile(r"&&?|\|\|?|;|[\d&]?>.*|<")
+
+
+@dataclass(frozen=True)
+class Replication:
+    """How the servers of a known store hold the same records. `plan` has further placeholders for their commands."""
+
+    members: int
+    follower: tuple[str, ...] = ()  # further words for all members after the first
+    has_sentinels: bool = False  # one beside each member, at its {peer}; the clients connect to these
+
+
+@dataclass(frozen=True)
+class StoreDescription:
+    name: str
+    protocol: str
+    command: tuple[str, ...]  # its words have placeholders
+    files: tuple[str, ...] = ()  # relative to `directory`
+    directory: Path | None = None  # None: that of batchkv's programs
+    ready_secs: int = READY_SECS_DEFAULT
+    threads: int | None = None  # the default of {threads}; None: the node's cores
+    options: tuple[str, ...] = ()  # for the clients' --target-options
+    has_files_in_memory: bool = False
+    replication: Replication | None = None  # None: the servers are shards
+
+    def uses(self, *names: str) -> bool:
+        return any(name in names for name in placeholders(self.command))
+
+    def words(self, values: Mapping[str, object]) -> list[str]:
+        """The command for one server. A value never becomes several words."""
+        return [_PLACEHOLDER.sub(lambda found: found[1] or str(values[found[2]]), word) for word in self.command]
+
+
+def read(path: Path) -> StoreDescription:
+    """Adds the files that the command names; raises a UsageError."""
+    table = config_file.load("--store", path)
+    try:
+        store = parse(table, path.absolute())
+    except UsageError as error:
+        raise UsageError(f"--store {path}: {error}") from None
+    relative = [word for word in store.command if not word.startswith("/") and ".." not in word]
+    named = [os.path.normpath(word) for word in relative if os.path.isfile(path.parent / word)]
+    return replace(store, files=tuple(dict.fromkeys([*store.files, *named])))
+
+
+def parse(table: dict[str, Any], path: Path) -> StoreDescription:
+    """Pure: checks the content of the file at `path`."""
+    if unknown := [key for key in table if key not in KEYS]:
+        raise UsageError(f"{unknown[0]!r} is no key of a description; allowed are {', '.join(KEYS)}")
+    name = table.get("name", path.stem)
+    if not isinstance(name, str) or not name.strip() or not name.isprintable():
+        raise UsageError(f"name is {name!r}; allowed is a text of one line")
+    if table.get("protocol") not in PROTOCOLS:
+        raise UsageError(f"protocol is {table.get('protocol', 'missing')}; allowed are {', '.join(PROTOCOLS)}")
+    ready_secs = table.get("ready-secs", READY_SECS_DEFAULT)
+    if type(ready_secs) is not int or not 1 <= ready_secs <= READY_SECS_MAX:
+        raise UsageError(f"ready-secs is {ready_secs!r}; allowed are whole seconds from 1 to {READY_SECS_MAX}")
+    command = _command(table.get("command"))
+    return StoreDescription(name, table["protocol"], command, _files(table.get("files", []), command), path.parent, ready_secs)
+
+
+def _command(value: object) -> tuple[str, ...]:
+    words = _split(value) if isinstance(value, str) else value
+    if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
+        raise UsageError(f'command is {value or "missing"}; allowed are a text like "./server -listen {{host}}", and a list of texts')
+    used = placeholders(words)
+    if unknown := [name for name in used if name not in PLACEHOLDERS]:
+        allowed = ", ".join(f"{{{name}}}" for name in PLACEHOLDERS)
+        raise UsageError(f"{{{unknown[0]}}} is no placeholder; allowed are {allowed}. Double the braces for plain text")
+    if not {"port", "host"} & set(used):
+        raise UsageError("the command must tell the server where to listen: add {host}, or {address} and {port}")
+    return tuple(words)
+
+
+def _split(command: str) -> list[str]:
+    try:
+        words = shlex.split(command)
+    except ValueError as error:
+        raise UsageError(f"the command is not well quoted: {error}") from None
+    if operators := [word for word in words if _SHELL_OPERATOR.fullmatch(word)]:
+        raise UsageError(f"the command has {operators[0]}, but no shell reads it: write sh -c '...', or use a script")
+    return ["env", *words] if re.match(r"\s*\w+=", command) else words
+
+
+def placeholders(words: Sequence[str]) -> list[str]:
+    return [name for word in words for _, name in _PLACEHOLDER.findall(word) if name]
+
+
+def _files(listed: object, command: Sequence[str]) -> tuple[str, ...]:
+    """A program with a relative path is one of the files."""
+    if not isinstance(listed, list) or not all(isinstance(name, str) and name for name in listed):
+        raise UsageError(f'files is {listed!r}; allowed is a list like ["server.py", "lib"]')
+    program = next((word for word in command if word != "env" and "=" not in word), "")
+    own = [program] if "/" in program and not program.startswith("/") else []
+    paths = [PurePosixPath(name) for name in (*own, *listed)]
+    for path in paths:
+        if path.is_absolute() or ".." in path.parts:
+            raise UsageError(f"{path} is outside the description's directory: move the description, or name a symbolic link to the file")
+    return tuple(dict.fromkeys(map(str, paths)))

@@ -1,0 +1,261 @@
+"""Prepares a run: checks the tools, builds the programs, installs the virtual environment.
+
+As a program, `python3 -m bench.launcher.programs.tools FILE...` checks the tools and installs requirement files.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from bench.launcher.common import installation, status_line
+from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.sudo_user import as_owner_of
+from bench.launcher.common.terminal import note, run_shown
+from bench.launcher.run.plan import SERVER_BINARY
+
+CHECKOUT = installation.SOURCES
+VENV = CHECKOUT / ".venv"
+PLOT_REQUIREMENTS = CHECKOUT / "plots" / "requirements.txt"
+# The packages whose name differs from their program's.
+PACKAGES = {"batchkv-client": "batchkv-driver"}
+# The time that the first build of client and server takes on one core, with a minimal server and with a whole one.
+# These are upper estimates: the builds in bench/RESULTS.md, and a third more for a busy host. A fast CPU needs about half.
+FIRST_BUILD_CPU_SECS = {True: 500, False: 1100}
+# What a server's version says if the server lacks its optional parts, and its error for a flag that needs one.
+MINIMAL = "(minimal)"
+PART_IS_MISSING = "was built without"
+# Fails in an environment whose Python is too old, or is no longer the version for which the packages were installed.
+VENV_CHECK = (
+    "import os, sys, sysconfig; "
+    "sys.exit(sys.version_info < (3, 10) or sys.prefix == sys.base_prefix or not os.path.isdir(sysconfig.get_path('purelib')))"
+)
+RUSTUP = "curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y"
+
+
+def least_cargo_version(manifest: str) -> str:
+    """The `rust-version` that Cargo.toml declares."""
+    match = re.search(r'^rust-version = "([\d.]+)"', manifest, re.MULTILINE)
+    if match is None:
+        raise LaunchError("Cargo.toml declares no rust-version")
+    return match[1]
+
+
+def missing_tools(cargo_version: str | None, has_compiler: bool, least_cargo: str) -> list[str]:
+    """A sentence for each missing tool, with the command that installs it.
+
+    `cargo_version` is the output of `cargo --version`.
+    """
+    missing = []
+    found = re.search(r"\d+(\.\d+)+", cargo_version or "")
+    if found is None:
+        missing.append(f"cargo (Rust {least_cargo} or newer) is missing: {RUSTUP}")
+    elif _version(found[0]) < _version(least_cargo):
+        missing.append(
+            f"cargo {found[0]} is older than {least_cargo}: `rustup update stable`, or, where "
+            f"there is no rustup, {RUSTUP}"
+        )
+    if not has_compiler:
+        missing.append("a C compiler (cc) is missing: sudo apt-get install build-essential")
+    return missing
+
+
+def _version(text: str) -> tuple[int, ...]:
+    return tuple(int(part) for part in text.split("."))
+
+
+def check_tools() -> None:
+    """Raises a LaunchError that names every missing tool. Puts rustup's cargo on PATH if the one there does not suffice."""
+    least = least_cargo_version((CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"))
+    version = _cargo_version()
+    if missing_tools(version, has_compiler=True, least_cargo=least):
+        # rustup changes PATH only for later logins, and not for every shell.
+        cargo_home = os.environ.get("CARGO_HOME") or os.path.expanduser("~/.cargo")
+        os.environ["PATH"] = f"{cargo_home}/bin:{os.environ.get('PATH', os.defpath)}"
+        version = _cargo_version()
+    missing = missing_tools(version, shutil.which("cc") is not None, least)
+    if missing:
+        raise LaunchError("\n".join(missing))
+
+
+def _cargo_version() -> str | None:
+    try:
+        done = subprocess.run(
+            ["cargo", "--version"], cwd=CHECKOUT, capture_output=True, text=True, check=True, **as_owner_of(CHECKOUT)
+        )
+    except (OSError, subprocess.CalledProcessError):
+        return None
+    return done.stdout
+
+
+class PartMissing(UsageError):
+    """The flags need a part of the server that it was built without."""
+
+
+def own_programs(programs: Sequence[str], minimal: bool = False) -> Path:
+    """The directory of these programs. A checkout builds them first; see `build`."""
+    if installation.IS_INSTALLED:
+        paths = [installation.installed_program(name) for name in programs]
+        return paths[0].parent
+    check_tools()
+    return build(programs, minimal)
+
+
+def build(programs: Iterable[str], minimal: bool = False) -> Path:
+    """Builds these programs with the settings of all published measurements, and returns their directory.
+
+    A `minimal` server is compiled in half the time, because it lacks what most runs do not need. It never replaces a
+    whole one.
+    """
+    directory = _target_directory() / "release"
+    is_whole = _is_whole(directory / SERVER_BINARY)
+    minimal = minimal and not is_whole
+    if not (minimal or is_whole) or not all((directory / program).exists() for program in programs):
+        cores = len(os.sched_getaffinity(0))
+        note(first_build_text(cores, minimal))
+        status_line.enter(status_line.Step.BUILD, _first_build_secs(cores, minimal))
+    flags = [word for program in programs for word in ("--package", PACKAGES.get(program, program))]
+    if minimal:
+        flags.append("--no-default-features")
+    if run_shown(["cargo", "build", "--release", *flags], sys.stderr, cwd=CHECKOUT, **as_owner_of(CHECKOUT)) != 0:
+        raise LaunchError("the build failed: see above")
+    return directory
+
+
+def _is_whole(server: Path) -> bool:
+    """Whether this server is there, and has its optional parts."""
+    if not server.exists():
+        return False
+    version = subprocess.run([server, "--version"], capture_output=True, text=True, check=False)
+    return MINIMAL not in version.stdout
+
+
+def first_build_text(cores: int, minimal: bool) -> str:
+    """A message for users who wait for the first build."""
+    minutes = _first_build_secs(cores, minimal) / 60
+    span = f"{round(minutes / 2)} to {math.ceil(minutes)}"
+    return f"compiling batchkv, once; with {cores} core(s) this takes about {span} min"
+
+
+def _first_build_secs(cores: int, minimal: bool) -> float:
+    # More cores than this do not make the build faster.
+    return FIRST_BUILD_CPU_SECS[minimal] / min(cores, 6)
+
+
+def _target_directory() -> Path:
+    """The directory of cargo's output."""
+    metadata = subprocess.run(
+        ["cargo", "metadata", "--format-version", "1", "--no-deps"],
+        cwd=CHECKOUT,
+        capture_output=True,
+        text=True,
+        check=False,
+        **as_owner_of(CHECKOUT),
+    )
+    target = re.search(r'"target_directory":"([^"]+)"', metadata.stdout)
+    return Path(target[1] if target else CHECKOUT / "target")
+
+
+def check_flags(program: Path, flags: tuple[str, ...]) -> None:
+    """Raises a UsageError with the program's own message if it does not accept these flags."""
+    complaint = _complaint(program, flags)
+    if complaint is not None:
+        error = PartMissing if PART_IS_MISSING in complaint else UsageError
+        raise error(f"{program.name}: {complaint}")
+
+
+def takes(program: Path, flags: tuple[str, ...]) -> bool:
+    """Whether a program accepts these flags, or would with all its parts."""
+    complaint = _complaint(program, flags)
+    return complaint is None or PART_IS_MISSING in complaint
+
+
+def _complaint(program: Path, flags: tuple[str, ...]) -> str | None:
+    try:
+        done = subprocess.run([program, *flags, "--check"], capture_output=True, text=True, check=False)
+    except OSError as error:
+        raise LaunchError(f"{program} does not run: {error}") from None
+    # Exit code 1 says that the flags are valid and a file is not. The file may be on another node.
+    if done.returncode in (0, 1):
+        return None
+    # Some messages already begin with the program's name.
+    return done.stderr.strip().removeprefix(f"{program.name}: ")
+
+
+def plot_python() -> Path:
+    """A Python with the packages of plots/. A checkout installs them first."""
+    return Path(sys.executable) if installation.IS_INSTALLED else ensure_venv(PLOT_REQUIREMENTS)
+
+
+def ensure_venv(requirements: Path, venv: Path = VENV) -> Path:
+    """The environment's Python, after installing the requirements if they are missing. A broken environment is made anew."""
+    python = venv / "bin" / "python"
+    stamp = venv / f"installed-{hashlib.sha256(requirements.read_bytes()).hexdigest()[:16]}"
+    fault = _run_quietly([str(python), "-I", "-c", VENV_CHECK])
+    is_usable = not fault
+    if is_usable and stamp.exists():
+        return python
+    if not is_usable and venv.is_symlink() and any(venv.glob("*")):
+        raise LaunchError(f"{venv} is a link to {venv.resolve()}, whose Python is not usable ({fault}): remove the link")
+    if not is_usable and venv.exists():
+        note(f"{venv} belongs to a Python that is gone or too old: making it anew")
+    # A usable one may lack pip. Its own Python adds that, because another one would leave a mixture of both.
+    make = [str(python), "-m", "venv"] if is_usable else [sys.executable, "-m", "venv", "--clear"]
+    made = _run_quietly([*make, str(venv.resolve())])
+    if made:
+        raise LaunchError(
+            "no virtual environment could be made (is python3-venv missing? "
+            f"sudo apt-get install python3-venv): {made}"
+        )
+    pip = [str(python), "-m", "pip", "--disable-pip-version-check", "--retries", "1"]
+    # The tests import few of their packages' modules.
+    bytecode = "--compile" if requirements.resolve() == PLOT_REQUIREMENTS else "--no-compile"
+    failed = _run_quietly([*pip, "install", bytecode, "--timeout", "10", "-r", str(requirements)])
+    if failed:
+        names = ", ".join(package_names(requirements.read_text(encoding="utf-8")))
+        raise LaunchError(
+            f"{names} could not be installed; by hand: {python} -m pip install -r {requirements}\n"
+            f"{failed}"
+        )
+    stamp.touch()
+    return python
+
+
+def package_names(requirements: str) -> list[str]:
+    """The packages in a requirements file, without duplicates."""
+    lines = (line.partition("#")[0].strip() for line in requirements.splitlines())
+    return list(dict.fromkeys(re.split(r"[^\w.-]", line)[0] for line in lines if line))
+
+
+def _run_quietly(command: list[str]) -> str:
+    """Runs a command; returns the last line of its error output, or nothing if it succeeded."""
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=False, **as_owner_of(CHECKOUT))
+    except OSError as error:
+        return str(error)
+    if done.returncode == 0:
+        return ""
+    lines = (done.stderr.strip() or done.stdout.strip()).splitlines()
+    return lines[-1] if lines else f"exit code {done.returncode}"
+
+
+def main(words: list[str]) -> int:
+    try:
+        check_tools()
+        for path in words:
+            ensure_venv(Path(path))
+    except LaunchError as error:
+        print(error, file=sys.stderr)
+        return error.exit_code
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

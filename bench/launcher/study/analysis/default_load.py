@@ -1,0 +1,42 @@
+"""Pure: the load that a client chooses if no flag names one. It depends on the client's version, threads and servers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from bench.launcher.study.analysis.description import label_of
+from bench.launcher.study.engine.measurement import Summary
+
+SETTINGS = ("tasks", "batch-size")
+# With any of these, the client takes the rest of its load from the standard job.
+NAMING = {*SETTINGS, "window", "in-flight", "rate"}
+# This flag thus asks for the standard job. A flag for its tasks would replace those of a testbed.
+STANDARD_BATCHES = ("--batch-size", "8192")
+
+
+def is_named(flags: Sequence[str]) -> bool:
+    return bool(NAMING & label_of(flags).keys())
+
+
+def is_named_in_part(flags: Sequence[str]) -> bool:
+    return is_named(flags) and not set(SETTINGS) <= label_of(flags).keys()
+
+
+def is_of_course(flags: Sequence[str]) -> bool:
+    """Whether the flags have the course's spelling, for which newer clients bound the operations in flight."""
+    return any("-numClients" in word or "-batchSize" in word for word in flags)
+
+
+def applies(flags: Sequence[str]) -> bool:
+    """Whether these flags name neither tasks nor a batch size."""
+    return not label_of(flags).keys() & set(SETTINGS)
+
+
+def flags_of(summary: Summary) -> list[str]:
+    """The flags that give another run the load of this one."""
+    return [word for name in SETTINGS for word in (f"--{name}", summary["flags"][name])]
+
+
+def pinned(flags: Sequence[str], summary: Summary) -> list[str]:
+    """The further flags that keep this run's load when --rate or --in-flight is added. Both have other defaults."""
+    return flags_of(summary) if applies(flags) else []

@@ -1,0 +1,61 @@
+"""Fits a study to the stores that it measures, or says why it cannot measure them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from bench.launcher.command_line.arguments import Config
+from bench.launcher.command_line.arguments import parse as parse_launcher_args
+from bench.launcher.common.errors import UsageError
+from bench.launcher.other_stores import store_files
+from bench.launcher.study.analysis.description import Mislabelled
+from bench.launcher.study.engine.outcome import COUNTED
+from bench.launcher.study.grid_studies.plan import Definition, all_axes
+from bench.launcher.study.grid_studies.study_dir import Row
+
+# The studies that measure a feature of batchkv, with that feature.
+OWN_FEATURES = {
+    **dict.fromkeys(("replication", "faults", "elastic", "kills", "large-cluster"), "replicated clusters"),
+    **dict.fromkeys(("record", "knobs"), "references to repeated values (--dedup-answers)"),
+    "kubernetes": "pods",
+}
+THREADS_GRID = "server threads"
+
+
+def fitted(study: Definition) -> Definition:
+    """The study without a grid that its stores lack; raises a UsageError."""
+    others = [config for config in _configs(study) if config.store or config.target]
+    if not others:
+        return study
+    if feature := OWN_FEATURES.get(study.kind):
+        raise UsageError(f"the study {study.kind} measures batchkv's {feature}, so it takes no other store: use sweep, which also takes events")
+    varies_servers = any({"servers", "split"} & axes.keys() for axes in study.parts.values())
+    if varies_servers and any(config.replication for config in others):
+        raise UsageError(f"the study {study.kind} varies the number of servers, so it takes no replicated store: use the single one")
+    if varies_servers and any(config.target for config in others):
+        raise UsageError(f"the study {study.kind} varies the number of servers, so it must start them: use --store in place of --target")
+    if all(config.store and config.store.uses("threads") for config in others):
+        return study
+    parts = {name: axes for name, axes in study.parts.items() if name != THREADS_GRID}
+    if "server-threads" in all_axes(parts.values()):
+        raise UsageError("the axis server-threads needs the placeholder {threads} in the store's command: add it, or vary server-args")
+    return replace(study, parts=parts)
+
+
+def check_builds(study: Definition, programs: Path, earlier: list[Row]) -> None:
+    """Raises Mislabelled if a store's command or files have changed since the study's earlier runs."""
+    builds = {store_files.digest(config.store, programs) for config in _configs(study) if config.store}
+    for row in earlier:
+        store = (row["summary"] or {}).get("store")
+        if store and row["verdict"] in COUNTED and store["sha256"] not in builds:
+            raise Mislabelled(f"the store {store['name']} has changed since this study measured its build {store['sha256']}")
+
+
+def _configs(study: Definition) -> list[Config]:
+    """One for each store."""
+    values = all_axes(study.parts.values())
+    choices = [[f"--{axis}={value}"] for axis in ("store", "target") for value in values.get(axis, ())]
+    # The study `faults` adds this flag, and a running store would be refused for it.
+    flags = [word for word in study.launcher_args if word != "--isolate"]
+    return [parse_launcher_args([*choice, *flags]) for choice in choices or [[]]]

@@ -1,0 +1,24 @@
+"""Pure: the events of `stores`, which every replicated store can have."""
+
+from __future__ import annotations
+
+from bench.launcher.faults import events
+from bench.launcher.faults.events import Event
+
+MEMBERS = 3
+# The events of a run must end before its window does.
+MARGIN_SECS = 0.001
+
+
+def parse_event(text: str) -> list[Event]:
+    found = events.parse_all(text)
+    events.check_of_members(found, MEMBERS)
+    return found
+
+
+def within(event: Event, window_secs: float) -> Event:
+    """A longer pause ends with the measured window."""
+    left_secs = window_secs - event.at_secs - MARGIN_SECS
+    if event.secs and 0 < left_secs < event.secs:
+        return events.parse(f"{event.text.rsplit(maxsplit=1)[0]} {left_secs:.3f}s")
+    return event

@@ -1,0 +1,69 @@
+"""The machines of `stores`: this one for everything, or one host for each member and one for the client."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.launcher.common.errors import UsageError
+from bench.launcher.machines import preflight, scripts
+from bench.launcher.machines.nodes import Host, Node
+from bench.launcher.machines.preflight import Programs
+from bench.launcher.machines.shell import Shell, shell_for
+from bench.launcher.other_stores import store_files
+
+
+@dataclass(frozen=True)
+class Machine:
+    shell: Shell
+
+    def has(self, program: str) -> bool:
+        asked = scripts.ask_programs([("sh", "-c", 'command -v "$0" || true', program)])
+        return bool(scripts.parse_output(self.shell.run(asked))[0].strip())
+
+    def require(self, program: str) -> None:
+        """Raises a UsageError if the program is missing. The error shows PATH, which may differ from a login's."""
+        if self.has(program):
+            return
+        (path,) = scripts.parse_output(self.shell.run(scripts.ask_programs([("printenv", "PATH")])))
+        raise UsageError(
+            f"{self.shell.node.label}: {program} is not in the PATH that commands get there ({path.strip()}): "
+            "install it, or link it into one of these directories"
+        )
+
+
+@dataclass(frozen=True)
+class Machines:
+    programs: Path  # batchkv's, on this machine
+    members: list[Machine]
+    client: Machine
+    ssh_options: tuple[str, ...] = ()
+
+    @property
+    def is_local(self) -> bool:
+        return self.client.shell.node.host is None
+
+    def hosts_file_text(self, members: int) -> str:
+        """For a run with this many servers."""
+        hosts = [machine.shell.node.host for machine in (*self.members[:members], self.client)]
+        return "".join(f"{host.login_and_port} {host.data_address or ''}\n" for host in hosts if host)
+
+
+def checked(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_options: Sequence[str] = ()) -> Machines:
+    """The first hosts run the members, and the last one runs the client. Raises a LaunchError if one does not suit."""
+    if hosts and len(hosts) <= members:
+        raise UsageError(f"--hosts-file has {len(hosts)} host(s), but {members} member(s) and the client need one each")
+    nodes = [Node(index, "server", hosts[index] if hosts else None) for index in range(members)]
+    nodes.append(Node(members, "client", hosts[-1] if hosts else None))
+    shells = [shell_for(node, tuple(ssh_options)) for node in nodes]
+    for check in preflight.check_all(shells, Programs(programs))[:members]:
+        store_files.check_private(check.shell.node, check.address)
+    *of_members, client = map(Machine, shells)
+    return Machines(programs, of_members, client, tuple(ssh_options))
+
+
+def prepared(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_options: Sequence[str] = ()) -> AbstractContextManager[Machines]:
+    """`checked` under its released name."""
+    return nullcontext(checked(programs, members, hosts, ssh_options))
