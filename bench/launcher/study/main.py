@@ -22,12 +22,11 @@ from bench.launcher.programs import digests as programs
 from bench.launcher.programs import tools
 from bench.launcher.run import launch
 from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
-from bench.launcher.study import usage
 from bench.launcher.study.analysis.description import Mislabelled
-from bench.launcher.study.engine import logout, runner, time_estimate
+from bench.launcher.study.analysis.report import complain, report
+from bench.launcher.study.engine import logout, runner, time_estimate, usage
 from bench.launcher.study.engine.outcome import COUNTED, VERDICTS
 from bench.launcher.study.engine.progress import Progress, describe, duration
-from bench.launcher.study.engine.report import complain, report
 from bench.launcher.study.grid_studies import arguments, course, labels, other_stores, presets, tables
 from bench.launcher.study.grid_studies.arguments import Arguments
 from bench.launcher.study.grid_studies.plan import Definition, Run, all_axes

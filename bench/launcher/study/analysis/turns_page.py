@@ -15,8 +15,8 @@ from bench.launcher.common.passwords import hidden
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.analysis.description import describe, differing
 from bench.launcher.study.analysis.metrics import METRICS
+from bench.launcher.study.analysis.report import report
 from bench.launcher.study.engine.measurement import Summary
-from bench.launcher.study.engine.report import report
 from bench.launcher.study.grid_studies.course import Table
 from plots import caveats, deployment
 

@@ -49,9 +49,9 @@ from bench.launcher.study.compare_study.comparison import (
     gate,
     of_ratios,
 )
+from bench.launcher.study.compare_study.time_slices import ProcessHook
 from bench.launcher.study.engine import measurement
 from bench.launcher.study.engine.measurement import Summary
-from bench.launcher.study.engine.time_slices import ProcessHook
 from plots import caveats, deployment
 from plots.units import ms_text
 

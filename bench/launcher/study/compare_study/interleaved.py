@@ -9,9 +9,9 @@ from bench.launcher.common.errors import UsageError
 from bench.launcher.common.terminal import say
 from bench.launcher.run import launch
 from bench.launcher.study.analysis import description
-from bench.launcher.study.engine import time_slices
+from bench.launcher.study.compare_study import time_slices
+from bench.launcher.study.compare_study.time_slices import SLICE_SECS, ProcessHook
 from bench.launcher.study.engine.measurement import Summary
-from bench.launcher.study.engine.time_slices import SLICE_SECS, ProcessHook
 
 ROUNDS_DEFAULT = 8
 # A round with a late switch, as after Ctrl-Z, runs up to so many times.

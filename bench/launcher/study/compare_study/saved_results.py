@@ -15,10 +15,10 @@ from bench.launcher.common.errors import UsageError
 from bench.launcher.common.terminal import say
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.analysis import description, turns_page
+from bench.launcher.study.analysis.report import report
 from bench.launcher.study.engine import progress
 from bench.launcher.study.engine.measurement import Summary
 from bench.launcher.study.engine.outcome import COUNTED
-from bench.launcher.study.engine.report import report
 from bench.launcher.study.grid_studies import study_dir
 from bench.launcher.study.grid_studies.axes import Point
 from bench.launcher.study.grid_studies.plan import key

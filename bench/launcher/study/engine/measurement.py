@@ -23,9 +23,9 @@ from bench.launcher.programs.digests import digests
 from bench.launcher.result_files import results
 from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, flag_value
 from bench.launcher.study.analysis.description import label_of
+from bench.launcher.study.compare_study.time_slices import ProcessHook
 from bench.launcher.study.engine import overwrite
 from bench.launcher.study.engine.outcome import ssh_failure
-from bench.launcher.study.engine.time_slices import ProcessHook
 from bench.launcher.study.engine.turns_parser import TurnsParser
 from plots import caveats
 

@@ -19,7 +19,7 @@ from typing import Any
 
 from bench.launcher.common import config_file, installation
 from bench.launcher.common.errors import UsageError
-from bench.launcher.study import usage
+from bench.launcher.study.engine import usage
 from bench.launcher.study.grid_studies.axes import COUNTS, Axes, Value, checked, parse_axes, parse_value, parse_values
 
 # The value of a flag.

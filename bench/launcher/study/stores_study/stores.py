@@ -43,9 +43,9 @@ from bench.launcher.study.analysis.description import (
     describe,
     label_of,
 )
+from bench.launcher.study.analysis.report import report
 from bench.launcher.study.engine import measurement
 from bench.launcher.study.engine.measurement import InvalidRun, Summary
-from bench.launcher.study.engine.report import report
 from bench.launcher.study.stores_study import faults, servers, store_forms, store_tables
 from bench.launcher.study.stores_study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form, Store, find, of_file
 from bench.launcher.study.stores_study.store_nodes import Machines, checked

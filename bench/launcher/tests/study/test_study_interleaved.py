@@ -12,9 +12,8 @@ import pytest
 from bench.launcher.common.errors import UsageError
 from bench.launcher.programs import tools
 from bench.launcher.study import turns_commands
-from bench.launcher.study.compare_study import interleaved
+from bench.launcher.study.compare_study import interleaved, time_slices
 from bench.launcher.study.compare_study.comparison import NOT_SIGNIFICANT, of_ratios
-from bench.launcher.study.engine import time_slices
 
 # Prints the id of a grandchild in a session of its own, as the launcher's programs are. It ends with its input.
 JOB = ["sh", "-c", "setsid sh -c 'echo $$; exec cat'; true"]
@@ -43,7 +42,7 @@ def test_the_descendants_of_each_job_are_suspended_and_resumed() -> None:
 def test_an_ended_study_leaves_no_process_suspended(ending: int) -> None:
     script = f"""
 import signal, subprocess
-from bench.launcher.study.engine import time_slices
+from bench.launcher.study.compare_study import time_slices
 signal.signal(signal.SIGINT, signal.default_int_handler)
 time_slices.ProcessTree.resume = lambda _: None
 def job(on_start):
