@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from plots import deployment
+from plots import deployment, older_programs
+from plots.summary import Finding, Summary
 from plots.units import hit_rate_text
 
 INVALID, CAVEAT, NOTE = "INVALID", "CAVEAT", "NOTE"
@@ -33,45 +34,39 @@ CLAUSES = {
     "conflicts": "over 5 % of the compare-and-sets met a conflict",
     "repeated-answers": "each answer sent a repeated value only once",
 }
-BOTH = "throughput and latency"
-# The figure that each of these rules puts in doubt, for the files of older programs. The other rules of CLAUSES are the setting.
-DOUBTS = {
-    **dict.fromkeys(("crowded", "cpu-quota", "client-stutters", "server-stutters", "missing-replicas", "stalled"), BOTH),
-    **dict.fromkeys(("latency-does-not-fit", "client-dominates", "dropped-arrivals"), "latency"),
-    "hidden-stalls": "latency percentiles",
-    "rate-missed": "offered rate and latency",
-}
-# The rules that leave a run VALID.
-NOTES = ("ended-by-hand", "few-hits", "unsteady", "client-late", "link-full")
+# By the `kind` of a finding.
+KINDS = {"fault": INVALID, "doubt": DOUBT, "setting": SETTING, "note": NOTE, "caveat": CAVEAT}
+# Only for scripts that import them.
+BOTH, DOUBTS, NOTES = older_programs.BOTH, older_programs.DOUBTS, older_programs.NOTES
 
 
 def level(rule: str, verdict: str) -> str:
-    """The weight of a finding in a run with this verdict."""
-    if rule in NOTES or verdict == "VALID":
-        return NOTE
-    return CAVEAT if rule in CLAUSES or verdict == "QUALIFIED" else INVALID
+    """Only for scripts that import it: `kind` by the rule alone, with CAVEAT for a doubt and for a setting."""
+    found = kind({"rule": rule}, verdict)
+    return CAVEAT if found in (DOUBT, SETTING) else found
 
 
-def figure_of(finding: dict) -> str:
+def figure_of(finding: Finding) -> str:
     """The figure that a finding puts in doubt; empty if it is no doubt."""
-    return finding.get("figure") or DOUBTS.get(finding["rule"], "")
+    return _judged(finding, "QUALIFIED").get("figure", "")
 
 
-def kind(finding: dict, verdict: str) -> str:
-    """As `level`, but a caveat is a DOUBT or a SETTING. The oldest files do not say which."""
-    weight = level(finding["rule"], verdict)
-    if weight != CAVEAT or finding["rule"] not in CLAUSES:
-        return weight
-    return DOUBT if figure_of(finding) else SETTING
+def kind(finding: Finding, verdict: str) -> str:
+    """The weight of a finding in a run with this verdict. Only the oldest files have a CAVEAT."""
+    return KINDS[_judged(finding, verdict)["kind"]]
 
 
-def reasons(summary: dict) -> list[tuple[str, str]]:
+def _judged(finding: Finding, verdict: str) -> Finding:
+    return finding if "kind" in finding else older_programs.judged(finding, verdict)
+
+
+def reasons(summary: Summary) -> list[tuple[str, str]]:
     """The kind and the sentence of each finding, the most serious first."""
     found = summary.get("findings") or [{"rule": "", "reason": reason} for reason in summary["reasons"]]
     return [(kind(each, summary["verdict"]), each["reason"]) for each in found]
 
 
-def doubted(summaries: Sequence[dict]) -> str:
+def doubted(summaries: Sequence[Summary]) -> str:
     """The figures that are in doubt in any of these runs: `throughput, latency`."""
     figures = dict.fromkeys(name for summary in summaries for figure, _ in _caveats(summary) for name in figure.split(" and "))
     if "latency" in figures:
@@ -79,7 +74,7 @@ def doubted(summaries: Sequence[dict]) -> str:
     return ", ".join(filter(None, figures))
 
 
-def caption(summaries: Sequence[dict]) -> str:
+def caption(summaries: Sequence[Summary]) -> str:
     """The doubts about these runs, then their setting; empty if they have neither."""
     counts = Counter(caveat for summary in summaries for caveat in _caveats(summary))
     clauses: dict[str, list[str]] = {}
@@ -100,14 +95,11 @@ def caption(summaries: Sequence[dict]) -> str:
     return " ".join(said)
 
 
-def _has_other_store_beside_client(summary: dict) -> bool:
-    return "target-options" in summary.get("flags", {}) and deployment.on_loopback(summary)
-
-
-def _caveats(summary: dict) -> list[tuple[str, str]]:
+def _caveats(summary: Summary) -> list[tuple[str, str]]:
     """The figure in doubt and the rule of each caveat. A setting has no figure."""
     findings = summary.get("findings", ())
-    found = [(figure_of(each), each["rule"]) for each in findings if level(each["rule"], summary["verdict"]) == CAVEAT]
-    if _has_other_store_beside_client(summary):  # it does not report its machine, so the rule cannot tell
+    caveats = [each for each in findings if kind(each, summary["verdict"]) not in (INVALID, NOTE)]
+    found = [(figure_of(each), each["rule"]) for each in caveats]
+    if older_programs.is_store_on_loopback(summary):
         found.append(("", "shared-machine"))
     return list(dict.fromkeys(found))

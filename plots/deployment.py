@@ -10,6 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import mode
 
+from plots import older_programs
+from plots.summary import Summary
+
 # The placements of summary.json, for readers.
 PLACEMENTS = {
     "load": "balanced by load",
@@ -17,8 +20,8 @@ PLACEMENTS = {
     "stored": "placed as the data directories store",
     "given": "placed as the servers' flags say",
 }
-# A thread that is busy for a larger part of the time cannot do much more. The summary's bottleneck has the same limit.
-CPU_FULL = 0.85
+# Only for scripts that import it.
+CPU_FULL = older_programs.CPU_FULL
 CLIENT_LIMIT = "its client"
 EITHER_LIMIT = "its client or the store"
 # By the kind of a summary's bottleneck.
@@ -51,58 +54,52 @@ class NodeUse:
     link_use: float | None  # of the busier direction, 0 to 1; None if the link's rate is unknown
 
 
-def of(summary: dict) -> dict:
+def of(summary: Summary) -> dict:
     """The summary's `deployment`; empty in results of older programs."""
     return summary.get("deployment") or {}
 
 
-def scale(summary: dict) -> float | None:
+def scale(summary: Summary) -> float | None:
     """How many times as fast real links are as those of the testbed; None without a testbed."""
     return (of(summary).get("testbed") or {}).get("scale")
 
 
-def projected_rate(summary: dict) -> float | None:
+def projected_rate(summary: Summary) -> float | None:
     """The operations per second that a run on the testbed projects for real links; None if it makes no projection."""
     return (summary.get("projection") or {}).get("ops_per_sec")
 
 
-def lacks_projection(runs: Sequence[dict]) -> bool:
+def lacks_projection(runs: Sequence[Summary]) -> bool:
     """Whether these repetitions ran on a testbed, and at most half have a projection. The median of those would be too high."""
     return any(map(scale, runs)) and 2 * sum(projected_rate(run) is not None for run in runs) <= len(runs)
 
 
-def bottleneck(summary: dict) -> str:
+def bottleneck(summary: Summary) -> str:
     """The words that follow `Limited by`; empty in results of older programs."""
     return (summary.get("bottleneck") or {}).get("text", "")
 
 
-def limit(summary: dict) -> str:
-    """The bottleneck in a few words, for a row of a comparison. Even on a full machine the store may wait for a thread of the client."""
-    kind = (summary.get("bottleneck") or {}).get("kind", "unknown")
-    if kind in ("machine-cpu", "client-cpu") and (summary.get("busiest_worker") or 0) > CPU_FULL:
-        return CLIENT_LIMIT if _store_thread_use(summary) <= CPU_FULL else EITHER_LIMIT
-    return LIMITS.get(kind, "not known")
+def limit(summary: Summary) -> str:
+    """The bottleneck in a few words, for a row of a comparison."""
+    found = summary.get("bottleneck") or {}
+    client_limits = found.get("client_limits") or older_programs.client_limits(summary)
+    return {"yes": CLIENT_LIMIT, "maybe": EITHER_LIMIT}.get(
+        client_limits, LIMITS.get(found.get("kind", ""), "not known")
+    )
 
 
-def _store_thread_use(summary: dict) -> float:
-    """The most that the store's busiest thread can have used of a core. Only some stores report their threads."""
-    threads = [use for server in summary["per_server"] if (use := (server.get("told") or {}).get("busiest_thread")) is not None]
-    usages = [node["usage"] for node in summary["nodes"] if node["role"] == "server"]
-    return float(max(threads or [usage["process_cpu_secs"] / usage["secs"] for usage in usages], default=1))
-
-
-def common_limit(summaries: Sequence[dict]) -> str:
+def common_limit(summaries: Sequence[Summary]) -> str:
     """The limit of most runs."""
     return mode(map(limit, summaries))
 
 
-def client_notice(name: str, summaries: Sequence[dict]) -> str | None:
+def client_notice(name: str, summaries: Sequence[Summary]) -> str | None:
     """A warning without a full stop, if the client may have held this store back."""
     verb = {CLIENT_LIMIT: "was", EITHER_LIMIT: "may have been"}.get(common_limit(summaries))
     return f"{name} {verb} limited by its client: give the client more cores and --threads" if verb else None
 
 
-def load(runs: Sequence[dict]) -> str:
+def load(runs: Sequence[Summary]) -> str:
     """A sentence with the tasks and batch sizes of these runs; empty if their summaries lack them."""
     flags = [run["flags"] for run in runs if {"tasks", "batch-size"} <= run.get("flags", {}).keys()]
 
@@ -113,24 +110,24 @@ def load(runs: Sequence[dict]) -> str:
     return f"Tasks per client: {span('tasks')}; batch size: {span('batch-size')}." if flags else ""
 
 
-def counts(summary: dict) -> dict[str, int]:
+def counts(summary: Summary) -> dict[str, int]:
     """The servers and the clients that ran; empty if the summary does not name them."""
     if "per_server" not in summary or "clients" not in summary:
         return {}
     return {"servers": len(summary["per_server"]), "clients": summary["clients"]}
 
 
-def split(summary: dict) -> str:
+def split(summary: Summary) -> str:
     """Servers and clients, like `4+4`."""
     return "+".join(map(str, counts(summary).values()))
 
 
-def node_count(summary: dict) -> int:
+def node_count(summary: Summary) -> int:
     programs = counts(summary).values()
     return max(programs) if of(summary).get("colocated") else sum(programs)
 
 
-def on_loopback(summary: dict) -> bool:
+def on_loopback(summary: Summary) -> bool:
     """Whether clients and servers of a run shared a machine, without links between them."""
     addresses = [server.get("address", "").rpartition("://")[2] for server in summary.get("per_server", ())]
     return bool(addresses) and all(address.startswith(("127.", "[::1]", "localhost")) for address in addresses)
@@ -141,19 +138,19 @@ def busy_cores(usage: dict) -> float:
     return sum(float(usage[f"{kind}_cores"]) for kind in ("user", "system", "softirq"))
 
 
-def process_cores(usage: dict, summary: dict) -> float:
+def process_cores(usage: dict, summary: Summary) -> float:
     """A program's CPU time per second of the whole measured window. A server that came or went has samples of only a part of it."""
     window_secs = max(program["usage"]["secs"] for program in summary["nodes"])
     return float(usage["process_cpu_secs"] / window_secs)
 
 
-def traffic_bytes(usage: dict, summary: dict) -> tuple[float, float]:
+def traffic_bytes(usage: dict, summary: Summary) -> tuple[float, float]:
     """The bytes that a node received and sent. A colocated client reaches its own server by loopback, which loads no link."""
     link = "link_" if usage.get("link_sent_bytes") not in (None, "") and not on_loopback(summary) else ""
     return float(usage[f"{link}received_bytes"]), float(usage[f"{link}sent_bytes"])
 
 
-def nodes(summary: dict) -> list[NodeUse]:
+def nodes(summary: Summary) -> list[NodeUse]:
     """Each node once; empty if the run did not observe its nodes."""
     programs: dict[str, list[dict]] = {}
     for program in summary.get("nodes", ()):
@@ -161,7 +158,7 @@ def nodes(summary: dict) -> list[NodeUse]:
     return [_node_use(each, summary) for each in programs.values()]
 
 
-def _node_use(programs: list[dict], summary: dict) -> NodeUse:
+def _node_use(programs: list[dict], summary: Summary) -> NodeUse:
     usages = [program["usage"] for program in programs]
     testbed = of(summary).get("testbed")
     # Each program samples its machine at other moments, so the nodes of one machine share a single reading.
@@ -183,7 +180,7 @@ def _node_use(programs: list[dict], summary: dict) -> NodeUse:
     )
 
 
-def hardware(summary: dict) -> str:
+def hardware(summary: Summary) -> str:
     """The nodes' memory and link speed, with equal nodes named together; empty in results of older programs."""
     emulated = (of(summary).get("testbed") or {}).get("link_bits_per_sec")
     names: dict[str, list[str]] = {}
@@ -198,7 +195,7 @@ def hardware(summary: dict) -> str:
     return "; ".join(f"{', '.join(same)} with {text}" for text, same in names.items())
 
 
-def nodes_note(summary: dict) -> str:
+def nodes_note(summary: Summary) -> str:
     """Says which figures of `nodes` are a node's own."""
     if scale(summary):
         return "The testbed's nodes share one real machine, so only their programs' CPU and memory are their own."
@@ -207,7 +204,7 @@ def nodes_note(summary: dict) -> str:
     return "A machine counts once, even with a server and a client."
 
 
-def emulation(summary: dict) -> str:
+def emulation(summary: Summary) -> str:
     """Says what the testbed emulates; empty without a testbed."""
     testbed = of(summary).get("testbed")
     if not testbed:
@@ -215,7 +212,7 @@ def emulation(summary: dict) -> str:
     return f"Testbed {testbed['name']}: only the links are emulated, at {testbed['link_bits_per_sec'] / 1e6:g} Mbit/s."
 
 
-def testbed_notice(summary: dict | None = None, *others: dict) -> str:
+def testbed_notice(summary: Summary | None = None, *others: Summary) -> str:
     """Says what the projections of these runs mean, and why some have none; empty without a testbed."""
     runs = list(filter(scale, (summary or {}, *others)))
     if not runs:
@@ -230,7 +227,7 @@ def testbed_notice(summary: dict | None = None, *others: dict) -> str:
     return " ".join(said)
 
 
-def _projection_reasons(runs: list[dict]) -> list[str]:
+def _projection_reasons(runs: list[Summary]) -> list[str]:
     """Why these runs have no projection. One example stands for the reasons that differ only in their figures."""
     kinds: dict[str, list[str]] = {}
     for run in runs:
@@ -239,7 +236,7 @@ def _projection_reasons(runs: list[dict]) -> list[str]:
     return [same[0] if len(set(same)) == 1 else f"for example, {same[0]}" for same in kinds.values()]
 
 
-def placement(summary: dict) -> str:
+def placement(summary: Summary) -> str:
     """How the partitions were assigned to the servers: `128 partitions balanced by load`; empty if unknown."""
     name, partitions = of(summary).get("placement"), of(summary).get("partitions")
     if not name:

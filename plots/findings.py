@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from plots import deployment
 from plots.study import Point, Study, label, swept, value_text
+from plots.summary import Summary
 from plots.units import ms_text, ops_text, percent
 
 # Axes that change the work itself, or its guarantees. The other axes change how much of it is in progress.
@@ -287,20 +288,20 @@ def _share_text(point: Point) -> str:
     return text if expected is None else f"{text} (in theory {percent(expected, 1)})"
 
 
-def limits(summary: dict) -> list[str]:
+def limits(summary: Summary) -> list[str]:
     """The sentence about a run's bottleneck; none in results of older programs."""
     text = deployment.bottleneck(summary)
     return [f"Limited by {text}."] if text else []
 
 
-def is_crowded(summary: dict) -> bool:
+def is_crowded(summary: Summary) -> bool:
     """Whether other programs used more than `CROWDED` of a machine. A testbed needs few cores, so there the verdict decides."""
     if deployment.scale(summary):
         return any(found["rule"] == "crowded" for found in summary.get("findings", ()))
     return others_cores(summary) > CROWDED * summary.get("host", {}).get("cores", math.inf)
 
 
-def others_cores(summary: dict) -> float:
+def others_cores(summary: Summary) -> float:
     """The cores that other programs used, on the machine where they used the most; 0 if unknown."""
     secs = summary.get("measured_secs")
     is_one_machine = deployment.on_loopback(summary) or deployment.scale(summary)

@@ -13,6 +13,9 @@ import json
 import sys
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
+
+from plots.summary import Summary
 
 try:
     from plots import interrupt, tuning
@@ -74,7 +77,7 @@ def read_latency(path: Path) -> hdr_log.Log:
     return log
 
 
-def read_nodes(path: Path, summary: dict) -> list[figures.Node]:
+def read_nodes(path: Path, summary: Summary) -> list[figures.Node]:
     """Reads nodes.csv; skips a row that is cut off, with a warning. A colocated server and client are one node."""
     programs: dict[str, dict[str, figures.Node]] = {}
     with path.open(newline="", encoding="utf-8", errors="replace") as file:
@@ -111,7 +114,7 @@ def _require(path: Path) -> None:
         raise FileProblem(f"{path} is empty")
 
 
-def read_summary(directory: Path) -> dict:
+def read_summary(directory: Path) -> Summary:
     """A run's summary.json; empty if it is missing or cannot be read."""
     return _read_json(directory / "summary.json")
 
@@ -121,7 +124,7 @@ def read_record(directory: Path) -> dict:
     return _read_json(directory / "run.json")
 
 
-def _read_json(path: Path) -> dict:
+def _read_json(path: Path) -> Any:  # noqa: ANN401 (a file of any kind)
     try:
         read = json.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -129,18 +132,18 @@ def _read_json(path: Path) -> dict:
     return read if isinstance(read, dict) else {}
 
 
-def verdict_note(summary: dict) -> str:
+def verdict_note(summary: Summary) -> str:
     """The warning in the charts of an INVALID run, which must survive copying them."""
     return " (INVALID run)" if summary.get("verdict") == "INVALID" else ""
 
 
-def draw_throughput(directory: Path, summary: dict) -> None:
+def draw_throughput(directory: Path, summary: Summary) -> None:
     data = read_throughput(directory / "throughput.csv")
     marks = events.read(directory)
     figures.draw_throughput(data, verdict_note(summary), directory / "throughput.png", marks)
 
 
-def draw_latency(directory: Path, summary: dict) -> None:
+def draw_latency(directory: Path, summary: Summary) -> None:
     log = read_latency(directory / "latency.hlog")
     note = verdict_note(summary)
     figures.draw_latency(log.counts, note, directory / "latency.png")
@@ -152,7 +155,7 @@ def draw_latency(directory: Path, summary: dict) -> None:
         figures.draw_latency_by_kind(kinds, note, directory / "latency-by-kind.png")
 
 
-def draw_latency_parts(directory: Path, summary: dict) -> None:
+def draw_latency_parts(directory: Path, summary: Summary) -> None:
     """Draws the latency's parts; nothing if the run has none, because nothing was measured."""
     total, parts = summary.get("latency_us"), summary.get("latency_parts_us")
     if total and parts:
@@ -163,11 +166,11 @@ def draw_latency_parts(directory: Path, summary: dict) -> None:
         )
 
 
-def draw_shares(directory: Path, summary: dict) -> None:
+def draw_shares(directory: Path, summary: Summary) -> None:
     """Draws the servers' shares; nothing for a single server, which has all operations."""
     servers = summary.get("per_server", ())
     if len(servers) > 1:
-        expected = [server.get("expected_share") for server in servers]
+        expected: list = [server.get("expected_share") for server in servers]
         figures.draw_shares(
             [server["share"] for server in servers],
             [] if None in expected else expected,
@@ -176,7 +179,7 @@ def draw_shares(directory: Path, summary: dict) -> None:
         )
 
 
-def draw_nodes(directory: Path, summary: dict) -> None:
+def draw_nodes(directory: Path, summary: Summary) -> None:
     """Draws the nodes' resources; nothing if the table is empty, because no node had such counters."""
     path = directory / "nodes.csv"
     if path.is_file() and (nodes := read_nodes(path, summary)):

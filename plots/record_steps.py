@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from plots import deployment
+from plots.summary import Summary
 from plots.units import many
 
 # What each step changes, by its name in result files.
@@ -14,7 +15,7 @@ CHANGES = {
 }
 
 
-def label(part: str, summary: dict) -> str:
+def label(part: str, summary: Summary) -> str:
     """Like `4 servers + 4 clients, hash placement`. The summary is that of any run of the step, or empty."""
     if part not in CHANGES:
         return part

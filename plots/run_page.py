@@ -9,6 +9,7 @@ from pathlib import Path, PurePosixPath
 
 from plots import caveats, deployment, events, findings, page, plot, run_tables, study_figures, workload
 from plots.page import Figure, Page
+from plots.summary import Summary
 from plots.units import hit_rate_text, many, ms_text, ops_text, percent
 
 # Title and caption of a run's figures, in the order of the page; other figures follow under their names.
@@ -78,14 +79,14 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
     )
 
 
-def _headline(summary: dict) -> str:
+def _headline(summary: Summary) -> str:
     rate = f"{ops_text(summary['ops_per_sec'])} operations per second" + (" on emulated links" if deployment.scale(summary) else "")
     if store := workload.store(summary):
         rate = f"{summary['flags'].get('store', store)}: {rate}"
     return f"INVALID run: {rate}" if summary["verdict"] == "INVALID" else rate
 
 
-def _byline(directory: Path, summary: dict) -> str:
+def _byline(directory: Path, summary: Summary) -> str:
     counts = f"{many(len(summary['per_server']), 'server')}, {many(summary['clients'], 'client')}"
     if deployment.of(summary).get("colocated"):
         counts += ", colocated"
@@ -95,7 +96,7 @@ def _byline(directory: Path, summary: dict) -> str:
     return f"{directory.resolve().name} · {counts} · {measured_by}commit {summary['commit']}"
 
 
-def _replicas(directory: Path, summary: dict) -> int:
+def _replicas(directory: Path, summary: Summary) -> int:
     """The replicas of each partition: as the cluster reported them at the start of the window, else as requested. 0: no cluster."""
     status = (summary.get("cluster") or {}).get("at_begin")
     if status:
@@ -103,7 +104,7 @@ def _replicas(directory: Path, summary: dict) -> int:
     return (plot.read_record(directory).get("cluster") or {}).get("replicas", 0)
 
 
-def _result(summary: dict) -> str:
+def _result(summary: Summary) -> str:
     if summary["verdict"] == "INVALID":
         return "The figures below are wrong, or not proven. Do not quote them."
     doubted = caveats.doubted([summary])
@@ -111,7 +112,7 @@ def _result(summary: dict) -> str:
     return " ".join([*findings.limits(summary), f"In doubt: {doubted}." if doubted else sound])
 
 
-def _sentences(summary: dict) -> list[str]:
+def _sentences(summary: Summary) -> list[str]:
     said = _deployment(summary)
     if latency := summary.get("latency_us"):
         said.append(
@@ -129,7 +130,7 @@ def _sentences(summary: dict) -> list[str]:
     return [*said, _checks(summary)]
 
 
-def _deployment(summary: dict) -> list[str]:
+def _deployment(summary: Summary) -> list[str]:
     """The placement with the servers' shares, and colocation; nothing for a single server on a node of its own."""
     said = []
     shares = ", ".join(percent(server["share"], 1) for server in summary["per_server"])
@@ -140,19 +141,20 @@ def _deployment(summary: dict) -> list[str]:
     return [" ".join(said)] if said else []
 
 
-def _loop(summary: dict) -> str:
+def _loop(summary: Summary) -> str:
     flags = summary["flags"]
     if flags.get("rate"):
-        return f"The offered rate was {ops_text(float(flags['rate']))} ops/s."
+        return f"The offered rate was {ops_text(float(flags['rate']) * summary['clients'])} ops/s."
     tasks = flags.get("tasks", "?")
-    waiting = "1 task waits" if str(tasks) == "1" else f"{tasks} tasks wait"
+    whose = " of each client" if summary["clients"] > 1 else ""
+    waiting = f"1 task{whose} waits" if str(tasks) == "1" else f"{tasks} tasks{whose} wait"
     return (
         f"The loop is closed: {waiting} for the answers to requests of up to {flags.get('batch-size', '?')} "
         "operations, so more load means higher latency."
     )
 
 
-def _checks(summary: dict) -> str:
+def _checks(summary: Summary) -> str:
     hits = summary.get("hit_rate")
     found = f", {hit_rate_text(hits)} of the gets found a value" if hits is not None else ""
     unknown = f", {summary['unknown_ops']:,} have an unknown outcome" if summary.get("unknown_ops") else ""
@@ -176,7 +178,8 @@ class Network:
 
     @property
     def rate(self) -> str:
-        return f"{(self.sent + self.received) * 8 / 1e9:.3g} Gbit/s"
+        amount, _, prefix = ops_text(8 * (self.sent + self.received)).partition(" ")
+        return f"{amount} {prefix}bit/s"
 
     @property
     def detail(self) -> str:
@@ -184,7 +187,7 @@ class Network:
         return f"{sent:.1f} bytes sent and {received:.1f} received per operation"
 
 
-def network(summary: dict) -> Network | None:
+def network(summary: Summary) -> Network | None:
     """The traffic on the clients' connections; None if nothing was measured."""
     secs, ops = summary.get("measured_secs"), summary.get("ops_per_sec")
     if not secs or not ops or "bytes_sent" not in summary:
@@ -192,7 +195,7 @@ def network(summary: dict) -> Network | None:
     return Network(summary["bytes_sent"] / secs, summary["bytes_received"] / secs, ops)
 
 
-def _figures(summary: dict) -> list[Figure]:
+def _figures(summary: Summary) -> list[Figure]:
     made = [
         Figure(
             "Throughput",
@@ -221,7 +224,7 @@ def _figures(summary: dict) -> list[Figure]:
     return [*made, Figure("Sum of medians", f"{ops_text(medians)} ops/s", "of the servers; the terminal's total")]
 
 
-def projection_figure(ops_per_sec: float, summary: dict) -> Figure:
+def projection_figure(ops_per_sec: float, summary: Summary) -> Figure:
     return Figure("Projected", f"{ops_text(ops_per_sec)} ops/s", f"measured x {deployment.scale(summary):g}, if real CPUs keep up")
 
 
@@ -230,28 +233,33 @@ def hit_rate_figures(share: float | None) -> list[Figure]:
     return [Figure("Hit rate", hit_rate_text(share), "of the gets found a value")] if share is not None and share < 1 else []
 
 
-def usage_figures(summary: dict) -> list[Figure]:
-    """CPU, memory and network of all programs together, as far as the run observed them."""
+def usage_figures(summary: Summary) -> list[Figure]:
+    """CPU and memory of the store, and the network of the clients, as far as the run observed them."""
     cores: dict[str, float] = defaultdict(float)
     mebibytes: dict[str, float] = defaultdict(float)
     for program in summary.get("nodes", ()):
         usage = program["usage"]
         cores[program["role"]] += deployment.process_cores(usage, summary)
         mebibytes[program["role"]] += usage["process_memory_bytes"] / 2**20
-    made = [_sum_figure("CPU", cores, 2, "cores"), _sum_figure("Memory", mebibytes, 0, "MiB")] if cores else []
+    made = [_role_figure("CPU", cores, 2, "cores"), _role_figure("Memory", mebibytes, 0, "MiB")] if cores else []
     if moved := network(summary):
         made.append(Figure("Network", moved.rate, f"all clients, both directions; {moved.detail}"))
     return made
 
 
-def _sum_figure(name: str, by_role: dict[str, float], decimals: int, unit: str) -> Figure:
-    """Adds the rounded parts, so that a reader gets the same sum."""
-    total = sum(round(amount, decimals) for amount in by_role.values())
-    detail = ", ".join(f"{role}s {amount:,.{decimals}f}" for role, amount in by_role.items())
-    return Figure(name, f"{total:,.{decimals}f} {unit}", detail)
+def _role_figure(name: str, by_role: dict[str, float], decimals: int, unit: str) -> Figure:
+    """The servers' amount in large type. The clients' amount says nothing about the store."""
+    texts = {role: f"{amount:,.{decimals}f} {unit}" for role, amount in by_role.items()}
+    if "server" not in texts:
+        return Figure(f"Clients' {name.replace('Memory', 'memory')}", texts["client"], "the store was not observed")
+    return Figure(
+        name, texts["server"], "of the servers" + (f"; clients {texts['client']}" if "client" in texts else "")
+    )
 
 
-def images(base: Path, folder: str = "", last: Iterable[study_figures.Picture] = (), summary: dict | None = None) -> list[page.Image]:
+def images(
+    base: Path, folder: str = "", last: Iterable[study_figures.Picture] = (), summary: Summary | None = None
+) -> list[page.Image]:
     """All charts of a run in a subdirectory of the page's directory, the known ones first."""
     directory = base / folder
     summary = summary or plot.read_summary(directory)
@@ -273,14 +281,14 @@ def _title(name: str) -> str:
     return name.replace("-", " ").replace("_", " ").capitalize()
 
 
-def host_text(summary: dict) -> str:
+def host_text(summary: Summary) -> str:
     host = summary.get("host", {})
     if not host:
         return ""
     return f"{host.get('cpu_model')}, {host.get('cores')} cores, Linux {host.get('kernel')}"
 
 
-def _facts(directory: Path, summary: dict) -> list[tuple[str, str]]:
+def _facts(directory: Path, summary: Summary) -> list[tuple[str, str]]:
     workload = summary.get("workload", {})
     facts = [
         ("machine", host_text(summary)),
@@ -295,7 +303,7 @@ def _facts(directory: Path, summary: dict) -> list[tuple[str, str]]:
     return [(name, value) for name, value in facts if value]
 
 
-def _cluster(directory: Path, summary: dict) -> str:
+def _cluster(directory: Path, summary: Summary) -> str:
     """The replication settings; empty for an unreplicated run."""
     replicas = _replicas(directory, summary)
     if not replicas:
@@ -304,7 +312,7 @@ def _cluster(directory: Path, summary: dict) -> str:
     return f"{many(replicas, 'replica')} of each partition" + (f", servers with {args}" if args else "")
 
 
-def retries(summary: dict) -> list[str]:
+def retries(summary: Summary) -> list[str]:
     """The clients' retries and redirects; empty if the client does not report them."""
     retries = (summary.get("cluster") or {}).get("retries")
     if not retries:

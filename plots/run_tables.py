@@ -4,22 +4,23 @@ from __future__ import annotations
 
 from plots import caveats, deployment, page, workload
 from plots.page import Cell, Column, Table
+from plots.summary import Summary
 from plots.units import ms_text, ops_text
 
 # Statistics of the latencies in summary.json, and their labels.
 LATENCIES = {name: name for name in ("mean", "p50", "p95", "p99")} | {"p999": "p99.9", "max": "max"}
 
 
-def results(summary: dict) -> list[Table]:
+def results(summary: Summary) -> list[Table]:
     return page.filled([_latency_table(summary), _nodes_table(summary), _servers_table(summary)])
 
 
-def details(summary: dict) -> list[Table]:
+def details(summary: Summary) -> list[Table]:
     """The tables that the page folds away."""
     return page.filled([_checks_table(summary), _flags_table(summary)])
 
 
-def _latency_table(summary: dict) -> Table:
+def _latency_table(summary: Summary) -> Table:
     """The latency of operations, its parts, and that of each kind; without rows if nothing was measured."""
     meanings = {
         "fill": "until its batch was closed",
@@ -53,7 +54,7 @@ def _latency_table(summary: dict) -> Table:
     )
 
 
-def _nodes_table(summary: dict) -> Table:
+def _nodes_table(summary: Summary) -> Table:
     """Utilization; without rows if the run did not observe its nodes."""
 
     def cell(value: float | None, form: str, unit: float = 1, detail: str = "") -> Cell:
@@ -94,7 +95,7 @@ def _nodes_table(summary: dict) -> Table:
     )
 
 
-def _servers_table(summary: dict) -> Table:
+def _servers_table(summary: Summary) -> Table:
     def row(index: int, server: dict) -> list[Cell]:
         answered, unknown = server["answered"], server["unknown"]
         expected = server.get("expected_share")
@@ -136,7 +137,7 @@ OUTCOMES = {
 }  # fmt: skip
 
 
-def _checks_table(summary: dict) -> Table:
+def _checks_table(summary: Summary) -> Table:
     """The checks that apply to the run; without rows in results of older programs."""
     findings = {found["rule"]: found for found in reversed(summary.get("findings", ()))}
 
@@ -157,7 +158,7 @@ def _checks_table(summary: dict) -> Table:
     )
 
 
-def _flags_table(summary: dict) -> Table:
+def _flags_table(summary: Summary) -> Table:
     return Table(
         key="flags",
         title="Flags",

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from plots import caveats, deployment
+from plots.summary import Summary
 
 FORMAT_VERSION = 1
 VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
@@ -109,7 +111,8 @@ class Run:
     reasons: list[str]
     failure: str | None
     files: str  # its directory, relative to the study's; empty if it was not kept
-    summary: dict
+    summary: Summary
+    nodes: tuple[str, ...] = ()  # the machines of its programs; empty if they ran on `host`, which has the launcher
 
     @property
     def counts(self) -> bool:
@@ -233,6 +236,9 @@ def read(directory: Path) -> Study:
         axes = [axis["name"] for axis in study.get("axes", ())]
         runs, broken = _runs(directory / "results.jsonl", axes)
         points = [_point(point, axes, runs) for point in study["points"]]
+        names = _store_names(runs)
+        points = [replace(point, values=_with_store_name(point.values, names)) for point in points]
+        runs = [replace(run, values=_with_store_name(run.values, names), nodes=_nodes(directory, run)) for run in runs]
         return Study(
             name=study["name"],
             title=study.get("title") or study["name"],
@@ -249,6 +255,28 @@ def read(directory: Path) -> Study:
         )
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise StudyError(f"{path} is no study: {error!r}") from None
+
+
+def _store_names(runs: list[Run]) -> dict[str, str]:
+    """The name of each store by its value on the axis, which may be a path. Stores with one name keep their paths."""
+    named = [run for run in runs if "store" in run.values and "store" in run.summary]
+    names = {run.values["store"]: run.summary["store"]["name"] for run in named}
+    taken = Counter(names.get(value, value) for value in {run.values.get("store", "") for run in runs})
+    return {value: name for value, name in names.items() if taken[name] == 1}
+
+
+def _with_store_name(values: dict[str, Any], names: dict[str, str]) -> dict[str, Any]:
+    return values | {"store": names[values["store"]]} if values.get("store") in names else values
+
+
+def _nodes(directory: Path, run: Run) -> tuple[str, ...]:
+    if "--kubernetes" in run.command:
+        return ("Kubernetes",)
+    try:
+        record = json.loads((directory / run.files / "run.json").read_text(encoding="utf-8"))
+    except (OSError, ValueError):  # the run's own files were not kept
+        return ()
+    return tuple(node["host"].rpartition("@")[2] for node in record.get("nodes", ()) if node["host"])
 
 
 def _for_readers(table: dict[str, Any]) -> dict[str, Any]:
@@ -298,7 +326,7 @@ def _interval(metric: dict, values: list[float]) -> Interval:
     return Interval(metric["median"], low, high, metric.get("n", 0), tuple(values))
 
 
-def _values(metric: str, summaries: list[dict]) -> list[float]:
+def _values(metric: str, summaries: list[Summary]) -> list[float]:
     """The runs' main figures, which the study.json of older programs lacks."""
     if latency := re.fullmatch(r"latency_(\w+)_us", metric):
         return [run["latency_us"][latency[1]] for run in summaries if latency[1] in (run.get("latency_us") or ())]
@@ -337,5 +365,5 @@ def _run(row: dict, axes: list[str]) -> Run:
         reasons=row.get("reasons") or [],
         failure=row.get("failure"),
         files=row.get("files") or "",
-        summary=row.get("summary") or {},
+        summary=row.get("summary") or Summary(),
     )

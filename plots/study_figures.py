@@ -270,7 +270,7 @@ def _shares_of_runs(axes: Axes, servers: int, runs: list[Run]) -> None:
         shares = [part["share"] * 100 for part in parts]
         style: dict[str, Any] = {"marker": marker, "linestyle": ""}
         axes.plot(thetas, shares, color=colour, label=f"server {server}", **style)
-        expected = [part.get("expected_share") for part in parts]
+        expected: list = [part.get("expected_share") for part in parts]
         if None not in expected:
             line = [share * 100 for share in expected]
             axes.plot(thetas, line, color=colour, linewidth=1, zorder=1)

@@ -115,8 +115,14 @@ def _byline(data: Study) -> str:
         words.append(" to ".join(dict.fromkeys((days[0], days[-1]))) if days else "")
         measured_by = "measured by batchkv, " if any(workload.store(run.summary) for run in data.runs) else ""
         words.append(f"{measured_by}commit {_listed(run.commit for run in data.runs)}")
-        words.append(f"on {_listed(run.host for run in data.runs)}")
+        machines = _machines(data)
+        words.append(f"on {_listed(machines) if len(machines) <= FACTS_SHOWN else many(len(machines), 'node')}")
     return " · ".join(word for word in words if word)
+
+
+def _machines(data: Study) -> list[str]:
+    nodes = [node for run in data.runs for node in run.nodes]
+    return list(dict.fromkeys(nodes or [run.host for run in data.runs]))
 
 
 def _listed(names: Iterable[str]) -> str:
@@ -225,7 +231,7 @@ def _facts(data: Study) -> list[tuple[str, str]]:
     facts = [("study", f"{data.name} ({data.kind})")]
     summaries = [run.summary for run in data.runs if run.summary]
     for name, values in (
-        ("hosts", [run.host for run in data.runs]),
+        ("hosts", _machines(data)),
         ("machine", map(host_text, summaries)),
         ("nodes", map(deployment.hardware, summaries)),
         ("servers+clients", map(deployment.split, summaries)),

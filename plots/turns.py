@@ -1,4 +1,4 @@
-"""The page of `run-study.sh compare` and of `run-study.sh knee`, from page.json.
+"""The page of the studies `compare`, `knee` and `replication-cost`, from page.json.
 
 Its key `sides` (compare) or `search` (knee) has the data of the chart. Files of released programs have neither.
 """
@@ -19,6 +19,7 @@ from plots.page import Image, Page
 from plots.run_page import host_text
 from plots.study_tables import printed_table
 from plots.style import COLOURS, FAINT, INK, PAPER, legend_below, new_axes, save
+from plots.summary import Summary, has_missed_rate
 from plots.units import many, ms_text, ops_text
 
 FILE = "page.json"
@@ -37,7 +38,8 @@ def make(directory: Path) -> Page:
         images.append(_draw_sides(data["sides"], runs, directory, data.get("interleaved", False)))
     if "search" in data:
         images.append(_draw_search(data["search"], runs, directory))
-    run_table, *others = (printed_table(table, table["title"].lower()) for table in data["tables"])
+    every_column, *others = data["tables"]
+    run_table = printed_table(_narrowed(every_column, data.get("search", {}).get("percentile", "p99")), "runs")
     return Page(
         kind="study",
         store=workload.common_store(runs),
@@ -51,14 +53,22 @@ def make(directory: Path) -> Page:
         figures=comparison.ratio_figures(data.get("ratios", {})),
         images=images,
         tables=[run_table],
-        folded_tables=others,
+        folded_tables=[printed_table(table, table["title"].lower()) for table in others],
         facts=[("machine", host_text(runs[0]))],
         command=data["command"],
         caveats=caveats.caption(_deciding_runs(data)),
     )
 
 
-def _deciding_runs(data: dict) -> list[dict]:
+def _narrowed(table: dict, percentile: str) -> dict:
+    """The runs' table with the latencies that fit a screen. results.csv has all."""
+    latencies = ("p50 ms", "p99 ms", f"{percentile} ms", "service p99 ms")
+    kept = [at for at, name in enumerate(table["columns"]) if name in latencies or not name.endswith(" ms")]
+    columns, *rows = ([row[at] for at in kept] for row in (table["columns"], *table["rows"]))
+    return table | {"columns": columns, "rows": rows}
+
+
+def _deciding_runs(data: dict) -> list[Summary]:
     """The runs that the result rests on. `knee` overloads the store on purpose in others."""
     runs = data["runs"]
     best = data.get("search", {}).get("best_run")
@@ -67,11 +77,11 @@ def _deciding_runs(data: dict) -> list[dict]:
     return [run for run in runs if run["flags"].get("rate") == runs[best]["flags"].get("rate")]
 
 
-def _draw_sides(sides: list[str], runs: list[dict], directory: Path, is_interleaved: bool) -> Image:
+def _draw_sides(sides: list[str], runs: list[Summary], directory: Path, is_interleaved: bool) -> Image:
     """Throughput and latency of A and B. `sides` has the side's label for each run. Geometric means have the printed ratio."""
     names = list(dict.fromkeys(sides))
 
-    def column(read: Callable[[dict], float]) -> list[Bar]:
+    def column(read: Callable[[Summary], float]) -> list[Bar]:
         samples = ([read(run) for side, run in zip(sides, runs, strict=True) if side == name] for name in names)
         return [Bar(geometric_mean(each), min(each), max(each), colour=colour) for each, colour in zip(samples, COLOURS)]
 
@@ -92,16 +102,18 @@ def _draw_sides(sides: list[str], runs: list[dict], directory: Path, is_interlea
     return page.image(directory, "compare", title, caption)
 
 
-def _draw_search(search: dict, runs: list[dict], directory: Path) -> Image:
+def _draw_search(search: dict, runs: list[Summary], directory: Path) -> Image:
     """Latency over throughput, with the limit. The first run is the closed loop, which proves no latency."""
     figure, axes = new_axes()
     micros = [run["latency_us"][search["percentile"]] for run in runs]
     places = [(run["ops_per_sec"], latency * US_TO_MS) for run, latency in zip(runs, micros, strict=True)]
     # Older files have one run for each rate.
     medians = search.get("median_runs") or sorted(range(1, len(runs)), key=lambda run: places[run])
-    missed = [run for run in medians if any(found["rule"] == "rate-missed" for found in runs[run].get("findings", ()))]
+    missed = [run for run in medians if has_missed_rate(runs[run])]
     curves.add_runs(axes, places[1:], COLOURS[0])
-    axes.plot(*zip(*(places[run] for run in medians)), marker="o", color=COLOURS[0], label="open loop")
+    # An overloaded store may get slower, so a line through the missed rates would run backwards.
+    if reached := [places[run] for run in medians if run not in missed]:
+        axes.plot(*zip(*reached), marker="o", color=COLOURS[0], label="open loop")
     if missed:
         axes.plot(*zip(*(places[run] for run in missed)), "o", color=COLOURS[0], markerfacecolor=PAPER, label="offered rate missed")
     limit_ms = search["limit_us"] * US_TO_MS

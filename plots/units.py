@@ -29,3 +29,8 @@ def many(count: int, noun: str) -> str:
 def hit_rate_text(share: float) -> str:
     """A percentage that never rounds misses away."""
     return "over 99.99 %" if 0.9999 < share < 1 else f"{share * 100:.4g} %"
+
+
+def rate_text(ops_per_sec: float, decimals: int) -> str:
+    """A rate with its unit. From a million on it has these decimals: 13.210 M ops/s, but 1.45 k ops/s."""
+    return f"{ops_per_sec / 1e6:.{decimals}f} M ops/s" if ops_per_sec >= 1e6 else f"{ops_text(ops_per_sec)} ops/s"

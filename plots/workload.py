@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from plots.summary import Summary
+
 # The kinds of operations, in the order of a mix.
 KINDS = ("read", "update", "insert", "rmw", "delete", "scan", "incr", "cas")
 
 
-def line(summaries: Iterable[dict]) -> str:
+def line(summaries: Iterable[Summary]) -> str:
     """The properties that all these runs share. A study's axes name the others."""
     described = [_properties(summary) for summary in summaries if summary.get("workload")]
     if not described:
@@ -16,13 +18,13 @@ def line(summaries: Iterable[dict]) -> str:
     return " · ".join(text for text in described[0] if all(text in other for other in described))
 
 
-def common_store(summaries: Iterable[dict]) -> str:
+def common_store(summaries: Iterable[Summary]) -> str:
     """The store of all these runs; empty if they have several."""
     stores = {store(summary) or "batchkv" for summary in summaries if summary}
     return stores.pop() if len(stores) == 1 else ""
 
 
-def store(summary: dict) -> str:
+def store(summary: Summary) -> str:
     """The name and the version of another store; empty for batchkv's own protocol."""
     flags = summary.get("flags") or {}
     if "://" not in flags.get("hosts", ""):
@@ -36,7 +38,7 @@ def store(summary: dict) -> str:
     return name or flags["hosts"]
 
 
-def _properties(summary: dict) -> list[str]:
+def _properties(summary: Summary) -> list[str]:
     spec = summary["workload"]
     said = [spec.get("name", ""), _mix(spec.get("mix", "")), _distribution(spec)]
     if records := spec.get("records"):

@@ -9,7 +9,7 @@ import pytest
 from matplotlib import pyplot
 from support import CHECKOUT
 
-from plots import caveats, curves, page, study_figures, units, workload
+from plots import caveats, curves, older_programs, page, study_figures, units, workload
 from plots.study import PROJECTED, Interval, Point, Study
 from plots.style import new_axes
 
@@ -25,8 +25,19 @@ def test_every_rule_has_the_weight_that_the_documents_give_it() -> None:
     table = (CHECKOUT / "docs/results.md").read_text().split("| **INVALID** | |")[1].split("\n\n")[0]
     groups = [group.split("\n", 1) for group in table.split("\n| **")[1:]]
     titles = {rule: title for title, rows in groups for rule in re.findall(r"^\| `([\w-]+)`", rows, re.MULTILINE)}
-    expected = dict.fromkeys(caveats.CLAUSES, "QUALIFIED** | **the setting** |") | dict.fromkeys(caveats.NOTES, "notes** | |")
-    assert titles == expected | {rule: f"QUALIFIED** | **a doubt about the {figure}** |" for rule, figure in caveats.DOUBTS.items()}
+    expected = dict.fromkeys(older_programs.SETTINGS, "QUALIFIED** | **the setting** |") | dict.fromkeys(
+        older_programs.NOTES, "notes** | |"
+    )
+    assert titles == expected | {
+        rule: f"QUALIFIED** | **a doubt about the {figure}** |" for rule, figure in older_programs.DOUBTS.items()
+    }
+    assert caveats.CLAUSES.keys() == {*older_programs.SETTINGS, *older_programs.DOUBTS}
+
+
+def test_the_kind_of_a_finding_is_that_of_its_summary() -> None:
+    findings = [{"rule": "new-rule", "kind": "doubt", "figure": "latency"}, {"rule": "crowded", "kind": "note"}]
+    assert [caveats.kind(finding, "INVALID") for finding in findings] == [caveats.DOUBT, caveats.NOTE]
+    assert caveats.doubted([{"verdict": "QUALIFIED", "findings": findings}]) == "latency"
 
 
 def test_a_caption_counts_the_runs_of_a_caveat_that_not_all_have() -> None:

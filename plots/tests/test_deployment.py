@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 from bench.launcher.study.analysis.metrics import METRICS, RECORD_WORKLOAD
 from bench.launcher.study.grid_studies import arguments, presets
 from bench.launcher.study.grid_studies.study_dir import KEYS, StudyDir
-from plots import deployment, findings, plot, run_page, study_page
+from plots import deployment, findings, plot, run_page, study, study_page
 from plots.page import Page
 
 TESTBED = {"name": "m510", "scale": 200.0, "link_bits_per_sec": 5e7}
@@ -104,7 +105,7 @@ def test_the_page_of_a_run_names_its_deployment(tmp_path: Path, monkeypatch: pyt
     assert "128 partitions balanced by bytes, the servers answered 50.0 %, 50.0 %" in page.sentences[1] and "colocated" in page.byline
     figures = {figure.name: figure.value for figure in page.figures}
     assert (figures["Projected"], figures["Sum of medians"]) == ("31.3 M ops/s", "2 k ops/s")
-    assert (figures["CPU"], figures["Memory"]) == ("1.00 cores", "128 MiB")
+    assert (figures["CPU"], figures["Memory"]) == ("0.50 cores", "64 MiB")
     assert column(page, "Utilisation", "node") == ["node0", "node1"]
 
 
@@ -227,3 +228,24 @@ def test_scripts_find_the_scaled_columns_that_readers_never_see(has_projection: 
     assert [node["scaled in"], node["scaled out"]] == traffic
     printed = "\n".join(line for table in tables for line in table.lines())
     assert "scaled" not in printed and ("projected" in printed) == has_projection
+
+
+def test_the_offered_rate_is_that_of_all_clients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = summary(1, 2) | {"flags": {"rate": "3000"}, "latency_us": defaultdict(int, p50=1)}
+    monkeypatch.setattr(plot, "read_summary", lambda _: run)
+    assert "The offered rate was 6 k ops/s." in " ".join(run_page.make(tmp_path, None)[0].sentences)
+
+
+def test_a_study_names_its_stores_and_its_nodes(tmp_path: Path) -> None:
+    names = {"ex/store.toml": "go-map", "a.toml": "twin", "b.toml": "twin"}
+    definition = presets.definition(
+        arguments.parse(["sweep", "tasks=1", "--repetitions=1"]), presets.Room(2, 0, cuts=False)
+    )
+    folder = StudyDir(tmp_path, "sweep", replace(definition, parts={"grid": {"store": list(names)}}))
+    for run in folder.pending(retry_failed=False):
+        figures = summary(1, 1) | {"store": {"name": names[run.point["store"]]}}
+        folder.add(dict.fromkeys(KEYS, "") | vars(run) | {"verdict": "VALID", "host": "laptop", "summary": figures})
+    (folder.path / "run.json").write_text('{"nodes": [{"host": "me@node0"}, {"host": "node1"}]}')
+    data = study.read(folder.path)
+    assert sorted(point.name for point in data.points) == ["a.toml", "b.toml", "go-map"]
+    assert study_page.make(folder.path, None).byline.endswith("on node0, node1")

@@ -7,9 +7,9 @@ from pathlib import Path
 from pkgutil import resolve_name
 
 import pytest
+from bench.launcher.errors import SshFailed
 
 from bench.launcher import shell
-from bench.launcher.errors import SshFailed
 from plots import run_page, stores
 
 NAMES = {

@@ -145,14 +145,14 @@ fn measure(
     notice: Option<String>,
 ) -> anyhow::Result<ExitCode> {
     let mut config = Config::new(typed)?;
+    if typed.print_settings {
+        say(format_args!("{:#}", run::build_results::settings(&config)?));
+        return Ok(ExitCode::SUCCESS);
+    }
     if typed.check {
         // These errors exit with 1: the launcher checks flags whose files are on other machines.
         credentials.load().map_err(anyhow::Error::msg)?;
         credentials.access().map_err(anyhow::Error::msg)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if typed.print_settings {
-        say(format_args!("{:#}", run::build_results::settings(&config)?));
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(request) = typed.deal {

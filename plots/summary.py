@@ -1,0 +1,62 @@
+"""The keys of a run's summary.json that Python reads. bench/report/src/files/summary.rs defines the file."""
+
+from __future__ import annotations
+
+from typing import Any, TypedDict
+
+
+class Finding(TypedDict, total=False):
+    rule: str
+    reason: str
+    kind: str  # fault, doubt, setting or note
+    figure: str  # of a doubt
+
+
+class Summary(TypedDict, total=False):
+    """Older programs, and runs that ended early, leave keys out. docs/results.md explains them."""
+
+    verdict: str
+    reasons: list[str]
+    findings: list[Finding]
+    checked: list[dict[str, str]]
+    bottleneck: dict[str, str]
+    flags: dict[str, str]
+    workload: dict[str, str]
+    commit: str
+    host: dict[str, Any]
+    clients: int
+    measured_secs: float
+    ops_per_sec: float
+    reads_per_sec: float
+    writes_per_sec: float
+    in_progress_mean: float
+    hit_rate: float
+    errors: int
+    unknown_ops: int
+    verified: int
+    verify_failures: int
+    bytes_sent: int
+    bytes_received: int
+    busiest_worker: float | None
+    counts: dict[str, int]
+    latency_us: dict[str, float]
+    latency_parts_us: dict[str, dict[str, float]]
+    latency_by_kind_us: dict[str, dict[str, float]]
+    per_server: list[dict[str, Any]]
+    nodes: list[dict[str, Any]]
+    offered: dict[str, Any] | None
+    cluster: dict[str, Any]
+    audit: dict[str, Any]
+    deployment: dict[str, Any]
+    # The launcher adds these.
+    events: list[dict[str, Any]]
+    hardware: dict[str, dict[str, Any]]
+    store: dict[str, str]
+    server_args: list[str]
+    projection: dict[str, Any]
+    programs: dict[str, str]
+
+
+def has_missed_rate(summary: Summary) -> bool:
+    """Whether an open loop did not reach its offered rate."""
+    return any(finding["rule"] == "rate-missed" for finding in summary.get("findings", ()))
