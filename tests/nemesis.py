@@ -51,10 +51,10 @@ from register_history import Operation
 CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(CHECKOUT))
 
+from bench.launcher.deployments.cluster import STATUS_BEGIN, STATUS_END  # noqa: E402
 from bench.launcher.deployments.cluster_admin import missing  # noqa: E402
+from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
 from bench.launcher.programs.tools import build  # noqa: E402
-from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
-from bench.launcher.run.session import STATUS_BEGIN, STATUS_END  # noqa: E402
 
 REPLICAS = 3
 FAULT_SECS = 9

@@ -30,8 +30,8 @@ sys.path.insert(0, str(CHECKOUT))
 from confinement import MIB, Confinement, own_control_group  # noqa: E402
 from logged_servers import Server, Servers, catch_up_writes_max, wait_until  # noqa: E402
 
+from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
 from bench.launcher.programs.tools import build  # noqa: E402
-from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
 
 KINDS = {
     "members": ("--cluster",),

@@ -24,9 +24,10 @@ from support import BY_COUNT, CHECKOUT, NAMES, PROGRAMS, PROGRAMS_ABSENT, RUN_SE
 
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.command_line.flags import window_secs
+from bench.launcher.deployments import kinds
 from bench.launcher.faults import events
 from bench.launcher.machines.preflight import local_ports
-from bench.launcher.study.turns_commands import OWN_FLAGS
+from bench.launcher.study.main import OWN_FLAGS
 
 pytestmark = pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)
 
@@ -76,7 +77,9 @@ def cluster(command: str, tmp_path: Path) -> None:
     if "--event" in words:
         # tests/test_launch_events.py executes events; here they are only checked.
         config = parse(words)
-        events.check(config.events, config.servers or config.replicas or 1, bool(config.replicas), window_secs(config), config.isolate)
+        events.check_each(config.events, kinds.choose(config).event_refusal)
+        events.check_nodes(config.events, config.servers or config.replicas or 1, 1, config.isolate)
+        events.check_window(config.events, window_secs(config))
         return
     if {"--store", "--target", "--hosts"} & set(words):
         # tests/test_own_store.py makes such runs.

@@ -20,6 +20,7 @@ from bench.launcher.common.errors import LaunchError
 from bench.launcher.machines.preflight import local_ports
 from bench.launcher.study.compare_study import saved_results
 from bench.launcher.study.engine import measurement
+from bench.launcher.study.engine.outcome import COMPLAINTS, OUTPUT, Outcome
 from bench.launcher.study.stores_study import servers
 
 MISSING = [name for name in ("go", "redis-server", "memcached", "etcd") if not shutil.which(name)]
@@ -228,9 +229,11 @@ def test_clients_measure_a_running_batchkv(real: Launcher) -> None:
 
 
 def test_a_study_counts_no_run_in_which_a_server_failed(tmp_path: Path) -> None:
-    script = """echo '{"verdict": "QUALIFIED"}' >"$0"; echo 'FAILED: node1 (server) failed:\n    last words' >&2; exit 1"""
+    (tmp_path / OUTPUT).touch()
+    (tmp_path / COMPLAINTS).write_text("FAILED: node1 (server) failed:\n    last words")
+    outcome = Outcome(1, tmp_path, [{"kind": "failed", "node": "node1", "role": "server"}], {"verdict": "QUALIFIED"})
     with pytest.raises(LaunchError, match="last words"):
-        measurement.run(["sh", "-c", script, str(tmp_path / "summary.json")], tmp_path, tmp_path / "summary.json")
+        measurement.summary_of(outcome, [], tmp_path)
 
 
 def test_a_list_of_addresses_means_failover_unless_it_is_sharded(tmp_path: Path) -> None:

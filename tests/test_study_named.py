@@ -24,24 +24,21 @@ from user_shell import (
 )
 
 from bench.launcher.study.grid_studies import arguments
+from bench.launcher.study.main import OWN_FLAGS
 from bench.launcher.study.stores_study import servers
-from bench.launcher.study.turns_commands import OWN_FLAGS
 
 STUDIES = (*arguments.COMMANDS, *OWN_FLAGS)
 MARKS = {
     "faults": [pytest.mark.loaded_cluster],
     **{name: [pytest.mark.loaded_cluster, pytest.mark.deployments] for name in ("elastic", "kills", "large-cluster")},
 }
-# replication-cost has no flags for its records, its warm-up, its rows and its idle seconds.
+# replication-cost has no flags for its rows and its idle seconds.
 # The rows of the standard job are left out: unoptimised clusters may need seconds for their first answer to it.
-SHORT_REPLICATION_COST = f"""
+SHORT_REPLICATION_COST = """
 import sys
-from bench.launcher.study.cluster_studies import idle, replication_cost as study
 from bench.launcher.study import main
-short = " {shlex.join([*FEW_RECORDS, *BY_COUNT])}"
-kept = {{name: study.ROWS[name] for name in ("3 replicas, equal load, B", "redis, WAIT 1, B", "etcd, B")}}
-study.ROWS = {{name: (store, flags + short) for name, (store, flags) in kept.items()}}
-study.LOW_LOAD += short
+from bench.launcher.study.cluster_studies import idle, replication_cost as study
+study.ROWS = {name: study.ROWS[name] for name in ("3 replicas, equal load, B", "redis, WAIT 1, B", "etcd, B")}
 idle.IDLE_SECS = 1
 sys.exit(main.main(["replication-cost", *sys.argv[1:]]))
 """
@@ -87,12 +84,15 @@ def knee(shell: UserShell) -> None:
 
 def replication_cost(shell: UserShell) -> None:
     require("redis-replicated", "etcd-replicated")
-    shell.run(sys.executable, "-c", SHORT_REPLICATION_COST, "--rounds", 2, "--secs", 1, "--studies", shell.studies)
+    shell.run(
+        sys.executable, "-c", SHORT_REPLICATION_COST, "--rounds", 2, "--studies", shell.studies, *FEW_RECORDS, *BY_COUNT
+    )
     files = shell.studies / "replication-cost"
     first, second = (list(files.glob(f"{number}-*")) for number in (1, 2))
     assert len(first) == len(second) > 0
     # The exit code covers batchkv's verdicts. Other stores may lose operations on a busy machine.
     assert [run.name for run in first + second if not any(run.rglob("summary.json"))] == []
+    assert (files / "report.html").is_file()
 
 
 def idle(shell: UserShell) -> None:

@@ -11,21 +11,28 @@ PACKAGE = "bench.launcher"
 # The old modules in each folder. `old=a+b` has become these modules; a name with a dot starts at PACKAGE.
 FOLDERS = {
     "common": "errors terminal status_line signals installation passwords text_file config_file sudo_user",
-    "programs": "tools",
+    "programs": "tools=tools+queries",
     "machines": "nodes shell scripts ssh_masters causes preflight hardware temp_directory testbeds certificates",
-    "supervision": "supervisor seconds live_view",
+    "supervision": "supervisor seconds=seconds+machines.scripts live_view=live_view+faults.event_lines",
     "faults": "events event_runner event_impact isolation node_links connections root_shell",
     "other_stores": "store_description known_stores store_files",
     "command_line": "arguments usage properties flags unknown_flags",
     "deployments": "placement cluster=cluster_admin replica_set",
     "result_files": "results run_record calibration projection",
-    "run": "command launch plan session kubernetes stateful_set",
-    "study.engine": "runner outcome progress logout time_estimate usage measurement overwrite turns_parser",
-    "study.analysis": "description default_load metrics intervals report turns_page programs=programs.digests",
-    "study.grid_studies": "arguments axes plan presets labels other_stores study_dir tables course",
-    "study.compare_study": "compare comparison interleaved saved_results time_slices",
-    "study.knee_study": "knee knee_search closed_loop",
-    "study.stores_study": "stores store_catalog store_forms store_nodes store_run store_tables faults servers",
+    "run": "command kubernetes stateful_set launch=launch+preparation "
+    "session=session+deployments.cluster+deployments.servers+supervision.supervisor "
+    "plan=plan+programs.names+machines.site+machines.certificates+supervision.program+deployments.cluster"
+    "+deployments.placement+deployments.replicated_store",
+    "study.engine": "usage turns_parser=options outcome logout time_estimate runner=runner+execution measurement "
+    "overwrite=measurement progress=progress+study.grid_studies.point_texts turns_commands=study.main",
+    "study.analysis": "description=description+common.flag_words default_load metrics intervals report "
+    "turns_page=turns_page+study.engine.series_dir programs=programs.digests",
+    "study.grid_studies": "arguments=arguments+study.engine.options axes plan presets labels other_stores tables "
+    "course study_dir",
+    "study.compare_study": "compare=compare+sides+conclusion comparison interleaved saved_results time_slices",
+    "study.knee_study": "knee=knee+knee_texts+knee_search knee_search closed_loop",
+    "study.stores_study": "stores=stores+stores_page store_catalog store_forms store_nodes store_run store_tables "
+    "faults servers",
     "study.cluster_studies": "replication_cost idle",
 }
 
@@ -46,29 +53,13 @@ SUCCESSORS = successors()
 
 
 class OldModule(ModuleType):
-    """Reads and writes the names of its successors, so a script that replaces a constant still has an effect."""
-
-    def __dir__(self) -> list[str]:
-        return sorted({name for module in _modules(self) for name in dir(module)})
-
-    def __getattr__(self, name: str) -> object:
-        if name == "__all__":
-            return [each for each in dir(self) if not each.startswith("_")]
-        for module in _modules(self):
-            if hasattr(module, name):
-                return getattr(module, name)
-        raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
+    """Has the names of its successors. A script that replaces a constant also replaces it there."""
 
     def __setattr__(self, name: str, value: object) -> None:
-        owners = [] if name.startswith("__") else [module for module in _modules(self) if hasattr(module, name)]
-        for module in owners:
-            setattr(module, name, value)
-        if not owners:
-            super().__setattr__(name, value)
-
-
-def _modules(old: OldModule) -> list[ModuleType]:
-    return [import_module(name) for name in SUCCESSORS[old.__name__]]
+        super().__setattr__(name, value)
+        for module in map(import_module, () if name.startswith("__") else SUCCESSORS[self.__name__]):
+            if hasattr(module, name):
+                setattr(module, name, value)
 
 
 class Importer:
@@ -81,7 +72,10 @@ class Importer:
         return OldModule(spec.name)
 
     def exec_module(self, module: ModuleType) -> None:
-        """An old module has no code of its own."""
+        for successor in map(import_module, reversed(SUCCESSORS[module.__name__])):
+            vars(module).update({name: value for name, value in vars(successor).items() if not name.startswith("__")})
+        old_names = import_module(f"{PACKAGE}.old_names").NAMES
+        vars(module).update(old_names.get(module.__name__.removeprefix(f"{PACKAGE}."), {}))
 
     def get_code(self, name: str) -> CodeType:
         """For `python -m`."""

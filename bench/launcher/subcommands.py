@@ -10,13 +10,12 @@ from pathlib import Path
 
 from bench.launcher.__main__ import main as run
 from bench.launcher.common import installation
-from bench.launcher.common.errors import LaunchError, UsageError, reason
+from bench.launcher.common.errors import INTERRUPTED, LaunchError, UsageError, reason
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import note, say, warn
 from bench.launcher.programs import tools
+from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.result_files import results
-from bench.launcher.run import launch
-from bench.launcher.run.plan import CLIENT_BINARY
 from bench.launcher.study.main import main as study
 
 USAGE = """\
@@ -76,7 +75,7 @@ def main(argv: list[str]) -> int:
         return 1
     except KeyboardInterrupt:
         warn("interrupted", "batchkv")
-        return launch.INTERRUPTED
+        return INTERRUPTED
 
 
 def without_comment(argv: list[str]) -> list[str]:

@@ -18,12 +18,11 @@ import time
 from pathlib import Path
 
 from bench.launcher.common import installation
-from bench.launcher.common.errors import LaunchError, UsageError, reason
+from bench.launcher.common.errors import INTERRUPTED, LaunchError, UsageError, reason
 from bench.launcher.common.terminal import say, warn
 from bench.launcher.programs import tools
+from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.result_files.run_record import write_whole
-from bench.launcher.run.launch import INTERRUPTED
-from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.study.engine import logout
 from bench.results import page, pictures, store_series
 from bench.results.section import Data, Section

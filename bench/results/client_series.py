@@ -13,10 +13,10 @@ from pathlib import Path
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.terminal import say
 from bench.launcher.machines import preflight
+from bench.launcher.other_stores.known_stores import Store
 from bench.launcher.study.engine import measurement
 from bench.launcher.study.stores_study import servers, store_forms
 from bench.launcher.study.stores_study.servers import Server
-from bench.launcher.study.stores_study.store_catalog import Store
 from bench.launcher.study.stores_study.store_nodes import checked
 from bench.results.page import Row, spread
 from bench.results.section import ROUNDS, Data

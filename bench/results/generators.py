@@ -10,9 +10,10 @@ from pathlib import Path
 
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.terminal import say
-from bench.launcher.run.plan import CLIENT_BINARY
+from bench.launcher.other_stores.known_stores import STORES
+from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.study.stores_study import servers
-from bench.launcher.study.stores_study.store_catalog import STORES, Form
+from bench.launcher.study.stores_study.store_catalog import Form
 from bench.launcher.study.stores_study.store_nodes import checked
 from bench.results.client_series import output
 from bench.results.page import Row, spread

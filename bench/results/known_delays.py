@@ -11,11 +11,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher.common.errors import LaunchError, reason
+from bench.launcher.common.errors import INTERRUPTED, LaunchError, reason
 from bench.launcher.common.terminal import say, warn
 from bench.launcher.programs import tools
-from bench.launcher.run.launch import INTERRUPTED
-from bench.launcher.run.plan import CLIENT_BINARY
+from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.study.engine import measurement
 from bench.results import client_series, fake_store, page
 from bench.results.fake_store import Delays

@@ -12,7 +12,7 @@ from statistics import median
 
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.terminal import say
-from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.results.client_series import output
 from bench.results.page import Row, spread
 from bench.results.section import Data

@@ -13,10 +13,10 @@ from statistics import median
 from bench.launcher.common import installation
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.study.engine import measurement
-from bench.launcher.study.engine.measurement import Summary
 from bench.launcher.study.grid_studies import tables
 from bench.results.page import Row, spread
 from bench.results.section import ROUNDS, Data
+from plots.summary import Summary
 from plots.units import ms_text, ops_text
 
 # The columns of a row, from its runs.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from bench.launcher.study.stores_study.store_catalog import STORES, Store
+from bench.launcher.other_stores.known_stores import STORES, Store
 from bench.results import client_series, run_series, store_series
 from bench.results.client_series import ClientSeries
 from bench.results.generators import SHORT_PIPELINES, GeneratorSeries, Load

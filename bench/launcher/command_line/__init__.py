@@ -1,0 +1,1 @@
+"""The flags of run-cluster.sh, from words to a Config."""

@@ -13,6 +13,7 @@ from pathlib import Path
 from bench.launcher.command_line import properties, usage
 from bench.launcher.common import config_file
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import Settings, flag_value
 from bench.launcher.common.installation import IS_INSTALLED, RUN_NAME
 from bench.launcher.faults import events
 from bench.launcher.faults.events import Event
@@ -28,6 +29,7 @@ VALUE_FLAGS = (
 )  # fmt: skip
 REPEATABLE = ("--ssh-option", "--event")
 SWITCHES = ("--local", "--tls", "--isolate", "--colocate", "--no-plots", "--details", "--strict", "--fail-on-doubt", "--list-nodes", "--help")
+PATH_FLAGS = ("--store", "--hosts-file", "--bin-dir", "--config", *properties.FILE_FLAGS)
 PLACEMENTS = ("load", "modulo")
 # Pairs of flags that exclude each other.
 EXCLUSIVE = (
@@ -46,7 +48,15 @@ RESERVED_SERVER_FLAGS = (
     "--server-index", "--servers", "--stats-file", "--resources-file",
     "--cluster", "--bootstrap", "--join", "--replicas", "--peer-listen",
 )  # fmt: skip
-RESERVED_CLIENT_FLAGS = ("--hosts", "--client", "--barrier", "--output", "--strict", "--fail-on-doubt")
+RESERVED_CLIENT_FLAGS = (
+    "--hosts",
+    "--client",
+    "--barrier",
+    "--output",
+    "--print-settings",
+    "--strict",
+    "--fail-on-doubt",
+)
 RESERVED_FLAGS = (*RESERVED_SERVER_FLAGS, *RESERVED_CLIENT_FLAGS, "--listen", "--port")
 
 
@@ -87,6 +97,7 @@ class Config:
     shards: str | None = None  # the clients' --shards for that store; None until it is decided
     target: str | None = None  # the URL or the --hosts of a store that runs already; the clients' flags have it too
     down_after_millis: int = known_stores.DOWN_AFTER_MILLIS
+    client_settings: Settings | None = None  # `flags` of the client's --print-settings; None until it has answered
 
     @property
     def replication(self) -> Replication | None:
@@ -212,7 +223,7 @@ def _read(argv: list[str]) -> tuple[dict[str, list[str]], dict[str, bool], list[
     path = _input_path("--config", values)
     if path is None:
         return values, switches, passed_on
-    filed = _split(config_file.read(path, VALUE_FLAGS, REPEATABLE))
+    filed = _split(with_paths_beside(path, config_file.read(path, VALUE_FLAGS, REPEATABLE)))
     args = (_words(flag, values) for flag in ("--client-args", "--server-args"))
     typed = {_name(word) for words in (*passed_on, *args) for word in words if _is_flag(word)}
     left_open = [words for words in filed[2] if _name(words[0]) not in typed]
@@ -233,16 +244,6 @@ def _take_properties(
     flags = [*others, *(word for words in left for word in words)]
     has_target = any(flag_value(flags, name) for name in ("--target", "--hosts"))
     return properties.expand(files, pairs, lambda name: located(Path(name).expanduser()), has_target), tuple(others), left
-
-
-def flag_value(words: Sequence[str], name: str) -> str | None:
-    """The value of a program's flag, which may have one dash; if it is given twice, the last one counts."""
-    found = None
-    for word, following in zip(words, [*words[1:], ""]):
-        flag, equals, value = word.partition("=")
-        if flag.startswith("-") and "--" + flag.lstrip("-") == name:
-            found = value if equals else following
-    return found
 
 
 def _name(word: str) -> str:
@@ -343,6 +344,21 @@ def located(path: Path) -> Path:
     """A path in the directory from which the user called the script, unless only the checkout has it. The launcher runs in the checkout."""
     typed = os.environ.get("BATCHKV_CALLED_FROM", "") / path
     return path if os.path.exists(path) and not os.path.exists(typed) else typed
+
+
+def beside(file: Path, flag: str, value: str) -> str:
+    """The value of a flag in a file. A path that `located` does not find may be relative to that file."""
+    if flag not in PATH_FLAGS or value in known_stores.STORES or located(Path(value).expanduser()).exists():
+        return value
+    return str(file.parent / value) if (file.parent / value).exists() else value
+
+
+def with_paths_beside(file: Path, words: Sequence[str]) -> list[str]:
+    found = []
+    for before, word in zip(["", *words], words):
+        flag, equals, value = word.partition("=")
+        found.append(f"{flag}={beside(file, flag, value)}" if equals else beside(file, before, word))
+    return found
 
 
 def _words(flag: str, values: dict[str, list[str]]) -> tuple[str, ...]:

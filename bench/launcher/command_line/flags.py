@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 
-from bench.launcher.command_line.arguments import Config, located
+from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import Settings, flag_value, label_of
 from bench.launcher.machines.testbeds import Testbed
-from bench.launcher.run.plan import flag_value, founding_flags
+from plots import older_programs
 
-# The client's default values.
-WARMUP_SECS_DEFAULT = 5
-WINDOW_SECS_DEFAULT = 30.0
-SEED_DEFAULT = 1
 # Older clients lack these flags.
 SHARES_MACHINE = "--shares-machine"
 REFUSE_OVERWRITE = "--refuse-overwrite"
@@ -23,8 +20,13 @@ REFUSE_OVERWRITE = "--refuse-overwrite"
 Takes = Callable[[tuple[str, ...]], bool]
 
 
-def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
-    """Passes the given flags to the clients, except for those that only servers take."""
+def assign(
+    config: Config, client_takes: Takes, server_takes: Takes, added: Callable[[list[str]], list[str]] = lambda _: []
+) -> Config:
+    """Passes the given flags to the clients, except for those that only servers take.
+
+    `added` gets the clients' flags, and returns further ones that the measured store needs.
+    """
     of_client = [*config.client_args]
     of_server = [*config.server_args]
     everything = tuple(word for words in config.passed_on for word in words)
@@ -42,14 +44,11 @@ def assign(config: Config, client_takes: Takes, server_takes: Takes) -> Config:
     if config.events and not any("--" + word.lstrip("-") in ("--audit", "--no-audit", "--cache") for word in of_client):
         # The losses of killed servers are visible only if the clients read back all writes.
         of_client.append("--audit")
-    if config.store and config.store.options:
-        of_client += ["--target-options", target_options(config.store.options, of_client)]
-    if config.target:
-        of_client += _located_certificates(of_client)
+    of_client += added(of_client)
     if config.testbed:
-        added = testbed_flags(config.testbed, config.colocate, of_client)
-        of_client += added
-        config = replace(config, has_testbed_tasks="--tasks" in added)
+        of_testbed = testbed_flags(config.testbed, config.colocate, of_client)
+        of_client += of_testbed
+        config = replace(config, has_testbed_tasks="--tasks" in of_testbed)
     if (config.colocate or config.testbed) and client_takes((*of_client, SHARES_MACHINE)):
         of_client.append(SHARES_MACHINE)
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
@@ -64,12 +63,6 @@ def target_options(own: tuple[str, ...], flags: list[str]) -> str:
     return ",".join([*own, *given])
 
 
-def _located_certificates(given: list[str]) -> list[str]:
-    """The same flags with absolute paths, because a client runs in another directory."""
-    paths = {flag: flag_value(given, flag) for flag in ("--tls-ca", "--tls-cert", "--tls-key", "--token-file")}
-    return [f"{flag}={located(Path(path)).absolute()}" for flag, path in paths.items() if path]
-
-
 def testbed_flags(testbed: Testbed, is_colocated: bool, given: list[str]) -> list[str]:
     """The clients' flags that suit a testbed's slow links, as far as the given ones leave them open."""
     names = {"--" + word.lstrip("-").partition("=")[0] for word in given if word.startswith("-")}
@@ -79,46 +72,35 @@ def testbed_flags(testbed: Testbed, is_colocated: bool, given: list[str]) -> lis
     return words if "--warmup-secs" in names else [*words, "--warmup-secs", str(testbed.warmup_secs)]
 
 
-def server_flags(config: Config, servers: int) -> tuple[str, ...]:
-    """The flags of a run's first server, except for its addresses."""
-    return (*config.server_args, *(founding_flags(config) or ("--servers", str(servers))))
-
-
-def client_flags(config: Config) -> tuple[str, ...]:
-    """The flags of a client that only checks them, or deals. Another store's address is not known yet."""
-    target = ("--target", f"{config.store.protocol}://localhost") if config.store else ()
-    return (*config.client_args, *target)
+def client_settings(config: Config) -> Settings:
+    """The client's own answer, or else a guess."""
+    typed = [*config.client_args, *(word for words in config.passed_on for word in words)]
+    return config.client_settings or older_programs.client_settings(label_of(typed))
 
 
 def client_seed(config: Config) -> int:
-    """The seed of the run's random streams."""
-    given = _value(config, "--seed") or ""
-    return int(given) if given.isascii() and given.isdigit() else SEED_DEFAULT
+    seed = client_settings(config)["seed"]
+    return int(seed) if seed.isdecimal() else 1
 
 
 def window_secs(config: Config) -> float:
-    """The duration of the clients' measurement; infinity if only they know it, or will refuse the value."""
-    given = _value(config, "--secs")
-    if given is None and (config.properties or _value(config, "--operations")):
-        return float("inf")
-    try:
-        return WINDOW_SECS_DEFAULT if given is None else float(given.removesuffix("s"))
-    except ValueError:
-        return float("inf")
+    """The longest duration of the clients' measurement."""
+    return _seconds(client_settings(config)["secs"], math.inf)
 
 
 def warmup_secs(config: Config) -> float:
-    """An estimate: only the clients read all units."""
-    given = (_value(config, "--warmup-secs") or "").removesuffix("s")
-    return int(given) if given.isdecimal() else WARMUP_SECS_DEFAULT
+    return _seconds(client_settings(config)["warmup-secs"], 0)
+
+
+def _seconds(text: str, default: float) -> float:
+    """A guess has the value as it was typed, perhaps with a unit that only the client reads."""
+    try:
+        return float(text.removesuffix("s"))
+    except ValueError:
+        return default
 
 
 def summary_flags(config: Config) -> list[str]:
     """The flags of the client that prints the run's summary and decides its exit code."""
     switches = {"--strict": config.strict, "--fail-on-doubt": config.fail_on_doubt, "--details": config.details}
     return [flag for flag, is_given in switches.items() if is_given]
-
-
-def _value(config: Config, name: str) -> str | None:
-    """The value of a flag for the clients."""
-    return flag_value([*config.client_args, *(word for words in config.passed_on for word in words)], name)

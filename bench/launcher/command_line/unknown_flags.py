@@ -10,8 +10,8 @@ from pathlib import Path
 from bench.launcher.command_line.arguments import RESERVED_CLIENT_FLAGS, RESERVED_SERVER_FLAGS, SWITCHES, VALUE_FLAGS
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.installation import RUN_NAME
-from bench.launcher.programs import tools
-from bench.launcher.run.plan import CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.programs import queries
+from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
 
 PLACES = {
     RUN_NAME: "outside --server-args and --client-args",
@@ -21,15 +21,14 @@ PLACES = {
 
 
 def check(program: Path, flags: tuple[str, ...]) -> None:
-    """As `tools.check_flags`. The error for an unknown flag names the nearest one of the whole run."""
+    """As `queries.check_flags`. The error for an unknown flag names the nearest one of the whole run."""
     try:
-        tools.check_flags(program, flags)
-    except UsageError as error:
-        unknown = re.search(r"unexpected argument '(--?[A-Za-z][\w-]+)' found", str(error))
-        if unknown is None:
+        queries.check_flags(program, flags)
+    except queries.UnknownFlag as error:
+        if not re.fullmatch(r"--?[A-Za-z][\w-]+", error.flag):
             raise
         known = {name: _flags_of(program.with_name(name)) for name in (CLIENT_BINARY, SERVER_BINARY) if program.with_name(name).is_file()}
-        raise UsageError(explain(unknown[1], program.name, {RUN_NAME: [*VALUE_FLAGS, *SWITCHES]} | known)) from None
+        raise UsageError(explain(error.flag, program.name, {RUN_NAME: [*VALUE_FLAGS, *SWITCHES]} | known)) from None
 
 
 def explain(flag: str, refuser: str, known: dict[str, list[str]]) -> str:

@@ -1,0 +1,1 @@
+"""Errors, terminal output and small helpers for all other folders."""

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-# In every message about a failure of ssh. A study looks for it in the error output of its runs.
+# In every message about a failure of ssh. A study looks for it in the messages of another launcher.
 SSH_FAILURE = "ssh failed"
+# The exit code that shells return for SIGINT.
+INTERRUPTED = 130
 
 
 class LaunchError(Exception):
     """A failed run; the text is the complete message for the user."""
 
     exit_code = 1
+    kind = "launcher"  # as in run.json
 
 
 class UsageError(LaunchError):
     """An impossible command line: the text names the flag, its value and the allowed values."""
 
     exit_code = 2
+    kind = "usage"
 
 
 class ScriptFailed(LaunchError):
@@ -30,6 +34,7 @@ class SshFailed(ScriptFailed):
     """A node was not reached, which says nothing about the measured programs."""
 
     CODE = 255  # ssh's exit code for its own failures
+    kind = "ssh"
 
     def __init__(self, message: str) -> None:
         super().__init__(message, self.CODE)
@@ -39,3 +44,7 @@ def reason(error: OSError) -> str:
     """The system's error message, with the file that it concerns."""
     words = error.strerror or str(error)
     return f"{error.filename}: {words}" if error.filename else words
+
+
+def as_launch_error(error: LaunchError | OSError) -> LaunchError:
+    return error if isinstance(error, LaunchError) else LaunchError(reason(error))

@@ -42,6 +42,9 @@ class Timeline:
         self._step = Step.BUILD
         self._step_began = now
 
+    def expect(self, secs: dict[Step, float]) -> None:
+        self._expected_secs |= secs
+
     def enter(self, step: Step, secs: float | None, now: float) -> None:
         self._step = step
         self._step_began = now
@@ -103,6 +106,13 @@ def enter(step: Step, secs: float | None = None) -> None:
         if _timeline:
             _timeline.enter(step, secs, time.monotonic())
         _redraw()
+
+
+def expect(secs: dict[Step, float]) -> None:
+    """Corrects the expected durations of later steps."""
+    with _lock:
+        if _timeline:
+            _timeline.expect(secs)
 
 
 @contextmanager

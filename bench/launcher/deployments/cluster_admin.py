@@ -7,16 +7,23 @@ answer.
 from __future__ import annotations
 
 import json
+import random
 import time
+from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
 from bench.launcher.common.errors import LaunchError
+from bench.launcher.faults.event_runner import Members
+from bench.launcher.faults.events import find_target, find_transfer
 from bench.launcher.machines import scripts
+from bench.launcher.machines.certificates import client_access
 from bench.launcher.machines.shell import Shell
+from bench.launcher.machines.site import Site
+from bench.launcher.programs.names import ADMIN_BINARY
 from bench.launcher.result_files.run_record import write_whole
-from bench.launcher.run.plan import ADMIN_BINARY, Plan, Site, client_access
-from bench.launcher.supervision.supervisor import Exit, Supervisor
+from bench.launcher.supervision.program import Plan
+from bench.launcher.supervision.supervisor import Supervisor, watch_until
 
 # The time limit for a cluster to create its replicas and to elect leaders before the load begins.
 WHOLE_SECS = 60
@@ -32,7 +39,7 @@ NAMED_MAX = 3
 
 
 @dataclass(frozen=True)
-class Cluster:
+class Cluster(Members):
     """A replicated cluster of servers."""
 
     shell: Shell  # on the first server's node
@@ -54,6 +61,13 @@ class Cluster:
 
     def keep_status(self, path: Path) -> None:
         write_whole(path, json.dumps(self.status(), indent=1) + "\n")
+
+    def with_roles(self, roles: Collection[str], up: list[int]) -> dict[str, int]:
+        status = self.status()
+        return {role: find_target(role, status, self.hosts, up, random.Random()) for role in roles}
+
+    def choose_transfer(self) -> tuple[int, int]:
+        return find_transfer(self.status())
 
     def transfer(self, partition: int, to: int) -> None:
         """Transfers the leadership of a partition to a member; raises a LaunchError with the cluster's reason if it
@@ -109,14 +123,6 @@ class Cluster:
         except LaunchError as error:  # a server does not answer yet
             return [str(error)], None
         return missing(seen[0], self.founders, self.replicas), uneven(seen[0]) or differing(seen)
-
-
-def watch_until(supervisor: Supervisor, until: float) -> None:
-    """Raises a LaunchError if a program ends before this time."""
-    while event := supervisor.next_event(until):
-        if isinstance(event, Exit):
-            what = f"ended with exit code {event.code} before the cluster was complete"
-            raise supervisor.failure(event.node, what)
 
 
 def missing(status: dict, servers: int, replicas: int) -> list[str]:

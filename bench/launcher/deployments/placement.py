@@ -1,20 +1,23 @@
-"""Decides which server owns each partition, for servers outside a cluster."""
+"""The owner of each partition, for servers outside a cluster: balanced by load, or as data directories have it."""
 
 from __future__ import annotations
 
 import subprocess
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import flag_value
 from bench.launcher.machines import scripts
+from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import Shell, on_all
-from bench.launcher.programs import tools
-from bench.launcher.run.plan import CLIENT_BINARY, DATA_FLAG, SERVER_BINARY, Site, flag_value, own_data
+from bench.launcher.machines.site import Site
 
 MODULO = "p mod N"
+# The flag for the directory of a server's records.
+DATA_FLAG = "--data-dir"
 # Prints the assignment of the data directory $2 below $1: the list of owners, MODULO, or nothing if it has no records.
 READ_STORED = f'cd "$1" && cd "$2" || exit 0; cat assignment || {{ ls journal-* >/dev/null && echo {MODULO}; }} || true'
 
@@ -35,33 +38,19 @@ class Placement:
         return self.assignment.count(",") + 1 if self.assignment else None
 
 
-def decide(config: Config, programs: Path, servers: dict[Shell, Site]) -> Placement:
-    """The placement for these servers. Raises a UsageError if their data directories contradict each other or the flags."""
-    if config.replicas is not None or config.replication or len(servers) <= 1:
-        return Placement(None)
-    if config.store and config.shards:
-        return Placement("given", config.shards)
-    if config.store:
-        # The flags of another store's servers say nothing about our partitions.
-        own = replace(config, server_args=())
-        return Placement("modulo") if config.placement == "modulo" else deal(own, programs / CLIENT_BINARY, len(servers))
-    # A configuration file may name a data directory or partitions that the launcher does not see.
-    if any(flag_value(config.server_args, flag) is not None for flag in ("--assignment", "--config")):
-        return Placement("given")
-    stored = stored_assignment(config, servers)
-    if stored == MODULO:
-        return Placement("modulo")
-    if stored and config.placement == "modulo":
-        raise UsageError(
-            "--placement modulo: the records in --data-dir were stored under another assignment; leave the flag out, or name "
-            "an empty directory"
-        )
-    server, client = programs / SERVER_BINARY, programs / CLIENT_BINARY
-    if not (tools.takes(server, ("--assignment", "0")) and (stored or tools.takes(client, ("--deal", "1")))):
-        return Placement("modulo")
-    if stored:
-        return Placement("stored", stored)
-    return Placement("modulo") if config.placement == "modulo" else deal(config, client, len(servers))
+def own_data(flags: list[str], node: Node) -> list[str]:
+    """The flags, with a separate data directory for the node: several servers may share a machine."""
+    owned: list[str] = []
+    before = ""
+    for word in flags:
+        flag, equals, value = word.partition("=")
+        if "--" + flag.lstrip("-") == DATA_FLAG and equals:
+            word = f"{flag}={value}/{node.name}"
+        elif "--" + before.lstrip("-") == DATA_FLAG:
+            word = f"{word}/{node.name}"
+        owned.append(word)
+        before = word
+    return owned
 
 
 def stored_assignment(config: Config, servers: dict[Shell, Site]) -> str:
@@ -85,13 +74,12 @@ def stored_assignment(config: Config, servers: dict[Shell, Site]) -> str:
     return next(iter(found), "")
 
 
-def deal(config: Config, client: Path, servers: int) -> Placement:
+def deal(client: Path, client_flags: Sequence[str], servers: int, partitions: str | None = None) -> Placement:
     """Lets the client deal the partitions out by the load of its workload."""
-    partitions = flag_value(config.server_args, "--partitions")
     if partitions is not None and not partitions.isdigit():
         return Placement("given")
     request = f"{servers}:{partitions}" if partitions else str(servers)
-    done = subprocess.run([client, *flags.client_flags(config), "--deal", request], capture_output=True, text=True, check=False)
+    done = subprocess.run([client, *client_flags, "--deal", request], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise UsageError(f"{client.name}: {done.stderr.strip()}")
     return Placement("load", done.stdout.strip())

@@ -5,23 +5,27 @@ from __future__ import annotations
 import json
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
 from bench.launcher.common.errors import LaunchError
-from bench.launcher.deployments.cluster_admin import ASK_AGAIN_SECS, WHOLE_SECS, watch_until
-from bench.launcher.supervision.supervisor import Supervisor
+from bench.launcher.deployments.cluster_admin import ASK_AGAIN_SECS, WHOLE_SECS
+from bench.launcher.faults.event_runner import Members
+from bench.launcher.supervision.supervisor import Supervisor, watch_until
 
 # A paused member delays the search for the leader by this time.
 ANSWER_SECS = 1
 
 
 @dataclass(frozen=True)
-class ReplicaSet:
+class ReplicaSet(Members):
     protocol: str
     hosts: tuple[str, ...]
     sentinels: tuple[str, ...]
+
+    def with_roles(self, roles: Collection[str], up: list[int]) -> dict[str, int]:
+        return {role: self.find(role, up) for role in roles}
 
     def find(self, role: str, up: Sequence[int]) -> int:
         """The number of the `leader` or of a `follower` among the running members; raises a LaunchError."""

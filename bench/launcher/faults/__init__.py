@@ -1,0 +1,1 @@
+"""`--event`: kills, pauses, cut links and changes of members, and their effect on a run."""

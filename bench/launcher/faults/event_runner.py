@@ -17,20 +17,9 @@ from typing import Protocol
 
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.signals import postponed
-from bench.launcher.deployments.cluster_admin import Cluster
-from bench.launcher.deployments.replica_set import ReplicaSet
-from bench.launcher.faults.events import (
-    Event,
-    Link,
-    Outcome,
-    client_number,
-    find_target,
-    find_transfer,
-    link_name,
-    links,
-)
+from bench.launcher.faults.events import ROLES, Event, Link, Outcome, client_number, find_target, link_name, links
 from bench.launcher.machines.shell import SSH_FAILED
-from bench.launcher.run.plan import Plan
+from bench.launcher.supervision.program import Plan
 from bench.launcher.supervision.supervisor import Supervisor
 
 # The time limit for an effect to show; after that the event counts as failed.
@@ -68,6 +57,25 @@ class Links(Protocol):
         """Whether the kernels list no cut and no limit."""
 
 
+class Members:
+    """The servers of a run, as events reach them. Replicated servers override the methods that they support."""
+
+    def with_roles(self, roles: Collection[str], up: list[int]) -> dict[str, int]:
+        """The number of a server for each role, like `leader`. `up` has the running ones. Without replicas it is 0."""
+        return dict.fromkeys(roles, 0)
+
+    def drain(self, server: str) -> None:
+        """Moves the partitions of the server at this address to the others."""
+        raise LaunchError("only a cluster's partitions move")
+
+    def choose_transfer(self) -> tuple[int, int]:
+        """The arguments for a `transfer` that evens the leaderships."""
+        raise LaunchError("only a cluster can transfer leadership")
+
+    def transfer(self, partition: int, to: int) -> None:
+        raise LaunchError("only a cluster can transfer leadership")
+
+
 def waits_for(event: Event, earlier: Event) -> bool:
     """Whether a restart or a drain waits for an earlier event. The drain of one server may need the restart of another."""
     if event.action != "restart" or earlier.action != "drain":
@@ -87,11 +95,10 @@ class EventRunner:
         seed: int,
         supervisor: Supervisor,
         plan: Plan,
-        cluster: Cluster | None,
+        members: Members,
         start: Callable[[int], None],
         links: Links | None,
         start_secs: float = 0,
-        replica_set: ReplicaSet | None = None,
     ) -> None:
         """`start_secs` extends the time limit of a restart."""
         self._start_secs = start_secs
@@ -101,9 +108,8 @@ class EventRunner:
         self._supervisor = supervisor
         self._servers = plan.servers
         self._hosts = plan.hosts
-        self._replica_set = replica_set
         self._to_add = iter(range(plan.founders, len(plan.servers)))
-        self._cluster = cluster
+        self._members = members
         self._start_server = start
         self._links = links
         self._threads: list[threading.Thread] = []
@@ -228,22 +234,15 @@ class EventRunner:
         act = {"restart": self._start_again, "pause": self._pause, "slow": self._slow, "drain": self._drain}
         act.get(event.action, self._end)(outcome, outcome.server)
 
-    def leader(self) -> int:
-        """The server that the target `leader` stands for now; raises a LaunchError."""
-        return self._find(Event("", 0, "", "leader"))["leader"]
-
     def _find(self, event: Event) -> dict[str, int]:
         """The nodes that an event's targets stand for, by the targets' names."""
         clients = {name: client_number(name) for name in event.targets}
         names = [name for name, client in clients.items() if client is None]
-        asks = any(not name.isdigit() and name != "random" for name in names)
-        status = self._cluster.status() if self._cluster and asks else None
         up = [n for n, program in enumerate(self._servers) if self._supervisor.runs(program.node)]
-        if self._replica_set and asks:
-            return {name: self._replica_set.find(name, up) for name in names}
+        roles = [name for name in names if ROLES.get(name)]
+        found = self._members.with_roles(roles, up) if roles else {}
         draw = random.Random(f"{self._seed} {event.text}")
-        hosts = self._cluster.hosts if self._cluster and asks else self._hosts
-        found = {name: find_target(name, status, hosts, up, draw) for name in names}
+        found |= {name: find_target(name, None, self._hosts, up, draw) for name in names if name not in roles}
         servers = len(self._servers)
         return found | {name: servers + client for name, client in clients.items() if client is not None}
 
@@ -283,11 +282,9 @@ class EventRunner:
                 outcome.detail = str(error)
 
     def _drain(self, outcome: Outcome, server: int) -> None:
-        if self._cluster is None:
-            raise LaunchError("only a cluster's partitions move")
         node = self._servers[server].node
         self._supervisor.expect_end(node, "drain")
-        self._cluster.drain(self._hosts[server])
+        self._members.drain(self._hosts[server])
         self._ended.append(server)
         outcome.took = self._await(lambda: not self._supervisor.runs(node))
         outcome.end_secs = self._now()
@@ -362,12 +359,10 @@ class EventRunner:
         return self._links
 
     def _transfer(self, outcome: Outcome) -> None:
-        if self._cluster is None:
-            raise LaunchError("only a cluster can transfer leadership")
-        partition, to = find_transfer(self._cluster.status())
+        partition, to = self._members.choose_transfer()
         outcome.begin_secs = self._now()
         outcome.detail = f"partition {partition} to member {to}"
         # The old leader answers only after it has seen the new one lead; a later status could show the next election.
-        self._cluster.transfer(partition, to)
+        self._members.transfer(partition, to)
         outcome.end_secs = self._now()
         outcome.took = True

@@ -23,7 +23,7 @@ import csv
 import io
 import random
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import astuple, dataclass, fields
 from itertools import combinations, permutations
 
@@ -76,6 +76,11 @@ class Event:
         names = (*sum(self.sides or (), ()), *([self.target] if self.target else []))
         return tuple(name for name in names if name != REST)
 
+    @property
+    def has_role(self) -> bool:
+        """Whether it names a target that only replicated servers have."""
+        return any(ROLES.get(target, False) for target in self.targets)
+
 
 def client_number(target: str) -> int | None:
     """The number of the client that a target of a cut stands for; None if it is a server."""
@@ -85,7 +90,7 @@ def client_number(target: str) -> int | None:
 
 @dataclass(frozen=True)
 class Effect:
-    """The clients' view from an event until the next one; unknown values are null. See `launcher.event_impact`."""
+    """The clients' view from an event until the next one; unknown values are null. See `event_impact`."""
 
     before_ops_per_sec: float | None = None  # median
     least_ops_per_sec: float | None = None  # of the worst second after it
@@ -188,29 +193,29 @@ def _wrong(text: str, what: str) -> UsageError:
     return UsageError(f"--event {text!r}: {what}")
 
 
-def check(
-    events: Collection[Event],
-    servers: int,
-    is_cluster: bool,
-    window_secs: float,
-    links_change: bool = False,
-    clients: int = 1,
-) -> None:
-    """Raises a UsageError about the first event that is impossible in a run with this many clients and servers, not
-    counting added servers.
-    """
+def check_each(events: Collection[Event], refusal: Callable[[Event], str | None]) -> None:
+    """Raises a UsageError about the first event for which `refusal` has a reason."""
+    for event in sorted(events, key=lambda event: event.at_secs):
+        if reason := refusal(event):
+            raise _wrong(event.text, reason)
+
+
+def check_window(events: Collection[Event], window_secs: float) -> None:
+    """Raises a UsageError about the first event that does not end within the measured window."""
+
+    def refusal(event: Event) -> str | None:
+        end_secs = event.at_secs + (event.secs or 0)
+        lasts = f"it would end at {end_secs:g} s, and " if event.secs else ""
+        return f"{lasts}the measured window is over after {window_secs:g} s" if end_secs >= window_secs else None
+
+    check_each(events, refusal)
+
+
+def check_nodes(events: Collection[Event], servers: int, clients: int, links_change: bool) -> None:
+    """Raises a UsageError about the first event that these nodes cannot have. `servers` leaves added ones out."""
     check_pauses(events)
     ended = False
     for event in sorted(events, key=lambda event: event.at_secs):
-        end_secs = event.at_secs + (event.secs or 0)
-        if end_secs >= window_secs:
-            lasts = f"it would end at {end_secs:g} s, and " if event.secs else ""
-            raise _wrong(event.text, f"{lasts}the measured window is over after {window_secs:g} s")
-        roles = any(ROLES.get(target, False) for target in event.targets)
-        if roles and not is_cluster:
-            raise _wrong(event.text, "only a cluster has leaders: add --replicas")
-        if event.action in OF_CLUSTERS and not is_cluster:
-            raise _wrong(event.text, "only a cluster's partitions move: add --replicas")
         if event.action in OF_LINKS and not links_change:
             raise _wrong(event.text, "changing links on one machine needs network namespaces: add --isolate")
         if any(target.isdigit() and int(target) >= servers for target in event.targets):
@@ -224,21 +229,6 @@ def check(
                 raise _wrong(event.text, "restart takes a server's number, or no target")
         ended = ended or event.action in ("kill", "stop", "drain")
         servers += event.action == "add"
-
-
-def check_independent(events: Collection[Event]) -> None:
-    """Raises a UsageError for an event that the servers of another store cannot have."""
-    for event in events:
-        if event.action in OF_CLUSTERS or any(ROLES.get(target, False) for target in event.targets):
-            raise _wrong(event.text, "the servers of --store form no cluster: kill, stop, pause or restart one by its number")
-
-
-def check_of_members(events: Collection[Event], members: int) -> None:
-    """Raises a UsageError for an event that the members of another, replicated store cannot have."""
-    targets = ("leader", "follower", *map(str, range(members)))
-    for event in events:
-        if event.action not in ("kill", "stop", "pause") or event.target not in targets:
-            raise _wrong(event.text, f"this store takes kill, stop, pause, with the targets {', '.join(targets)}")
 
 
 def restarted_servers(events: Collection[Event], servers: int) -> list[int]:

@@ -22,7 +22,7 @@ from dataclasses import replace
 
 from bench.launcher.common.errors import UsageError
 from bench.launcher.faults.root_shell import RootShell
-from bench.launcher.run.plan import Site
+from bench.launcher.machines.site import Site
 
 NODES_MAX = 200
 # A locally administered address that no device here has.

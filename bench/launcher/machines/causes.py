@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from bench.launcher.common.errors import SSH_FAILURE, LaunchError
+from bench.launcher.common.errors import LaunchError, SshFailed
 from bench.launcher.machines.nodes import Node
 
 
 def of_run(failures: Sequence[LaunchError], nodes: Sequence[Node]) -> list[str]:
     """The messages of a failed run. A lost node makes the other nodes fail too, so only run.json then has their failures."""
-    of_ssh = [failure for failure in failures if SSH_FAILURE in str(failure)]
+    of_ssh = [failure for failure in failures if failure.kind == SshFailed.kind]
     return once_each(of_ssh or failures, nodes)
 
 

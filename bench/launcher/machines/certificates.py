@@ -16,7 +16,8 @@ from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.terminal import warn
 from bench.launcher.machines import scripts
 from bench.launcher.machines.shell import Shell, on_all
-from bench.launcher.run.plan import ADMIN_BINARY, Site
+from bench.launcher.machines.site import Site
+from bench.launcher.programs.names import ADMIN_BINARY
 
 USERS = "users"
 # The files that nodes need, by the names that the plan's flags have. The authority's key stays here.
@@ -70,3 +71,15 @@ def _run(*command: object) -> str:
     if done.returncode != 0:
         raise LaunchError(f"no certificates could be made: {done.stderr.strip()}")
     return done.stdout
+
+
+def server_access(site: Site) -> list[str]:
+    """The flags with which a server decides who may connect."""
+    files = {"--tls-cert": "run.pem", "--tls-key": "run.key", "--tls-ca": "ca.pem", "--auth-file": "users"}
+    return [word for flag, name in files.items() for word in (flag, f"{site.access}/{name}") if site.access]
+
+
+def client_access(site: Site) -> list[str]:
+    """The flags with which clients and batchkv-admin connect to such servers, and clients to each other."""
+    files = {"--tls-ca": "ca.pem", "--tls-cert": "run.pem", "--tls-key": "run.key", "--token-file": "token"}
+    return [word for flag, name in files.items() for word in (flag, f"{site.access}/{name}") if site.access]

@@ -15,7 +15,8 @@ from bench.launcher.machines import hardware, scripts, temp_directory
 from bench.launcher.machines.hardware import Hardware
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import COPY_SECS, Shell, on_all
-from bench.launcher.run.plan import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY, Site
+from bench.launcher.machines.site import Site
+from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 
 # The ports are below the ephemeral ones, which the kernel assigns to outgoing connections. So a free port stays free
 # until the server listens on it, and while the server restarts.

@@ -10,8 +10,10 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 
-from bench.launcher.supervision.seconds import HISTOGRAMS_VARIABLE
+from bench.launcher.programs.queries import FAILURE_VARIABLE
 
+# With this variable, each of several clients appends a histogram to the line of each second.
+HISTOGRAMS_VARIABLE = "BATCHKV_PRINT_HISTOGRAMS"
 # Output before this line comes from login scripts, which may not end their last line.
 BEGIN = "batchkv-begins"
 # Empty lines for login scripts that ask the user for input.
@@ -57,7 +59,7 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
     return _script(f"""\
   exec 3<&0
   cd {shlex.quote(directory)} || exit 1
-  {HISTOGRAMS_VARIABLE}=1 {shlex.join(command)} </dev/null 3<&- &
+  {HISTOGRAMS_VARIABLE}=1 {FAILURE_VARIABLE}=1 {shlex.join(command)} </dev/null 3<&- &
   program=$!
   (
     while read -r signal <&3; do
@@ -86,7 +88,7 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
 
 def run_store(command: tuple[str, ...], directory: str) -> str:
     """As `run_program`, for `batchkv-client run-store`, which reads standard input itself."""
-    return _script(f"  cd {shlex.quote(directory)} && exec {shlex.join(command)} 2>&1")
+    return _script(f"  cd {shlex.quote(directory)} && {FAILURE_VARIABLE}=1 exec {shlex.join(command)} 2>&1")
 
 
 def unpack_store(directory: str) -> str:

@@ -1,0 +1,1 @@
+"""The descriptions and files of stores that are not batchkv."""

@@ -18,8 +18,8 @@ from bench.launcher.common.terminal import warn
 from bench.launcher.machines import preflight, scripts, temp_directory
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import COPY_SECS, Shell, attempt_on_all, on_all
+from bench.launcher.machines.site import Site
 from bench.launcher.other_stores.store_description import StoreDescription
-from bench.launcher.run.plan import Site
 
 FILES_MIB_MAX = 1024
 PEER_PORTS_TRIED = 3

@@ -1,0 +1,1 @@
+"""batchkv's own programs: builds them, and asks them about their flags."""

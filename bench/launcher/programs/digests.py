@@ -6,7 +6,7 @@ import hashlib
 from functools import lru_cache
 from pathlib import Path
 
-from bench.launcher.run.plan import CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
 
 
 def digests(directory: Path | None) -> dict[str, str]:

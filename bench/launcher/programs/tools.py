@@ -16,10 +16,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from bench.launcher.common import installation, status_line
-from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.sudo_user import as_owner_of
 from bench.launcher.common.terminal import note, run_shown
-from bench.launcher.run.plan import SERVER_BINARY
+from bench.launcher.programs.names import SERVER_BINARY
 
 CHECKOUT = installation.SOURCES
 VENV = CHECKOUT / ".venv"
@@ -29,9 +29,8 @@ PACKAGES = {"batchkv-client": "batchkv-driver"}
 # The time that the first build of client and server takes on one core, with a minimal server and with a whole one.
 # These are upper estimates: the builds in bench/RESULTS.md, and a third more for a busy host. A fast CPU needs about half.
 FIRST_BUILD_CPU_SECS = {True: 500, False: 1100}
-# What a server's version says if the server lacks its optional parts, and its error for a flag that needs one.
+# What a server's version says if the server lacks its optional parts.
 MINIMAL = "(minimal)"
-PART_IS_MISSING = "was built without"
 # Fails in an environment whose Python is too old, or is no longer the version for which the packages were installed.
 VENV_CHECK = (
     "import os, sys, sysconfig; "
@@ -93,10 +92,6 @@ def _cargo_version() -> str | None:
     except (OSError, subprocess.CalledProcessError):
         return None
     return done.stdout
-
-
-class PartMissing(UsageError):
-    """The flags need a part of the server that it was built without."""
 
 
 def own_programs(programs: Sequence[str], minimal: bool = False) -> Path:
@@ -161,32 +156,6 @@ def _target_directory() -> Path:
     )
     target = re.search(r'"target_directory":"([^"]+)"', metadata.stdout)
     return Path(target[1] if target else CHECKOUT / "target")
-
-
-def check_flags(program: Path, flags: tuple[str, ...]) -> None:
-    """Raises a UsageError with the program's own message if it does not accept these flags."""
-    complaint = _complaint(program, flags)
-    if complaint is not None:
-        error = PartMissing if PART_IS_MISSING in complaint else UsageError
-        raise error(f"{program.name}: {complaint}")
-
-
-def takes(program: Path, flags: tuple[str, ...]) -> bool:
-    """Whether a program accepts these flags, or would with all its parts."""
-    complaint = _complaint(program, flags)
-    return complaint is None or PART_IS_MISSING in complaint
-
-
-def _complaint(program: Path, flags: tuple[str, ...]) -> str | None:
-    try:
-        done = subprocess.run([program, *flags, "--check"], capture_output=True, text=True, check=False)
-    except OSError as error:
-        raise LaunchError(f"{program} does not run: {error}") from None
-    # Exit code 1 says that the flags are valid and a file is not. The file may be on another node.
-    if done.returncode in (0, 1):
-        return None
-    # Some messages already begin with the program's name.
-    return done.stderr.strip().removeprefix(f"{program.name}: ")
 
 
 def plot_python() -> Path:

@@ -13,11 +13,12 @@ from pathlib import Path
 
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common import installation
+from bench.launcher.common.flag_words import flag_value
 from bench.launcher.common.terminal import say
 from bench.launcher.machines.testbeds import Testbed
 from bench.launcher.result_files import projection, results
-from bench.launcher.result_files.projection import Projection, Summary
-from bench.launcher.run.plan import flag_value
+from bench.launcher.result_files.projection import Projection
+from plots.summary import Summary
 
 # In the run's directory.
 DIRECTORY = "calibration"
@@ -27,14 +28,12 @@ WINDOW = ("--secs", "3", "--warmup-secs", "1")
 ENDLESS = ("--operations", "1e15")
 
 
-def add_projection(config: Config, testbed: Testbed, programs: Path, run_dir: Path) -> None:
-    """Prints the projection of a merged run, and adds it to summary.json."""
+def add_projection(config: Config, testbed: Testbed, programs: Path, run_dir: Path, obstacle: str = "") -> None:
+    """Prints the projection of a merged run, and adds it to summary.json. `obstacle` is a known reason against one."""
     run = _read_summary(run_dir)
     if config.events:
         projected = Projection(reason="the times of events do not scale with the links")
-    elif config.store:
-        projected = Projection(reason="it is unknown how another store scales to the cores of a real node")
-    elif reason := projection.obstacle(run, testbed):
+    elif reason := obstacle or projection.obstacle(run, testbed):
         projected = Projection(reason=reason)
     elif calibration := calibrate(config, run, programs, run_dir):
         projected = projection.project(run, calibration, testbed, threads_max(config, run, testbed))

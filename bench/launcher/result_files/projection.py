@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass
-from typing import Any
 
 from bench.launcher.machines.testbeds import Testbed
+from plots.summary import Summary
 
-Summary = dict[str, Any]
 # A server with less of its expected share may have a growing queue, which does not slow the other servers yet.
 SHARE_RATIO_MIN = 0.95
 

@@ -12,11 +12,13 @@
                  "begin_secs": 10.01, "end_secs": 10.02, "took": true, "detail": "exit code 137",
                  "before_ops_per_sec": 1e6, "least_ops_per_sec": 0, "recovery_secs": 1.99, ...}, ...],
      "nodes": [{"name": "node0", "role": "server", "host": null, "exit_code": 0}, ...],
-     "failures": [{"node": "node0", "role": "server", "reason": "ended with exit code 137"}, ...]}
+     "failures": [{"node": "node0", "role": "server", "kind": "failed", "reason": "ended with exit code 137"}, ...]}
 
 - `host` is null for this machine.
 - `exit_code` of a node is null until the launcher has seen its program end.
 - `node` and `role` of a failure are null if it concerns the whole run.
+- `kind` of a failure is `ssh`, `timeout`, `invalid` (a client's verdict), `launcher`, or one of those in
+common/cli/src/failure.rs. A program's failure also has the further keys of its kind.
 - `status_begin` and `status_end` name files in the same directory once these exist. The files contain the output of
 `batchkv-admin status --json`.
 - The times of an event are seconds of the measured window, by a monotonic clock; null if the event did not get that
@@ -61,6 +63,8 @@ class Record:
     hardware: dict[str, object] = field(default_factory=dict)
     # Of --store, for the summary: its name, its command, its digest, and the first server's command.
     store: dict[str, object] | None = None
+    # The servers' flags that the user gave, for the summary.
+    server_args: tuple[str, ...] = ()
 
     def write(self, exit_code: int | None = None) -> None:
         """Replaces the file; an exit code means that the run has ended."""
@@ -73,7 +77,7 @@ class Record:
             "cluster": self.cluster,
             "events": [events.row(outcome) for outcome in self.outcomes],
             "nodes": [_node(node, self.exit_codes) for node in self.nodes],
-            "failures": [_failure(failure) for failure in self.failures],
+            "failures": [failure_row(failure) for failure in self.failures],
         }
         write_whole(self.run_dir / NAME, json.dumps(content, indent=1) + "\n")
 
@@ -83,9 +87,10 @@ def _node(node: Node, exit_codes: Mapping[Node, int | None]) -> dict[str, object
     return {"name": node.name, "role": node.role, "host": host, "exit_code": exit_codes.get(node)}
 
 
-def _failure(failure: LaunchError) -> dict[str, object]:
+def failure_row(failure: LaunchError) -> dict[str, object]:
     node = getattr(failure, "node", None)
-    return {
+    return getattr(failure, "details", {}) | {
+        "kind": failure.kind,
         "node": node.name if node else None,
         "role": node.role if node else None,
         "reason": getattr(failure, "what", str(failure)),

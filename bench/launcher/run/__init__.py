@@ -1,0 +1,1 @@
+"""The steps of one run, in their order. They are the same for every deployment."""

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable
 
 from bench.launcher.command_line import properties, usage
 from bench.launcher.command_line.arguments import USAGE, Config, parse
 from bench.launcher.common import installation, status_line
-from bench.launcher.common.errors import LaunchError, reason
+from bench.launcher.common.errors import INTERRUPTED, LaunchError, as_launch_error
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say, warn
-from bench.launcher.run import kubernetes, launch
-from bench.launcher.supervision import live_view
+from bench.launcher.run import kubernetes, launch, preparation
 
 
 def repeatable(argv: list[str], config: Config) -> str:
@@ -20,27 +20,30 @@ def repeatable(argv: list[str], config: Config) -> str:
     return shlex.join([*installation.RUN.split(), *map(hidden, others), *config.properties])
 
 
-def execute(argv: list[str]) -> int:
-    """Executes a command line of run-cluster.sh and returns its exit code, after an error message if there was an error."""
+def run(argv: list[str]) -> int:
+    """Executes a command line of run-cluster.sh and returns its exit code. Raises a LaunchError."""
+    config = parse(argv)
+    if config.help:
+        say((usage.SHORT if "-h" in argv else USAGE).rstrip())
+        return 0
+    if config.list_nodes:
+        for host in preparation.find_hosts(config):
+            say(host.login_and_port)
+        return 0
+    start = kubernetes.run if config.kubernetes else launch.run
+    with status_line.shown({status_line.Step.BUILD: 1}):
+        return start(config, repeatable(argv, config))
+
+
+def execute(argv: list[str], on_error: Callable[[LaunchError], None] = lambda _: None) -> int:
+    """As `run`, but prints an error, and returns its exit code."""
     try:
-        config = parse(argv)
-        if config.help:
-            text = usage.SHORT if "-h" in argv else USAGE
-            say(text.rstrip())
-            return 0
-        if config.list_nodes:
-            for host in launch.find_hosts(config):
-                say(host.login_and_port)
-            return 0
-        run = kubernetes.run if config.kubernetes else launch.run
-        with status_line.shown(live_view.expected_secs(config)):
-            return run(config, repeatable(argv, config))
-    except LaunchError as error:
-        warn(hidden(str(error)))
-        return error.exit_code
+        return run(argv)
     except KeyboardInterrupt:
         warn("interrupted; everything that was started has been stopped")
-        return launch.INTERRUPTED
-    except OSError as error:
-        warn(reason(error))
-        return 1
+        return INTERRUPTED
+    except (LaunchError, OSError) as raised:
+        error = as_launch_error(raised)
+        on_error(error)
+        warn(hidden(str(error)))
+        return error.exit_code

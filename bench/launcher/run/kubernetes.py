@@ -17,8 +17,10 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from bench.launcher.command_line import flags
@@ -27,14 +29,14 @@ from bench.launcher.common import signals, status_line
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.signals import postponed
 from bench.launcher.common.terminal import say, warn
-from bench.launcher.faults.events import Event, Outcome, find_target
+from bench.launcher.faults.events import Event, Outcome, check_each, check_window, find_target
+from bench.launcher.programs.names import CLIENT_BINARY
+from bench.launcher.programs.queries import PRINT_SETTINGS, settings_of
 from bench.launcher.result_files import results
 from bench.launcher.result_files.run_record import Record
 from bench.launcher.run import launch
-from bench.launcher.run.plan import CLIENT_BINARY
-from bench.launcher.run.session import MEASURING
 from bench.launcher.run.stateful_set import SET, WAIT_SECS, StatefulSet, addresses
-from bench.launcher.supervision.live_view import ClientSteps
+from bench.launcher.supervision.live_view import MEASURING, ClientSteps
 
 # The port of the service, for scripts that import it. A run asks the cluster for its addresses.
 PORT = 8080
@@ -55,13 +57,17 @@ def run(config: Config, command: str) -> int:
     results.check_logs(config.logs)
     config = check(config)
     pods = StatefulSet(config.kubernetes)
-    check_events(config, config.servers or pods.size())
+    check_each(config.events, partial(event_refusal, config.servers or pods.size()))
     pods.wait_for_pods()
     args = config.client_args
     try:
         pods.run(CLIENT_BINARY, *args, "--check")
     except LaunchError as error:
         raise UsageError(str(error)) from None
+    with suppress(LaunchError):  # the image has an older client
+        config = replace(config, client_settings=settings_of(pods.run(CLIENT_BINARY, *args, *PRINT_SETTINGS)))
+    check_window(config.events, flags.window_secs(config))
+    launch.expect_durations(config)
     record = Record(results.make_run_dir(config.logs, datetime.now()), command, [])
     return launch.recorded(record, lambda: measure(config, pods, args, record))
 
@@ -80,17 +86,14 @@ def check(config: Config) -> Config:
     return flags.assign(config, client_takes=lambda _: True, server_takes=lambda _: False)
 
 
-def check_events(config: Config, servers: int) -> None:
-    """Raises a UsageError about the first event that is impossible."""
-    for event in config.events:
-        if event.action not in EVENTS or (event.action == "restart" and event.target):
-            raise UsageError(f"--event {event.text!r}: with --kubernetes allowed are stop T, restart and drain {servers - 1}")
-        if event.action == "drain" and event.target != str(servers - 1):
-            raise UsageError(f"--event {event.text!r}: only the last server can leave, which is {servers - 1}")
-        if (event.target or "").isdigit() and int(event.target or 0) >= servers:
-            raise UsageError(f"--event {event.text!r}: there are the servers 0 to {servers - 1}")
-        if event.at_secs >= (window_secs := flags.window_secs(config)):
-            raise UsageError(f"--event {event.text!r}: the measured window is over after {window_secs:g} s")
+def event_refusal(servers: int, event: Event) -> str | None:
+    if event.action not in EVENTS or (event.action == "restart" and event.target):
+        return f"with --kubernetes allowed are stop T, restart and drain {servers - 1}"
+    if event.action == "drain" and event.target != str(servers - 1):
+        return f"only the last server can leave, which is {servers - 1}"
+    if (event.target or "").isdigit() and int(event.target or 0) >= servers:
+        return f"there are the servers 0 to {servers - 1}"
+    return None
 
 
 def measure(config: Config, pods: StatefulSet, args: tuple[str, ...], record: Record) -> int:

@@ -3,65 +3,44 @@
 from __future__ import annotations
 
 import json
-import resource
+import math
 import secrets
-import shlex
 import shutil
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 
-from bench.launcher.command_line import flags, unknown_flags
+from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common import installation, status_line, sudo_user
-from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.errors import INTERRUPTED, LaunchError
 from bench.launcher.common.status_line import Step
 from bench.launcher.common.terminal import say, warn
-from bench.launcher.deployments import placement
+from bench.launcher.deployments import kinds
+from bench.launcher.deployments.deployment import Deployment
 from bench.launcher.deployments.placement import Placement
-from bench.launcher.faults import event_impact, events, isolation, node_links
+from bench.launcher.deployments.servers import Servers
+from bench.launcher.faults import event_impact, events, node_links
 from bench.launcher.faults.connections import Connections
 from bench.launcher.faults.event_runner import Links
 from bench.launcher.faults.isolation import isolated, place
 from bench.launcher.machines import causes, certificates, preflight, scripts, temp_directory
-from bench.launcher.machines.nodes import (
-    Host,
-    Node,
-    assign_roles,
-    client_roles,
-    colocate_roles,
-    discover_cloudlab,
-    parse_hosts_file,
-)
+from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.preflight import NodeCheck, Programs
 from bench.launcher.machines.shell import Shell, attempt_on_all, on_all, shell_for
-from bench.launcher.other_stores import store_files
+from bench.launcher.machines.site import Site, endpoint
 from bench.launcher.programs import tools
+from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.result_files import calibration, results
 from bench.launcher.result_files.run_record import Record, write_whole
-from bench.launcher.run.plan import (
-    ADMIN_BINARY,
-    CLIENT_BINARY,
-    SERVER_BINARY,
-    Plan,
-    Site,
-    cluster_replicas,
-    endpoint,
-    make_plan,
-    server_ports,
-)
+from bench.launcher.run import preparation
+from bench.launcher.run.plan import make_plan, server_ports
 from bench.launcher.run.session import Session
-from bench.launcher.supervision.supervisor import NodeFailed
-
-# The exit code that shells return for SIGINT.
-INTERRUPTED = 130
-# The open files per node (its pipes and processes), and those that Python and the build need.
-FILES_PER_NODE = 8
-FILES_BESIDE_NODES = 64
-FILES_MAX = 1 << 16
+from bench.launcher.supervision.program import Plan
+from bench.launcher.supervision.supervisor import NodeFailed, Supervisor
 
 
 @dataclass
@@ -82,41 +61,41 @@ def run(config: Config, command: str) -> int:
     """
     results.check_logs(config.logs)
     temp_directory.check()
-    nodes = choose_nodes(config)
-    fit_open_files(len(nodes))
-    servers = sum(node.role == "server" for node in nodes)
-    founders = servers - events.added(config.events)
-    window_secs = flags.window_secs(config)
-    if config.replication:
-        events.check_of_members(config.events, servers)
-    elif config.store:
-        events.check_independent(config.events)
-    links_change = config.has_namespaces or nodes[0].host is not None
-    clients = len(nodes) - servers
-    events.check(config.events, founders, bool(config.replicas or config.replication), window_secs, links_change, clients)
-    # The machines of an experiment have the cores to build everything, and runs of all kinds before them.
-    is_local = nodes[0].host is None
-    has_resp_port = config.store is not None and SERVER_BINARY in config.store.files
-    minimal = is_local and config.replicas is None and not config.tls and not has_resp_port
-    config, programs = prepare_programs(config, founders, minimal)
-    store_digest = store_files.digest(config.store, programs.directory) if config.store else None
+    expect_durations(config)
+    deployment, nodes, programs = preparation.prepare(kinds.choose(config))
+    config = deployment.config
+    store = deployment.store_record(programs.directory)
+    expect_durations(config)
     status_line.enter(Step.NODES)
     shells = [shell_for(node, config.ssh_options) for node in nodes]
     checks = preflight.check_all(shells, programs)
-    if config.store:
-        for check in checks[:servers]:
-            store_files.check_private(check.shell.node, check.address)
+    servers = sum(node.role == "server" for node in nodes)
+    for check in checks[:servers]:
+        deployment.check_address(check.shell.node, check.address)
     if changes_nodes(config):
         node_links.check(shells[: linked(config, servers)])
-    run_dir = results.make_run_dir(config.logs, datetime.now())
-    record = Record(run_dir, command, nodes)
+    record = Record(results.make_run_dir(config.logs, datetime.now()), command, nodes)
     record.hardware = {check.shell.node.name: asdict(check.hardware) for check in checks}
-    if config.store:
-        store_command = shlex.join([*config.store.command, *config.server_args])
-        record.store = {"name": config.store.name, "command": store_command, "sha256": store_digest}
-    if config.replicas is not None:
-        record.cluster = {"replicas": config.replicas, "server_args": shlex.join(config.server_args)}
-    return recorded(record, lambda: measure_and_conclude(config, checks, programs, record))
+    record.store = store
+    record.cluster = deployment.cluster_record()
+    record.server_args = config.server_args
+    return recorded(record, lambda: measure_and_conclude(deployment, checks, programs, record))
+
+
+def expect_durations(config: Config) -> None:
+    """Gives the status line rough durations on two cores. The build and the client's lines correct them."""
+    is_counted = "operations" in flags.client_settings(config)
+    secs = {
+        Step.NODES: 1,
+        Step.SERVERS: 2,
+        Step.LOAD: 10 if config.testbed else 1,
+        Step.WARM_UP: flags.warmup_secs(config),
+        Step.MEASURE: math.inf if is_counted else flags.window_secs(config),
+        Step.COLLECT: 1,
+        Step.CALIBRATE: 10 if config.testbed else 0,
+        Step.DRAW: 6 if config.plots else 0,
+    }
+    status_line.expect(secs)
 
 
 def recorded(record: Record, measure: Callable[[], int]) -> int:
@@ -148,12 +127,7 @@ def keep(record: Record, code: int) -> None:
         warn(f"the run's outcome could not be recorded: {error}")
 
 
-def measure_and_conclude(
-    config: Config,
-    checks: list[NodeCheck],
-    programs: Programs,
-    record: Record,
-) -> int:
+def measure_and_conclude(deployment: Deployment, checks: list[NodeCheck], programs: Programs, record: Record) -> int:
     run_dir = record.run_dir
     progress = Progress()
     scratch = f"{temp_directory.path()}/batchkv-{run_dir.name}-{secrets.token_hex(4)}"
@@ -162,7 +136,7 @@ def measure_and_conclude(
         sites = preflight.place_all(checks, programs, run_dir, scratch)
         progress.started = True
         try:
-            record.failures += start_and_watch(config, programs, shells, sites, record)
+            record.failures += start_and_watch(deployment, programs, shells, sites, record)
         except LaunchError as error:
             record.failures.append(error)
         except KeyboardInterrupt as signal:
@@ -170,14 +144,19 @@ def measure_and_conclude(
             record.interrupted = True
         status_line.enter(Step.COLLECT)
         record.failures += gather_all(shells, scratch, run_dir, progress)
+        for failure in failures_of(record, "client"):
+            if record.exit_codes.get(failure.node) == 1 and results.is_invalid(run_dir / f"client-{failure.node.name}"):
+                failure.kind = "invalid"
         for message in causes.of_run(without_consequences(record), record.nodes):
             warn(f"FAILED: {message}")
-        advise_on_store(config, programs, record)
+        if of_servers := [str(failure) for failure in failures_of(record, "server")]:
+            for line in deployment.advice(programs.directory, "\n".join(of_servers)):
+                warn(line)
     finally:
         clean_up(shells, scratch, progress)
     code = max((failure.exit_code for failure in record.failures), default=0)
     if results.any_client(run_dir) or not (code or progress.interrupt):
-        concluded = conclude(config, programs.directory / CLIENT_BINARY, record)
+        concluded = conclude(deployment, programs.directory / CLIENT_BINARY, record)
         code = code or concluded
     else:
         keep_events(record)
@@ -186,128 +165,15 @@ def measure_and_conclude(
     return code
 
 
-def advise_on_store(config: Config, programs: Programs, record: Record) -> None:
-    of_servers = [str(it) for it in record.failures if isinstance(it, NodeFailed) and it.node.role == "server"]
-    if config.store and of_servers:
-        for line in store_files.advice(config.store, programs.directory, "\n".join(of_servers)):
-            warn(line)
+def failures_of(record: Record, role: str) -> list[NodeFailed]:
+    return [failure for failure in record.failures if isinstance(failure, NodeFailed) and failure.node.role == role]
 
 
 def without_consequences(record: Record) -> list[LaunchError]:
-    """The failures that the user must read. Clients fail when a server does, and the verdict explains a client with results."""
-    of_nodes = [failure for failure in record.failures if isinstance(failure, NodeFailed)]
-    has_failed_server = any(failure.node.role == "server" for failure in of_nodes)
-
-    def is_explained(node: Node) -> bool:
-        is_invalid = record.exit_codes.get(node) == 1 and results.is_invalid(record.run_dir / f"client-{node.name}")
-        return node.role == "client" and (has_failed_server or is_invalid)
-
-    explained = [failure for failure in of_nodes if is_explained(failure.node)]
+    """The failures to show. Clients fail when a server does, and the verdict explains an INVALID client."""
+    has_failed_server = bool(failures_of(record, "server"))
+    explained = [it for it in failures_of(record, "client") if has_failed_server or it.kind == "invalid"]
     return [failure for failure in record.failures if failure not in explained]
-
-
-def fit_open_files(nodes: int) -> None:
-    """Raises the soft limit of open files. Raises a LaunchError if even the hard limit is too low."""
-    needed = FILES_BESIDE_NODES + FILES_PER_NODE * nodes
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    most = FILES_MAX if hard == resource.RLIM_INFINITY else min(hard, FILES_MAX)
-    if soft != resource.RLIM_INFINITY and soft < most:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
-    if hard != resource.RLIM_INFINITY and hard < needed:
-        raise LaunchError(
-            f"{nodes} nodes need {needed} open files here, but {hard} are allowed: "
-            f"raise the hard limit (`ulimit -Hn`), or take fewer nodes"
-        )
-
-
-def find_hosts(config: Config) -> list[Host]:
-    """The machines of the run; empty if all programs run on this one."""
-    if config.hosts_file:
-        return parse_hosts_file(config.hosts_file)
-    hosts = [] if config.local or config.testbed else discover_cloudlab()
-    return hosts if len(hosts) != 1 else []  # an experiment of one node: it is this machine
-
-
-def choose_nodes(config: Config) -> list[Node]:
-    hosts = find_hosts(config)
-    added = events.added(config.events)
-    machines = [None] * config.testbed.nodes if config.testbed else hosts
-    nodes = roles(config, machines)
-    servers = sum(node.role == "server" for node in nodes) - added
-    if servers < 1 and not config.target:
-        raise UsageError(f"{added} of the servers are added later, so none runs at the start")
-    if config.replicas is not None and servers < config.replicas:
-        warn(
-            f"--replicas {config.replicas} needs as many servers, but there are {servers}: the cluster "
-            "runs with fewer replicas, and reports them as missing. Use more servers or nodes, or --colocate"
-        )
-    if config.has_namespaces:
-        if hosts:
-            raise UsageError("--isolate is for servers of this machine: add --local")
-        if config.colocate and any(event.action in events.OF_LINKS for event in config.events):
-            raise UsageError("with --colocate a server and a client share each link, so events cannot change it: leave one out")
-        isolation.check("--testbed" if config.testbed else "--isolate")
-    if hosts and shutil.which("ssh") is None:
-        raise LaunchError("ssh is missing: sudo apt-get install openssh-client")
-    return nodes
-
-
-def roles(config: Config, machines: Sequence[Host | None]) -> list[Node]:
-    """Raises a UsageError if the machines are too few."""
-    if config.target:
-        return client_roles(machines, config.clients)
-    assign = colocate_roles if config.colocate else assign_roles
-    return assign(machines, config.servers, config.clients, config.replicas, events.added(config.events))
-
-
-def prepare_programs(config: Config, servers: int, minimal: bool) -> tuple[Config, Programs]:
-    """The run's programs, with all parts that its flags need, and the flags of each. `minimal`: see `tools.build`."""
-    try:
-        programs = find_programs(config, minimal)
-        return assign_flags(config, programs, servers), programs
-    except tools.PartMissing:
-        programs = find_programs(config, minimal=False)
-        return assign_flags(config, programs, servers), programs
-
-
-def find_programs(config: Config, minimal: bool) -> Programs:
-    """The launcher's own programs, or those of --bin-dir. `minimal`: see `tools.build`."""
-    is_cluster = cluster_replicas(config) is not None
-    needed = (SERVER_BINARY, CLIENT_BINARY, *([ADMIN_BINARY] if is_cluster or config.tls else []))
-    server = CLIENT_BINARY if config.store else SERVER_BINARY
-    if not config.bin_dir:
-        return Programs(tools.own_programs(needed, minimal), is_cluster, server)
-    directory = config.bin_dir.resolve()
-    for name in [CLIENT_BINARY] if config.target else needed:
-        if not (directory / name).is_file():
-            raise UsageError(f"--bin-dir {config.bin_dir} holds no {name}")
-    return Programs(directory, is_cluster, server)
-
-
-def assign_flags(config: Config, programs: Programs, servers: int) -> Config:
-    """Assigns each flag to the program that takes it, and lets the programs check their flags."""
-    server, client = (programs.directory / name for name in (SERVER_BINARY, CLIENT_BINARY))
-    if config.store or config.target:
-        if not tools.takes(client, (flags.REFUSE_OVERWRITE,)):
-            if len(choose_nodes(config)) > 1:
-                raise UsageError(f"{client} can only measure a running store alone: use a client of 0.1.2 or later")
-            warn(f"{client} is older than 0.1.2, so it overwrites the store's keys without looking at them")
-            config = replace(config, client_args=(*config.client_args, *flags.summary_flags(config)))
-        elif config.target:
-            config = replace(config, client_args=(*config.client_args, flags.REFUSE_OVERWRITE))
-        assigned = flags.assign(config, client_takes=lambda _: True, server_takes=lambda _: False)
-        unknown_flags.check(client, flags.client_flags(assigned))
-        return assigned
-    assigned = flags.assign(
-        config,
-        lambda words: tools.takes(client, words),
-        # Without --replicas, the server's error message is better than the client's, because the server knows the
-        # flag. Some flags are valid only outside a cluster.
-        lambda words: any(tools.takes(server, (*mode, *words)) for mode in (("--cluster", "--bootstrap"), ())),
-    )
-    unknown_flags.check(server, flags.server_flags(assigned, servers))
-    unknown_flags.check(client, assigned.client_args)
-    return assigned
 
 
 def find_python(config: Config) -> Path | None:
@@ -324,26 +190,25 @@ def find_python(config: Config) -> Path | None:
 
 
 def start_and_watch(
-    config: Config, programs: Programs, shells: list[Shell], sites: list[Site], record: Record
+    deployment: Deployment, programs: Programs, shells: list[Shell], sites: list[Site], record: Record
 ) -> list[NodeFailed]:
     """Runs the benchmark and returns the nodes that failed. Leaves no process running."""
-    with prepared_session(config, programs, shells, sites, record) as session:
-        announce(config, session.plan, record.run_dir)
+    with prepared_session(deployment, programs, shells, sites, record) as session:
+        announce(deployment, session.plan, record.run_dir)
         status_line.enter(Step.SERVERS)
         return session.run()
 
 
 @contextmanager
-def prepared_session(config: Config, programs: Programs, shells: list[Shell], sites: list[Site], record: Record) -> Iterator[Session]:
+def prepared_session(
+    deployment: Deployment, programs: Programs, shells: list[Shell], sites: list[Site], record: Record
+) -> Iterator[Session]:
     """A session whose nodes have their namespaces, files and ports during the block."""
     servers = sum(site.node.role == "server" for site in sites)
     links: Links | None = None
-    placed = placement.decide(config, programs.directory, dict(zip(shells[:servers], sites)))
-    keep_deployment(config, placed, record.run_dir)
-    if config.store:
-        config = replace(config, shards=placed.assignment)
-    else:
-        config = replace(config, server_args=(*config.server_args, *placed.server_args))
+    placed, config = deployment.placed(programs.directory, dict(zip(shells[:servers], sites)))
+    deployment = replace(deployment, config=config)
+    keep_deployment(config, placed, servers, record.run_dir)
     sites = divide_cores(config, shells, sites)
     with ExitStack() as undone_at_the_end:
         if config.has_namespaces:
@@ -351,29 +216,26 @@ def prepared_session(config: Config, programs: Programs, shells: list[Shell], si
             if config.testbed:
                 own.shape(config.testbed.link_bits_per_sec)
             sites = place(sites, own)
-        if config.store:
-            sites = undone_at_the_end.enter_context(store_files.provided(config.store, programs.directory, shells, sites))
+        sites = undone_at_the_end.enter_context(deployment.provided(programs.directory, shells, sites))
         if config.tls:
             provided = certificates.provided(programs.directory, shells, sites)
             sites = undone_at_the_end.enter_context(provided)
         ports, barrier_port = choose_ports(config, shells, sites)
-        plan = make_plan(config, sites, ports, barrier_port)
+        plan = make_plan(deployment, sites, ports, barrier_port)
         if changes_nodes(config):
             hosts = (*plan.hosts, *(endpoint(site.address, 0) for site in sites[servers:]))
-            connections = Connections(hosts, config.replicas is not None, barrier_port)
+            connections = Connections(hosts, deployment.has_peer_ports, barrier_port)
             changeable = node_links.changeable(shells[: linked(config, servers)], connections, config.events)
             links = undone_at_the_end.enter_context(changeable)
-        if record.store:
-            record.store["first_server"] = shlex.join(plan.servers[0].store_command)
-        yield Session(config, shells, sites, plan, record, links)
+        yield Session(deployment, Servers(plan, shells, sites, Supervisor(record.run_dir), record), links)
 
 
-def keep_deployment(config: Config, placed: Placement, run_dir: Path) -> None:
+def keep_deployment(config: Config, placed: Placement, servers: int, run_dir: Path) -> None:
     """Writes deployment.json, which the merge copies into the summary."""
     testbed = config.testbed
     emulated = testbed and {"name": testbed.name, "scale": testbed.scale, "link_bits_per_sec": testbed.link_bits_per_sec}
     content = {"placement": placed.origin, "partitions": placed.partitions, "colocated": config.colocate, "testbed": emulated}
-    content["only_clients"] = config.target is not None
+    content["only_clients"] = servers == 0
     write_whole(run_dir / "deployment.json", json.dumps(content, indent=1) + "\n")
 
 
@@ -412,15 +274,13 @@ def choose_ports(config: Config, shells: list[Shell], sites: list[Site]) -> tupl
     return ports, preflight.barrier_port(client_shell, client_site.address)
 
 
-def announce(config: Config, plan: Plan, run_dir: Path) -> None:
+def announce(deployment: Deployment, plan: Plan, run_dir: Path) -> None:
+    config = deployment.config
     first = plan.clients[0].node
     where = "on this machine" if first.host is None else "over ssh"
     where += f", as a rehearsal of {config.testbed.name} nodes" if config.testbed else ""
     where += ", colocated" if config.colocate else ""
-    as_cluster = f" (a cluster, --replicas {config.replicas})" if config.replicas else ""
-    of_store = f" of {config.store.name}" if config.store else ""
-    servers = "" if config.target else f"{plan.founders} server(s){of_store}{as_cluster} and "
-    counts = f"{servers}{len(plan.clients)} client(s)"
+    counts = " and ".join(filter(None, [deployment.title(plan.founders), f"{len(plan.clients)} client(s)"]))
     say(f"{counts} {where}; files: {run_dir}")
     if len(plan.clients) > 1:
         say(f"each second adds up all {len(plan.clients)} clients; the other lines are those of {plan.clients[0].node.name}")
@@ -472,12 +332,12 @@ def keep_events(record: Record) -> None:
         warn(str(error))
 
 
-def conclude(config: Config, client: Path, record: Record) -> int:
+def conclude(deployment: Deployment, client: Path, record: Record) -> int:
     """Merges the results and presents them. Returns the run's exit code."""
     run_dir = record.run_dir
+    config = deployment.config
     code = 0
-    if config.target and flags.REFUSE_OVERWRITE not in config.client_args:
-        # The merge of a client before 0.1.2 would demand the servers' files. Such a client runs alone.
+    if not deployment.can_merge:
         for path in run_dir.glob("client-*/*"):
             shutil.copy(path, run_dir)
         say(f"the summary is in {run_dir}/kvsclient-{record.nodes[0].name}.log")
@@ -486,13 +346,14 @@ def conclude(config: Config, client: Path, record: Record) -> int:
             code = results.merge(client, run_dir, *flags.summary_flags(config))
     try:
         results.add_to_summary(run_dir, "hardware", record.hardware)
+        results.add_to_summary(run_dir, "server_args", record.server_args)
         if record.store:
             results.add_to_summary(run_dir, "store", record.store)
     except LaunchError as error:
         warn(str(error))
     if config.testbed and not record.interrupted and (run_dir / "summary.json").exists():
         status_line.enter(Step.CALIBRATE)
-        calibration.add_projection(config, config.testbed, client.parent, run_dir)
+        calibration.add_projection(config, config.testbed, client.parent, run_dir, deployment.projection_obstacle)
     present(config, record)
     return code
 

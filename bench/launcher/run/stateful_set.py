@@ -9,7 +9,7 @@ import time
 from typing import Any
 
 from bench.launcher.common.errors import LaunchError, reason
-from bench.launcher.run.plan import ADMIN_BINARY
+from bench.launcher.programs.names import ADMIN_BINARY
 
 # The name of the StatefulSet and of its service.
 SET = "batchkv"

@@ -1,0 +1,1 @@
+"""The started programs: their output, their logs and their end."""

@@ -1,38 +1,19 @@
-"""Shows a run as it happens: each second of all clients together, the first client's other lines, and the events."""
+"""Shows a run as it happens: each second of all clients together, and the first client's other lines."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
-from bench.launcher.command_line import flags
-from bench.launcher.command_line.arguments import Config
 from bench.launcher.common import status_line
 from bench.launcher.common.status_line import Step
 from bench.launcher.common.terminal import say
-from bench.launcher.faults.event_runner import ENDS
-from bench.launcher.faults.events import Outcome
 from bench.launcher.machines.nodes import Node
 from bench.launcher.supervision import seconds
 from bench.launcher.supervision.supervisor import CLIENT_ERROR
 
-# The effect of these events may take many seconds, so their start gets a line of its own.
-SLOW_ACTIONS = ("add", "drain", "restart")
-
-
-def expected_secs(config: Config) -> dict[Step, float]:
-    """Rough durations on two cores. The build and the client's lines correct them."""
-    return {
-        Step.BUILD: 1,
-        Step.NODES: 1,
-        Step.SERVERS: 4 if config.replicas else 0,
-        Step.LOAD: 10 if config.testbed else 1,
-        Step.WARM_UP: flags.warmup_secs(config),
-        Step.MEASURE: flags.window_secs(config),
-        Step.COLLECT: 1,
-        Step.CALIBRATE: 10 if config.testbed else 0,
-        Step.DRAW: 6 if config.plots else 0,
-    }
+# The start of the line by which a client announces its measured window.
+MEASURING = "measuring for "
 
 
 class ClientSteps:
@@ -89,31 +70,3 @@ class ClientLines:
         for line in lines:
             self._steps.follow(line)
             say(line)
-
-
-class EventLines:
-    """Prints each line of an event once. The line `event` says that it took effect."""
-
-    def __init__(self, advises_replicas: bool) -> None:
-        self._advises_replicas = advises_replicas
-        # By the id of the outcome: two events may have the same text.
-        self._said: set[tuple[int, str]] = set()
-
-    def show(self, outcomes: Iterable[Outcome]) -> None:
-        for outcome in outcomes:
-            for line in self._lines(outcome):
-                if (id(outcome), line) not in self._said:
-                    self._said.add((id(outcome), line))
-                    say(line)
-
-    def _lines(self, outcome: Outcome) -> Iterable[str]:
-        event = outcome.event
-        if outcome.begin_secs is not None and event.action in SLOW_ACTIONS:
-            yield f"starting    {event.text}"
-        if not outcome.took:
-            return
-        is_fatal = event.action in ENDS and self._advises_replicas
-        remark = ": no other server has these records; use --replicas 3" if is_fatal else ""
-        yield f"event       {event.text}{remark}"
-        if event.secs and outcome.end_secs is not None:
-            yield f"ended       {event.text}"

@@ -16,8 +16,6 @@ from dataclasses import dataclass
 from bench.launcher.machines.nodes import Node
 from plots import hdr_log
 
-# With this variable, each of several clients appends the histogram.
-HISTOGRAMS_VARIABLE = "BATCHKV_PRINT_HISTOGRAMS"
 LOAD, WARM_UP, MEASURED = STAGES = ("load", "warm-up", "measured")
 LINE = re.compile(r"(load|warm-up|measured) +(\d+) s +([\d,]+) (?:records|ops/s)(?: +p99 .* ([\d,]+) errors\t(\S+))?")
 # A second waits for a silent client until another one has reported this many further seconds.

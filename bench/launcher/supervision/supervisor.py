@@ -21,13 +21,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from bench.launcher.common.errors import SSH_FAILURE, LaunchError, reason
+from bench.launcher.common.errors import SSH_FAILURE, LaunchError, SshFailed, reason
 from bench.launcher.common.signals import postponed
 from bench.launcher.machines import scripts
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import LOGINS_MAX, SCRIPT_SECS, SSH_FAILED, Shell
-from bench.launcher.run.plan import Program, again
+from bench.launcher.programs import queries
 from bench.launcher.supervision import seconds
+from bench.launcher.supervision.program import Program, again
+from plots import older_programs
 
 # Longer than the time after which the node itself sends SIGKILL, so that the node acts first.
 STOP_SECS = scripts.KILL_AFTER_SECS + 5
@@ -72,6 +74,8 @@ class NodeFailed(LaunchError):
         self.node = node
         self.what = what
         self.exit_code = code
+        self.kind = "failed"
+        self.details: dict[str, str] = {}  # the program's own data on its failure
 
 
 class _Log:
@@ -104,7 +108,8 @@ class _Running:
         self.log = _Log(log)
         self.tail: deque[str] = deque(maxlen=TAIL_LINES)
         self.crash: str | None = None  # the first line of another store's crash
-        self._runs_store = program.runs_store
+        self.failure: dict[str, str] | None = None  # the data that our own programs print when they fail
+        self.runs_store = program.runs_store
         self.exit_code: int | None = None
         self.is_logging_in = True
         self.is_ready = False
@@ -145,7 +150,10 @@ class _Running:
                     # The signal may have stopped the program within a line.
                     self.log.write(raw.removesuffix(SUSPENDED))
                     continue
-                if self._runs_store:
+                if failure := queries.failure_of(_text(raw)):
+                    self.failure = failure
+                    continue
+                if self.runs_store:
                     self._take_store_line(raw)
                     continue
                 readable = seconds.without_histogram(raw)
@@ -256,13 +264,30 @@ class Supervisor:
     def failure(self, node: Node, what: str, code: int = 1) -> NodeFailed:
         """An error about a node, with the last lines of its log."""
         running = self._running[node]
-        if node.host and running.exit_code == SSH_FAILED:
+        has_lost_ssh = node.host is not None and running.exit_code == SSH_FAILED
+        if has_lost_ssh:
             what = f"lost its connection ({SSH_FAILURE}): check that the node is up"
         tail = list(running.tail)
         if running.crash and running.crash not in tail:
             tail = [running.crash, "...", *tail]
         error_at = next((at for at, line in enumerate(tail) if line.startswith(CLIENT_ERROR)), 0)
-        return NodeFailed(node, what, running.log.path, tail[error_at:], code)
+        failed = NodeFailed(node, what, running.log.path, tail[error_at:], code)
+        if has_lost_ssh:
+            failed.kind = SshFailed.kind
+        elif running.exit_code is None:
+            failed.kind = "timeout"
+        elif running.exit_code in (1, 2):  # any other code is that of a signal or a crash, without a message
+            failed.details = running.failure or older_programs.failure_in_log(tail, code)
+            failed.kind = failed.details["kind"]
+        return failed
+
+    def ended_badly(self, node: Node, code: int | None, when: str = "") -> NodeFailed:
+        """The error for a program's end. `code` is None if it had to be killed."""
+        if code is None:
+            return self.failure(node, "did not stop when asked to")
+        if self._running[node].runs_store:  # the code is that of the runner, whose last lines have the cause
+            return self.failure(node, "did not start", exit_code(code)) if when else self.failure(node, "failed")
+        return self.failure(node, f"ended with exit code {code} {when}".rstrip(), exit_code(code))
 
     def exit_codes(self) -> dict[Node, int | None]:
         """The exit code of each started program; None if its end was not seen."""
@@ -321,3 +346,16 @@ class Supervisor:
         """Ends the programs that still run: the clients first, so that the servers can answer their last requests."""
         for role in ("client", "sentinel", "server"):
             self.stop([node for node in self._running if node.role == role])
+
+
+def exit_code(code: int) -> int:
+    """The run's exit code for that of a program: wrong usage keeps its code, all others become 1."""
+    return 2 if code == 2 else 1
+
+
+def watch_until(supervisor: Supervisor, until: float) -> None:
+    """Raises a LaunchError if a program ends before this time."""
+    while event := supervisor.next_event(until):
+        if isinstance(event, Exit):
+            what = f"ended with exit code {event.code} before the cluster was complete"
+            raise supervisor.failure(event.node, what)

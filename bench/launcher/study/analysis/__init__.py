@@ -1,0 +1,1 @@
+"""Figures, settings and pages from the summaries of runs, for all studies."""

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bench.launcher.study.analysis.description import label_of
-from bench.launcher.study.engine.measurement import Summary
+from bench.launcher.common.flag_words import label_of
+from plots import older_programs
+from plots.summary import Summary
 
 SETTINGS = ("tasks", "batch-size")
-# With any of these, the client takes the rest of its load from the standard job.
-NAMING = {*SETTINGS, "window", "in-flight", "rate"}
-# This flag thus asks for the standard job. A flag for its tasks would replace those of a testbed.
-STANDARD_BATCHES = ("--batch-size", "8192")
+# This flag asks for the standard job. A flag for its tasks would replace those of a testbed.
+STANDARD_BATCHES = ("--batch-size", older_programs.STANDARD_JOB["batch-size"])
 
 
 def is_named(flags: Sequence[str]) -> bool:
-    return bool(NAMING & label_of(flags).keys())
+    """A study needs the answer before the build, and for other commits, so it cannot ask the client."""
+    return "default-load" not in older_programs.client_settings(label_of(flags))
 
 
 def is_named_in_part(flags: Sequence[str]) -> bool:

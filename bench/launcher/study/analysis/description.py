@@ -7,20 +7,15 @@ A description is what summary.json reports. Summaries do not report every flag, 
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import NAMES, Settings
 from plots import deployment
+from plots.summary import Summary
 
-Settings = dict[str, str]
-# The settings whose flags have other names.
-NAMES = {
-    "numClients": "tasks", "batchSize": "batch-size", "key-style": "keys", "name": "workload",
-    "engine": "server engine", "sync": "server sync",
-}  # fmt: skip
 # Fields that differ between honest repetitions, or repeat other fields.
 IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version", "shards"}
 # The values of settings that a summary omits.
@@ -77,41 +72,7 @@ class Labelled:
     description: Settings
 
 
-def label_of(words: Sequence[str]) -> Settings:
-    """The settings that flags of run-cluster.sh or of batchkv-client ask for. The last value of a flag counts."""
-    label: Settings = {}
-    quoted: Settings = {}
-    for word, following in zip(words, [*words[1:], "--end"]):
-        if not _is_flag(word):
-            continue
-        name, equals, value = word.lstrip("-").partition("=")
-        if name in ("client-args", "server-args"):
-            inner = label_of(split(value if equals else following))
-            is_servers = {"threads", "reads"} if name == "server-args" else set()
-            quoted |= {f"server {key}" if key in is_servers else key: text for key, text in inner.items()}
-        elif equals or not _is_flag(following):
-            value = value if equals else following
-            name = "server reads" if (name, value) == ("reads", "lease") else NAMES.get(name, name)
-            label[name] = f"{label[name]} {value}" if name in label and name in ("p", "P", "event") else value
-        else:
-            label[name.removeprefix("no-")] = str(not name.startswith("no-")).lower()
-    # The launcher puts the other flags after the quoted ones.
-    return quoted | label
-
-
-def _is_flag(word: str) -> bool:
-    return re.fullmatch(r"--?[A-Za-z][\w-]*(=.*)?", word, re.DOTALL) is not None
-
-
-def split(text: str) -> list[str]:
-    """The words of a quoted text; raises a UsageError."""
-    try:
-        return shlex.split(text)
-    except ValueError as error:
-        raise UsageError(f"{text!r} is not well quoted: {error}") from None
-
-
-def describe(summary: dict[str, Any]) -> Settings:
+def describe(summary: Summary) -> Settings:
     """The settings that a summary reports."""
     found = _named(summary.get("workload") or {})
     if "flags" in summary:
@@ -139,7 +100,7 @@ def _named(fields: dict[str, Any], prefix: str = "") -> Settings:
     return {NAMES.get(name, name): str(value) for name, value in zip(names, fields.values())}
 
 
-def _deployment(summary: dict[str, Any]) -> Settings:
+def _deployment(summary: Summary) -> Settings:
     cluster, deployed = summary.get("cluster") or {}, deployment.of(summary)
     found = {role: str(count) for role, count in deployment.counts(summary).items()}
     found |= {name: cluster.get(name, "unused") for name in ("ack", "reads")}
@@ -229,3 +190,11 @@ def _is_reported(name: str, run: Labelled) -> bool:
     if name == "check-linearizability":  # only as on or off
         return False
     return ("server program" if name == "bin-dir" else name) in run.description
+
+
+def difference_lines(differences: Sequence[tuple[str, str | None, str | None]]) -> list[str]:
+    """Sentences about settings, each with its values in A and in B. None: that side does not have the setting."""
+    lines = [f"{name}: A has {a}, B has {b}" for name, a, b in differences if a is not None and b is not None]
+    only_a = [f"{name} {a}".rstrip() for name, a, b in differences if b is None]
+    only_b = [f"{name} {b}".rstrip() for name, a, b in differences if a is None]
+    return lines + [f"only {side} has {'; '.join(own)}" for side, own in (("A", only_a), ("B", only_b)) if own]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 from plots import deployment
+from plots.summary import Summary
 from plots.workload import KINDS
 
-Summary = dict[str, Any]
 # The course record as published: its rate, its nodes (m510), and its workload in the words of a summary.
 RECORD_OPS_PER_SEC = 31.3e6
 RECORD_NODES = 8
@@ -46,7 +46,7 @@ def _latency(name: str) -> Metric:
     return Metric(lambda run: run["latency_us"][name])
 
 
-def _percentiles(key: str, name: str) -> dict[str, Metric]:
+def _percentiles(key: Literal["latency_parts_us", "latency_by_kind_us"], name: str) -> dict[str, Metric]:
     """Of a part of the latency, or of a kind of operation."""
     return {f"{name}_p50_us": Metric(lambda run: run[key][name]["p50"]), f"{name}_p99_us": Metric(lambda run: run[key][name]["p99"])}
 

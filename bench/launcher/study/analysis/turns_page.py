@@ -1,4 +1,4 @@
-"""The directory and the page of `compare` and of `knee`."""
+"""The page of `compare`, `knee` and `replication-cost`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import csv
 import io
 import json
 import shlex
-import tempfile
-import time
 from pathlib import Path
 
 from bench.launcher.common import installation
@@ -15,24 +13,9 @@ from bench.launcher.common.passwords import hidden
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.analysis.description import describe, differing
 from bench.launcher.study.analysis.metrics import METRICS
-from bench.launcher.study.analysis.report import report
-from bench.launcher.study.engine.measurement import Summary
-from bench.launcher.study.grid_studies.course import Table
+from bench.launcher.study.analysis.table import Table
 from plots import caveats, deployment
-
-
-def new_directory(studies: Path, name: str) -> Path:
-    """Creates studies/NAME-TIME-SUFFIX, and points the link studies/NAME to it. A directory of that name is renamed."""
-    studies.mkdir(parents=True, exist_ok=True)
-    link = studies / name
-    if link.is_dir() and not link.is_symlink():
-        link.rename(tempfile.mkdtemp(prefix=f"{name}-earlier-", dir=studies))
-    directory = Path(tempfile.mkdtemp(prefix=time.strftime(f"{name}-%Y%m%d-%H%M%S-"), dir=studies))
-    directory.chmod(studies.stat().st_mode)
-    fresh = studies / f".{directory.name}"
-    fresh.symlink_to(directory.name)
-    fresh.replace(link)
-    return directory
+from plots.summary import Summary
 
 
 def settings_table(sides: dict[str, Summary]) -> Table:
@@ -44,7 +27,7 @@ def settings_table(sides: dict[str, Summary]) -> Table:
     return Table("Settings", "As the runs report them. A dash marks a setting that a run does not report.", rows)
 
 
-def write(
+def write_files(
     directory: Path,
     argv: list[str],
     sentences: list[str],
@@ -55,7 +38,7 @@ def write(
     title: str = "",
     chart: dict[str, object] | None = None,
 ) -> None:
-    """Writes page.json, results.csv and report.html. `argv` are the words after run-study.sh; `chart` has the keys that `plots.turns` draws."""
+    """Writes page.json and results.csv. `argv` follow run-study.sh; `chart` has the keys that `plots.turns` draws."""
     has_latencies = not (chart or {}).get("interleaved")
     rows = [
         {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
@@ -75,7 +58,6 @@ def write(
     }
     write_whole(directory / "page.json", json.dumps(content, indent=1) + "\n")
     write_whole(directory / "results.csv", _csv(runs))
-    report(directory)
 
 
 def _service(run: Summary) -> dict[str, str]:

@@ -1,0 +1,1 @@
+"""`replication-cost` and `idle`: the cost of a cluster, with and without load."""

@@ -1,4 +1,8 @@
-"""Starts a cluster without load on this machine. Measures its start, and then the CPU time and memory of its idle servers."""
+"""idle [flags]
+
+Starts a cluster without load on this machine. Measures its start, and then the CPU time and memory
+of its idle servers.
+"""
 
 from __future__ import annotations
 
@@ -8,30 +12,46 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from bench.launcher.common.errors import LaunchError
+from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.signals import postponed
 from bench.launcher.common.terminal import say
 from bench.launcher.deployments.cluster_admin import Cluster, missing, uneven
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import shell_for
-from bench.launcher.run.plan import ADMIN_BINARY, SERVER_BINARY
-from bench.launcher.study.engine import logout, measurement, progress
+from bench.launcher.programs import tools
+from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.study.engine import logout, options, progress, usage
+from bench.launcher.study.engine.series import Series
+from bench.launcher.study.engine.time_limit import Terminated
 
 IDLE_SECS = 10
 # The time limit for a cluster to spread its partitions.
 SPREAD_SECS = 120
+FLAGS_HELP = """\
+Flags:
+  --servers COUNT        servers of the cluster [default: 3]
+  --replicas COUNT       replicas of each partition [default: 3]
+  --partitions COUNT     partitions of the cluster, a power of two [default: 16]
+  --bin-dir DIR          runs the programs in DIR and builds nothing
+  --studies DIR          has no effect, because this command writes no file"""
+COUNTS = {"--servers": 3, "--replicas": 3, "--partitions": 16}
 
 
 def main(argv: list[str]) -> int:
-    parser = measurement.parser("idle", __doc__ or "")
-    parser.add_argument("--servers", type=int, default=3, help="servers of the cluster (3)")
-    parser.add_argument("--replicas", type=int, default=3, help="replicas of each partition (3)")
-    parser.add_argument("--partitions", type=int, default=16, help="partitions of the cluster, a power of two (16)")
-    typed = parser.parse_args(argv)
-    if typed.servers < 1:
-        parser.error(f"--servers is {typed.servers}, but must be 1 or more")
-    logout.announce(progress.duration(IDLE_SECS + typed.servers))
-    say(measure(measurement.programs(typed), typed.servers, typed.replicas, "--partitions", str(typed.partitions)))
+    known = dict.fromkeys(("-h", "--help")) | options.with_values(*COUNTS, "--bin-dir", "--studies")
+    values, operands, run_flags = options.split(argv, known)
+    if "-h" in values or "--help" in values:
+        say(usage.of_series("idle", __doc__ or "", ("",), "-h" in values, FLAGS_HELP))
+        return 0
+    for word in (*run_flags, *operands):
+        raise UsageError(f"idle makes no run, so it takes no {word}: see --help")
+    servers, replicas, partitions = (values.get(flag, default) for flag, default in COUNTS.items())
+    logout.announce(progress.duration(IDLE_SECS + servers))
+    programs = values.get("--bin-dir") or tools.own_programs((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
+    try:
+        say(measure(programs, servers, replicas, "--partitions", str(partitions)))
+    except Terminated:
+        return Series.terminated_code
     return 0
 
 

@@ -1,25 +1,33 @@
-"""Measures batchkv with and without replication, and replicated Redis and etcd, in turns on this machine.
+"""replication-cost [flags] [-- flags of each run]
 
-All stores keep their data in memory. Redis has two replicas, and each batch with a write waits for one of them (WAIT 1).
-Three members of etcd execute each batch as one transaction over HTTP. These two are compared with a cluster that has the same
-operations in flight; `stores` also searches each one's best form. Two more measurements follow: the latency of a single put at
-low load, and the cost of an idle cluster of three.
+Measures batchkv with and without replication, and replicated Redis and etcd, in turns on this
+machine.
+
+All stores keep their data in memory. Redis has two replicas, and each batch with a write waits for
+one of them (WAIT 1). Three members of etcd execute each batch as one transaction over HTTP. These
+two are compared with a cluster that has the same operations in flight; `stores` also searches each
+one's best form. Two more measurements follow: the latency of a single put at low load, and the
+cost of an idle cluster of three.
+
+Flags of replication-cost:
+  --repetitions COUNT    runs of each [default: 3]
+  --secs SECONDS         seconds that each run measures [default: 5]
 """
 
 from __future__ import annotations
 
-from functools import partial
-from pathlib import Path
+import shutil
 from statistics import median
 
 from bench.launcher.common.errors import LaunchError
+from bench.launcher.common.flag_words import label_of
 from bench.launcher.common.terminal import say
-from bench.launcher.other_stores.known_stores import BATCHKV
+from bench.launcher.other_stores.known_stores import BATCHKV, STORES
+from bench.launcher.study.analysis import turns_page
 from bench.launcher.study.cluster_studies import idle
-from bench.launcher.study.engine import logout, measurement, progress, time_estimate
-from bench.launcher.study.engine.measurement import Summary
-from bench.launcher.study.stores_study import servers
-from bench.launcher.study.stores_study.store_catalog import STORES
+from bench.launcher.study.engine.runner import Request
+from bench.launcher.study.engine.series import Series
+from plots.summary import Summary
 
 STANDARD_JOB = "--tasks 128 --batch-size 8192 --warmup-secs 2"
 EQUAL_JOB = "--batch-size 512 --tasks 32 --in-flight 16384 --records 100000 --warmup-secs 1"
@@ -44,31 +52,67 @@ RATIOS = [("one server, 1 replica, B", "static, B")] + [
 LOW_LOAD = "--replicas 3 --mix update=1 --records 100000 --batch-size 1 --tasks 4 --rate 500"
 
 
-def main(argv: list[str]) -> int:
-    parser = measurement.parser("replication-cost", __doc__ or "", "--programs")
-    parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
-    parser.add_argument("--secs", type=int, default=5, help="measured seconds of a run (5)")
-    typed = parser.parse_args(argv)
-    for store, package in (("redis-replicated", "redis-server"), ("etcd-replicated", "etcd-server")):
-        if not servers.installed(store):
-            raise LaunchError(f"{STORES[store].program} is missing: sudo apt-get install {package}")
-    round_secs = sum(time_estimate.of_run([*flags.split(), "--secs", str(typed.secs)]) for _, flags in ROWS.values())
-    logout.announce(progress.duration(typed.rounds * round_secs + typed.secs + idle.IDLE_SECS))
-    programs, files = measurement.programs(typed), typed.studies.absolute() / "replication-cost"
-    turns = {name: partial(run, programs, store, f"{flags} --secs {typed.secs}") for name, (store, flags) in ROWS.items()}
-    runs = measurement.in_turns(typed.rounds, turns, files, lambda run: f"{run['in_progress_mean']:,.0f} in flight  {run['verdict']}")
-    say(f"\nmedians of {typed.rounds} rounds")
-    for line in ratios(runs):
+class ReplicationCost(Series):
+    name = "replication-cost"
+    help = __doc__ or ""
+
+    def __init__(self, argv: list[str]) -> None:
+        super().__init__(argv)
+        self.refuse_operands()
+        self._rounds = self.options.repetitions or 3
+        self._turns = [(number, row) for number in range(1, self._rounds + 1) for row in ROWS]
+        self._runs: dict[str, list[Summary]] = {row: [] for row in ROWS}
+        self._by_name: dict[str, Summary] = {}
+        self._sentences: list[str] = []
+
+    def _request(self, name: str, store: str | None, flags: str) -> Request:
+        defaults = self.defaults if self.options.quick else {"secs": "5"}
+        typed = label_of(self.flags)
+        left_open = [word for flag, value in defaults.items() if flag not in typed for word in (f"--{flag}", value)]
+        return Request(name, ["--local", "--store", store or BATCHKV, *flags.split(), *left_open, *self.flags])
+
+    def planned(self) -> list[Request]:
+        rounds = [self._request(f"{number}-{row}", *ROWS[row]) for number, row in self._turns]
+        return [*rounds, self._request("low-load", None, LOW_LOAD)]
+
+    def check(self, planned: list[Request]) -> None:
+        for store, package in (("redis-replicated", "redis-server"), ("etcd-replicated", "etcd-server")):
+            if shutil.which(STORES[store].program) is None:
+                raise LaunchError(f"{STORES[store].program} is missing: sudo apt-get install {package}")
+        super().check(planned)
+
+    def measure(self) -> None:
+        *rounds, low_load = self.planned()
+        for (number, row), request in zip(self._turns, rounds):
+            try:
+                summary = self.run(request)
+            except LaunchError as error:
+                self.tolerate(error)
+                say(f"{number:3} {row:<24} {error}")
+                continue
+            self._runs[row].append(summary)
+            self._by_name[request.name] = summary
+            figures = f"{summary['ops_per_sec']:>14,.0f} ops/s  {summary['in_progress_mean']:,.0f} in flight"
+            say(f"{number:3} {row:<24} {figures}  {summary['verdict']}")
+        say(f"\nmedians of {self._rounds} rounds")
+        for line in ratios(self._runs):
+            self._say(line)
+        self._by_name[low_load.name] = summary = self.run(low_load)
+        millis = {name: micros / 1e3 for name, micros in summary["latency_us"].items()}
+        self._say(f"one put at 500 per second: p50 {millis['p50']:.2f} ms, p99 {millis['p99']:.2f} ms")
+        self._say(idle.measure(self.runner.own_programs(), servers=3, replicas=3))
+
+    def _say(self, line: str) -> None:
         say(line)
-    latency = run(programs, None, f"{LOW_LOAD} --secs {typed.secs}", files / "low-load")["latency_us"]
-    say(f"one put at 500 per second: p50 {latency['p50'] / 1e3:.2f} ms, p99 {latency['p99'] / 1e3:.2f} ms")
-    say(idle.measure(programs, servers=3, replicas=3))
-    # Other stores may lose operations under overload; batchkv may not.
-    return int(any(len(runs[name]) < typed.rounds for name, (store, _) in ROWS.items() if store is None))
+        self._sentences.append(f"{line}.")
 
-
-def run(programs: Path, store: str | None, flags: str, files: Path) -> Summary:
-    return measurement.run_programs(programs, ["--local", "--store", store or BATCHKV, *flags.split()], files)
+    def sum_up(self) -> int:
+        settings = turns_page.settings_table({"first run": next(iter(self._by_name.values()))})
+        title = "The cost of replication"
+        turns_page.write_files(self.folder.path, self.argv, self._sentences, [], self._by_name, settings, title=title)
+        self.report()
+        # Other stores may lose operations under overload; batchkv may not.
+        return int(any(len(self._runs[row]) < self._rounds for row, (store, _) in ROWS.items() if store is None))
 
 
 def ratios(runs: dict[str, list[Summary]]) -> list[str]:

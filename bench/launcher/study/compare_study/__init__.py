@@ -1,0 +1,1 @@
+"""`compare`: two commits, settings, stores or saved results."""

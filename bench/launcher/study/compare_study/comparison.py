@@ -65,7 +65,11 @@ class Comparison:
         return f"{CONFIDENCE:.0%} interval {self.low:.3f} to {self.high:.3f}"
 
     def __str__(self) -> str:
-        smallest = f"over {DETECTABLE_MAX:.0%}, so use more --rounds" if self.smallest > DETECTABLE_MAX else f"{self.smallest:.1%}"
+        smallest = (
+            f"over {DETECTABLE_MAX:.0%}, so use more --repetitions"
+            if self.smallest > DETECTABLE_MAX
+            else f"{self.smallest:.1%}"
+        )
         return (
             f"B is {self.ratio:.3f} times as fast as A ({self.interval_text}): "
             f"{self.verdict}; the smallest detectable difference is {smallest}"

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
 
 from bench.launcher.command_line.arguments import parse as parse_launcher_args
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import Settings, label_of
 from bench.launcher.common.terminal import say
-from bench.launcher.run import launch
-from bench.launcher.study.analysis import description
+from bench.launcher.run import preparation
 from bench.launcher.study.compare_study import time_slices
-from bench.launcher.study.compare_study.time_slices import SLICE_SECS, ProcessHook
-from bench.launcher.study.engine.measurement import Summary
+from bench.launcher.study.compare_study.time_slices import SLICE_SECS
+from bench.launcher.study.engine.execution import ProcessHook
+from plots.summary import Summary
 
+T = TypeVar("T")
 ROUNDS_DEFAULT = 8
 # A round with a late switch, as after Ctrl-Z, runs up to so many times.
 ATTEMPTS_MAX = 3
@@ -29,7 +32,7 @@ UNSUITABLE = {
 }
 
 
-def check_settings(name: str, settings: description.Settings) -> None:
+def check_settings(name: str, settings: Settings) -> None:
     """Raises a UsageError if a side's label or description rules the method out."""
     for setting, reason in UNSUITABLE.items():
         if settings.get(setting, "none") not in ("none", "false", "batchkv"):
@@ -37,24 +40,24 @@ def check_settings(name: str, settings: description.Settings) -> None:
 
 
 def check_flags(name: str, words: list[str]) -> None:
-    check_settings(name, description.label_of(words))
+    check_settings(name, label_of(words))
     config = parse_launcher_args(words)
     if config.server_port is not None:
         raise UsageError(f"{name} has port {config.server_port}, but with --interleaved two servers run at once: leave the port out")
-    if launch.find_hosts(config):
+    if preparation.find_hosts(config):
         raise UsageError(f"{name} would run on other machines, but --interleaved needs this one: use --local after --")
 
 
-def run_round(number: int, jobs: Mapping[str, Callable[[ProcessHook], Summary]]) -> dict[str, Summary]:
+def run_round(number: int, jobs: Mapping[str, Callable[[ProcessHook], T]]) -> dict[str, T]:
     """A run of each side, in the order of `jobs`. The side that gets the first slice changes with the round."""
     order = sorted(jobs, reverse=number % 2 == 0)
     for attempt in range(1, ATTEMPTS_MAX + 1):
-        summaries, delay_secs = time_slices.run([jobs[name] for name in order])
+        results, delay_secs = time_slices.run([jobs[name] for name in order])
         if delay_secs <= SLICE_SECS:
             break
         result = "the round is repeated" if attempt < ATTEMPTS_MAX else "the sides may have had unequal times"
         say(f"a switch in round {number} came {delay_secs:.1f} s late, so {result}")
-    return {name: summaries[order.index(name)] for name in jobs}
+    return {name: results[order.index(name)] for name in jobs}
 
 
 def ratios(runs: Iterable[Summary]) -> list[float]:

@@ -10,24 +10,33 @@ from pathlib import Path
 from statistics import geometric_mean, median
 from typing import Any
 
+from bench.launcher.command_line.arguments import located
 from bench.launcher.common import installation
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import Settings, label_with_quoted, split
 from bench.launcher.common.terminal import say
 from bench.launcher.result_files.run_record import write_whole
-from bench.launcher.study.analysis import description, turns_page
+from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.report import report
-from bench.launcher.study.engine import progress
-from bench.launcher.study.engine.measurement import Summary
+from bench.launcher.study.engine.options import Options
 from bench.launcher.study.engine.outcome import COUNTED
+from bench.launcher.study.engine.series_dir import new_directory
 from bench.launcher.study.grid_studies import study_dir
 from bench.launcher.study.grid_studies.axes import Point
 from bench.launcher.study.grid_studies.plan import key
-from plots import caveats, workload
+from bench.launcher.study.grid_studies.point_texts import describe
+from plots import caveats, older_programs, workload
+from plots.summary import Summary, has_missed_rate
 from plots.units import many
 
 FILE = "comparison.json"
 FORMAT_VERSION = 1
 PERCENTILES = ("p50", "p90", "p95", "p99", "p999")
+# Flags that do not change the measurement, or whose effects the summary reports under other names.
+NOT_MEASURED = {
+    "logs", "plots", "details", "strict", "fail-on-doubt", "bin-dir", "config", "local", "hosts-file", "ssh-option",
+    "port", "hosts", "target", "overwrite",
+}  # fmt: skip
 NOT_IN_TURNS = "A and B did not run in turns, so a change of the machines or their other load counts as a difference."
 
 
@@ -37,6 +46,7 @@ class SavedRun:
     point: Point
     summary: Summary  # empty for a run that failed
     knee: dict[str, Any] | None = None  # the search whose best run it is: `percentile`, `limit_us` and `curve`
+    command: str = ""  # of the run
 
     @property
     def counts(self) -> bool:
@@ -47,7 +57,7 @@ def find(text: str) -> Path | None:
     """The directory with results that a side names: in the current directory, or where logs/ and studies/ are."""
     if text.startswith("-") or "://" in text:
         return None
-    places = (Path(text).expanduser(), installation.WORKING_DIRECTORY / text)
+    places = (located(Path(text).expanduser()), Path(text))
     names = ("results.jsonl", "summary.json", "run.json", "page.json", "stores.json")
     return next((place for place in places if any((place / name).is_file() for name in names)), None)
 
@@ -58,13 +68,13 @@ def read(directory: Path) -> list[SavedRun]:
         if (directory / "results.jsonl").is_file():
             rows, _ = study_dir.read((directory / "results.jsonl").read_bytes())
             latest = {key(row["part"], row["point"], row["repetition"]): row for row in rows}.values()
-            runs = [SavedRun(row["part"], row["point"], row["summary"] if row["verdict"] in COUNTED else {}) for row in latest]
+            runs = list(map(_of_row, latest))
         elif (directory / "stores.json").is_file():
             runs = _runs_of_stores(directory)
         elif (directory / "page.json").is_file():
-            runs = [_best_of_knee(_load(directory / "page.json"))]
+            runs = [_best_of_knee(directory)]
         else:
-            runs = [SavedRun("", {}, _load(directory / "summary.json"))]
+            runs = [_of_directory(directory, {})]
     except (FileNotFoundError, KeyError):
         raise UsageError(f"{directory} cannot be compared; allowed are a finished run, a study with a grid, and since 0.1.2 stores and knee") from None
     except (OSError, ValueError, TypeError) as error:
@@ -74,23 +84,39 @@ def read(directory: Path) -> list[SavedRun]:
     return runs
 
 
-def _load(path: Path) -> dict[str, Any]:
+def _load(path: Path) -> Any:  # noqa: ANN401 (a file of any kind)
     return dict(json.loads(path.read_text(encoding="utf-8")))
+
+
+def _of_row(row: study_dir.Row) -> SavedRun:
+    summary: Summary = row["summary"] if row["verdict"] in COUNTED else {}
+    return SavedRun(row["part"], row["point"], summary, command=row["command"])
+
+
+def _of_directory(directory: Path, point: Point) -> SavedRun:
+    return SavedRun("", point, _load(directory / "summary.json"), command=_command(directory))
+
+
+def _command(directory: Path) -> str:
+    """Empty for a client that ran without the launcher."""
+    return _load(directory / "run.json")["command"] if (directory / "run.json").is_file() else ""
 
 
 def _runs_of_stores(directory: Path) -> list[SavedRun]:
     runs = _load(directory / "stores.json")["runs"]
-    return [SavedRun("", {"store": store}, _load(directory / run / "summary.json")) for store in runs for run in runs[store]]
+    return [_of_directory(directory / run, {"store": store}) for store in runs for run in runs[store]]
 
 
-def _best_of_knee(page: dict[str, Any]) -> SavedRun:
+def _best_of_knee(directory: Path) -> SavedRun:
+    page = _load(directory / "page.json")
     search = page["search"]
     if search["best_run"] is None:
         raise ValueError("no rate kept its limit, so repeat knee with a higher one")
     percentile = search["percentile"]
     runs = [page["runs"][at] for at in search["median_runs"]]
-    curve = [(run["ops_per_sec"], run["latency_us"][percentile]) for run in runs]
-    return SavedRun("", {}, page["runs"][search["best_run"]], {"percentile": percentile, "limit_us": search["limit_us"], "curve": curve})
+    curve = [(run["ops_per_sec"], run["latency_us"][percentile]) for run in runs if not has_missed_rate(run)]
+    knee = {"percentile": percentile, "limit_us": search["limit_us"], "curve": curve}
+    return SavedRun("", {}, page["runs"][search["best_run"]], knee, _command(directory / str(search["best_run"])))
 
 
 def _knee_notice(a: dict[str, Any] | None, b: dict[str, Any] | None) -> str:
@@ -118,14 +144,14 @@ def compared(a: list[SavedRun], b: list[SavedRun]) -> dict[str, Any]:
         notices.append(f"Left out: {many(lone, 'point')} that only one side has measured.")
     if faulty := sum(not run.counts for run in (*a, *b)):
         notices.append(f"Left out: {many(faulty, 'INVALID or FAILED run')}.")
-    if len({"latency_by_kind_us" in summary for summary in summaries}) > 1:
+    if len(set(map(older_programs.is_before_0_1_2, summaries))) > 1:
         notices.append("One side's client is of 0.1.1 or older, and overstates the latency.")
     knees = {side: runs[0].knee for side, runs in zip("AB", (a, b)) if runs[0].knee}
     if knees:
         notices.append(_knee_notice(a[0].knee, b[0].knee))
     elif any("rate" in summary["flags"] for summary in summaries):
         notices.append("Where both sides reach an offered rate, only their latencies can differ.")
-    differences = _differences([(runs_a[0].summary, runs_b[0].summary) for runs_a, runs_b in pairs])
+    differences = _differences([(runs_a[0], runs_b[0]) for runs_a, runs_b in pairs])
     return {
         "ratios": {name: geometric_mean(point["ratios"][name] for point in points) for name in points[0]["ratios"]},
         "points": points,
@@ -174,7 +200,7 @@ def _values(runs: list[SavedRun]) -> dict[str, list[float]]:
     return {"throughput": [run.summary["ops_per_sec"] for run in runs], **latencies}
 
 
-def _differences(pairs: list[tuple[Summary, Summary]]) -> list[dict[str, str | None]]:
+def _differences(pairs: list[tuple[SavedRun, SavedRun]]) -> list[dict[str, str | None]]:
     """Each pair of values once. None: that side does not report the setting."""
     found = {}
     for pair in pairs:
@@ -184,25 +210,35 @@ def _differences(pairs: list[tuple[Summary, Summary]]) -> list[dict[str, str | N
     return list(found.values())
 
 
-def _settings(summary: Summary) -> description.Settings:
-    settings = {"store": workload.store(summary) or "batchkv"} | description.describe(summary)
+def _settings(run: SavedRun) -> Settings:
+    """The settings that the summary reports, and the other flags that the run was given."""
+    summary = run.summary
+    typed = label_with_quoted([*split(run.command), "--server-args", shlex.join(summary.get("server_args", ()))])
+    settings = {name: value for name, value in typed.items() if name not in NOT_MEASURED}
+    settings |= {"store": workload.store(summary) or "batchkv"} | description.describe(summary)
     if store := summary.get("store"):
         settings["server command"] = store["command"]
     return settings
 
 
-def main(a: Path, b: Path, studies: Path, argv: list[str]) -> int:
+def main(a: Path, b: Path, options: Options, argv: list[str]) -> int:
+    """`argv` follow run-study.sh."""
     sides = {"A": str(a.resolve()), "B": str(b.resolve())}
-    command = shlex.join([*installation.STUDY.split(), "compare", *argv])
+    command = shlex.join([*installation.STUDY.split(), *argv])
     content = compared(read(a), read(b))
-    directory = turns_page.new_directory(studies, "compare")
+    if (options.studies / (options.name or "compare")).resolve() in (a.resolve(), b.resolve()):
+        raise UsageError(f"the result would replace the side {options.name or 'compare'}: give it another --name")
+    if options.dry_run:  # there is no run to print
+        return 0
+    directory = new_directory(options.studies, options.name or "compare")
     head = {"format_version": FORMAT_VERSION, "command": command, "sides": sides, "in_turns": False}
     write_whole(directory / FILE, json.dumps(head | content, indent=1) + "\n")
     lines = [f"{side}: {path}" for side, path in sides.items()]
-    lines += [f"{it['setting']}: A has {it['A']}, B has {it['B']}" for it in content["differences"] if it["A"] and it["B"]]
-    lines += [f"{progress.describe(it['point'])}: {_sentence(it['ratios'])}" for it in content["points"] if it["point"]]
+    lines += description.difference_lines([(it["setting"], it["A"], it["B"]) for it in content["differences"]])
+    lines += [f"{describe(it['point'])}: {_sentence(it['ratios'])}" for it in content["points"] if it["point"]]
     say("\n".join([*lines, *content["notices"], f"the figures are in {directory / FILE}"]))
-    report(directory)
+    if not options.no_report:
+        report(directory)
     points = len(content["points"])
     say(_sentence(content["ratios"]) + (f" (geometric means of {points} points)" if points > 1 else ""))
     return 0

@@ -16,9 +16,9 @@ from itertools import cycle
 from pathlib import Path
 from typing import TypeVar
 
+from bench.launcher.study.engine.execution import ProcessHook
+
 T = TypeVar("T")
-# Gets the id of a process.
-ProcessHook = Callable[[int], None]
 # The slices of two jobs fit a second evenly. So each job has half of any window of whole seconds, whenever that begins.
 SLICE_SECS = 0.1
 # Reads ids of processes until its input ends, also by this program's death, and lets them continue.

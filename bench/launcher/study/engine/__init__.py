@@ -1,0 +1,1 @@
+"""Executes every study's runs: common flags, time limits, progress and resumption. Begin with `study`."""

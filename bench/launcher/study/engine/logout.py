@@ -1,6 +1,6 @@
 """Keeps a study running after its user has logged out, with or without nohup.
 
-A logout sends SIGHUP, removes the agent of `ssh -A`, and closes the terminal. `launcher.terminal` copes with the last.
+A logout sends SIGHUP, removes the agent of `ssh -A`, and closes the terminal. `terminal` copes with the last.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from contextlib import AbstractContextManager
 
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.terminal import say
+from bench.launcher.deployments import kinds
 from bench.launcher.machines import ssh_masters
 from bench.launcher.machines.nodes import Node
-from bench.launcher.run import launch
+from bench.launcher.run import preparation
 
 
 def announce(duration: str) -> None:
@@ -37,7 +38,7 @@ def connected(runs: Sequence[Config]) -> AbstractContextManager[None]:
 
 
 def _remote_nodes(config: Config) -> list[Node]:
-    hosts = [] if config.kubernetes else launch.find_hosts(config)
+    hosts = [] if config.kubernetes else preparation.find_hosts(config)
     if not hosts:
         return []
-    return launch.roles(config, hosts)
+    return kinds.choose(config).roles(hosts)

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from statistics import mean
 
 from bench.launcher.common.errors import UsageError
-from bench.launcher.study.analysis.description import label_of
-from bench.launcher.study.engine.outcome import COUNTED
-from bench.launcher.study.grid_studies.arguments import convert
-from bench.launcher.study.grid_studies.plan import Definition, Run
-from bench.launcher.study.grid_studies.study_dir import Row
+from bench.launcher.common.flag_words import label_of
+from bench.launcher.study.engine.options import convert
+from plots import older_programs
 
 # The time to start the programs, load the standard job's records and collect the results.
 OVERHEAD_SECS = 3
@@ -18,26 +15,20 @@ OVERHEAD_SECS = 3
 EXTRA_SECS = {"replicas": 4, "testbed": 20}
 
 
-def of_study(definition: Definition, pending: Sequence[Run], earlier: Sequence[Row], pause_secs: float) -> float:
-    """The seconds of the pending runs. Earlier runs show by how much these machines exceed the estimate."""
-    excess = [
-        row["elapsed_secs"] - of_run(definition.words(Run(row["order"], row["part"], row["point"], row["repetition"])))
-        for row in earlier
-        if row["verdict"] in COUNTED
-    ]
-    added_secs = pause_secs + (mean(excess) if excess else 0)
-    return sum(max(0, of_run(definition.words(run)) + added_secs) for run in pending)
-
-
 def of_run(words: Sequence[str]) -> float:
-    """The seconds of a run with these flags, which include --secs and --warmup-secs."""
+    """The seconds of a run with these flags."""
     label = label_of(words)
-    extra_secs = sum(secs for name, secs in EXTRA_SECS.items() if name in label)
-    return _seconds(label["secs"]) + _seconds(label["warmup-secs"]) + OVERHEAD_SECS + extra_secs
+    return stages_secs(words) + OVERHEAD_SECS + sum(secs for name, secs in EXTRA_SECS.items() if name in label)
+
+
+def stages_secs(words: Sequence[str]) -> float:
+    """The seconds of the warm-up and the window."""
+    settings = older_programs.client_settings(label_of(words))
+    return _seconds(settings["secs"]) + _seconds(settings["warmup-secs"])
 
 
 def _seconds(text: str) -> float:
     try:
-        return float(str(convert("--pause", text)))
+        return convert("--pause", text)
     except UsageError:
         return 0  # the client checks its flags, and names the right one

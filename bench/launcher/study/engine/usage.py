@@ -1,5 +1,7 @@
 """The help of run-study.sh: one screen for -h, and everything for --help."""
 
+import textwrap
+
 from bench.launcher.common.installation import IS_INSTALLED, RUN_NAME, STUDY
 
 _PLACE = "the current directory" if IS_INSTALLED else "the checkout"
@@ -8,7 +10,7 @@ SHORT = f"""\
 Usage: {STUDY} STUDY [AXIS=VALUES...] [flags] [-- {RUN_NAME} flags]
 
 Runs the benchmark over a grid of flags, and writes studies/NAME/report.html.
-A study goes on if you log out. Its command resumes it after an interruption.
+A study goes on if you log out. The same command resumes an interrupted grid.
 
 Main studies:
   course               the charts and tables of a course report
@@ -33,6 +35,7 @@ Usage: {STUDY} STUDY [AXIS=VALUES...] [flags] [-- flags of {RUN_NAME}]
 
 Runs the benchmark over a grid of flags with repetitions, and writes studies/NAME/report.html.
 A study goes on if you log out. To resume an interrupted study, type the same command again.
+A flag of a run may stand on either side of --, unless the study has a flag of that name.
 
 Studies for a course report:
   course                 the climb from one unbatched task to the peak; each node's CPU, memory
@@ -60,11 +63,12 @@ Studies of clusters and faults:
                          losses when pods are deleted, restarted and drained
   honest-runs            findings of 30 correct runs, half with a busy core; none may be INVALID
 
-Commands with their own flags and --help:
+Studies in turns, each with its own --help:
   compare A B            the speed of two commits, settings, stores or saved results
   stores                 batchkv compared with the other installed stores
   knee                   the highest rate that keeps a percentile of the latency below a limit
   replication-cost       batchkv with and without replicas, and replicated Redis and etcd
+                         These four resume only an unfinished study with a given --name.
   idle                   start time, CPU time and memory of a cluster without load
 
 Without measuring:
@@ -121,3 +125,33 @@ Exit codes:
   2                      wrong usage, or the study has runs of other programs
   130                    interrupted
 """
+
+OF_SERIES = f"""\
+Flags of all studies; a flag of a run may stand on either side of --:
+  --repetitions COUNT    see above; --rounds is the same
+  --secs SECONDS         seconds that each run measures [default: 10, --quick 2]
+  --warmup-secs SECONDS  seconds before the measured ones [default: 2, --quick 1]
+  --quick                short runs with few records
+  --server-args ARGS     flags for every batchkv-server, in one quoted string
+  --client-args ARGS     flags for every batchkv-client, in one quoted string
+  --bin-dir DIR          runs the programs in DIR and builds nothing; --programs is the same
+  --pause SECONDS        seconds between two runs [default: 0]
+  --run-limit SECONDS    seconds after which a run is stopped as FAILED [default: when it has
+                         printed nothing for 120 plus three times its measured seconds]
+  --on-failure WHAT      continue or stop after a failed run; compare and knee always stop
+  --retry-failed         a resumed study repeats the runs that FAILED
+  --dry-run              prints the planned runs' commands and runs none
+  --launcher PATH        another run-cluster.sh that executes the runs
+  --name NAME            the link to the study's directory. Each call measures anew, unless the
+                         study with a given name is unfinished and has the same flags and programs
+  --studies DIR          the directory for studies [default: studies, in {_PLACE}]
+  --no-report            makes no report at the end
+  -h, --help             a summary, or this text"""
+
+
+def of_series(name: str, text: str, examples: tuple[str, ...], is_short: bool, flags: str = OF_SERIES) -> str:
+    """The help of a study in turns. The first paragraph of `text` has its arguments, and the second its summary."""
+    arguments, summary, *_ = paragraphs = text.strip().split("\n\n")
+    body = [textwrap.fill(summary, 80), "--help explains all arguments."] if is_short else [*paragraphs[1:], flags]
+    lines = "\n".join(f"  {STUDY} {name} {words}".rstrip() for words in examples)
+    return "\n\n".join([f"Usage: {STUDY} {arguments}", *body, f"Examples:\n{lines}"])

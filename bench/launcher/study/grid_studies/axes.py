@@ -17,6 +17,7 @@ from decimal import Decimal
 from itertools import count, islice, product, takewhile
 
 from bench.launcher.common.errors import UsageError
+from bench.launcher.study.engine.options import COUNTS
 
 Value = int | float | str
 # A value for each axis.
@@ -64,7 +65,6 @@ SWITCHES = ("colocate", "dedup-answers")
 FORMS = {"split": (r"[1-9]\d*\+[1-9]\d*", "servers+clients, like 2+6")} | dict.fromkeys(SWITCHES, ("yes|no", "yes and no"))
 # The flags that a study sets itself.
 OF_THE_STUDY = ("logs", "bin-dir", "seed")
-COUNTS = {"": 1, "k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
 # A longer list is a typing error.
 VALUES_MAX = 100
 _NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)

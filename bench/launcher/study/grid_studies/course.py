@@ -9,57 +9,21 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from bench.launcher.study.analysis.metrics import METRICS, RECORD_OPS_PER_SEC, Summary
+from bench.launcher.study.analysis.metrics import METRICS, RECORD_OPS_PER_SEC
+from bench.launcher.study.analysis.table import UNKNOWN, Table
 from bench.launcher.study.engine.outcome import COUNTED, VERDICTS
-from bench.launcher.study.engine.progress import describe
 from bench.launcher.study.grid_studies.axes import Point
 from bench.launcher.study.grid_studies.plan import Definition
+from bench.launcher.study.grid_studies.point_texts import describe
 from bench.launcher.study.grid_studies.study_dir import Row
 from bench.launcher.study.grid_studies.tables import THROUGHPUT, median_of
 from plots import caveats, deployment, record_steps
+from plots.summary import Summary
 from plots.units import hit_rate_text, ms_text, ops_text
 
-UNKNOWN = "–"
 # The grids of `course`.
 SPLITS, BATCH_SIZE, TASKS = "servers and clients", "batch size", "tasks"
 STANDARD_JOB = "tasks and batch size"
-
-
-@dataclass(frozen=True)
-class Table:
-    """Rows of texts by column. An empty text is unknown, and a column without a known text is left out."""
-
-    title: str
-    note: str
-    rows: list[dict[str, str]]  # scripts read these from study.json, so their columns and formats are fixed
-    shown_rows: list[dict[str, str]] | None = None  # replace `rows` in the terminal and the report
-
-    @property
-    def cells(self) -> list[list[str]]:
-        return _cells(self.rows)
-
-    def lines(self) -> Iterator[str]:
-        cells = _cells(self.shown_rows or self.rows)
-        widths = [max(map(len, column)) for column in zip(*cells)]
-        yield from ("", self.title)
-        for first, *rest in cells:
-            yield "  ".join((first.ljust(widths[0]), *(text.rjust(width) for text, width in zip(rest, widths[1:]))))
-        yield self.note
-
-    def to_json(self) -> dict[str, object]:
-        columns, *rows = self.cells
-        content: dict[str, object] = {"title": self.title, "note": self.note, "columns": columns, "rows": rows}
-        if self.shown_rows:
-            columns, *rows = _cells(self.shown_rows)
-            content["shown"] = {"columns": columns, "rows": rows}
-        return content
-
-
-def _cells(rows: list[dict[str, str]]) -> list[list[str]]:
-    """The columns' names, then the rows."""
-    names = dict.fromkeys(name for row in rows for name in row)
-    columns = [name for name in names if any(row.get(name) for row in rows)]
-    return [columns, *([row.get(name) or UNKNOWN for name in columns] for row in rows)]
 
 
 Tables = Callable[[Definition, list[Row]], list[Table]]

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from bench.launcher.common.flag_words import label_of
 from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
 from bench.launcher.study.engine.outcome import COUNTED
-from bench.launcher.study.engine.progress import describe
 from bench.launcher.study.grid_studies.plan import Definition, Run, key
+from bench.launcher.study.grid_studies.point_texts import describe
 from bench.launcher.study.grid_studies.study_dir import Row
 
 
@@ -14,9 +15,9 @@ def check_points(definition: Definition) -> None:
     """Raises Mislabelled if another flag overrides an axis, or two points of a grid have the same flags."""
     seen: dict[tuple[str, frozenset[tuple[str, str]]], str] = {}
     for part, point in definition.points:
-        name, flags = describe(point), description.label_of(definition.words(Run(0, part, point, 0)))
+        name, flags = describe(point), label_of(definition.words(Run(0, part, point, 0)))
         for axis, value in point.items():
-            asked = description.label_of(definition.point_words(Run(0, part, {axis: value}, 0)))
+            asked = label_of(definition.point_words(Run(0, part, {axis: value}, 0)))
             for setting in (setting for setting in asked if setting != "seed" and asked[setting] != flags[setting]):
                 raise Mislabelled(f"the point {name} would run with {setting} {flags[setting]}: remove the flag that overrides it")
         if (other := seen.setdefault((part, frozenset(flags.items())), name)) != name:
@@ -52,5 +53,5 @@ def check_programs(programs: dict[str, str], earlier: list[Row]) -> None:
 
 
 def _labelled(definition: Definition, row: Row, name: str) -> Labelled:
-    label = description.label_of(definition.point_words(Run(0, row["part"], row["point"], row["repetition"])))
+    label = label_of(definition.point_words(Run(0, row["part"], row["point"], row["repetition"])))
     return Labelled(f"{name} ({describe(row['point'])})", label, description.describe(row["summary"]))

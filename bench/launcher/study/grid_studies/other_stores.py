@@ -8,7 +8,7 @@ from pathlib import Path
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.command_line.arguments import parse as parse_launcher_args
 from bench.launcher.common.errors import UsageError
-from bench.launcher.other_stores import store_files
+from bench.launcher.deployments import kinds
 from bench.launcher.study.analysis.description import Mislabelled
 from bench.launcher.study.engine.outcome import COUNTED
 from bench.launcher.study.grid_studies.plan import Definition, all_axes
@@ -45,7 +45,8 @@ def fitted(study: Definition) -> Definition:
 
 def check_builds(study: Definition, programs: Path, earlier: list[Row]) -> None:
     """Raises Mislabelled if a store's command or files have changed since the study's earlier runs."""
-    builds = {store_files.digest(config.store, programs) for config in _configs(study) if config.store}
+    records = [kinds.choose(config).store_record(programs) for config in _configs(study)]
+    builds = {record["sha256"] for record in records if record}
     for row in earlier:
         store = (row["summary"] or {}).get("store")
         if store and row["verdict"] in COUNTED and store["sha256"] not in builds:

@@ -8,22 +8,21 @@ from typing import TypeVar
 
 from bench.launcher.command_line.arguments import parse as parse_launcher_args
 from bench.launcher.common.errors import UsageError
-from bench.launcher.machines.testbeds import TESTBEDS
-from bench.launcher.run import launch
+from bench.launcher.deployments import kinds
+from bench.launcher.machines.testbeds import WARMUP_SECS_MIN
 from bench.launcher.study.analysis import default_load
+from bench.launcher.study.engine.options import QUICK_RECORDS
 from bench.launcher.study.grid_studies import course, other_stores, tables
 from bench.launcher.study.grid_studies.arguments import Arguments
 from bench.launcher.study.grid_studies.axes import Axes, Value, parse_axes
 from bench.launcher.study.grid_studies.plan import PLACING, Definition, Run, flag_names, key
+from plots import older_programs
 
 T = TypeVar("T")
-QUICK_RECORDS = 100_000
 # The client's default once its tasks are given.
-BATCH_SIZE_DEFAULT = 8192
+BATCH_SIZE_DEFAULT = int(older_programs.STANDARD_JOB["batch-size"])
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4
-# Queues take seconds to fill on a testbed. Until then the hottest server does not slow the others, and the rate is too high.
-TESTBED_WARMUP_SECS_MIN = max(testbed.warmup_secs for testbed in TESTBEDS.values())
 # The flag of run-cluster.sh for servers that run already.
 KUBERNETES = "--kubernetes"
 # The axes of each grid of a study, as they are typed. {quarter} and {half} are times within the measured window.
@@ -39,7 +38,6 @@ class Room:
     cuts: bool  # whether links between servers can be cut
     colocated: bool = False  # whether a node runs a server and a client
     testbed_tasks: int | None = None  # the default of a testbed, which suits its slow links
-    slowdown: float = 1.0  # the factor of time limits
 
     @property
     def servers_max(self) -> int:
@@ -71,7 +69,7 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
     preset, quick = PRESETS[arguments.command], arguments.quick
     flags: dict[str, Value] = {"records": preset.quick_records} if quick and preset.quick_records else {}
     flags["secs"] = secs = given(arguments.secs, preset.secs[quick])
-    warmup_secs_min = TESTBED_WARMUP_SECS_MIN if room.testbed_tasks and not quick else 0
+    warmup_secs_min = WARMUP_SECS_MIN if room.testbed_tasks and not quick else 0
     flags["warmup-secs"] = given(arguments.warmup_secs, max(warmup_secs_min, preset.warmup_secs[quick]))
     axes = arguments.axes
     is_placed = default_placement != "load" or PLACING & {*axes, *flag_names(arguments.launcher_args)}
@@ -115,7 +113,7 @@ def _refusal(words: list[str], nodes: int) -> str:
     """The reason that the launcher cannot fit a run onto these nodes; empty if it can."""
     config = parse_launcher_args(words)
     try:
-        launch.roles(config, [None] * nodes)
+        kinds.choose(config).roles([None] * nodes)
     except UsageError as error:
         return str(error)
     return ""

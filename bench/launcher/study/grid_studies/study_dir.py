@@ -1,8 +1,8 @@
 """A study's directory: results.jsonl, and the files results.csv and study.json, which follow from it.
 
-results.jsonl has a JSON object for each run, appended when the run's result is known. A line is complete once its line feed is
-written: text after the last line feed was cut off by a kill or a full disk, and counts as no run. Of two lines of the same run
-the later one counts.
+results.jsonl has a JSON object for each run, appended when the run's result is known. A last line without a line feed
+counts if its object is complete; otherwise a kill or a full disk has cut it off. Of two lines of the same run the
+later one counts.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import json
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -23,9 +24,10 @@ from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.analysis.intervals import INTERVAL, estimate
 from bench.launcher.study.analysis.metrics import METRICS
 from bench.launcher.study.engine.outcome import COUNTED, VERDICTS
-from bench.launcher.study.engine.progress import describe
+from bench.launcher.study.engine.study import LOG
 from bench.launcher.study.grid_studies.axes import AXES, text_of
 from bench.launcher.study.grid_studies.plan import Definition, Run, all_axes, axes_to_json, key
+from bench.launcher.study.grid_studies.point_texts import describe
 from plots import deployment
 
 # The version of results.jsonl and study.json. It changes when a key changes its meaning or is removed.
@@ -36,8 +38,6 @@ KEYS = (
 )  # fmt: skip
 # No run is started with less free space than this: its files and its line need far less.
 FREE_MIB_MIN = 64
-# A copy of the lines that the study prints, for a user whose terminal is gone.
-LOG = "study.log"
 Row = dict[str, Any]
 # The values of a definition in a study.json that lacks them.
 IMPLIED = {"default_placement": "modulo"}
@@ -58,15 +58,18 @@ class StudyDir:
         self.definition = definition
         try:
             self.path.mkdir(parents=True, exist_ok=True)
-            # Open as long as this session, and as the programs that it started: see `launcher.supervisor`.
+            # Open as long as this session, and as the programs that it started: see `supervisor`.
             self.lock = _locked(self.path / ".lock")
             self._file = (self.path / "results.jsonl").open("a+b", buffering=0)
             self._file.seek(0)
-            rows, whole_bytes = read(self._file.read())
+            content = self._file.read()
+            rows, whole_bytes = read(content)
             self._rows = {_key(row): row for row in rows}
             if rows:
                 self._check_same()
             self._file.truncate(whole_bytes)
+            if whole_bytes and not content[:whole_bytes].endswith(b"\n"):
+                self._file.write(b"\n")
         except OSError as error:
             raise LaunchError(reason(error)) from None
         except ValueError as error:
@@ -96,10 +99,6 @@ class StudyDir:
         self._rows.pop(_key(row), None)
         self._rows[_key(row)] = row
         self._write_overview()
-
-    def logs_of(self, run: Run) -> Path:
-        """The directory for a run's files."""
-        return self.path / "runs" / str(run.order)
 
     def check_space(self) -> None:
         """Raises a LaunchError if the disk is full, or nearly so."""
@@ -178,8 +177,13 @@ def _key(row: Row) -> str:
 def read(content: bytes) -> tuple[list[Row], int]:
     """The rows of results.jsonl, and the length of all complete lines. Raises a ValueError that names a line that is no row."""
     whole_bytes = content.rfind(b"\n") + 1
+    with suppress(ValueError):  # an editor may have removed the last line feed
+        json.loads(content[whole_bytes:])
+        whole_bytes = len(content)
     rows = []
     for number, line in enumerate(content[:whole_bytes].splitlines(), start=1):
+        if not line.strip():
+            continue
         try:
             row = json.loads(line)
             missing = [name for name in KEYS if name not in row]

@@ -6,13 +6,14 @@ from collections.abc import Callable, Iterator
 from math import isnan
 from statistics import median
 
-from bench.launcher.study.analysis.metrics import METRICS, Metric, Summary
+from bench.launcher.study.analysis.metrics import METRICS, Metric
 from bench.launcher.study.engine.outcome import COUNTED
-from bench.launcher.study.engine.progress import describe
-from bench.launcher.study.engine.runner import has_busy_loop
 from bench.launcher.study.grid_studies.plan import Definition
+from bench.launcher.study.grid_studies.point_texts import describe
 from bench.launcher.study.grid_studies.study_dir import Row
 from plots import deployment
+from plots.summary import Summary
+from plots.units import rate_text
 
 Table = Callable[[Definition, list[Row]], Iterator[str]]
 THROUGHPUT = METRICS["throughput"]
@@ -81,6 +82,11 @@ def data_bytes(records: int, value_bytes: int) -> int:
     return keys + records * value_bytes
 
 
+def has_busy_loop(order: int) -> bool:
+    """Whether a busy loop disturbs the run at this position in the study honest-runs."""
+    return order % 2 == 1
+
+
 def findings(_definition: Definition, rows: list[Row]) -> Iterator[str]:
     """Each run's verdict and findings, except the finding that all runs on one machine have."""
     for row in rows:
@@ -94,7 +100,8 @@ def losses(_definition: Definition, rows: list[Row]) -> Iterator[str]:
     """Each run's longest pause and losses. INVALID runs are included, because a loss makes a run INVALID."""
     for row in _audited(rows):
         run = row["summary"]
-        yield f"{describe(row['point'])}: {run['ops_per_sec'] / 1e6:.2f} M ops/s, longest pause {_pause(run):.2f} s; {_lost([run])}{_in_flight([run])}"
+        figures = f"{rate_text(run['ops_per_sec'], 2)}, longest pause {_pause(run):.2f} s"
+        yield f"{describe(row['point'])}: {figures}; {_lost([run])}{_in_flight([run])}"
 
 
 def kills(definition: Definition, rows: list[Row]) -> Iterator[str]:

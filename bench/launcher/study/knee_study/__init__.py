@@ -1,0 +1,1 @@
+"""`knee`: the highest rate within a latency limit."""

@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from pathlib import Path
 
-from bench.launcher.command_line.arguments import located
-from bench.launcher.common import text_file
-from bench.launcher.study.analysis import description
+from bench.launcher.command_line.arguments import beside, located
+from bench.launcher.common import config_file, text_file
+from bench.launcher.common.flag_words import split
 
 OPEN_LOOP_FLAGS = ("linger", "arrivals")
 # In a TOML file: a key, or a flag in a string.
 OPEN_LOOP_KEY = re.compile(r"""^\s*["']?(linger|arrivals)["']?\s*=.*|(?<=["' ])--?(linger|arrivals)[ =]+[\w.]+""", re.MULTILINE)
 
 
-def flags_of(flags: list[str], directory: Path) -> list[str]:
-    """Also cleans quoted strings of flags. A --config file with such keys is replaced by a copy in `directory`."""
+def flags_of(flags: list[str], directory: Path | None) -> list[str]:
+    """Also cleans quoted strings of flags. With a `directory`, a copy there replaces a --config with such keys."""
 
     def of_text(text: str) -> str:
-        return shlex.join(flags_of(description.split(text), directory))
+        return shlex.join(flags_of(split(text), directory))
 
     kept = []
     words = iter(flags)
@@ -33,7 +34,7 @@ def flags_of(flags: list[str], directory: Path) -> list[str]:
         elif name == "server-args":
             kept += [flag, value]
         elif name == "config":
-            kept += [flag, _config(value, directory)]
+            kept += [flag, _config(value, directory) if directory else value]
         elif name and " " in word and any(f"-{each}" in word for each in OPEN_LOOP_FLAGS):
             kept.append(of_text(word))
         elif name not in OPEN_LOOP_FLAGS:
@@ -48,6 +49,9 @@ def _config(given: str, directory: Path) -> str:
     text, removed = OPEN_LOOP_KEY.subn("", text_file.read(path))
     if not removed:
         return given
+    for key, value in config_file.load("--config", path).items():  # the copy is not beside the files that it names
+        if isinstance(value, str) and (found := beside(path, f"--{key}", value)) != value:
+            text = re.sub(rf"^{key}\s*=.*", "", text, flags=re.MULTILINE) + f"\n{key} = {json.dumps(found)}\n"
     copy = directory / f"closed-loop-{path.name}"
     copy.write_text(text, encoding="utf-8")
     return str(copy)

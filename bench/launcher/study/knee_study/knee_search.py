@@ -1,7 +1,8 @@
 """Pure: the rates that `knee` measures, and the highest one that keeps the limit.
 
 1. A closed loop gives the scale. It proves no latency, because it sends nothing during a stall.
-2. Open loops at fixed shares of its throughput give the curve, which is extended until it crosses the limit.
+2. Open loops at fixed shares of its throughput give the curve, up to the first that is missed.
+   The curve is extended until it crosses the limit.
 3. Bisection narrows the crossing, and the rates on both sides are repeated. A rate is good if most of its runs are.
 """
 
@@ -34,6 +35,10 @@ class Point:
     # Whether the store kept up, by the client's own check. None: by REACHED.
     has_kept_up: bool | None = None
 
+    @property
+    def is_reached(self) -> bool:
+        return self.throughput >= REACHED * self.rate if self.has_kept_up is None else self.has_kept_up
+
 
 @dataclass
 class Search:
@@ -45,8 +50,7 @@ class Search:
     rate_min: float = 0  # a slower run has too few operations for the percentile
 
     def is_good(self, point: Point) -> bool:
-        has_kept_up = point.throughput >= REACHED * point.rate if point.has_kept_up is None else point.has_kept_up
-        return point.rate > 0 and has_kept_up and point.latency_us <= self.limit_us
+        return point.rate > 0 and point.is_reached and point.latency_us <= self.limit_us
 
     def runs_at(self, rate: float) -> list[Point]:
         return [point for point in self.points if point.rate == rate]
@@ -70,7 +74,7 @@ class Search:
         if not self.points:
             return 0.0
         peak = max(self.points[0].throughput, UP * self.rate_min)
-        if len(self.points) <= len(CURVE):
+        if len(self.points) <= len(CURVE) and all(point.is_reached for point in self.points[1:]):
             share = CURVE[len(self.points) - 1]
             # The first point rises to `rate_min`, and the last one stays.
             rise = max(0, self.rate_min - CURVE[0] * peak) / (1 - CURVE[0])

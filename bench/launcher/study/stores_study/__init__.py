@@ -1,0 +1,1 @@
+"""`stores`: batchkv beside the other installed stores."""

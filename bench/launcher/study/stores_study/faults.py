@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bench.launcher.deployments.replicated_store import member_event_refusal
 from bench.launcher.faults import events
 from bench.launcher.faults.events import Event
 
@@ -12,7 +13,7 @@ MARGIN_SECS = 0.001
 
 def parse_event(text: str) -> list[Event]:
     found = events.parse_all(text)
-    events.check_of_members(found, MEMBERS)
+    events.check_each(found, lambda event: member_event_refusal(event, MEMBERS))
     return found
 
 

@@ -13,11 +13,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bench.launcher.command_line.arguments import Config
+from bench.launcher.deployments import kinds
 from bench.launcher.machines import preflight, temp_directory
 from bench.launcher.machines.nodes import Node
+from bench.launcher.other_stores.known_stores import DOWN_AFTER_MILLIS, STORES, Store
 from bench.launcher.result_files.run_record import Record
-from bench.launcher.run import launch
-from bench.launcher.study.stores_study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form, Store
+from bench.launcher.run import launch, preparation
+from bench.launcher.study.stores_study.store_catalog import Form
 from bench.launcher.study.stores_study.store_nodes import Machines, checked
 from bench.launcher.supervision.supervisor import Supervisor
 
@@ -67,19 +69,21 @@ def running(name: str, programs: Path) -> Iterator[Server]:
 def started(store: Store, form: Form, machines: Machines, logs: Path, down_after_millis: int = DOWN_AFTER_MILLIS) -> Iterator[Server]:
     """Starts a store with its logs in a directory, and ends it after the block."""
     config = replace(_config(store, form), bin_dir=machines.programs, down_after_millis=down_after_millis)
-    programs = launch.find_programs(config, minimal=False)
+    deployment = kinds.choose(config)
+    programs = preparation.find_programs(deployment, minimal=False)
     shells = [machine.shell for machine in (*machines.members[: store.members], machines.client)]
     record = Record(logs.absolute(), "", [])
     scratch = f"{temp_directory.path()}/batchkv-stores-{secrets.token_hex(4)}"
     with ExitStack() as undone:
         undone.callback(launch.clean_up, shells, scratch, launch.Progress())
         sites = preflight.place_all(preflight.check_all(shells, programs), programs, record.run_dir, scratch)
-        session = undone.enter_context(launch.prepared_session(config, programs, shells, sites, record))
+        session = undone.enter_context(launch.prepared_session(deployment, programs, shells, sites, record))
         supervisor = undone.enter_context(session.serving())
-        undone.callback(session.kill_servers)
+        undone.callback(session.servers.kill)
         ports = [int(host.rpartition(":")[2]) for host in session.plan.hosts]
         members = {port: Member(shell.node, supervisor) for port, shell in zip(ports, shells)}
-        yield Server([*session.address_flags(), *form.client_words(store)], members, lambda: ports[session.leader()])
+        words = [*deployment.leader_flags(session.servers), *form.client_words(store)]
+        yield Server(words, members, lambda: ports[deployment.leader(session.servers)])
 
 
 def _config(store: Store, form: Form) -> Config:

@@ -7,9 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 from bench.launcher.command_line import properties
-from bench.launcher.run.plan import flag_value
-from bench.launcher.study.engine.measurement import Summary
-from bench.launcher.study.stores_study.store_catalog import Form, Store
+from bench.launcher.common.flag_words import flag_value
+from bench.launcher.other_stores.known_stores import Store
+from bench.launcher.study.stores_study.store_catalog import Form
+from plots.summary import Summary
 
 # Near the 50 of redis-benchmark; by default the client makes one for each thread.
 CONNECTIONS_MANY = 32

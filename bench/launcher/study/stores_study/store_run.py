@@ -8,47 +8,44 @@ from pathlib import Path
 
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.command_line.flags import target_options
-from bench.launcher.common import installation
 from bench.launcher.common.errors import LaunchError
-from bench.launcher.common.passwords import hidden
+from bench.launcher.common.flag_words import flag_value
+from bench.launcher.deployments.cluster import BatchkvCluster
 from bench.launcher.faults.events import Event
 from bench.launcher.machines import preflight
-from bench.launcher.run.plan import flag_value, founding_flags
+from bench.launcher.other_stores.known_stores import Store
 from bench.launcher.study.engine import measurement
-from bench.launcher.study.engine.measurement import InvalidRun, Summary
-from bench.launcher.study.stores_study.store_catalog import Form, Store
+from bench.launcher.study.engine.runner import Request
+from bench.launcher.study.stores_study.store_catalog import Form
 from bench.launcher.study.stores_study.store_nodes import Machines
 from bench.launcher.study.stores_study.store_tables import Run
+from plots.summary import Summary
 
 
 @dataclass(frozen=True)
 class Job:
     """The conditions that all runs share."""
 
-    machines: Machines
     common: list[str]  # flags of the client, which a form may override
     flags: list[str]  # the user's, which override all others
     events: list[Event]
     down_after_millis: int
 
 
-def measure(store: Store, form: Form, job: Job, files: Path) -> Run:
-    """Raises a LaunchError if the store does not start, or the run fails. With events the run may be INVALID."""
-    words = [*_store_words(store, form, job), *client_words(store, job, form.client_words(store))]
-    words += _place_words(store, job.machines, files)
-    start = measurement.run_client if store.is_running else measurement.run_programs
-    try:
-        summary = start(job.machines.programs, words, files)
-    except InvalidRun as invalid:
-        if not job.events:
-            raise
-        summary = invalid.summary
+def run_words(store: Store, form: Form, job: Job, place: list[str]) -> list[str]:
+    """The flags of run-cluster.sh. `place` are those that name the machines."""
+    found = [*_store_words(store, form, job, "--local" in place), *client_words(store, job, form.client_words(store))]
+    return measurement.without_servers([*found, *place]) if store.is_running else [*found, *place]
+
+
+def figures(store: Store, form: Form, summary: Summary, request: Request, files: Path) -> Run:
+    """Raises a LaunchError if the run has not measured what it should."""
     if missed := [event for event in summary.get("events", ()) if not event["took"]]:
         raise LaunchError(f"the event {missed[0]['event']!r} did not take effect: {missed[0]['detail']}")
     if not summary["latency_us"]:
         raise LaunchError(f"no operation was answered in the measured window, see {files}")
-    command = shlex.join([*installation.RUN.split(), *map(hidden, words)])
-    return Run(summary, form.threads, _server_command(store, form, summary), command, _store_cores(store, summary), files.name)
+    server_command = _server_command(store, form, summary)
+    return Run(summary, form.threads, server_command, request.command, _store_cores(store, summary), request.name)
 
 
 def client_words(store: Store, job: Job, own: list[str]) -> list[str]:
@@ -59,7 +56,7 @@ def client_words(store: Store, job: Job, own: list[str]) -> list[str]:
     return [*words, "--target-options", target_options(store.options, job.flags)]
 
 
-def _store_words(store: Store, form: Form, job: Job) -> list[str]:
+def _store_words(store: Store, form: Form, job: Job, is_local: bool) -> list[str]:
     if store.is_running:
         return shlex.split(store.client)
     words = [str(store.members), "1"]
@@ -72,14 +69,14 @@ def _store_words(store: Store, form: Form, job: Job) -> list[str]:
     if store.has_sentinels:
         words += ["--down-after-ms", str(job.down_after_millis)]
     server_args = [f"--threads {form.threads}"] if form.threads else []
-    if not job.machines.is_local:  # another program may have the launcher's default port
+    if not is_local:  # another program may have the launcher's default port
         server_args.append(f"--port {preflight.local_ports(1)[0]}")
     if server_args:
         words += ["--server-args", " ".join(server_args)]
     return [*words, *(word for event in job.events for word in ("--event", event.text))]
 
 
-def _place_words(store: Store, machines: Machines, files: Path) -> list[str]:
+def place_words(store: Store, machines: Machines, files: Path) -> list[str]:
     """Writes the run's own hosts file, so that the client of every store has the same host."""
     if machines.is_local:
         return ["--local"]
@@ -92,7 +89,7 @@ def _server_command(store: Store, form: Form, summary: Summary) -> str:
     if store.is_running:
         return "not started by the study"
     if store.is_native:
-        founding = founding_flags(Config(replicas=store.members)) if store.members > 1 else ()
+        founding = BatchkvCluster(Config(replicas=store.members)).first_server_flags(1) if store.members > 1 else ()
         return " ".join([store.program, store.flags.format(threads=form.threads), *founding])
     return str(summary["store"]["first_server"])
 

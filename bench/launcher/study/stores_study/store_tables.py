@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from statistics import median
 
-from bench.launcher.study.engine.measurement import Summary
-from bench.launcher.study.stores_study.store_catalog import Store
+from bench.launcher.other_stores.known_stores import Store
 from plots import caveats, deployment, workload
+from plots.summary import Finding, Summary
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID")
 # Measured operations in flight that differ by more than this factor are no equal load.
@@ -46,7 +46,9 @@ class Run:
     def form(self) -> str:
         flags = self.summary["flags"]
         counts = {"store thread": self.threads, "task": flags["tasks"], "connection": flags["connections"]}
-        counted = [f"{count} {noun}{'s' * (int(count) != 1)}" for noun, count in counts.items() if str(count).isdigit()]
+        counted = [
+            f"{count} {noun}{'s' * (str(count) != '1')}" for noun, count in counts.items() if str(count).isdigit()
+        ]
         commands = self.settings.get("operations", "single commands" if "store" in self.settings else "native batches")
         return ", ".join([commands, *counted])
 
@@ -75,6 +77,7 @@ class Row:
     trials: list[Run] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
     has_wrong_answers: bool = False  # in any run, also in a trial of another form
+    is_refused: bool = False  # whether it does not take the flags of its first run, so that it gets no other
 
     @property
     def group(self) -> str:
@@ -187,15 +190,16 @@ def trial_rows(row: Row) -> list[dict[str, str]]:
 
 def reasons(rows: list[Row]) -> list[tuple[str, str]]:
     """The failures, and one finding of each rule with the stores that have it."""
-    found: dict[str, dict[str, tuple[str, str]]] = {}
+    found: dict[str, dict[str, tuple[str, Finding]]] = {}
     for row in rows:
         for run in row.runs:
             for finding in run.summary["findings"]:
-                found.setdefault(finding["rule"], {}).setdefault(row.name, (run.summary["verdict"], finding["reason"]))
+                found.setdefault(finding["rule"], {}).setdefault(row.name, (run.summary["verdict"], finding))
     listed = [("FAILED", f"{row.name}: {failure}") for row in rows for failure in dict.fromkeys(row.failures)]
     for rule, stores in found.items():
-        name, (verdict, reason) = min(stores.items(), key=lambda item: VERDICTS.index(item[1][0]))
-        listed.append((caveats.kind({"rule": rule}, verdict), f"{rule}, for {', '.join(stores)}. In a run of {name}: {reason}"))
+        name, (verdict, finding) = min(stores.items(), key=lambda item: VERDICTS.index(item[1][0]))
+        text = f"{rule}, for {', '.join(stores)}. In a run of {name}: {finding['reason']}"
+        listed.append((caveats.kind(finding, verdict), text))
     return listed
 
 

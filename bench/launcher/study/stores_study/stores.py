@@ -1,71 +1,80 @@
-"""Starts each store that is installed, alone and in turns, and measures all with the same number of operations in flight.
+"""stores [STORE...] [flags] [-- flags of each run]
 
-Your own store is named by its description, like mine.toml. A store that runs already is named by its URL, like redis://HOST:PORT.
-The runs overwrite its keys 0, 1, 2 and so on.
+Starts each store that is installed, alone and in turns, and measures all with the same number of
+operations in flight.
 
-Trials first find each store's best form: single or multi-key commands, threads and connections. The page has that form's
-throughput, latency and CPU time, and the commands that ran. Words after -- are flags of batchkv-client for each run, for example
---secs 5 --rate 4000. Trials leave the settings of these flags alone.
+A STORE is one of these:
+  a known name           batchkv, batchkv-resp, redis, valkey, kvrocks, garnet, memcached, etcd;
+                         with -replicated three members, and redis-replicated-async and the like
+  mine.toml              the description of your own store
+  redis://HOST:PORT      a store that runs already; the runs overwrite its keys 0, 1, 2 and so on
 
-With --event a member of each store dies or hangs while it is measured: 'TIME kill T', 'TIME stop T' or 'TIME pause T SECS', where T is
-leader, follower or a member's number. The client then reads all its writes back, and the table shows the losses. There are no trials.
+Trials first find each store's best form: single or multi-key commands, threads and connections.
+The page has that form's throughput, latency and CPU time, and the commands that ran. Trials leave
+the settings of your flags for batchkv-client alone, like --rate 4000 --connections 8.
+
+Flags of stores:
+  --repetitions COUNT    runs of each [default: 3]
+  --no-trials            takes each store's first form: single commands, advised threads
+  --hosts-file FILE      as for a run; members run on the first hosts, the client on the last
+  --ssh-option OPTION    one more -o OPTION for ssh
+  --event 'TIME WHAT'    a member of each store dies or hangs: kill T, stop T or pause T SECS, where
+                         T is leader, follower or a member's number. The client reads all its
+                         writes back, and the table shows the losses. There are no trials
+  --down-after-ms MS     the timeout after which sentinels fail over [default: 5000]
 """
 
 from __future__ import annotations
 
-import argparse
-import json
+import math
+import os
 import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import AbstractContextManager
+from dataclasses import replace
 from pathlib import Path
+from typing import ClassVar
 
-from bench.launcher.command_line import properties
+from bench.launcher.command_line import flags, properties
 from bench.launcher.command_line.arguments import Config, located
-from bench.launcher.command_line.flags import window_secs
 from bench.launcher.common import installation
-from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
+from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.flag_words import Settings, flag_value, label_of
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say
 from bench.launcher.faults import events
-from bench.launcher.machines import preflight
-from bench.launcher.machines.nodes import parse_hosts_file
+from bench.launcher.machines import preflight, ssh_masters
+from bench.launcher.machines.nodes import Node, parse_hosts_file
 from bench.launcher.other_stores import store_description
-from bench.launcher.programs import tools
-from bench.launcher.result_files.run_record import write_whole
-from bench.launcher.run.plan import CLIENT_BINARY, flag_value
-from bench.launcher.study.analysis import turns_page
-from bench.launcher.study.analysis.description import (
-    Labelled,
-    Mislabelled,
-    check_label,
-    check_no_more,
-    describe,
-    label_of,
-)
-from bench.launcher.study.analysis.report import report
-from bench.launcher.study.engine import measurement
-from bench.launcher.study.engine.measurement import InvalidRun, Summary
-from bench.launcher.study.stores_study import faults, servers, store_forms, store_tables
-from bench.launcher.study.stores_study.store_catalog import DOWN_AFTER_MILLIS, STORES, Form, Store, find, of_file
+from bench.launcher.other_stores.known_stores import DOWN_AFTER_MILLIS, STORES, Store
+from bench.launcher.study.analysis import description
+from bench.launcher.study.analysis.description import Labelled, Mislabelled
+from bench.launcher.study.engine import options, time_estimate
+from bench.launcher.study.engine.measurement import InvalidRun
+from bench.launcher.study.engine.progress import duration
+from bench.launcher.study.engine.runner import Request
+from bench.launcher.study.engine.series import Series
+from bench.launcher.study.stores_study import faults, servers, store_forms, stores_page
+from bench.launcher.study.stores_study.store_catalog import Form, find, of_file
 from bench.launcher.study.stores_study.store_nodes import Machines, checked
-from bench.launcher.study.stores_study.store_run import Job, measure
+from bench.launcher.study.stores_study.store_run import Job, figures, place_words, run_words
 from bench.launcher.study.stores_study.store_tables import Row, Run
+from plots import older_programs
+from plots.summary import Summary
 
 BATCH_SIZE, TASKS = 512, 32
 # Settings that the store or its form decides.
 OF_THE_STORE = ("target", "hosts", "store", "event", "tasks", "connections")
 URLS = "redis://, memcached:// or etcd:// with HOST:PORT"
-# The flags that must not follow --, with their cures.
+# The flags of a run that the study sets itself, with their cures.
 RESERVED = {
     **dict.fromkeys(("--hosts", "--target", "--store"), "name each store or URL before --. A rate is --rate"),
     **dict.fromkeys(("--output", "--logs"), "give --studies before --"),
-    **dict.fromkeys(("--hosts-file", "--event"), "give it before --"),
-    **dict.fromkeys(("--servers", "--clients", "--replicas", "--server-args"), "to choose it yourself, use sweep store=A,B"),
+    **dict.fromkeys(("--servers", "--clients", "--replicas", "--server-args"), "to choose it, use sweep store=A,B"),
 }
 # No overload excuses these rules of the verdict.
-WRONG_ANSWERS = {"wrong-values", "stale-reads", "misses", "lost-writes", "not-linearizable", "wrong-counters", "not-atomic"}
-WIDE_COLUMNS = ("unequal", "flags", "client", "reason")
+WRONG_ANSWERS = {
+    "wrong-values", "stale-reads", "misses", "lost-writes", "not-linearizable", "wrong-counters", "not-atomic",
+}  # fmt: skip
 
 
 def store(text: str) -> tuple[str, Store]:
@@ -74,9 +83,10 @@ def store(text: str) -> tuple[str, Store]:
         return hidden(text), found
     path = located(Path(text).expanduser())
     if not path.is_file():
-        raise argparse.ArgumentTypeError(f"{hidden(text)!r} is no store; allowed are {', '.join(STORES)}, a description's file, and {URLS}")
-    description = store_description.read(path)
-    return description.name, of_file(text, description)
+        allowed = f"{', '.join(STORES)}, a description's file, and {URLS}"
+        raise UsageError(f"{hidden(text)!r} is no store; allowed are {allowed}")
+    described = store_description.read(path)
+    return described.name, of_file(text, described)
 
 
 def by_name(given: list[tuple[str, Store]]) -> dict[str, Store]:
@@ -88,164 +98,191 @@ def by_name(given: list[tuple[str, Store]]) -> dict[str, Store]:
     return named
 
 
-def parse(words: list[str]) -> argparse.Namespace:
-    parser = measurement.parser("stores", __doc__ or "")
-    parser.add_argument("stores", nargs="*", type=store, metavar="STORE", help=f"{', '.join(STORES)}, a file, a URL; default: all installed")
-    parser.add_argument("--rounds", type=int, default=3, help="runs of each (3)")
-    parser.add_argument("--no-trials", action="store_true", help="takes each store's first form: single commands, advised threads")
-    parser.add_argument("--hosts-file", type=Path, help="as for a run; members run on the first hosts, the client on the last")
-    parser.add_argument("--ssh-option", action="append", default=[], metavar="OPTION", help="one more -o OPTION for ssh")
-    parser.add_argument("--event", type=faults.parse_event, action="extend", default=[], help="see above")
-    parser.add_argument("--down-after-ms", type=int, default=DOWN_AFTER_MILLIS, help="timeout after which sentinels fail over (5000)")
-    return parser.parse_args(words)
+class Stores(Series):
+    name = "stores"
+    help = __doc__ or ""
+    examples = ("", "batchkv redis --secs 5")
+    run_flags_read = ("--bin-dir", "--hosts-file", "--ssh-option", "--down-after-ms", "--event")
+    own_flags: ClassVar = options.with_values(*run_flags_read) | {"--no-trials": None, "--event": faults.parse_event}
+    dry_run_note = (
+        "These runs have each store's first form for this machine. Trials may precede them, and choose another."
+    )
 
+    def __init__(self, argv: list[str]) -> None:
+        super().__init__(argv)
+        self._named = by_name(list(map(store, self.operands)))
+        # The client's host may lack YCSB's files.
+        files, pairs, others = properties.split(self.flags)
+        defaults = [word for name, value in self.defaults.items() for word in (f"--{name}", value)]
+        self.flags = [
+            *properties.expand(files, pairs, lambda name: located(Path(name).expanduser())),
+            *defaults,
+            *others,
+        ]
+        for name, cure in RESERVED.items():
+            if flag_value(self.flags, name) is not None:
+                raise UsageError(f"{name} is set by stores for each run: {cure}")
+        self._events = [event for group in self.values.get("--event", ()) for event in group]
+        if alone := [name for name, each in self._named.items() if self._events and each.members == 1]:
+            raise UsageError(
+                f"--event: {alone[0]} has a single member, or runs already; "
+                "take a replicated store that the study starts"
+            )
+        self._hosts_file: Path | None = self.values.get("--hosts-file")
+        self._hosts = parse_hosts_file(self._hosts_file) if self._hosts_file else []
+        self._ssh_options = tuple(self.values.get("--ssh-option", ()))
+        fitting = 1 if 0 < len(self._hosts) <= 3 and not self._events else 3
+        self._members = max((each.members for each in self._named.values()), default=fitting)
+        self._rounds = self.options.repetitions or 3
+        self._has_trials = not (self._events or "--no-trials" in self.values)
+        self._first: Labelled | None = None
+        # Until `check` has asked the nodes and the client, this machine and a guess stand for them.
+        self._machines: Machines | None = None
+        self._cores = len(os.sched_getaffinity(0))
+        self._rows = self._chosen()
+        self._job = self._job_for(older_programs.client_settings(label_of([*self._base_load(), *self.flags])))
 
-def main(argv: list[str]) -> int:
-    own, flags = measurement.split(argv)
-    typed = parse(own)
-    # The client's host may lack YCSB's files.
-    files, pairs, others = properties.split(flags)
-    flags = [*properties.expand(files, pairs, Path), *others]
-    for name, cure in RESERVED.items():
-        if flag_value(flags, name) is not None:
-            raise UsageError(f"{name} is set by stores for each run: {cure}")
-    named = by_name(typed.stores)
-    if alone := [name for name, store in named.items() if typed.event and store.members == 1]:
-        raise UsageError(f"--event: {alone[0]} has a single member, or runs already; take a replicated store that the study starts")
-    window = window_secs(Config(client_args=tuple(flags)))
-    planned = [faults.within(event, window) for event in typed.event]
-    events.check(planned, faults.MEMBERS, is_cluster=True, window_secs=window)
-    hosts = parse_hosts_file(typed.hosts_file) if typed.hosts_file else []
-    members = max((store.members for store in named.values()), default=1 if 0 < len(hosts) <= 3 and not typed.event else 3)
-    machines = checked(measurement.programs(typed), members, hosts, typed.ssh_option)
-    rows = [Row(name, store) for name, store in chosen(named, bool(planned), machines).items()]
-    job = Job(machines, common_flags(flags, bool(planned), machines.programs), flags, planned, typed.down_after_ms)
-    series = Series(job, turns_page.new_directory(typed.studies.absolute(), "stores"), rows)
-    series.run(max(1, typed.rounds), has_trials=not (planned or typed.no_trials))
-    if any(row.runs for row in rows):
-        write(series, shlex.join([*installation.STUDY.split(), "stores", *map(hidden, argv)]))
-    return int(any(len(row.runs) < typed.rounds or row.has_wrong_answers for row in rows))
+    def _chosen(self) -> list[Row]:
+        """The named stores, or else all that are installed and fit the machines, with their default partitions."""
+        members = range(1 + bool(self._events), self._members + 1)
+        fitting = [name for name, each in STORES.items() if each.members in members and not each.partitions]
+        named = self._named or {name: STORES[name] for name in fitting if servers.installed(name, self._machines)}
+        return [Row(name, each) for name, each in named.items()]
 
+    def _base_load(self) -> list[str]:
+        """The flags that precede the user's, unless YCSB's threads are the load."""
+        has_threads = properties.value_of(self.flags, "threadcount")
+        return [] if has_threads else ["--batch-size", str(BATCH_SIZE), "--tasks", str(TASKS)]
 
-def chosen(named: dict[str, Store], has_events: bool, machines: Machines) -> dict[str, Store]:
-    """The stores that were named, or else all that are installed and fit the machines, with their default partitions."""
-    for store in named.values():
-        if store.name in STORES and not store.is_batchkv:
-            for machine in machines.members[: store.members]:
-                machine.require(store.program)
-    fitting = [name for name, store in STORES.items() if has_events < store.members <= len(machines.members) and not store.partitions]
-    return named or {name: STORES[name] for name in fitting if servers.installed(name, machines)}
+    def _job_for(self, settings: Settings) -> Job:
+        """`settings` are the client's, with the base load."""
+        window_secs = flags.window_secs(Config(client_settings=settings))
+        planned = [faults.within(event, window_secs) for event in self._events]
+        events.check_window(planned, window_secs)
+        common = [*self._base_load(), *["--audit"] * bool(planned)]
+        if self._base_load() and not {"rate", "in-flight"} & label_of(self.flags).keys():
+            common += in_flight_flags(settings)
+        return Job(common, self.flags, planned, self.values.get("--down-after-ms", DOWN_AFTER_MILLIS))
 
+    def _choices(self, row: Row) -> store_forms.Choices:
+        return store_forms.choices(row.store, self._cores, self.flags)
 
-def common_flags(flags: Sequence[str], has_events: bool, programs: Path) -> list[str]:
-    """The flags that precede the user's. A closed loop gets the operations in flight that one server would have, or YCSB's threads."""
-    if properties.value_of(flags, "threadcount"):
-        return ["--audit"] * has_events
-    common = ["--batch-size", str(BATCH_SIZE), "--tasks", str(TASKS), *["--audit"] * has_events]
-    label = label_of([*common, "--window", "1", *flags])
-    if "rate" in label or "in-flight" in label or not tools.takes(programs / CLIENT_BINARY, ("--in-flight", "1")):
-        return common
-    sizes = [label[name] for name in ("batch-size", "tasks", "window")]
-    if not all(size.isascii() and size.isdigit() for size in sizes):
-        raise UsageError(f"--batch-size, --tasks and --window are {', '.join(sizes)}: write them as digits, or give --in-flight")
-    return [*common, "--in-flight", str(int(sizes[0]) * int(sizes[1]) * int(sizes[2]))]
+    def _request(self, row: Row, form: Form, turn: str, place: list[str]) -> Request:
+        return Request(self._run_name(row, turn), run_words(row.store, form, self._job, place), f"{turn} {row.name}")
 
+    def _run_name(self, row: Row, turn: str) -> str:
+        if row.store.name in STORES:
+            return f"{turn}-{row.name}"
+        return f"{turn}-{'url' if row.store.is_running else 'file'}{self._rows.index(row) + 1}"
 
-@dataclass
-class Series:
-    """The trials and rounds of all stores."""
+    def planned(self) -> list[Request]:
+        place = ["--hosts-file", str(self._hosts_file)] if self._hosts else ["--local"]
+        turns = [(str(number), row) for number in range(1, self._rounds + 1) for row in self._rows]
+        return [self._request(row, store_forms.first(self._choices(row)), turn, place) for turn, row in turns]
 
-    job: Job
-    files: Path
-    rows: list[Row]
-    first: Labelled | None = None
+    def connected(self, planned: list[Request]) -> AbstractContextManager[None]:
+        hosts = self._hosts
+        nodes = [Node(index, "client" if host is hosts[-1] else "server", host) for index, host in enumerate(hosts)]
+        return ssh_masters.opened(nodes, self._ssh_options)
 
-    def run(self, rounds: int, has_trials: bool) -> None:
-        forms = {row.name: self._best_form(row, has_trials) for row in self.rows}
-        for number in range(1, rounds + 1):
-            for row in self.rows:
+    def duration(self, planned: list[Request]) -> str:
+        run_secs = time_estimate.of_run(self.flags)
+        trials = f" plus {duration(run_secs)} per trial" if self._has_trials else ""
+        return f"{duration(self._rounds * run_secs)} per store{trials}"
+
+    def check(self, planned: list[Request]) -> None:
+        """One store that takes the flags is enough: another may lack a feature."""
+        self._machines = checked(self.runner.own_programs(), self._members, self._hosts, self._ssh_options)
+        self._cores = preflight.cores(self._machines.members[0].shell)
+        for each in self._named.values():
+            for machine in self._machines.members[: each.members]:
+                if each.name in STORES and not each.is_batchkv:
+                    machine.require(each.program)
+        self._rows = self._chosen()
+        # Only the client reads all units, so the load and the events follow from its answer.
+        self._job = replace(self._job, common=self._base_load(), events=[])
+        refusals = []
+        for row in self._rows:
+            try:
+                self._job = self._job_for(self.runner.check(self._request(row, Form(), "", ["--local"])))
+                return
+            except UsageError as refusal:
+                refusals.append(refusal)
+        raise refusals[0]
+
+    def measure(self) -> None:
+        forms = {row.name: self._best_form(row) for row in self._rows}
+        for number in range(1, self._rounds + 1):
+            for row in self._rows:
                 if run := self._measure(row, forms[row.name], str(number)):
                     row.runs.append(run)
 
-    def _best_form(self, row: Row, has_trials: bool) -> Form:
+    def _best_form(self, row: Row) -> Form:
         """The trials count for no result: the best of several noisy runs would flatter a store with many forms."""
-        tried = store_forms.choices(row.store, preflight.cores(self.job.machines.members[0].shell), self.job.flags)
 
         def trial(form: Form) -> Summary | None:
             run = self._measure(row, form, f"trial{len(row.trials) + len(row.failures) + 1}")
             row.trials += [run] if run else []
             return run.summary if run else None
 
-        return store_forms.best(tried, trial) if has_trials else store_forms.first(tried)
+        tried = self._choices(row)
+        return store_forms.best(tried, trial) if self._has_trials else store_forms.first(tried)
 
     def _measure(self, row: Row, form: Form, turn: str) -> Run | None:
+        if row.is_refused:
+            return None
         try:
-            run = measure(row.store, form, self.job, self.files / f"{turn}-{self._file_name(row)}")
-            self.check(row, run)
-        except (Mislabelled, SshFailed):
-            raise
+            run = self._run_store(row, form, turn)
+            self.check_run(row, run)
         except LaunchError as error:
+            self.tolerate(error)
+            row.is_refused = isinstance(error, UsageError) and not (row.trials or row.runs)
+            if all(each.is_refused for each in self._rows):
+                raise
             is_wrong = isinstance(error, InvalidRun) and bool(error.faults & WRONG_ANSWERS)
             row.has_wrong_answers |= is_wrong
             row.failures.insert(0 if is_wrong else len(row.failures), hidden(str(error)))
             say(f"{turn:>6} {row.name:<24} {hidden(str(error))}")
             return None
-        remark = f"longest wait {run.latency_ms('max') / 1e3:.2f} s" if self.job.events else run.summary["verdict"]
+        remark = f"longest wait {run.latency_ms('max') / 1e3:.2f} s" if self._events else run.summary["verdict"]
         say(f"{turn:>6} {row.name:<24} {run.ops_per_sec:>14,.0f} ops/s  {remark}  {run.form}")
         return run
 
-    def _file_name(self, row: Row) -> str:
-        if row.store.name in STORES:
-            return row.name
-        return f"{'url' if row.store.is_running else 'file'}{self.rows.index(row) + 1}"
+    def _run_store(self, row: Row, form: Form, turn: str) -> Run:
+        """With events the run may be INVALID."""
+        assert self._machines  # `check` precedes the first run
+        files = self.folder.path / self._run_name(row, turn)
+        request = self._request(row, form, turn, place_words(row.store, self._machines, files))
+        try:
+            summary = self.run(request)
+        except InvalidRun as invalid:
+            if not self._events:
+                raise
+            summary = invalid.summary
+        return figures(row.store, form, summary, request, files)
 
-    def check(self, row: Row, run: Run) -> None:
-        """Raises a LaunchError if another store has answered, and Mislabelled if the run had another load than the first."""
+    def check_run(self, row: Row, run: Run) -> None:
+        """Raises a LaunchError if another store has answered, and Mislabelled if load or version has changed."""
         if not run.version.startswith(row.store.product):
             raise LaunchError(f"{row.store.program} is {run.version}: put the right program first in PATH")
-        labelled = Labelled(row.name, label_of(self.job.flags), describe(run.summary))
-        self.first = self.first or labelled
-        check_label(labelled)
-        check_no_more(self.first, labelled, OF_THE_STORE)
+        if others := {earlier.version for earlier in (*row.trials, *row.runs)} - {run.version}:
+            raise Mislabelled(f"{row.name} was {others.pop()}, and is now {run.version}: use another --name")
+        labelled = Labelled(row.name, label_of(self.flags), description.describe(run.summary))
+        self._first = self._first or labelled
+        description.check_label(labelled)
+        description.check_no_more(self._first, labelled, OF_THE_STORE)
+
+    def sum_up(self) -> int:
+        if self._machines and any(row.runs for row in self._rows):
+            machines = (*self._machines.members, self._machines.client) if self._hosts else ()
+            hosts = [machine.shell.node.label for machine in machines]
+            command = shlex.join([*installation.STUDY.split(), *map(hidden, self.argv)])
+            stores_page.write(self._rows, bool(self._events), hosts, command, self.folder.path)
+            self.report()
+        return int(any(len(row.runs) < self._rounds or row.has_wrong_answers for row in self._rows))
 
 
-def write(series: Series, command: str) -> None:
-    """Prints the tables in Markdown, and makes the report."""
-    has_events = bool(series.job.events)
-    rows = [row for row in series.rows if row.runs]
-    groups = [group for name in ("single", "replicated") if (group := [row for row in rows if row.group == name])]
-    tables = [[store_tables.table_row(row, group[0], has_events) for row in store_tables.best_first(group, has_events)] for group in groups]
-    say(f"\nmedians of runs in turns: {command}")
-    for table in tables:
-        show([{name: text for name, text in row.items() if name not in WIDE_COLUMNS} for row in table])
-    notices = [notice for group in groups if (notice := store_tables.unequal_load(group))]
-    notices += store_tables.client_notices(rows)
-    notices += [store_tables.failure_notice(row) for row in series.rows if row.failures]
-    sentences = [sentence for group in groups for sentence in store_tables.speed_sentences(group)]
-    sentences = [store_tables.fault_sentence(row) for row in rows] if has_events else sentences
-    if for_disks := [row.name for row in rows if row.store.is_for_disks]:
-        sentences.append(f"Built for disks, and measured with their files in memory: {', '.join(for_disks)}.")
-    say("\n".join(["", *notices, *sentences]))
-    machines = series.job.machines
-    content = {
-        "command": command,
-        **store_tables.chart_data(groups, has_events),
-        "table": [row for table in tables for row in table],
-        "summary": rows[0].runs[0].summary,
-        "groups": {group[0].group: [row.name for row in group] for group in groups},
-        "runs": {row.name: [run.directory for run in row.runs] for row in rows},
-        "trials": [trial for row in series.rows for trial in store_tables.trial_rows(row)],
-        "verdicts": [run.summary["verdict"] for row in rows for run in row.runs],
-        "sentences": sentences,
-        "notices": notices,
-        "reasons": store_tables.reasons(series.rows),
-        "hosts": [] if machines.is_local else [machine.shell.node.label for machine in (*machines.members, machines.client)],
-    }
-    write_whole(series.files / "stores.json", json.dumps(content, indent=1) + "\n")
-    report(series.files)
-
-
-def show(table: list[dict[str, str]]) -> None:
-    say("")
-    for line in (list(table[0]), ["---"] * len(table[0]), *(list(row.values()) for row in table)):
-        say(f"| {' | '.join(line)} |")
+def in_flight_flags(settings: Settings) -> list[str]:
+    """Bounds a closed loop to the operations that one server would have. A guess may lack the client's numbers."""
+    sizes = [settings[name] for name in ("batch-size", "tasks", "window")]
+    return ["--in-flight", str(math.prod(map(int, sizes)))] if all(map(str.isdecimal, sizes)) else []

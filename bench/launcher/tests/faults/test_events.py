@@ -10,9 +10,28 @@ from test_cluster_health import status
 from bench.launcher.command_line.arguments import parse as parse_line
 from bench.launcher.command_line.flags import client_seed, window_secs
 from bench.launcher.common.errors import LaunchError, UsageError
-from bench.launcher.faults.events import COLUMNS, Event, Outcome, check, find_target, find_transfer, links, parse, table
+from bench.launcher.deployments.kinds import choose
+from bench.launcher.faults.events import (
+    COLUMNS,
+    Event,
+    Outcome,
+    check_each,
+    check_nodes,
+    check_window,
+    find_target,
+    find_transfer,
+    links,
+    parse,
+    table,
+)
 
 HOSTS = ("a:1", "b:1", "c:1")
+
+
+def check(planned: list[Event], servers: int, is_cluster: bool, window_secs: float, links_change: bool = False) -> None:
+    check_window(planned, window_secs)
+    check_each(planned, choose(parse_line(["--replicas=1"] * is_cluster)).event_refusal)
+    check_nodes(planned, servers, 1, links_change)
 
 
 @pytest.mark.parametrize(

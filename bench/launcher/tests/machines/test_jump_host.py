@@ -13,7 +13,7 @@ import pytest
 from bench.launcher.machines import scripts, ssh_masters
 from bench.launcher.machines.nodes import Host, Node
 from bench.launcher.machines.shell import Shell, on_all, shell_for
-from bench.launcher.run.plan import Program
+from bench.launcher.supervision.program import Program
 from bench.launcher.supervision.supervisor import Supervisor
 
 NODES = [Node(index, "server", Host(f"node{index}.invalid")) for index in range(17)]

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from bench.launcher.command_line import arguments
-from bench.launcher.common.errors import LaunchError
-from bench.launcher.programs import tools
-from bench.launcher.run import launch
+from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.deployments import kinds
+from bench.launcher.programs import queries, tools
+from bench.launcher.run import preparation
 
 
 def test_nothing_is_missing_here() -> None:
@@ -89,8 +90,8 @@ def test_the_programs_are_built_as_they_are_measured(cargo: Path) -> None:
 def test_a_server_is_built_with_what_flags_need_and_keeps_it(cargo: Path) -> None:
     def builds(*argv: str, minimal: bool = True) -> list[str]:
         (cargo.parent / "built").unlink(missing_ok=True)
-        config, _ = launch.prepare_programs(arguments.parse(["--local", *argv]), 1, minimal)
-        assert ("--engine" in config.server_args) == ("--engine" in argv)
+        deployment, _ = preparation.prepare_programs(kinds.choose(arguments.parse(["--local", *argv])), 1, 1, minimal)
+        assert ("--engine" in deployment.config.server_args) == ("--engine" in argv)
         lines = (cargo.parent / "built").read_text().splitlines()
         return ["minimal" if line.endswith(" --no-default-features") else "whole" for line in lines]
 
@@ -178,6 +179,6 @@ def test_flags_that_a_program_refuses(tmp_path: Path, own_name: str) -> None:
     program = tmp_path / "program"
     program.write_text(f'#!/bin/sh\n[ "$1" = --check ] || {{ echo {own_name}no $1 >&2; exit 2; }}\n')
     program.chmod(0o755)
-    tools.check_flags(program, ())
-    with pytest.raises(tools.UsageError, match=r"^program: no --bogus"):
-        tools.check_flags(program, ("--bogus",))
+    queries.check_flags(program, ())
+    with pytest.raises(UsageError, match=r"^program: no --bogus"):
+        queries.check_flags(program, ("--bogus",))

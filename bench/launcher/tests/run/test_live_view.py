@@ -11,10 +11,11 @@ import pytest
 
 from bench.launcher.common import status_line, terminal
 from bench.launcher.common.status_line import Step, Timeline
+from bench.launcher.faults.event_lines import EventLines
 from bench.launcher.faults.events import Event, Outcome
 from bench.launcher.machines.nodes import Node
 from bench.launcher.supervision import seconds
-from bench.launcher.supervision.live_view import ClientLines, EventLines
+from bench.launcher.supervision.live_view import ClientLines
 
 A, B = (Node(index, "client", None) for index in (1, 2))
 

@@ -9,11 +9,14 @@ import pytest
 
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import flag_value
+from bench.launcher.deployments.kinds import choose
 from bench.launcher.machines.nodes import Node
+from bench.launcher.machines.site import Site
 from bench.launcher.other_stores import store_description, store_files
 from bench.launcher.other_stores.store_description import StoreDescription
-from bench.launcher.run import launch
-from bench.launcher.run.plan import Site, flag_value, make_plan
+from bench.launcher.run.plan import make_plan
+from bench.launcher.study.analysis.description import difference_lines
 from bench.launcher.study.compare_study import saved_results
 from bench.launcher.study.compare_study.saved_results import SavedRun
 from bench.launcher.study.grid_studies import arguments, presets
@@ -89,14 +92,14 @@ def test_the_files_of_the_command_are_copied_but_no_results(tmp_path: Path) -> N
 def test_only_a_restarted_shard_may_drop_its_connections(events: str, shards: str | None) -> None:
     config = parse(["--store", "redis", "--event", events])
     sites = [Site(Node(index, role, None), "127.0.0.1", "", "") for index, role in enumerate(("server", "server", "client"))]
-    (client,) = make_plan(config, sites, [1, 2], 3).clients
+    (client,) = make_plan(choose(config), sites, [1, 2], 3).clients
     assert flag_value(client.command, "--restarted-shards") == shards
 
 
 def test_replicas_follow_the_first_member_and_are_no_shards() -> None:
     config = parse(["--store", "redis-replicated", "--down-after-ms", "77"])
-    sites = [Site(node, f"10.0.0.{node.index}", "", "", peer_port=9) for node in launch.roles(config, [])]
-    plan = make_plan(config, sites, [8] * 3, 3)
+    sites = [Site(node, f"10.0.0.{node.index}", "", "", peer_port=9) for node in choose(config).roles([])]
+    plan = make_plan(choose(config), sites, [8] * 3, 3)
     assert [server.command[-3:] == ("--replicaof", "10.0.0.0", "8") for server in plan.servers] == [False, True, True]
     assert ["10.0.0.0 8 2" in sentinel.command[-1] and "batchkv 77" in sentinel.command[-1] for sentinel in plan.sentinels] == [True] * 3
     assert "--shards" not in plan.clients[0].command
@@ -153,3 +156,35 @@ def test_saved_points_are_matched_by_their_varied_axes() -> None:
     assert found["notices"][1:] == ["Left out: 1 point that only one side has measured.", "Left out: 1 INVALID or FAILED run."]
     with pytest.raises(UsageError, match="no point in common"):
         saved_results.compared(a, [saved(1, tasks=2)])
+
+
+@pytest.mark.parametrize("key", ["store", "hosts-file"])
+def test_a_config_file_may_name_files_beside_it(key: str, tmp_path: Path) -> None:
+    (tmp_path / "mine.toml").write_text('protocol = "redis"\ncommand = "server {port}"')
+    (tmp_path / "run.toml").write_text(f'{key} = "mine.toml"')
+    config = parse(["--config", str(tmp_path / "run.toml")])
+    assert (config.store.directory if key == "store" else config.hosts_file.parent) == tmp_path
+
+
+def test_a_study_file_may_name_files_beside_it_but_a_known_store_stays(tmp_path: Path) -> None:
+    for name in ("mine.toml", "redis", "nodes"):
+        (tmp_path / name).touch()
+    (tmp_path / "study.toml").write_text('launcher-args = ["--hosts-file", "nodes"]\naxes.store = "redis,mine.toml"')
+    typed = arguments.parse(["sweep", "--file", str(tmp_path / "study.toml")])
+    assert typed.axes["store"] == ["redis", str(tmp_path / "mine.toml")]
+    assert typed.launcher_args == ["--hosts-file", str(tmp_path / "nodes")]
+
+
+@pytest.mark.parametrize(
+    ("command", "summary", "line"),
+    [
+        ("--data-dir d --logs elsewhere", {}, "only B has data-dir d"),
+        ("1 1 '--max-memory 1GiB'", {}, "only B has max-memory 1GiB"),
+        ("--config run.toml", {"server_args": ["--max-memory", "1GiB"]}, "only B has max-memory 1GiB"),
+        ("", {"workload": {"ttl": "30s"}}, "only B has ttl 30s"),
+    ],
+)
+def test_a_setting_of_one_saved_run_is_a_difference(command: str, summary: dict, line: str) -> None:
+    b = replace(saved(1), command=f"./run-cluster.sh {command}", summary=saved(1).summary | summary)
+    differences = saved_results.compared([saved(1)], [b])["differences"]
+    assert difference_lines([(it["setting"], it["A"], it["B"]) for it in differences]) == [line]

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.command_line.flags import assign
+from bench.launcher.deployments.cluster import joining_args
+from bench.launcher.deployments.kinds import choose
 from bench.launcher.machines.nodes import Host, Node
-from bench.launcher.run.plan import Site, endpoint, joining_args, make_plan, restarted, server_ports
+from bench.launcher.machines.site import Site, endpoint
+from bench.launcher.run.plan import make_plan, server_ports
 
 
 def site(index: int, role: str, address: str) -> Site:
@@ -19,7 +24,7 @@ def site(index: int, role: str, address: str) -> Site:
 
 def test_one_of_each() -> None:
     sites = [site(0, "server", "10.10.1.1"), site(1, "client", "10.10.1.2")]
-    plan = make_plan(parse(["--client-args", "--secs 5"]), sites, [8080], 20001)
+    plan = make_plan(choose(parse(["--client-args", "--secs 5"])), sites, [8080], 20001)
     assert [" ".join(program.command) for program in plan.servers] == [
         "/shared/batchkv-server --listen 10.10.1.1:8080 --server-index 0 --servers 1 "
         "--stats-file /tmp/run-node0/results/server-node0.csv "
@@ -33,7 +38,7 @@ def test_one_of_each() -> None:
 
 def test_programs_get_the_files_of_a_run_with_tls() -> None:
     sites = [site(0, "server", "10.10.1.1"), site(1, "client", "10.10.1.2")]
-    plan = make_plan(parse(["--tls"]), [replace(each, access="/keys") for each in sites], [8080], 20001)
+    plan = make_plan(choose(parse(["--tls"])), [replace(each, access="/keys") for each in sites], [8080], 20001)
     assert " ".join(plan.servers[0].command).endswith(
         "--tls-cert /keys/run.pem --tls-key /keys/run.key --tls-ca /keys/ca.pem --auth-file /keys/users "
         "--stats-file /tmp/run-node0/results/server-node0.csv "
@@ -47,7 +52,7 @@ def test_programs_get_the_files_of_a_run_with_tls() -> None:
 def test_several_of_each_know_of_each_other() -> None:
     sites = [site(i, "server" if i < 2 else "client", f"10.10.1.{i + 1}") for i in range(5)]
     config = parse(["2", "3", "--engine dashmap", "-theta 0.5"])
-    plan = make_plan(config, sites, [8080, 8080], 20001)
+    plan = make_plan(choose(config), sites, [8080, 8080], 20001)
     assert [program.node.index for program in plan.servers + plan.clients] == [0, 1, 2, 3, 4]
     assert plan.servers[1].command[1:9] == (
         "--engine", "dashmap", "--listen", "10.10.1.2:8080",
@@ -65,8 +70,8 @@ def test_each_server_has_a_data_directory_of_its_own() -> None:
     sites = [site(i, "server" if i < 2 else "client", "127.0.0.1") for i in range(3)]
     for words in ("--data-dir /data --sync none", "-data-dir=/data --sync none"):
         config = parse(["--replicas", "2", "--server-args", words])
-        plan = make_plan(config, sites, [8080, 8081], 20001)
-        again = restarted(config, sites[0], list(plan.hosts), 0, 1)
+        plan = make_plan(choose(config), sites, [8080, 8081], 20001)
+        again = choose(config).server(sites, plan.hosts, 0, 1)
         flag, equals, _ = words.partition("/")
         for program, place in ((plan.servers[0], 0), (plan.servers[1], 1), (again, 0)):
             assert f"{flag}{equals}data/node{place} --sync none" in " ".join(program.command)
@@ -75,7 +80,7 @@ def test_each_server_has_a_data_directory_of_its_own() -> None:
 def test_a_cluster_is_founded_by_its_first_server_and_joined_by_the_others() -> None:
     sites = [site(i, "server" if i < 3 else "client", f"10.10.1.{i + 1}") for i in range(4)]
     config = parse(["--replicas", "2", "--server-args", "--partitions 64 --reads lease"])
-    plan = make_plan(config, sites, [8080, 8080, 8080], 20001)
+    plan = make_plan(choose(config), sites, [8080, 8080, 8080], 20001)
     commands = [" ".join(program.command[1:-4]) for program in plan.servers]
     assert commands == [
         "--partitions 64 --reads lease --cluster --bootstrap --replicas 2 --listen 10.10.1.1:8080",
@@ -89,7 +94,7 @@ def test_a_cluster_is_founded_by_its_first_server_and_joined_by_the_others() -> 
 def test_an_added_server_joins_live_members_and_clients_do_not_wait() -> None:
     sites = [site(i, "server" if i < 3 else "client", f"10.10.1.{i + 1}") for i in range(4)]
     config = parse(["--replicas", "2", "--event", "1s add"])
-    plan = make_plan(config, sites, [8080, 8080, 8080], 20001)
+    plan = make_plan(choose(config), sites, [8080, 8080, 8080], 20001)
     added = " ".join(plan.servers[2].command[1:-4])
     assert (plan.founders, len(plan.servers)) == (2, 3)
     assert added == "--cluster --join 10.10.1.1:8080,10.10.1.2:8080 --listen 10.10.1.3:8080"
@@ -161,3 +166,26 @@ def test_ports_count_up_where_servers_share_an_address() -> None:
 def test_endpoints() -> None:
     assert endpoint("10.0.0.1", 1) == "10.0.0.1:1"
     assert endpoint("fd00::1", 1) == "[fd00::1]:1"
+
+
+# Each command line after a $, and then the commands that the release 4441fbbd gave its nodes.
+RELEASED = (Path(__file__).parents[1] / "data/commands.txt").read_text().removeprefix("$ ").split("\n$ ")
+
+
+@pytest.mark.parametrize("block", RELEASED, ids=lambda block: block.partition("\n")[0])
+def test_nodes_get_the_released_commands(block: str) -> None:
+    line, *expected = block.splitlines()
+    deployment = choose(parse(shlex.split(line)))
+    nodes = deployment.roles([])
+    facts = {
+        "access": "/tls" * deployment.config.tls,
+        "threads": 2,
+        "boot_id": 7,
+        "store_directory": "/store",
+        "peer_port": 9,
+    }
+    sites = [Site(node, f"10.0.0.{node.machine}", "/out", node.role, **facts) for node in nodes]
+    plan = make_plan(deployment, sites, [8 for node in nodes if node.role == "server"], 3)
+    restarted = [deployment.server(sites, plan.hosts, 0, 1)] if deployment.config.events else []
+    programs = (*plan.servers, *plan.sentinels, *plan.clients, *restarted)
+    assert [shlex.join(program.command).replace("\n", "; ") for program in programs] == expected

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import Shell
-from bench.launcher.run.plan import Program
+from bench.launcher.supervision.program import Program
 from bench.launcher.supervision.supervisor import Exit, Line, Supervisor
 
 NODE = Node(0, "client", None)

@@ -11,8 +11,8 @@ import pytest
 
 from bench.launcher.common.errors import UsageError
 from bench.launcher.programs import tools
-from bench.launcher.study import turns_commands
 from bench.launcher.study.compare_study import interleaved, time_slices
+from bench.launcher.study.compare_study.compare import Compare
 from bench.launcher.study.compare_study.comparison import NOT_SIGNIFICANT, of_ratios
 
 # Prints the id of a grandchild in a session of its own, as the launcher's programs are. It ends with its input.
@@ -74,7 +74,7 @@ time_slices.run([job])
 )
 def test_runs_that_pauses_would_falsify_are_refused_before_the_first(side: str, complaint: str) -> None:
     with pytest.raises(UsageError, match=complaint):
-        turns_commands.start_compare(["--theta 0", side, "--interleaved", "--", "--local"])
+        Compare.main(["--theta 0", side, "--interleaved", "--", "--local"])
 
 
 @pytest.mark.parametrize(("delays", "kept"), [([0.0, 0.0], 0), ([4.0, 0.0, 0.0], 1), ([4.0] * 4, 2)])

@@ -6,17 +6,20 @@ from pathlib import Path
 
 import pytest
 
+from bench.launcher.common.flag_words import label_of, split
 from bench.launcher.common.passwords import hidden
-from bench.launcher.study.analysis import description, turns_page
+from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
-from bench.launcher.study.compare_study import compare
+from bench.launcher.study.compare_study import conclusion
+from bench.launcher.study.compare_study.sides import Side, common_load, with_equal_load, with_same_base
 from bench.launcher.study.engine import measurement
+from bench.launcher.study.engine.series_dir import new_directory
 from bench.launcher.study.grid_studies import arguments, labels, presets
 
 
 def run(words: str, chooser: str = "zipf", theta: str = "0.99", commit: str = "abc", **flags: str) -> Labelled:
     summary = {"flags": {"tasks": "8", "threads": "2"} | flags, "workload": {"chooser": chooser, "theta": theta}, "commit": commit}
-    return Labelled(words, description.label_of(description.split(words)), description.describe(summary))
+    return Labelled(words, label_of(split(words)), description.describe(summary))
 
 
 def check(first: Labelled, second: Labelled) -> None:
@@ -60,7 +63,7 @@ def check_points(*words: str) -> None:
 )
 def test_an_overridden_axis_is_refused_before_any_run(line: str) -> None:
     with pytest.raises(Mislabelled, match="would run with"):
-        check_points("sweep", *description.split(line))
+        check_points("sweep", *split(line))
 
 
 @pytest.mark.parametrize("name", sorted(presets.PRESETS.keys() - {"sweep"}))
@@ -81,7 +84,7 @@ def test_the_gate_passes_only_what_it_has_seen(rates: tuple[int, int], p99: int,
         return {"ops_per_sec": rate, "latency_us": {"p50": 1, "p99": p99}}
 
     runs = [each for rate in rates for each in (summary(100, 2), summary(rate, p99), summary(rate, p99), summary(100, 2))]
-    assert compare.conclude(runs, 0.03, None)[1] == code
+    assert conclusion.conclude(runs, 0.03, None)[1] == code
 
 
 def test_each_checkout_builds_in_its_own_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,7 +100,7 @@ def test_earlier_files_are_kept(tmp_path: Path) -> None:
     (tmp_path / "knee").mkdir()
     for text in "abc":
         (tmp_path / "knee" / "result").write_text(text)
-        assert turns_page.new_directory(tmp_path, "knee").samefile(tmp_path / "knee")
+        assert new_directory(tmp_path, "knee").samefile(tmp_path / "knee")
     assert sorted(path.read_text() for path in tmp_path.glob("knee-*/result")) == ["a", "b", "c"]
 
 
@@ -155,21 +158,17 @@ def test_only_a_default_load_may_change_with_the_point() -> None:
     [("--window 2", True), ("--tasks 8", True), ("--tasks 128 --batch-size 8192", False), ("--engine dashmap", False)],
 )
 def test_a_side_with_one_flag_for_the_load_differs_in_that_flag_alone(other: str, added: bool) -> None:
-    sides = {"A": compare.Side(["--local"], None), "B": compare.Side(other.split(), None)}
-    assert ("batch-size" in compare.with_same_base(sides, [])["A"].label) == added
+    sides = {"A": Side(["--local"], None), "B": Side(other.split(), None)}
+    assert ("batch-size" in with_same_base(sides, [])["A"].label) == added
 
 
-def test_an_older_client_gets_the_bound_of_the_courses_flags(tmp_path: Path) -> None:
-    def client(own_bound: str) -> compare.Side:
-        def start(words: list[str], _files: Path) -> dict:
-            bound = description.label_of(words).get("in-flight", own_bound)
-            return {"flags": {"tasks": "4", "batch-size": "16", "window": "1", "in-flight": bound}, "clients": 1, "per_server": []}
-
-        return compare.Side([], start)
-
-    sides = {"A": client("none"), "B": client("64")}
-    common = ["-numClients", "4", "-batchSize", "16"]
-    equal = compare.with_equal_load(sides, common, compare.probe(sides, common, tmp_path), tmp_path)
+def test_an_older_client_gets_the_bound_of_the_courses_flags() -> None:
+    flags = {"tasks": "4", "batch-size": "16", "window": "1"}
+    probes = {
+        name: {"flags": flags | {"in-flight": bound}, "clients": 1, "per_server": []}
+        for name, bound in (("A", "none"), ("B", "64"))
+    }
+    equal = with_equal_load({"A": Side([]), "B": Side([])}, ["-numClients", "4", "-batchSize", "16"], probes)
     assert equal["A"].bound == equal["B"].bound == ("--in-flight", "64")
 
 
@@ -196,6 +195,6 @@ def test_a_cache_is_not_loaded() -> None:
 
 @pytest.mark.parametrize(("named", "tasks"), [({}, ["--tasks", "128"]), ({"rate": "500"}, []), ({"in-flight": "512"}, [])])
 def test_compare_equalises_the_tasks_only_if_they_decide_the_load(named: dict[str, str], tasks: list[str]) -> None:
-    sides = {name: compare.Side([], dict) for name in "AB"}
+    sides = {name: Side([]) for name in "AB"}
     probes = {name: {"flags": {"tasks": count, "batch-size": "64", **named}} for name, count in (("A", "128"), ("B", "2"))}
-    assert compare.common_load(sides, [], probes)[:2] == tasks
+    assert common_load(sides, [], probes)[:2] == tasks

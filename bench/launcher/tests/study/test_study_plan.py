@@ -73,7 +73,7 @@ def test_values_along_an_axis(text: str, values: str) -> None:
         ("sweep tasks=1 --secs 1.5", "whole seconds from 1 to 86400, written like 30, 30s or 2m"),
         ("sweep tasks=1 --repetitions 0", "whole numbers from 1 to 1000"),
         ("sweep tasks=1 --on-failure wait", "continue and stop"),
-        ("sweep tasks=1 --frob", "'--frob' is no flag"),
+        ("sweep tasks=1 --repetitons 2", "'--repetitons' is no flag of a study: the nearest is --repetitions"),
         ("sweep tasks=1 --secs", "--secs needs a value"),
         ("sweep theta=0.5,0.99 -- --theta 0", "the axis theta"),
         ("sweep tasks=1,2 -- -numClients=4", "the axis tasks"),

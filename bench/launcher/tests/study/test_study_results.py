@@ -14,10 +14,11 @@ from test_study_plan import EXAMPLE
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.study.analysis.intervals import estimate, interval
 from bench.launcher.study.analysis.metrics import METRICS
-from bench.launcher.study.engine.outcome import Outcome, complaint
-from bench.launcher.study.engine.progress import duration, result
+from bench.launcher.study.engine.outcome import COMPLAINTS, Outcome
+from bench.launcher.study.engine.progress import duration
 from bench.launcher.study.grid_studies import study_dir
 from bench.launcher.study.grid_studies.plan import Run
+from bench.launcher.study.grid_studies.point_texts import result
 from bench.launcher.study.grid_studies.study_dir import Row, StudyDir
 
 
@@ -109,10 +110,6 @@ def test_the_cost_of_events_is_that_of_invalid_runs_too(recoveries: list, name: 
     assert METRICS[name].of(run) == value and METRICS[name].of_invalid
 
 
-def failed(role: str | None) -> dict:
-    return {"failures": [{"node": "node0", "role": role, "reason": "ended with\nexit code 137"}] if role else []}
-
-
 @pytest.mark.parametrize(
     ("code", "verdict", "role", "expected"),
     [
@@ -124,18 +121,34 @@ def failed(role: str | None) -> dict:
         (1, "VALID", "server", ("FAILED", "node0 ended with exit code 137")),
         (1, None, None, ("FAILED", "words for people")),
         (0, None, None, ("FAILED", "it left no summary.json with a verdict")),
-        (None, "VALID", None, ("FAILED", "it was ended after its limit of 60 s")),
     ],
 )
-def test_how_a_run_counts(code: int | None, verdict: str | None, role: str | None, expected: tuple) -> None:
-    left = summary(verdict, 1e6) if verdict else None
-    assert Outcome(code, Path(), "words for people", failed(role), left).judge(60.0) == expected
+def test_how_a_run_counts(code: int, verdict: str | None, role: str | None, expected: tuple, tmp_path: Path) -> None:
+    (tmp_path / "run").mkdir()
+    (tmp_path / "latest").symlink_to("run")
+    (tmp_path / COMPLAINTS).write_text("words for people\n")
+    failures = [{"node": "node0", "role": role, "reason": "ended with\nexit code 137"}] if role else []
+    (tmp_path / "run/run.json").write_text(json.dumps({"failures": failures}))
+    if verdict:
+        (tmp_path / "run/summary.json").write_text(json.dumps(summary(verdict, 1e6)))
+    assert Outcome.of(code, tmp_path).judge() == expected
 
 
-def test_complaints_are_one_line() -> None:
-    assert complaint("a\n  b \n\n") == "a; b"
-    assert complaint("x\n" * 99) == "x; x; x; x; x"
-    assert complaint("\n") is None
+def test_a_complete_last_line_counts_without_its_line_feed(tmp_path: Path) -> None:
+    folder = StudyDir(tmp_path, "example", EXAMPLE)
+    first, second, *_ = folder.pending(retry_failed=False)
+    folder.add(row(first, "VALID"))
+    folder.lock.close()
+    file = tmp_path / "example/results.jsonl"
+    file.write_text("\n" + file.read_text().rstrip())
+    StudyDir(tmp_path, "example", EXAMPLE).add(row(second, "VALID"))
+    assert [each["order"] for each in study_dir.read(file.read_bytes())[0]] == [0, 1]
+
+
+def test_a_slow_run_has_a_fitting_unit() -> None:
+    run = EXAMPLE.runs()[0]
+    lines = [result(row(run, "VALID") | {"summary": summary("VALID", rate)}) for rate in (80, 1450, 2e6)]
+    assert [line.partition("VALID ")[2] for line in lines] == ["80 ops/s", "1.45 k ops/s", "2.000 M ops/s"]
 
 
 def test_a_study_goes_on_where_it_stopped(tmp_path: Path) -> None:
@@ -179,7 +192,7 @@ def test_a_damaged_line_is_named() -> None:
     line = json.dumps(row(EXAMPLE.runs()[0], "VALID")).encode()
     with pytest.raises(ValueError, match="line 2: missing field `format_version`"):
         study_dir.read(line + b"\n{}\n")
-    assert study_dir.read(line + b"\n" + line) == ([json.loads(line)], len(line) + 1)
+    assert study_dir.read(line + b"\n" + line[:-1]) == ([json.loads(line)], len(line) + 1)
 
 
 def test_invalid_and_failed_runs_stay_out_of_the_curves() -> None:

@@ -83,7 +83,7 @@ def test_a_study_stops_at_a_failure_if_asked_and_goes_on(studies: Studies) -> No
 
 
 def test_flags_that_the_launcher_refuses_end_the_study_without_a_result(studies: Studies) -> None:
-    done = studies.sweep("workload=refused", code=1)
+    done = studies.sweep("workload=refused", code=2)
     assert "the flags of a run are refused: run-cluster.sh: --workload refused" in done.stderr
     assert studies.rows == []
 

@@ -11,7 +11,8 @@ from bench.launcher.programs.tools import CHECKOUT
 from bench.launcher.study.engine import time_estimate
 from bench.launcher.study.engine.progress import duration
 from bench.launcher.study.grid_studies import arguments, presets
-from bench.launcher.study.turns_commands import OWN_FLAGS
+from bench.launcher.study.grid_studies.grid import estimated_secs
+from bench.launcher.study.main import OWN_FLAGS
 
 pytestmark = pytest.mark.full
 
@@ -29,7 +30,7 @@ def test_the_short_help_fits_a_screen_and_the_long_one_is_wrapped(command: str) 
 
 
 def test_the_help_names_every_study_and_flag() -> None:
-    names = {*arguments.COMMANDS, *OWN_FLAGS, *arguments.NUMBERS, *arguments.PATHS, *arguments.TEXTS, *arguments.SWITCHES}
+    names = {*arguments.COMMANDS, *OWN_FLAGS, *arguments.FLAGS}
     assert names <= set(re.findall(r"[\w-]+", " ".join(printed("--help"))))
 
 
@@ -37,7 +38,7 @@ def estimate(*words: str, elapsed_secs: float | None = None) -> float:
     definition = presets.definition(arguments.parse(["sweep", "tasks=1,2", *words]), presets.Room(2, 0, cuts=False))
     runs = definition.runs()
     earlier = [vars(runs.pop()) | {"verdict": "VALID", "elapsed_secs": elapsed_secs}] if elapsed_secs else []
-    return time_estimate.of_study(definition, runs, earlier, pause_secs=1)
+    return estimated_secs(definition, runs, earlier, pause_secs=1)
 
 
 def test_the_duration_follows_the_flags_and_the_earlier_runs() -> None:

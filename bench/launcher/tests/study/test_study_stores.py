@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
+from mock_runs import MockRuns
 
 from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.flag_words import flag_value
 from bench.launcher.machines.nodes import Host
-from bench.launcher.programs import tools
+from bench.launcher.other_stores.known_stores import STORES
 from bench.launcher.study.analysis.description import Mislabelled
 from bench.launcher.study.stores_study import store_forms, store_tables, stores
-from bench.launcher.study.stores_study.store_catalog import STORES, Form, find
+from bench.launcher.study.stores_study.store_catalog import Form, find
 from bench.launcher.study.stores_study.store_nodes import prepared
 from bench.launcher.study.stores_study.store_run import Job, client_words
 from bench.launcher.study.stores_study.store_tables import Row, Run
+from bench.launcher.study.stores_study.stores_page import write
 from plots import stores as stores_page
 
 
@@ -38,7 +41,7 @@ def row(name: str, *rates: float, **more: object) -> Row:
 
 
 def job(*flags: str) -> Job:
-    return Job(None, ["--tasks", "32"], list(flags), [], 0)
+    return Job(["--tasks", "32"], list(flags), [], 0)
 
 
 def test_each_setting_is_tried_with_the_best_of_the_earlier_ones() -> None:
@@ -65,12 +68,12 @@ def test_at_an_offered_rate_latency_decides_among_forms_that_reach_it() -> None:
 
 @pytest.mark.parametrize(
     ("flags", "bound"),
-    [([], "16384"), (["--batch-size", "8", "--window=2"], "512"), (["--rate", "10"], None), (["--in-flight", "5"], None),
+    [([], "16384"), (["--batch-size", "8", "--window=2"], "512"), (["--rate", "10"], None), (["--in-flight", "5"], "5"),
      (["-p", "threadcount=4"], None)],
 )
-def test_a_closed_loop_gets_the_operations_in_flight_of_one_server(flags: list, bound: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tools, "takes", lambda *_: True)
-    assert stores.flag_value(stores.common_flags(flags, False, Path()), "--in-flight") == bound
+def test_a_closed_loop_gets_the_operations_in_flight_of_one_server(flags: list, bound: str | None) -> None:
+    request = stores.Stores(["batchkv", *flags]).planned()[0]
+    assert flag_value(request.words, "--in-flight") == bound
 
 
 def test_target_options_never_take_a_stores_guarantee_away() -> None:
@@ -83,7 +86,7 @@ def test_target_options_never_take_a_stores_guarantee_away() -> None:
 @pytest.mark.parametrize("flag", ["--hosts", "--target", "--output"])
 def test_a_flag_that_would_measure_something_else_is_refused(flag: str) -> None:
     with pytest.raises(UsageError, match=f"{flag} is set by stores"):
-        stores.main(["redis", "--", flag, "x"])
+        stores.Stores.main(["redis", "--", flag, "x"])
 
 
 def test_a_url_names_a_running_store_without_showing_its_password() -> None:
@@ -92,7 +95,7 @@ def test_a_url_names_a_running_store_without_showing_its_password() -> None:
     assert store_forms.choices(store, 2, [])["joining"] == [None, "multi", "mget"]
     assert find("mongo://kv1") is None
     with pytest.raises(UsageError, match="runs already"):
-        stores.main(["redis://kv1", "--event", "1s kill leader"])
+        stores.Stores.main(["redis://kv1", "--event", "1s kill leader"])
 
 
 def test_each_member_and_the_client_need_a_host() -> None:
@@ -101,25 +104,29 @@ def test_each_member_and_the_client_need_a_host() -> None:
 
 
 def test_a_run_must_have_its_stores_name_and_the_load_of_the_others() -> None:
-    series = stores.Series(job(), Path(), [])
-    series.check(row("redis"), row("redis", 1, secs="10").runs[0])
+    series = stores.Stores([])
+    series.check_run(row("redis"), row("redis", 1, secs="10").runs[0])
     with pytest.raises(LaunchError, match=r"redis-server is Valkey 9\.1"):
-        series.check(row("redis"), row("redis", 1, store="Valkey 9.1").runs[0])
+        series.check_run(row("redis"), row("redis", 1, store="Valkey 9.1").runs[0])
     with pytest.raises(Mislabelled, match="secs 10"):
-        series.check(row("valkey"), row("valkey", 1, store="Valkey 9.1", secs="3").runs[0])
+        series.check_run(row("valkey"), row("valkey", 1, store="Valkey 9.1", secs="3").runs[0])
+
+
+def test_a_store_keeps_its_version_during_a_study() -> None:
+    with pytest.raises(Mislabelled, match=r"redis was Redis 8\.8\.0, and is now Redis 9"):
+        stores.Stores([]).check_run(row("redis", 1), row("redis", 1, store="Redis 9").runs[0])
 
 
 @pytest.mark.parametrize(("rule", "verdict"), [("wrong-values", "INVALID"), ("unknown", "VALID")])
-def test_a_wrong_answer_in_a_trial_marks_its_store(rule: str, verdict: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    def measure(_store: object, form: Form, _job: Job, files: Path) -> Run:
-        if form.joining:
-            raise stores.InvalidRun({"reasons": ["the reason"], "findings": [{"rule": rule}]}, files)
-        return row("redis", 1).runs[0]
+def test_a_wrong_answer_in_a_trial_marks_its_store(rule: str, verdict: str, runs: MockRuns) -> None:
+    def fail_with_connections(summary: dict) -> None:
+        if summary["flags"]["connections"] != "1":
+            summary |= {"verdict": "INVALID", "reasons": ["the reason"], "findings": [{"rule": rule}]}
 
-    monkeypatch.setattr(stores, "measure", measure)
-    redis = row("redis")
-    stores.Series(Job(stores.checked(Path(), 1), [], [], [], 0), Path(), [redis]).run(1, has_trials=True)
-    assert redis.verdict == verdict and store_tables.failure_notice(redis).endswith("the reason")
+    runs.on_run = fail_with_connections
+    assert runs.study("stores", "batchkv", "--rounds", "1") == int(verdict == "INVALID")
+    found = json.loads((runs.studies / "stores/stores.json").read_text())
+    assert found["table"][0]["verdict"] == verdict and found["notices"][-1].endswith("the reason")
 
 
 def test_descriptions_with_one_name_keep_their_own_rows(tmp_path: Path) -> None:
@@ -186,12 +193,11 @@ def test_an_unequal_load_is_named() -> None:
     assert "etcd had 96,400" in store_tables.unequal_load([row("redis", 1), row("etcd", 1, in_flight=96_400)])
 
 
-def test_the_page_sorts_the_stores_shows_their_latency_and_marks_those_for_disks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_page_sorts_the_stores_shows_their_latency_and_marks_those_for_disks(tmp_path: Path) -> None:
     rows = [row("etcd", 1e4), row("batchkv", 8e6), row("redis", 1e6)]
     rows[0].runs[0].summary.update(workload={"line": ""}, measured_secs=1, commit="abc")
     rows[2].runs[0].summary["verdict"] = "INVALID"
-    monkeypatch.setattr(stores, "report", lambda _: True)
-    stores.write(stores.Series(Job(SimpleNamespace(is_local=True), [], [], [], 0), tmp_path, rows), "command")
+    write(rows, False, [], "command", tmp_path)
     page = stores_page.make(tmp_path)
     assert [cells[0].text for cells in page.tables[0].rows] == ["batchkv", "redis", "etcd"]
     for name in ("stores", "stores-latency"):

@@ -11,8 +11,9 @@ import pytest
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.programs.tools import CHECKOUT
 from bench.launcher.study.cluster_studies import replication_cost
-from bench.launcher.study.engine import measurement, runner
+from bench.launcher.study.engine import measurement
 from bench.launcher.study.grid_studies import arguments, presets, tables
+from bench.launcher.study.grid_studies.grid import busy_loop
 from bench.launcher.study.grid_studies.plan import Definition, Run
 from bench.launcher.study.grid_studies.study_dir import Row
 
@@ -58,12 +59,14 @@ def test_honest_runs_are_thirty_and_a_read_modify_write_fits_into_each_batch() -
     assert [command for command in found if "--workload F" in command and "--batch-size 1 " in command] == []
 
 
-def test_a_busy_loop_runs_during_every_second_run_and_no_longer(tmp_path: Path) -> None:
-    def children(*_: object) -> int:
+def test_a_busy_loop_ends_with_its_block() -> None:
+    def children() -> int:
         return sum(len(path.read_text().split()) for path in Path("/proc/self/task").glob("*/children"))
 
-    before, execute = children(), runner.with_busy_loops(children)
-    assert [execute(Run(order, "", {}, 0), tmp_path) - before for order in range(3)] == [0, 1, 0]
+    before = children()
+    with busy_loop():
+        assert children() == before + 1
+    assert children() == before
 
 
 def test_knobs_are_compared_with_the_standard_job_and_invalid_runs_are_left_out() -> None:

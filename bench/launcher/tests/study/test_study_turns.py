@@ -7,19 +7,17 @@ import json
 import math
 import random
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
+from mock_runs import MockRuns
 
+from bench.launcher.command_line.arguments import parse
 from bench.launcher.common.errors import UsageError
-from bench.launcher.study.analysis import turns_page
-from bench.launcher.study.analysis.description import label_of
-from bench.launcher.study.compare_study import compare, saved_results
+from bench.launcher.study.compare_study import compare
 from bench.launcher.study.compare_study.comparison import NOT_SIGNIFICANT, ORDER, Comparison, compared
-from bench.launcher.study.engine import measurement
 from bench.launcher.study.knee_study import closed_loop, knee
-from bench.launcher.study.knee_study.knee import RUNS_MAX, Point, Search
+from bench.launcher.study.knee_study.knee_search import RUNS_MAX, Point, Search
 from bench.launcher.study.stores_study.faults import parse_event
 from plots import comparison as comparison_page
 from plots import turns
@@ -127,15 +125,15 @@ def test_a_limit_that_no_rate_keeps_ends_the_search() -> None:
 
 
 @pytest.mark.parametrize(
-    ("parse", "text", "value"), [(compare.share, "3%", 0.03), (compare.share, "0.1", 0.1), (knee.duration, "5ms", 5000)]
+    ("read", "text", "value"), [(compare.share, "3%", 0.03), (compare.share, "0.1", 0.1), (knee.duration, "5ms", 5000)]
 )
-def test_values(parse: Callable[[str], float], text: str, value: float) -> None:
-    assert parse(text) == pytest.approx(value)
+def test_values(read: Callable[[str], float], text: str, value: float) -> None:
+    assert read(text) == pytest.approx(value)
 
 
 def test_a_side_that_is_nothing_is_named() -> None:
     with pytest.raises(UsageError, match="no commit, no store"):
-        compare.side("frob", lambda: compare.tools.CHECKOUT, compare.tools.CHECKOUT)
+        compare.side("frob", Path())
 
 
 def test_events_of_a_store_have_a_member() -> None:
@@ -150,80 +148,72 @@ def test_events_of_a_store_have_a_member() -> None:
 
 def test_two_noisy_rounds_ask_for_more_instead_of_an_absurd_figure() -> None:
     said = str(compared([[100, 150, 140, 100], [100, 70, 80, 100]]))
-    assert "too few rounds" in said and said.endswith("the smallest detectable difference is over 100%, so use more --rounds")
-
-
-@pytest.fixture
-def loads(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The tasks of each run of a mock client, whose default load depends on its other flags."""
-    seen = []
-
-    def run(_programs: Path, words: list[str], _files: Path) -> dict:
-        given = label_of(words)
-        tasks = "128" if given.keys() & {"rate", "in-flight"} else {"4": "16"}.get(given.get("threads"), "8")
-        flags = {"tasks": tasks, "batch-size": "2048", "window": "1"} | given
-        flags.pop("config", None)  # no summary reports it
-        seen.append(flags["tasks"])
-        clients = int(flags.get("clients", 1))
-        rate = 1e6
-        if "rate" in flags:
-            rate = clients * float(flags["rate"])
-            flags["rate-load"] = "true"
-        else:
-            assert not flags.keys() & {"linger", "arrivals"}
-        latency = {"p50": 100, "p99": rate / 100}
-        nodes = {"clients": clients, "per_server": [{}]}
-        return nodes | {"flags": flags, "ops_per_sec": rate, "latency_us": latency, "in_progress_mean": 1, "verdict": "VALID"}
-
-    monkeypatch.setattr(measurement, "programs", lambda _: Path())
-    monkeypatch.setattr(measurement, "run_client", run)
-    monkeypatch.setattr(measurement, "run_cluster", run)
-    monkeypatch.setattr(turns_page, "report", lambda _: True)
-    return seen
+    assert "too few rounds" in said and said.endswith(
+        "the smallest detectable difference is over 100%, so use more --repetitions"
+    )
 
 
 @pytest.mark.parametrize(("b", "tasks"), [("--threads 4", {"16"}), ("--tasks 2", {"8", "2"}), ("--partitions 4", {"8"})])
-def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, loads: list[str], tmp_path: Path) -> None:
-    assert compare.main(["--threads 2", b, "--rounds", "2", "--studies", str(tmp_path)]) == 0
-    assert set(loads[-8:]) == tasks
-    assert turns.make(tmp_path / "compare").images and f"B: {b}".replace("--", "- -") in (tmp_path / "compare/compare.svg").read_text()
+def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, runs: MockRuns) -> None:
+    assert runs.study("compare", "--threads 2", b, "--rounds", "2") == 0
+    assert {summary["flags"]["tasks"] for summary in runs.summaries[-8:]} == tasks
+    assert turns.make(runs.studies / "compare").images
+    assert f"B: {b}".replace("--", "- -") in (runs.studies / "compare/compare.svg").read_text()
 
 
-def test_knee_offers_each_client_its_share_and_has_a_chart_and_a_table(loads: list[str], tmp_path: Path) -> None:
+def test_knee_offers_each_client_its_share_and_has_a_chart_and_a_table(runs: MockRuns) -> None:
     flags = ["--local", "--clients", "2", "--linger", "0", "--client-args", "--arrivals poisson --seed 3"]
-    assert knee.main(["--p99", "5.5ms", "--studies", str(tmp_path), "--", *flags]) == 0
-    assert turns.make(tmp_path / "knee").images and "within the limit, 550 k ops/s" in (tmp_path / "knee/knee.svg").read_text()
-    rows = list(csv.DictReader((tmp_path / "knee/results.csv").read_text().splitlines()))
-    assert len(rows) == len(loads) and [row["rate"] for row in rows].count("275000.00") == 3
+    assert runs.study("knee", "--p99", "5.5ms", "--", *flags) == 0
+    page = turns.make(runs.studies / "knee")
+    assert page.images and "within the limit, 550 k ops/s" in (runs.studies / "knee/knee.svg").read_text()
+    assert [column.name for column in page.tables[0].columns if column.name.startswith("p")] == ["p50 ms", "p99 ms"]
+    rows = list(csv.DictReader((runs.studies / "knee/results.csv").read_text().splitlines()))
+    assert len(rows) == len(runs.summaries) and [row["rate"] for row in rows].count("275000.00") == 3
 
 
-@pytest.mark.usefixtures("loads")
-def test_saved_searches_are_compared_at_their_limits(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_no_rate_is_offered_above_the_first_that_is_missed() -> None:
+    search = searched(lambda rate, _: Point(rate, rate if rate < 2e5 else 4e10 / rate, 1))
+    assert max(point.rate for point in search.points) == 250e3 and 180e3 < search.best.rate < 200e3
+
+
+def test_a_rate_that_is_missed_once_does_not_end_the_curve() -> None:
+    search = searched(lambda rate, so_far: Point(rate, 1 if len(so_far.points) == 2 else min(rate, 9e5), 1))
+    assert search.best.rate == pytest.approx(9e5, rel=0.04)
+
+
+def test_the_curve_of_knee_leaves_missed_rates_out(runs: MockRuns, monkeypatch: pytest.MonkeyPatch) -> None:
+    def collapse(summary: dict) -> None:
+        if "rate" in summary["flags"] and summary["ops_per_sec"] > 3e5:
+            summary |= {"ops_per_sec": 1e4, "findings": [{"rule": "rate-missed", "reason": ""}]}
+
+    runs.on_run = collapse
+    runs.study("knee", "--p99", "1s", "--local")
+    lines = []
+    monkeypatch.setattr(turns, "legend_below", lambda figure: lines.extend(figure.axes[0].get_lines()))
+    turns.make(runs.studies / "knee")
+    rates = {line.get_label(): list(line.get_xdata()) for line in lines}
+    assert rates["open loop"] == sorted(rates["open loop"]) and set(rates["offered rate missed"]) == {1e4}
+
+
+def test_saved_searches_are_compared_at_their_limits(runs: MockRuns) -> None:
     for limit in ("2.75ms", "5.5ms"):
-        knee.main(["--p99", limit, "--name", limit, "--studies", str(tmp_path), "--", "--local"])
-    monkeypatch.setattr(saved_results, "PERCENTILES", ("p50", "p99"))
-    monkeypatch.setattr(saved_results, "report", comparison_page.make)
-    saved_results.main(tmp_path / "2.75ms", tmp_path / "5.5ms", tmp_path, [])
-    found = json.loads((tmp_path / "compare/comparison.json").read_text())
+        runs.study("knee", "--p99", limit, "--name", limit, "--", "--local")
+    assert runs.study("compare", "studies/2.75ms", "studies/5.5ms") == 0
+    comparison_page.make(runs.studies / "compare")
+    found = json.loads((runs.studies / "compare/comparison.json").read_text())
     assert found["ratios"]["throughput"] == pytest.approx(2, rel=0.1)
-    assert found["notices"][-1].startswith("The limits differ") and (tmp_path / "compare/knee.svg").is_file()
+    assert found["notices"][-1].startswith("The limits differ") and (runs.studies / "compare/knee.svg").is_file()
 
 
 @pytest.mark.parametrize(("rule", "goes_on"), [("unknown", True), ("wrong-values", False)])
-@pytest.mark.usefixtures("loads")
-def test_knee_outlasts_an_overload_but_no_other_fault(rule: str, goes_on: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    sound_run = measurement.run_client
-
-    def run(programs: Path, words: list[str], files: Path) -> dict:
-        summary = sound_run(programs, words, files)
-        if "--rate" in words and summary["ops_per_sec"] > 8e5:
+def test_knee_outlasts_an_overload_but_no_other_fault(rule: str, goes_on: bool, runs: MockRuns) -> None:
+    def overload(summary: dict) -> None:
+        if "rate" in summary["flags"] and summary["ops_per_sec"] > 8e5:
             summary |= {"verdict": "INVALID", "reasons": [rule], "findings": [{"rule": rule}, {"rule": "rate-missed"}]}
-        return measurement.require_valid(summary, files)
 
-    monkeypatch.setattr(measurement, "run_client", run)
-    with nullcontext() if goes_on else pytest.raises(measurement.InvalidRun):
-        assert knee.main(["--p99", "1s", "--studies", str(tmp_path), "--", "--hosts", "mock:1"]) == 0
-    assert ("ended early" in (tmp_path / "knee/page.json").read_text()) != goes_on
+    runs.on_run = overload
+    assert runs.study("knee", "--p99", "1s", "--", "--hosts", "mock:1") == (0 if goes_on else 1)
+    assert ("ended early" in (runs.studies / "knee/page.json").read_text()) != goes_on
 
 
 def test_the_closed_loop_gets_no_flag_of_an_open_one_from_anywhere(tmp_path: Path) -> None:
@@ -234,15 +224,22 @@ def test_the_closed_loop_gets_no_flag_of_an_open_one_from_anywhere(tmp_path: Pat
     assert words == ["2", "2", "", "-secs 3", "--local", "--config"] and Path(copy).read_text().strip() == "replicas = 3"
 
 
-@pytest.mark.usefixtures("loads")
-def test_knee_obeys_its_config_file(tmp_path: Path) -> None:
+def test_knee_obeys_its_config_file(runs: MockRuns, tmp_path: Path) -> None:
     config = tmp_path / "run.toml"
     config.write_text('client-args = "--arrivals poisson --warmup-secs 7"\nfail-on-doubt = true\nlocal = true\n')
-    words = ["--p99", "5ms", "--studies", str(tmp_path), "--", "--config", str(config)]
-    assert knee.main(words) == 0
-    first = json.loads((tmp_path / "knee/page.json").read_text())["runs"][0]["flags"]
+    words = ["--p99", "5ms", "--", "--config", str(config)]
+    assert runs.study("knee", *words) == 0
+    first = runs.summaries[0]["flags"]
     assert "warmup-secs" not in first and first["fail-on-doubt"] == "false"
-    assert "poisson" not in (tmp_path / "knee/closed-loop-run.toml").read_text()
+    assert "poisson" not in (runs.studies / "knee/closed-loop-run.toml").read_text()
     config.write_text("rate = 100\n")
     with pytest.raises(UsageError, match="leave --rate out"):
-        knee.main(words)
+        runs.study("knee", *words)
+
+
+def test_the_closed_loop_finds_the_files_beside_its_config_file(tmp_path: Path) -> None:
+    (tmp_path / "copies").mkdir()
+    (tmp_path / "nodes").touch()
+    (tmp_path / "run.toml").write_text('hosts-file = "nodes"\nlinger = 1\n')
+    words = closed_loop.flags_of(["--config", str(tmp_path / "run.toml")], tmp_path / "copies")
+    assert parse(words).hosts_file == tmp_path / "nodes"

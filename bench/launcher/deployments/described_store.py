@@ -1,0 +1,142 @@
+"""--store: servers of another store, which a description starts. The clients shard the keys over them."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from bench.launcher.command_line import flags
+from bench.launcher.command_line.arguments import Config
+from bench.launcher.common.errors import LaunchError
+from bench.launcher.common.flag_words import flag_value, without_flags
+from bench.launcher.deployments import placement
+from bench.launcher.deployments.deployment import Deployment
+from bench.launcher.deployments.placement import Placement
+from bench.launcher.deployments.servers import Servers
+from bench.launcher.faults import events
+from bench.launcher.faults.events import Event
+from bench.launcher.machines.nodes import Node
+from bench.launcher.machines.scripts import STORE_CHECK
+from bench.launcher.machines.shell import Shell
+from bench.launcher.machines.site import Site, endpoint
+from bench.launcher.other_stores import store_files
+from bench.launcher.other_stores.store_description import StoreDescription
+from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.supervision.program import Program, again
+
+
+class DescribedStore(Deployment):
+    @staticmethod
+    def fits(config: Config) -> bool:
+        return config.store is not None
+
+    @property
+    def store(self) -> StoreDescription:
+        assert self.config.store  # `fits` has seen it
+        return self.config.store
+
+    def title(self, servers: int) -> str:
+        return f"{servers} server(s) of {self.store.name}"
+
+    def event_refusal(self, event: Event) -> str | None:
+        if event.has_role or event.action in events.OF_CLUSTERS:
+            return "the servers of --store form no cluster: kill, stop, pause or restart one by its number"
+        return None
+
+    @property
+    def fits_minimal_build(self) -> bool:
+        return SERVER_BINARY not in self.store.files
+
+    def added_client_flags(self, given: list[str]) -> list[str]:
+        return ["--target-options", flags.target_options(self.store.options, given)] if self.store.options else []
+
+    @property
+    def checked_client_flags(self) -> tuple[str, ...]:
+        return (*self.config.client_args, *self.address_flags(["localhost"]))
+
+    def store_record(self, programs: Path) -> dict[str, object]:
+        command = shlex.join([*self.store.command, *self.config.server_args])
+        return {"name": self.store.name, "command": command, "sha256": store_files.digest(self.store, programs)}
+
+    def check_address(self, node: Node, address: str) -> None:
+        store_files.check_private(node, address)
+
+    def placed(self, programs: Path, servers: dict[Shell, Site]) -> tuple[Placement, Config]:
+        if len(servers) <= 1:
+            found = Placement(None)
+        elif self.config.shards:
+            found = Placement("given", self.config.shards)
+        elif self.config.placement == "modulo":
+            found = Placement("modulo")
+        else:
+            found = placement.deal(programs / CLIENT_BINARY, self.checked_client_flags, len(servers))
+        return found, replace(self.config, shards=found.assignment)
+
+    def provided(self, programs: Path, shells: list[Shell], sites: list[Site]) -> AbstractContextManager[list[Site]]:
+        return store_files.provided(self.store, programs, shells, sites)
+
+    def placeholders(self, sites: list[Site], hosts: Sequence[str], index: int) -> dict[str, object]:
+        site = sites[index]
+        peer_host = endpoint(site.address, site.peer_port or 0)
+        return {
+            "address": site.address,
+            "port": hosts[index].rpartition(":")[2],
+            "host": hosts[index],
+            "peer": site.peer_port,
+            "peer_host": peer_host,
+            "dir": f"{site.store_directory}/data",
+            "threads": flag_value(self.config.server_args, "--threads") or site.threads,
+            "index": site.node.index,
+            "urls": f"m{site.node.index}=http://{peer_host}",
+        }
+
+    def description_of(self, index: int) -> StoreDescription:
+        return self.store
+
+    def server(self, sites: list[Site], hosts: Sequence[str], index: int, restarts: int = 0) -> Program:
+        """--server-args follow the store's command, except that --threads sets that placeholder."""
+        site = sites[index]
+        store = self.description_of(index)
+        given = self.config.server_args
+        command = [*site.wrapper, site.binary, "run-store", *self.address_flags([hosts[index]])]
+        command += ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory]
+        command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv"]
+        command += ["--", *store.words(self.placeholders(sites, hosts, index))]
+        command += without_flags(given, ["--threads"]) if store.uses("threads") else given
+        return Program(site.node, f"{site.store_directory}/files", tuple(command), restarts, runs_store=True)
+
+    def client_flags(self, sites: list[Site], hosts: Sequence[str]) -> list[str]:
+        words = [*self.identity_flags(sites), *self.address_flags(hosts)]
+        if len(hosts) > 1:
+            words += ["--shards", self.config.shards or self.config.placement]
+        if shards := events.restarted_servers(self.config.events, len(hosts)):
+            words += ["--restarted-shards", ",".join(map(str, shards))]
+        return words
+
+    def identity_flags(self, sites: list[Site]) -> list[str]:
+        """Another store tells a client neither its name nor its machines."""
+        return [f"--store-name={self.store.name}", "--store-machines", ",".join(str(site.boot_id) for site in sites)]
+
+    def address_flags(self, hosts: Sequence[str]) -> list[str]:
+        return ["--target", f"{self.store.protocol}://{','.join(hosts)}"]
+
+    @property
+    def ready_secs(self) -> int:
+        """The runner of a store has this time limit itself, and knows the cause of a failure."""
+        return self.store.ready_secs
+
+    def start(self, servers: Servers) -> None:
+        if servers.record.store:
+            servers.record.store["first_server"] = shlex.join(servers.plan.servers[0].store_command)
+        super().start(servers)
+
+    def before_stop(self, servers: Servers, has_failures: bool) -> None:
+        for node in filter(servers.supervisor.is_ready, servers.nodes) if has_failures else ():
+            with suppress(LaunchError):  # it has just ended
+                servers.supervisor.signal(node, STORE_CHECK)
+
+    def advice(self, programs: Path, failure: str) -> Iterator[str]:
+        return store_files.advice(self.store, programs, failure)

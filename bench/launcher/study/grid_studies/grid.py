@@ -1,0 +1,176 @@
+"""A study with a grid. It keeps each result at once, and the same command resumes it."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import socket
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from dataclasses import replace
+from datetime import datetime, timedelta, timezone
+from itertools import count
+from statistics import mean
+
+from bench.launcher.common import installation
+from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.terminal import copied_to, say
+from bench.launcher.programs.digests import digests
+from bench.launcher.study.analysis.description import Mislabelled
+from bench.launcher.study.analysis.report import complain
+from bench.launcher.study.engine.outcome import COUNTED, VERDICTS
+from bench.launcher.study.engine.progress import Progress, duration
+from bench.launcher.study.engine.runner import Request, Runner
+from bench.launcher.study.engine.study import LOG, Stopped, Study
+from bench.launcher.study.engine.time_estimate import of_run
+from bench.launcher.study.grid_studies import course, labels, other_stores, point_texts, presets, room, tables
+from bench.launcher.study.grid_studies.arguments import Arguments
+from bench.launcher.study.grid_studies.plan import Definition, Run
+from bench.launcher.study.grid_studies.study_dir import FORMAT_VERSION, Row, StudyDir, default_placement
+
+PAUSE_SECS = 1
+
+
+class Grid(Study):
+    def __init__(self, typed: Arguments) -> None:
+        """Opens the study's directory, unless this is a dry run. Raises a LaunchError."""
+        typed = room.with_testbed(typed) if typed.command == "record" else typed
+        self.options = replace(typed, pause=presets.given(typed.pause, PAUSE_SECS))
+        self._preset = presets.PRESETS[typed.command]
+        machines = room.find_room(typed)
+        name = typed.name or typed.command + ("-quick" if typed.quick else "")
+        self._definition = definition = presets.definition(typed, machines, default_placement(typed.studies / name))
+        labels.check_points(definition)
+        if definition.left_out:
+            complain(room.left_out_notice(definition, machines.nodes))
+        self._runs = definition.runs()
+        if typed.dry_run:
+            return
+        self._folder = StudyDir(typed.studies, name, definition, self._tables_json)
+        self.directory = self._folder.path
+        self._runs = self._folder.pending(typed.retry_failed)
+        total = definition.runs_total
+        self._runner = Runner(self.options, Progress(total, total - len(self._runs)))
+        with copied_to(self.directory / LOG):
+            say(f"study {name}: {len(self._runs)} of {total} runs to do; files: {self.directory}")
+
+    def _tables_json(self, rows: list[Row]) -> list[dict[str, object]]:
+        return [table.to_json() for table in self._preset.report_tables(self._definition, rows)]
+
+    def _request(self, run: Run) -> Request:
+        return Request(f"runs/{run.order}", self._definition.words(run), point_texts.label(run.point, run.repetition))
+
+    def planned(self) -> list[Request]:
+        return list(map(self._request, self._runs))
+
+    def duration(self, planned: list[Request]) -> str:
+        return duration(estimated_secs(self._definition, self._runs, self._folder.rows, self.options.pause or 0))
+
+    def begin(self, planned: list[Request]) -> None:
+        """Raises Mislabelled if the earlier runs had other programs, also in a finished study."""
+        programs = self._runner.programs(Request("", self._definition.launcher_args))
+        labels.check_programs(digests(programs), self._folder.rows)
+        if programs:
+            other_stores.check_builds(self._definition, programs, self._folder.rows)
+
+    def measure(self) -> None:
+        if not self._runs:
+            day = self._folder.rows[-1]["started_at"][:10]
+            say(f"Nothing was measured now: the results are from {day}. More --repetitions add runs. {self._anew()}")
+        for run in self._runs:
+            self._folder.check_space()
+            row = self._execute(run)
+            labels.check(self._definition, row, self._folder.rows)
+            self._folder.add(row)
+            self._runner.progress.say(point_texts.result(row))
+            if row["verdict"] == "FAILED" and self.options.on_failure == "stop":
+                raise Stopped
+
+    def _execute(self, run: Run) -> Row:
+        """Raises a LaunchError if the run has no result, so that it stays pending."""
+        with busy_loop() if self._preset.has_busy_loops and tables.has_busy_loop(run.order) else nullcontext():
+            outcome = self._runner.run(self._folder.path, self._request(run))
+        outcome.require_result()
+        verdict, failure = outcome.judge()
+        summary = outcome.summary or {}
+        began = datetime.now(timezone.utc) - timedelta(seconds=self._runner.last_secs)
+        return {
+            "format_version": FORMAT_VERSION,
+            "study": self._folder.path.name,
+            "part": run.part,
+            "point": run.point,
+            "repetition": run.repetition,
+            "order": run.order,
+            "command": self._definition.command(run),
+            "flags": self._definition.flags_of(run),
+            "seed": run.seed,
+            "commit": summary.get("commit", "unknown"),
+            "host": socket.gethostname(),
+            "started_at": began.isoformat().replace("+00:00", "Z"),
+            "elapsed_secs": self._runner.last_secs,
+            "verdict": verdict,
+            "reasons": summary.get("reasons", []),
+            "failure": failure,
+            "files": str(outcome.files.relative_to(self._folder.path)),
+            "summary": outcome.summary,
+        }
+
+    def conclude(self) -> int:
+        self._print_tables()
+        self.report()
+        rows = self._folder.rows
+        has_losses = self._preset.forbids_losses and not all(map(tables.is_lossless, rows))
+        return int(has_losses or any(row["verdict"] not in COUNTED for row in rows))
+
+    def conclude_early(self, error: LaunchError | None) -> str:
+        if isinstance(error, Mislabelled):
+            return f"The earlier runs are kept. {self._anew()}"
+        if error is None or isinstance(error, Stopped):
+            self._print_tables()
+        kept = f"{len(self._folder.rows)} of {self._definition.runs_total} runs are kept"
+        if isinstance(error, UsageError):
+            return kept if self._folder.rows else ""
+        return f"{kept}; the same {installation.STUDY_NAME} command resumes the study"
+
+    def _print_tables(self) -> None:
+        rows = self._folder.rows
+        lines = [*self._preset.table(self._definition, rows)] if self._preset.table else []
+        lines += [line for table in self._preset.report_tables(self._definition, rows) for line in table.lines()]
+        if not lines and rows:
+            lines += course.points(self._definition, rows).lines()
+        if lines:
+            say("\n".join(("", tables.heading(rows), *lines)))
+        counts = Counter(row["verdict"] for row in rows)
+        say(", ".join(f"{counts[verdict]} {verdict}" for verdict in VERDICTS))
+        if failed := [self._folder.path / row["files"] for row in rows if row["verdict"] == "FAILED"]:
+            complain(f"the logs of the first failed run are in {failed[0]}; --retry-failed repeats the failed runs")
+
+    def _anew(self) -> str:
+        names = (f"{self._folder.path.name}-{number}" for number in count(2))
+        unused = next(name for name in names if not self._folder.path.with_name(name).exists())
+        return f"To measure anew, use --name {shlex.quote(unused)}"
+
+
+def estimated_secs(definition: Definition, pending: Sequence[Run], earlier: Sequence[Row], pause_secs: float) -> float:
+    """The seconds of the pending runs. Earlier runs show by how much these machines exceed the estimate."""
+    excess = [
+        row["elapsed_secs"] - of_run(definition.words(Run(row["order"], row["part"], row["point"], row["repetition"])))
+        for row in earlier
+        if row["verdict"] in COUNTED
+    ]
+    added_secs = pause_secs + (mean(excess) if excess else 0)
+    return sum(max(0, of_run(definition.words(run)) + added_secs) for run in pending)
+
+
+@contextmanager
+def busy_loop() -> Iterator[None]:
+    """Occupies one core during the block. The loop also ends if this process is killed."""
+    code = f"import os\nwhile os.getppid() == {os.getpid()}: sum(range(10**6))"
+    with subprocess.Popen([sys.executable, "-c", code]) as loop:
+        try:
+            yield
+        finally:
+            loop.kill()

@@ -1,0 +1,149 @@
+"""All studies have one set of flags, and those in turns can be resumed."""
+
+from __future__ import annotations
+
+import fcntl
+import shlex
+import signal
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from mock_runs import MockRuns
+
+from bench.launcher.common.flag_words import label_of
+from bench.launcher.programs.tools import CHECKOUT
+from bench.launcher.study.engine import options
+from bench.launcher.study.engine.time_limit import is_in_time
+from bench.launcher.study.stores_study.stores import Stores
+
+# Each study with its own words, and the runs that it makes with two repetitions of the mock.
+SERIES = {
+    "compare": (["--keys user", "--keys decimal"], 10),
+    "stores": (["batchkv", "--no-trials"], 2),
+    "knee": (["--p99", "5.5ms", "--local"], 13),
+    "replication-cost": ([], 23),
+}
+GRIDS = {"sweep": ["tasks=1,2"], "load": []}
+
+
+def dry_run(*words: object) -> list[str]:
+    done = subprocess.run(
+        [CHECKOUT / "run-study.sh", *map(str, words), "--dry-run"], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+def interrupt_after(runs: MockRuns, count: int) -> None:
+    runs.on_run = lambda _: len(runs.summaries) == count and signal.raise_signal(signal.SIGINT)
+
+
+@pytest.mark.parametrize("name", [*SERIES, *GRIDS])
+def test_a_dry_run_has_the_common_flags_and_those_of_a_run_and_writes_nothing(name: str, tmp_path: Path) -> None:
+    own = SERIES[name][0] if name in SERIES else GRIDS[name]
+    common = [
+        "--repetitions",
+        2,
+        "--secs",
+        7,
+        "--name",
+        "x",
+        "--no-report",
+        "--run-limit",
+        9,
+        "--studies",
+        tmp_path / "new",
+    ]
+    commands = dry_run(name, "--audit", *own, "--theta", 0.5, *common)
+    labels = [label_of(shlex.split(command)) for command in commands]
+    assert len(labels) >= 2 and {(it["secs"], it["theta"], it["audit"]) for it in labels} == {("7", "0.5", "true")}
+    assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize(
+    ("before", "operands", "run_flags"),
+    [
+        ("--audit tasks=1", "tasks=1", "--audit"),
+        ("--no-verify --local tasks=1", "tasks=1", "--no-verify --local"),
+        ("--mix read=1 tasks=1", "tasks=1", "--mix read=1"),
+        ("-p recordcount=5 -Pfile redis", "redis", "-p recordcount=5 -Pfile"),
+        ("--server-time redis -numClients 4 --theta=0 etcd", "redis etcd", "--server-time -numClients 4 --theta=0"),
+        ("--kubernetes kubectl --store redis a", "a", "--kubernetes kubectl --store redis"),
+        ("--secs 3 --rep 2 --report a -- --secs 4", "a", "--secs 4"),
+    ],
+)
+def test_a_flag_of_a_run_keeps_its_value_and_takes_no_operand(before: str, operands: str, run_flags: str) -> None:
+    assert options.split(before.split(), options.COMMON)[1:] == (operands.split(), run_flags.split())
+
+
+def test_stores_reads_its_machines_and_events_on_both_sides(tmp_path: Path) -> None:
+    (tmp_path / "nodes").write_text("a\nb\nc\nd\n")
+    flags = ["--hosts-file", str(tmp_path / "nodes"), "--event", "1s kill leader", "--down-after-ms", "77"]
+    for words in (flags, ["--", *flags]):
+        label = label_of(Stores(["redis-replicated", *words]).planned()[0].words)
+        assert [label[name] for name in ("hosts-file", "event", "down-after-ms")] == flags[1::2]
+
+
+@pytest.mark.parametrize("name", SERIES)
+def test_only_an_unfinished_study_with_a_name_is_resumed(name: str, runs: MockRuns) -> None:
+    own, total = SERIES[name]
+
+    def new_runs(*words: str, code: int = 0, interrupted_after: int = -1) -> int:
+        runs.summaries.clear()
+        interrupt_after(runs, interrupted_after)
+        assert runs.study(name, *own, "--repetitions", "2", *words) == code
+        return len(runs.summaries)
+
+    assert new_runs(code=130, interrupted_after=1) == 1
+    assert new_runs() == total
+    assert new_runs("--name", "mine", code=130, interrupted_after=1) == 1
+    unfinished = (runs.studies / "mine").resolve()
+    assert new_runs("--name", "mine") == total - 1 and (runs.studies / "mine").resolve() == unfinished
+    assert new_runs("--name", "mine") == total and (runs.studies / "mine").resolve() != unfinished
+
+
+@pytest.mark.parametrize(
+    ("change", "cause"), [("program", "had other programs"), ("flag", "had other flags"), ("", "still runs")]
+)
+def test_a_changed_or_running_study_is_not_resumed(
+    change: str, cause: str, runs: MockRuns, capfd: pytest.CaptureFixture
+) -> None:
+    words = ["batchkv", "--no-trials", "--name", "mine"]
+    (runs.programs / "batchkv-server").write_text("old")
+    interrupt_after(runs, 1)
+    runs.study("stores", *words)
+    runs.on_run = print
+    if change == "program":
+        (runs.programs / "batchkv-server").write_text("newer")
+    with (runs.studies / "mine/.lock").open() as lock:
+        if not change:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        assert runs.study("stores", *words, *["--theta=0"] * (change == "flag")) == 0
+    assert len(runs.summaries) == 1 + 3 and f"{cause}, so this one begins anew" in capfd.readouterr().out
+
+
+def test_a_resumed_study_repeats_the_run_that_ended_it(runs: MockRuns) -> None:
+    words = [*SERIES["compare"][0], "--rounds", "2", "--name", "mine"]
+    runs.on_run = lambda summary: len(runs.summaries) == 3 and summary.update(verdict="INVALID", reasons=["told to"])
+    assert runs.study("compare", *words) == 1
+    assert runs.study("compare", *words) == 0 and len(runs.summaries) == 10 + 1
+
+
+def test_sigterm_keeps_the_exit_code_of_a_study_in_turns(runs: MockRuns) -> None:
+    runs.on_run = lambda _: signal.raise_signal(signal.SIGTERM)
+    assert runs.study("stores", "batchkv") == 143
+
+
+@pytest.mark.parametrize("name", SERIES)
+def test_a_run_that_hangs_ends_at_the_limit(name: str, runs: MockRuns, capfd: pytest.CaptureFixture) -> None:
+    runs.on_run = lambda _: time.sleep(3600)
+    assert runs.study(name, *SERIES[name][0], "--run-limit", "100ms", "--on-failure", "stop") == 1
+    assert "it was ended after its limit of 0.1 s" in capfd.readouterr().err
+
+
+def test_a_limit_for_silence_spares_an_action_that_makes_progress() -> None:
+    idle_secs = iter([0, 0, 1])
+    assert not is_in_time(lambda: time.sleep(3600), 0.01, lambda: next(idle_secs))
+    assert list(idle_secs) == []
