@@ -83,8 +83,8 @@ def store(text: str) -> tuple[str, Store]:
         return hidden(text), found
     path = located(Path(text).expanduser())
     if not path.is_file():
-        allowed = f"{', '.join(STORES)}, a description's file, and {URLS}"
-        raise UsageError(f"{hidden(text)!r} is no store; allowed are {allowed}")
+        allowed = f"{', '.join(STORES)}, a description's file, or {URLS}"
+        raise UsageError(f"unknown store {hidden(text)!r}; choose one of {allowed}")
     described = store_description.read(path)
     return described.name, of_file(text, described)
 
