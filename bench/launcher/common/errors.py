@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-# In every message about a failure of ssh. A study looks for it in the messages of another launcher.
+# In every message about a failure of ssh. The studies of earlier releases look for these words.
 SSH_FAILURE = "ssh failed"
 # The exit code that shells return for SIGINT.
 INTERRUPTED = 130

@@ -39,7 +39,7 @@ class Deployment(ABC):
     has_admin: ClassVar[bool] = False
     # Whether the servers connect to each other, at the ports that `faults.connections` knows.
     has_peer_ports: ClassVar[bool] = False
-    # Whether the line of a killed server advises --replicas.
+    # Whether the message about a killed server suggests --replicas.
     advises_replicas: ClassVar[bool] = False
     # The reason that a rehearsal has no projection; empty if it may have one.
     projection_obstacle: ClassVar[str] = "it is unknown how another store scales to the cores of a real node"
@@ -95,11 +95,11 @@ class Deployment(ABC):
         return self.config.client_args
 
     def store_record(self, programs: Path) -> dict[str, object] | None:
-        """`store` of the summary. Raises a UsageError if a file of the store is missing."""
+        """The value of the key `store` in summary.json. Raises a UsageError if a file of the store is missing."""
         return None
 
     def cluster_record(self) -> dict[str, object] | None:
-        """`cluster` of run.json."""
+        """The value of the key `cluster` in run.json."""
         return None
 
     def check_address(self, node: Node, address: str) -> None:  # noqa: B027 (most kinds take any address)

@@ -117,7 +117,7 @@ class DescribedStore(Deployment):
         return words
 
     def identity_flags(self, sites: list[Site]) -> list[str]:
-        """Another store tells a client neither its name nor its machines."""
+        """The store's name and machines, which a client cannot ask a store other than batchkv for."""
         return [f"--store-name={self.store.name}", "--store-machines", ",".join(str(site.boot_id) for site in sites)]
 
     def address_flags(self, hosts: Sequence[str]) -> list[str]:

@@ -37,5 +37,5 @@ M510 = Testbed(
     "m510", nodes=8, real_link_bits_per_sec=10**10, scale=200, tasks=2, colocated_tasks=4, dedup_tasks=6, warmup_secs=10, slowdown=4
 )
 TESTBEDS = {M510.name: M510}
-# Queues take seconds to fill on a testbed. Until then the hottest server does not slow the others, and the rate is too high.
+# Queues take seconds to fill on a testbed. Until then the hottest server slows no other, and the rate is too high.
 WARMUP_SECS_MIN = max(testbed.warmup_secs for testbed in TESTBEDS.values())

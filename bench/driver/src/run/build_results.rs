@@ -344,7 +344,6 @@ fn not_judged() -> Judgement {
     judgement
 }
 
-/// The names and values that define the workload, its one-line description and the fingerprint.
 /// The output of `--print-settings`. Once it has connected, a client may still fit its default load to the servers.
 pub(crate) fn settings(config: &Config) -> anyhow::Result<serde_json::Value> {
     Ok(serde_json::json!({
@@ -353,6 +352,7 @@ pub(crate) fn settings(config: &Config) -> anyhow::Result<serde_json::Value> {
     }))
 }
 
+/// The names and values that define the workload, its one-line description and the fingerprint.
 fn workload(config: &Config) -> anyhow::Result<BTreeMap<String, String>> {
     let mut workload = named(config.spec.description());
     workload.insert("line".into(), config.spec.to_string());

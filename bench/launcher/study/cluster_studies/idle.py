@@ -43,8 +43,8 @@ def main(argv: list[str]) -> int:
     if "-h" in values or "--help" in values:
         say(usage.of_series("idle", __doc__ or "", ("",), "-h" in values, FLAGS_HELP))
         return 0
-    for word in (*run_flags, *operands):
-        raise UsageError(f"idle makes no run, so it takes no {word}: see --help")
+    if refused := [*run_flags, *operands]:
+        raise UsageError(f"idle makes no run, so it takes no {refused[0]}: see --help")
     servers, replicas, partitions = (values.get(flag, default) for flag, default in COUNTS.items())
     logout.announce(progress.duration(IDLE_SECS + servers))
     programs = values.get("--bin-dir") or tools.own_programs((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))

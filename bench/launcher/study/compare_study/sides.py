@@ -18,6 +18,7 @@ from bench.launcher.study.analysis import default_load, description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
 from bench.launcher.study.engine import measurement
 from bench.launcher.study.engine.runner import Request
+from bench.launcher.study.engine.series_dir import COMMITS
 from plots.summary import Summary
 
 # As many as a summary has.
@@ -72,11 +73,11 @@ def side(text: str, studies: Path, has_properties: bool = False) -> Side:
             f"{words[0]!r} is no commit, no store like redis://HOST:PORT, no directory of results, and no flag: "
             "see compare --help. A store to start is written '--store NAME'"
         )
-    return Side(words[1:], studies / "commits" / found.stdout.strip())
+    return Side(words[1:], studies / COMMITS / found.stdout.strip())
 
 
 def check_out(sources: Path) -> None:
-    """Writes the sources of the commit that has this directory's name, unless they are there."""
+    """Checks a commit out into the directory that is named after its hash, unless the sources are there."""
     if (sources / "run-cluster.sh").is_file():
         return
     made = _git("worktree", "add", "--force", "--detach", str(sources), sources.name)

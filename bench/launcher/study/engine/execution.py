@@ -42,13 +42,24 @@ class Execution:
         self._exit_code = 1
         self._raised: list[LaunchError] = []
         logs.mkdir(parents=True, exist_ok=True)
-        # The files of an earlier attempt must not pass for those of this run.
-        if (logs / "latest").is_symlink():
-            (logs / "latest").unlink()
+        self._forget_earlier_attempt()
+
+    def _forget_earlier_attempt(self) -> None:
+        if (self._logs / "latest").is_symlink():
+            (self._logs / "latest").unlink()
         for name in (OUTPUT, COMPLAINTS):
-            (logs / name).write_bytes(b"")
+            (self._logs / name).write_bytes(b"")
 
     def execute(self, on_start: ProcessHook) -> None:
+        """May be repeated. The logs have no passwords afterwards, even after an interrupt."""
+        self._forget_earlier_attempt()
+        try:
+            self._run(on_start)
+        finally:
+            for log in (self._logs / OUTPUT, self._logs / COMPLAINTS):
+                log.write_text(hidden(log.read_text(encoding="utf-8", errors="replace")), encoding="utf-8")
+
+    def _run(self, on_start: ProcessHook) -> None:
         with (self._logs / OUTPUT).open("wb") as output, (self._logs / COMPLAINTS).open("wb") as complaints:
             if self._launcher:
                 self._exit_code = self._run_elsewhere(self._launcher, output, complaints, on_start)
@@ -88,8 +99,6 @@ class Execution:
 
     def outcome(self, exceeded_secs: float | None = None) -> Outcome:
         """`exceeded_secs` is the time limit, if that has ended the run."""
-        for log in (self._logs / OUTPUT, self._logs / COMPLAINTS):
-            log.write_text(hidden(log.read_text(encoding="utf-8", errors="replace")), encoding="utf-8")
         results.add_to_summary(self._logs / "latest", "programs", self._digests)
         if exceeded_secs is not None:
             reason = f"it was ended after its limit of {exceeded_secs:g} s"

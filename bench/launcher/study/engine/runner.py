@@ -70,6 +70,12 @@ class Runner:
             return config.bin_dir
         return self.own_programs()
 
+    @staticmethod
+    def with_programs(request: Request, programs: Path | None) -> Request:
+        if programs is None or request.commit_launcher or parse(request.words).bin_dir:
+            return request
+        return replace(request, words=[*request.words, "--bin-dir", str(programs)])
+
     def check(self, request: Request) -> Settings:
         """The client's settings for a run. Raises a UsageError if the launcher or a program refuses its flags."""
         config = replace(parse(request.words), bin_dir=self.programs(request))
@@ -102,18 +108,18 @@ class Runner:
 
         counts_silence = self.limits_silence and not self.options.run_limit
         with self.progress.running(requests[0].label or requests[0].name, len(requests)):
-            is_in_time = time_limit.is_in_time(execute, limit_secs, idle_secs if counts_silence else None)
+            is_in_time = time_limit.run_within(execute, limit_secs, idle_secs if counts_silence else None)
         self.last_secs = time.monotonic() - began
         return [execution.outcome(None if is_in_time else limit_secs) for execution in executions]
 
     def _execution(self, directory: Path, request: Request, is_shared: bool) -> Execution:
         programs = self.programs(request)
-        named = ["--bin-dir", str(programs)] if programs and not parse(request.words).bin_dir else []
         launcher = request.commit_launcher or self.options.launcher or installation.LAUNCHER
         if not launcher.is_file():
             raise LaunchError(f"{launcher} is missing: --launcher names a run-cluster.sh")
         is_here = launcher.resolve() == installation.LAUNCHER and not is_shared
-        return Execution(None if is_here else launcher, [*request.words, *named], directory / request.name, programs)
+        words = self.with_programs(request, programs).words
+        return Execution(None if is_here else launcher, words, directory / request.name, programs)
 
     def _limit_secs(self, request: Request) -> float:
         testbed = parse(request.words).testbed

@@ -1,4 +1,4 @@
-"""The base of the studies in turns, whose later runs may depend on the results of earlier ones.
+"""A series is a study without a grid. Its runs take turns, and may depend on the results of earlier ones.
 
 Each call measures anew. To resume, a study starts over, and `run` answers from the directory as long as it can.
 """
@@ -9,9 +9,10 @@ import signal
 from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, ClassVar
 
-from bench.launcher.command_line.arguments import parse
+from bench.launcher.command_line.arguments import PATH_FLAGS, located, parse
 from bench.launcher.common import flag_words, installation
 from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.common.passwords import hidden
@@ -78,6 +79,9 @@ class Series(Study):
             if self._folder:
                 self._folder.close()
 
+    def command(self, request: Request) -> str:
+        return self.runner.with_programs(request, self.runner.bin_dir).command
+
     def refuse_operands(self) -> None:
         if self.operands:
             raise UsageError(f"{self.name} takes only flags, but got {hidden(self.operands[0])!r}: see --help")
@@ -91,7 +95,8 @@ class Series(Study):
         self.check(planned)
         planned = self.planned()
         self.runner.progress = Progress(len(planned), 0)
-        definition = [self.name, [(request.commit_launcher, request.words) for request in planned]]
+        runs = [(request.commit_launcher, request.words, _input_files(request)) for request in planned]
+        definition = [self.name, self.options.launcher, runs]
         programs = [self._programs_of(request) for request in planned]
         name = self.options.name
         self._folder = SeriesDir(self.options.studies, name or self.name, name is not None, definition, programs)
@@ -99,7 +104,10 @@ class Series(Study):
 
     def _programs_of(self, request: Request) -> object:
         directory = self.runner.programs(request)
-        return directory and (digests(directory), kinds.choose(parse(request.words)).store_record(directory))
+        try:
+            return directory and (digests(directory), kinds.choose(parse(request.words)).store_record(directory))
+        except UsageError as missing:  # only the runs of that store fail
+            return str(missing)
 
     @property
     def folder(self) -> SeriesDir:
@@ -151,3 +159,10 @@ class Series(Study):
             self._folder.forget(self._last)
         can_resume = self._folder and self.options.name and not isinstance(error, UsageError)
         return f"the same {installation.STUDY_NAME} command resumes the study" if can_resume else ""
+
+
+def _input_files(request: Request) -> list[bytes]:
+    """The contents of the files that a run's flags name, such as its --config."""
+    values = filter(None, (flag_words.flag_value(request.words, flag) for flag in PATH_FLAGS))
+    paths = [located(Path(value).expanduser()) for value in values]
+    return [path.read_bytes() for path in paths if path.is_file()]

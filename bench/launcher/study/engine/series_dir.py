@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from bench.launcher.common.errors import UsageError
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say
 from bench.launcher.result_files.run_record import write_whole
@@ -26,6 +27,8 @@ from plots.units import many
 
 FILE = "progress.json"
 FORMAT_VERSION = 1
+# The directory below studies/ in which `compare` checks commits out.
+COMMITS = "commits"
 
 
 class SeriesDir:
@@ -40,7 +43,7 @@ class SeriesDir:
         }
         self.path = (studies / name).resolve()
         if not (may_resume and self._resume()):
-            self.path = new_directory(studies, name)
+            self.path = new_directory(studies, name).resolve()
             self._lock()
             self._write()
 
@@ -53,7 +56,7 @@ class SeriesDir:
         if "is_finished" in differing:
             return False
         if differing or not self._lock():
-            cause = "had other programs" if differing == ["programs"] else "had other flags"
+            cause = "had other programs" if differing == ["programs"] else "had other flags or input files"
             say(f"the unfinished study in {self.path} {cause if differing else 'still runs'}, so this one begins anew")
             return False
         self._state = earlier
@@ -107,8 +110,11 @@ def _digest(value: object) -> str:
 
 def new_directory(studies: Path, name: str) -> Path:
     """Creates studies/NAME-TIME-SUFFIX, and points the link studies/NAME to it. A directory of that name is renamed."""
-    studies.mkdir(parents=True, exist_ok=True)
     link = studies / name
+    if name == COMMITS or (link / "results.jsonl").exists():
+        content = "is for the sources of compared commits" if name == COMMITS else "has a study with a grid"
+        raise UsageError(f"{link} {content}: use another --name")
+    studies.mkdir(parents=True, exist_ok=True)
     if link.is_dir() and not link.is_symlink():
         link.rename(tempfile.mkdtemp(prefix=f"{name}-earlier-", dir=studies))
     directory = Path(tempfile.mkdtemp(prefix=time.strftime(f"{name}-%Y%m%d-%H%M%S-"), dir=studies))

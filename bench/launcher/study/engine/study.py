@@ -39,6 +39,10 @@ class Study(ABC):
     def planned(self) -> list[Request]:
         """The runs that are left to do, as far as they are known before the first one."""
 
+    def command(self, request: Request) -> str:
+        """The line of a run in a dry run."""
+        return request.command
+
     def connected(self, planned: list[Request]) -> AbstractContextManager[None]:
         """Keeps connections to the nodes. Another launcher reaches them in its own way."""
         launcher = self.options.launcher
@@ -76,12 +80,12 @@ def enter_working_directory() -> None:
 
 
 def execute(study: Study) -> int:
-    """Executes a study, and returns its exit code. Prints its errors itself, so that the study's log has them."""
+    """Executes a study, and returns its exit code. Prints the errors of its runs, so that the log has them."""
     planned = study.planned()
     if study.options.dry_run:
         for request in planned:
             parse(request.words)
-            say(request.command)
+            say(study.command(request))
         if study.dry_run_note:
             note(study.dry_run_note)
         return 0

@@ -1,4 +1,4 @@
-"""Ends an action in order: at a signal from the user, or at its time limit."""
+"""Interrupts an action at its time limit or at a signal from the user, and lets it clean up."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import signal
 from collections.abc import Callable
 from types import FrameType
 
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGALRM)
+INTERRUPTING = (signal.SIGINT, signal.SIGTERM, signal.SIGALRM)
 
 
-def is_in_time(action: Callable[[], None], limit_secs: float, idle_secs: Callable[[], float] | None = None) -> bool:
-    """Executes an action, which gets one KeyboardInterrupt at the limit or at a signal. It then cleans up undisturbed.
+def run_within(action: Callable[[], None], limit_secs: float, idle_secs: Callable[[], float] | None = None) -> bool:
+    """Executes an action, and returns whether it kept the limit. It gets at most one KeyboardInterrupt.
 
     With `idle_secs` the limit is for that time, and not for the whole. The user's signal is raised again at the end.
     """
@@ -25,9 +25,9 @@ def is_in_time(action: Callable[[], None], limit_secs: float, idle_secs: Callabl
         if is_running and len(received) == 1:
             raise KeyboardInterrupt
 
-    before = {number: signal.getsignal(number) for number in ENDING}
+    before = {number: signal.getsignal(number) for number in INTERRUPTING}
     try:
-        for number in ENDING:
+        for number in INTERRUPTING:
             signal.signal(number, handle)
         signal.setitimer(signal.ITIMER_REAL, limit_secs)
         action()

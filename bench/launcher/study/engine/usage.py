@@ -132,7 +132,7 @@ Flags of all studies; a flag of a run may stand on either side of --:
   --secs SECONDS         seconds that each run measures [default: 10, --quick 2]
   --warmup-secs SECONDS  seconds before the measured ones [default: 2, --quick 1]
   --quick                short runs with few records
-  --server-args ARGS     flags for every batchkv-server, in one quoted string
+  --server-args ARGS     flags for every batchkv-server, in one quoted string; not for stores
   --client-args ARGS     flags for every batchkv-client, in one quoted string
   --bin-dir DIR          runs the programs in DIR and builds nothing; --programs is the same
   --pause SECONDS        seconds between two runs [default: 0]

@@ -56,8 +56,8 @@ def parse(argv: list[str]) -> Arguments:
         raise UsageError(f"{named}; allowed are {', '.join(COMMANDS)}, and commands such as compare: see --help")
     before_dashes = argv[: argv.index("--")] if "--" in argv else argv
     given = [*flags, *(word for word in launcher_args if word in before_dashes)]
-    for flag in (flag for flag in given if flag not in FEW_FLAGS.get(command, given)):
-        raise UsageError(f"{command} takes no {flag}")
+    if refused := [flag for flag in given if flag not in FEW_FLAGS.get(command, given)]:
+        raise UsageError(f"{command} takes no {refused[0]}")
     if command == "report":
         if len(rest) != 1:
             raise UsageError("report takes the name of one study")

@@ -26,7 +26,15 @@ from bench.launcher.study.engine.progress import Progress, duration
 from bench.launcher.study.engine.runner import Request, Runner
 from bench.launcher.study.engine.study import LOG, Stopped, Study
 from bench.launcher.study.engine.time_estimate import of_run
-from bench.launcher.study.grid_studies import course, labels, other_stores, point_texts, presets, room, tables
+from bench.launcher.study.grid_studies import (
+    available_nodes,
+    course,
+    labels,
+    other_stores,
+    point_texts,
+    presets,
+    tables,
+)
 from bench.launcher.study.grid_studies.arguments import Arguments
 from bench.launcher.study.grid_studies.plan import Definition, Run
 from bench.launcher.study.grid_studies.study_dir import FORMAT_VERSION, Row, StudyDir, default_placement
@@ -37,15 +45,15 @@ PAUSE_SECS = 1
 class Grid(Study):
     def __init__(self, typed: Arguments) -> None:
         """Opens the study's directory, unless this is a dry run. Raises a LaunchError."""
-        typed = room.with_testbed(typed) if typed.command == "record" else typed
+        typed = available_nodes.with_testbed(typed) if typed.command == "record" else typed
         self.options = replace(typed, pause=presets.given(typed.pause, PAUSE_SECS))
         self._preset = presets.PRESETS[typed.command]
-        machines = room.find_room(typed)
+        machines = available_nodes.find_room(typed)
         name = typed.name or typed.command + ("-quick" if typed.quick else "")
         self._definition = definition = presets.definition(typed, machines, default_placement(typed.studies / name))
         labels.check_points(definition)
         if definition.left_out:
-            complain(room.left_out_notice(definition, machines.nodes))
+            complain(available_nodes.left_out_notice(definition, machines.nodes))
         self._runs = definition.runs()
         if typed.dry_run:
             return

@@ -18,11 +18,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from bench.launcher.common.errors import LaunchError, reason
+from bench.launcher.common.errors import LaunchError, UsageError, reason
 from bench.launcher.common.terminal import say
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.analysis.intervals import INTERVAL, estimate
 from bench.launcher.study.analysis.metrics import METRICS
+from bench.launcher.study.engine import series_dir
 from bench.launcher.study.engine.outcome import COUNTED, VERDICTS
 from bench.launcher.study.engine.study import LOG
 from bench.launcher.study.grid_studies.axes import AXES, text_of
@@ -56,9 +57,11 @@ class StudyDir:
         self._tables = tables
         self.path = studies / name
         self.definition = definition
+        if (self.path / series_dir.FILE).exists():
+            raise UsageError(f"{self.path} has a study without a grid: use another --name")
         try:
             self.path.mkdir(parents=True, exist_ok=True)
-            # Open as long as this session, and as the programs that it started: see `supervisor`.
+            # The programs of the runs inherit the lock, so it lasts until they have ended too: see `supervisor`.
             self.lock = _locked(self.path / ".lock")
             self._file = (self.path / "results.jsonl").open("a+b", buffering=0)
             self._file.seek(0)

@@ -46,6 +46,8 @@ from bench.launcher.machines import preflight, ssh_masters
 from bench.launcher.machines.nodes import Node, parse_hosts_file
 from bench.launcher.other_stores import store_description
 from bench.launcher.other_stores.known_stores import DOWN_AFTER_MILLIS, STORES, Store
+from bench.launcher.programs import queries
+from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
 from bench.launcher.study.engine import options, time_estimate
@@ -136,6 +138,7 @@ class Stores(Series):
         self._rounds = self.options.repetitions or 3
         self._has_trials = not (self._events or "--no-trials" in self.values)
         self._first: Labelled | None = None
+        self._is_bounded = bool(self._base_load()) and not {"rate", "in-flight"} & label_of(self.flags).keys()
         # Until `check` has asked the nodes and the client, this machine and a guess stand for them.
         self._machines: Machines | None = None
         self._cores = len(os.sched_getaffinity(0))
@@ -160,7 +163,7 @@ class Stores(Series):
         planned = [faults.within(event, window_secs) for event in self._events]
         events.check_window(planned, window_secs)
         common = [*self._base_load(), *["--audit"] * bool(planned)]
-        if self._base_load() and not {"rate", "in-flight"} & label_of(self.flags).keys():
+        if self._is_bounded:
             common += in_flight_flags(settings)
         return Job(common, self.flags, planned, self.values.get("--down-after-ms", DOWN_AFTER_MILLIS))
 
@@ -191,7 +194,6 @@ class Stores(Series):
         return f"{duration(self._rounds * run_secs)} per store{trials}"
 
     def check(self, planned: list[Request]) -> None:
-        """One store that takes the flags is enough: another may lack a feature."""
         self._machines = checked(self.runner.own_programs(), self._members, self._hosts, self._ssh_options)
         self._cores = preflight.cores(self._machines.members[0].shell)
         for each in self._named.values():
@@ -199,13 +201,18 @@ class Stores(Series):
                 if each.name in STORES and not each.is_batchkv:
                     machine.require(each.program)
         self._rows = self._chosen()
-        # Only the client reads all units, so the load and the events follow from its answer.
+        self._is_bounded &= queries.takes(self.runner.own_programs() / CLIENT_BINARY, ("--in-flight", "1"))
+        self._job = self._job_for(self._client_settings())
+        if self._is_bounded and "--in-flight" not in self._job.common:
+            raise UsageError("write --batch-size, --tasks and --window as digits for this client, or give --in-flight")
+
+    def _client_settings(self) -> Settings:
+        """Only the client reads all units. One store that takes the flags is enough: another may lack a feature."""
         self._job = replace(self._job, common=self._base_load(), events=[])
         refusals = []
         for row in self._rows:
             try:
-                self._job = self._job_for(self.runner.check(self._request(row, Form(), "", ["--local"])))
-                return
+                return self.runner.check(self._request(row, Form(), "", ["--local"]))
             except UsageError as refusal:
                 refusals.append(refusal)
         raise refusals[0]
@@ -262,7 +269,7 @@ class Stores(Series):
         return figures(row.store, form, summary, request, files)
 
     def check_run(self, row: Row, run: Run) -> None:
-        """Raises a LaunchError if another store has answered, and Mislabelled if load or version has changed."""
+        """Raises a LaunchError if the wrong product has run, and Mislabelled if load or version has changed."""
         if not run.version.startswith(row.store.product):
             raise LaunchError(f"{row.store.program} is {run.version}: put the right program first in PATH")
         if others := {earlier.version for earlier in (*row.trials, *row.runs)} - {run.version}:

@@ -9,6 +9,7 @@ from mock_runs import MockRuns
 
 from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import parse
+from bench.launcher.programs import queries
 from bench.launcher.study.cluster_studies import idle, replication_cost
 from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.runner import Runner
@@ -20,6 +21,7 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MockRuns:
     monkeypatch.setenv("BATCHKV_CALLED_FROM", str(tmp_path))
     monkeypatch.setattr(Execution, "execute", lambda execution, _: mock.execute(execution))
     monkeypatch.setattr(Runner, "check", lambda _, request: flags.client_settings(parse(request.words)))
+    monkeypatch.setattr(queries, "takes", lambda *_: True)
     monkeypatch.setattr(idle, "measure", lambda *_, **__: "idle")
     monkeypatch.setattr(replication_cost.ReplicationCost, "check", lambda *_: None)
     return mock

@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 import fcntl
+import os
 import shlex
 import signal
 import subprocess
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from mock_runs import MockRuns
 
+from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import label_of
+from bench.launcher.programs import queries
 from bench.launcher.programs.tools import CHECKOUT
 from bench.launcher.study.engine import options
-from bench.launcher.study.engine.time_limit import is_in_time
+from bench.launcher.study.engine.execution import Execution
+from bench.launcher.study.engine.outcome import COMPLAINTS
+from bench.launcher.study.engine.series_dir import SeriesDir
+from bench.launcher.study.engine.time_limit import run_within
+from bench.launcher.study.grid_studies import arguments
+from bench.launcher.study.grid_studies.presets import Room, definition
+from bench.launcher.study.grid_studies.study_dir import StudyDir
 from bench.launcher.study.stores_study.stores import Stores
 
 # Each study with its own words, and the runs that it makes with two repetitions of the mock.
@@ -43,23 +53,11 @@ def interrupt_after(runs: MockRuns, count: int) -> None:
 @pytest.mark.parametrize("name", [*SERIES, *GRIDS])
 def test_a_dry_run_has_the_common_flags_and_those_of_a_run_and_writes_nothing(name: str, tmp_path: Path) -> None:
     own = SERIES[name][0] if name in SERIES else GRIDS[name]
-    common = [
-        "--repetitions",
-        2,
-        "--secs",
-        7,
-        "--name",
-        "x",
-        "--no-report",
-        "--run-limit",
-        9,
-        "--studies",
-        tmp_path / "new",
-    ]
-    commands = dry_run(name, "--audit", *own, "--theta", 0.5, *common)
+    common = f"--repetitions 2 --secs 7 --name x --no-report --run-limit 9 --studies {tmp_path}/new".split()
+    commands = dry_run(name, "--audit", *own, "--theta", 0.5, "--bin-dir", tmp_path, *common)
     labels = [label_of(shlex.split(command)) for command in commands]
     assert len(labels) >= 2 and {(it["secs"], it["theta"], it["audit"]) for it in labels} == {("7", "0.5", "true")}
-    assert not (tmp_path / "new").exists()
+    assert {it["bin-dir"] for it in labels} == {str(tmp_path)} and not (tmp_path / "new").exists()
 
 
 @pytest.mark.parametrize(
@@ -105,7 +103,7 @@ def test_only_an_unfinished_study_with_a_name_is_resumed(name: str, runs: MockRu
 
 
 @pytest.mark.parametrize(
-    ("change", "cause"), [("program", "had other programs"), ("flag", "had other flags"), ("", "still runs")]
+    ("change", "cause"), [("program", "had other programs"), ("flag", "or input files"), ("", "still runs")]
 )
 def test_a_changed_or_running_study_is_not_resumed(
     change: str, cause: str, runs: MockRuns, capfd: pytest.CaptureFixture
@@ -145,5 +143,61 @@ def test_a_run_that_hangs_ends_at_the_limit(name: str, runs: MockRuns, capfd: py
 
 def test_a_limit_for_silence_spares_an_action_that_makes_progress() -> None:
     idle_secs = iter([0, 0, 1])
-    assert not is_in_time(lambda: time.sleep(3600), 0.01, lambda: next(idle_secs))
+    assert not run_within(lambda: time.sleep(3600), 0.01, lambda: next(idle_secs))
     assert list(idle_secs) == []
+
+
+@pytest.mark.parametrize(("theta", "new_runs"), [(0.5, 10 - 1), (0.9, 10)])
+def test_an_edited_input_file_begins_a_study_anew(theta: float, new_runs: int, runs: MockRuns, tmp_path: Path) -> None:
+    config = tmp_path / "run.toml"
+    words = [*SERIES["compare"][0], "--rounds", "2", "--name", "mine", "--config", str(config)]
+    config.write_text("theta = 0.5")
+    interrupt_after(runs, 1)
+    assert runs.study("compare", *words) == 130
+    config.write_text(f"theta = {theta}")
+    runs.on_run = print
+    assert runs.study("compare", *words) == 0 and len(runs.summaries) == 1 + new_runs
+
+
+def test_a_study_below_a_link_has_the_same_path_when_it_is_resumed(tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to(tmp_path)
+    paths = []
+    for _ in range(2):
+        with closing(SeriesDir(tmp_path / "link", "mine", True, "flags", "programs")) as folder:
+            paths.append(folder.path)
+    assert paths[0] == paths[1]
+
+
+def test_a_name_does_not_pass_between_a_grid_and_a_series(runs: MockRuns) -> None:
+    grid = definition(arguments.parse(["sweep", "tasks=1"]), Room(2, 0, cuts=False))
+    StudyDir(runs.studies, "grid", grid)
+    assert runs.study("stores", "batchkv", "--name", "series") == 0
+    assert [runs.study("stores", "batchkv", "--name", name) for name in ("grid", "commits")] == [2, 2]
+    assert not (runs.studies / "grid").is_symlink()
+    with pytest.raises(UsageError, match="has a study without a grid"):
+        StudyDir(runs.studies, "series", grid)
+
+
+def test_an_unbuilt_store_does_not_keep_the_others_from_running(runs: MockRuns, tmp_path: Path) -> None:
+    (tmp_path / "mine.toml").write_text('protocol = "redis"\ncommand = "./absent {port}"\nfiles = ["absent"]')
+    runs.on_run = lambda summary: runs.summaries and summary.update(verdict="INVALID", reasons=["no server"])
+    assert runs.study("stores", "batchkv", str(tmp_path / "mine.toml"), "--no-trials", "--rounds", "1") == 1
+    assert len(runs.summaries) == 2
+
+
+def test_stores_gives_no_bound_to_a_client_without_that_flag(runs: MockRuns, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert runs.study("stores", "batchkv", "--no-trials", "--batch-size", "1k") == 2
+    monkeypatch.setattr(queries, "takes", lambda _, flags: "--in-flight" not in flags)
+    assert runs.study("stores", "batchkv", "--no-trials") == 0 and "in-flight" not in runs.summaries[0]["flags"]
+
+
+def test_an_interrupted_run_leaves_no_password_and_no_earlier_result(tmp_path: Path) -> None:
+    launcher = tmp_path / "launcher"
+    launcher.write_text(f"#!/bin/sh\necho redis://u:secret@kv >&2\nkill -INT {os.getpid()}\nexec sleep 3600\n")
+    launcher.chmod(0o755)
+    execution = Execution(launcher, [], tmp_path / "logs", None)
+    (tmp_path / "logs/latest").symlink_to(tmp_path)
+    with pytest.raises(KeyboardInterrupt):
+        run_within(lambda: execution.execute(print), 3600)
+    complaints = (tmp_path / "logs" / COMPLAINTS).read_text()
+    assert "@kv" in complaints and "secret" not in complaints and not (tmp_path / "logs/latest").exists()

@@ -127,7 +127,7 @@ def test_a_limit_that_no_rate_keeps_ends_the_search() -> None:
 @pytest.mark.parametrize(
     ("read", "text", "value"), [(compare.share, "3%", 0.03), (compare.share, "0.1", 0.1), (knee.duration, "5ms", 5000)]
 )
-def test_values(read: Callable[[str], float], text: str, value: float) -> None:
+def test_shares_and_times_are_read_with_their_units(read: Callable[[str], float], text: str, value: float) -> None:
     assert read(text) == pytest.approx(value)
 
 
