@@ -53,9 +53,7 @@ def test_a_folder_has_about_a_dozen_files_and_is_in_the_package_and_on_the_map()
     assert max(files.values()) <= 13
     packages, pages = ((CHECKOUT / name).read_text(encoding="utf-8") for name in ("pyproject.toml", "ARCHITECTURE.md"))
     assert [name for name in FOLDERS[:-1] if f'.launcher.{name.replace("/", ".")}"' not in packages] == []
-    assert re.findall(
-        r"^\| `([\w/]+)/` \|", pages.partition("### Inside the launcher")[2].partition("\n#")[0], re.MULTILINE
-    )[::-1] == list(FOLDERS[:-2])
+    assert re.findall(r"^\| `bench/launcher/([\w/]+)/` \|", pages, re.MULTILINE)[::-1] == list(FOLDERS[:-2])
 
 
 @pytest.mark.parametrize("path", sorted((LAUNCHER / "run").glob("*.py")), ids=lambda path: path.name)

@@ -14,10 +14,12 @@
 //! | `overwrite-refused`: the store has values that no benchmark wrote | `finding`, `cure` |
 //! | `failed`: all others | |
 
+use std::io::{self, Write};
+
 use clap::error::{ContextKind, ErrorKind};
 use serde_json::{Map, Value};
 
-use crate::terminal::{say, without_passwords};
+use crate::passwords::masked_text;
 
 const VARIABLE: &str = "BATCHKV_PRINT_FAILURE";
 const MARK: &str = "batchkv-failure";
@@ -29,12 +31,14 @@ pub fn report(kind: &str, message: &str, details: &[(&str, &str)]) {
     if std::env::var_os(VARIABLE).is_none() {
         return;
     }
+    let typed: Vec<_> = std::env::args_os().collect();
     let mut object = Map::new();
     for (key, text) in [("kind", kind), ("message", message)].iter().chain(details) {
-        let text = without_passwords((*text).to_owned());
+        let text = masked_text((*text).to_owned(), &typed);
         object.insert((*key).to_owned(), text.into());
     }
-    say(format_args!("{MARK} {}", Value::Object(object)));
+    // If nobody reads the output any more, the exit code still tells the failure.
+    let _ = writeln!(io::stdout(), "{MARK} {}", Value::Object(object));
 }
 
 /// As [`report`], for a fault of the command line.
