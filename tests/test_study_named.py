@@ -71,12 +71,12 @@ def stores(shell: UserShell) -> None:
 
 
 def knee(shell: UserShell) -> None:
-    """No machine meets this limit, so the search takes all its steps at any speed, and ends with exit code 1."""
+    """No machine meets this limit, so the search ends with exit code 1. It rises only until a rate is missed."""
     shell.study("knee", "--p99", "1us", "--repetitions", 1, "--", "--servers", 2, "--arrivals", "poisson", "--secs", 1, "--warmup-secs", 0, *FEW_RECORDS, codes=(1,))
     closed_loop, *offered = read_json(shell.studies / "knee/page.json")["runs"]
     rates = [float(run["flags"]["rate"]) for run in offered]
     assert "rate" not in closed_loop["flags"]
-    assert len(set(rates)) >= 7 and all(len(run["per_server"]) == 2 for run in offered)
+    assert min(rates) < rates[0] and all(len(run["per_server"]) == 2 for run in offered)
     check_report(shell.studies / "knee")
     # Every machine meets this one.
     shell.study("knee", "--p99", "1000s", "--repetitions", 1, "--", *BY_COUNT, *FEW_RECORDS)

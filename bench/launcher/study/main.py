@@ -28,6 +28,8 @@ OWN_FLAGS = {study.name: study.main for study in (Compare, Stores, Knee, Replica
 
 def main(argv: list[str]) -> int:
     logout.ignore_hangups()
+    # A script's background job inherits an ignored SIGINT. A study must take it between its runs, as it does in them.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, time_limit.raise_terminated)
     try:
         if argv and argv[0] in OWN_FLAGS:

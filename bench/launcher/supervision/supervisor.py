@@ -274,6 +274,7 @@ class Supervisor:
         failed = NodeFailed(node, what, running.log.path, tail[error_at:], code)
         if has_lost_ssh:
             failed.kind = SshFailed.kind
+            failed.details = {"message": f"{node.label} {what}"}
         elif running.exit_code is None:
             failed.kind = "timeout"
         elif running.exit_code in (1, 2):  # any other code is that of a signal or a crash, without a message

@@ -63,7 +63,7 @@ class Outcome:
         if self.exit_code == UsageError.exit_code:
             raise UsageError(f"the flags of a run are refused: {self.reason}")
         if lost := self.failure(SshFailed.kind):
-            raise SshFailed(" ".join(filter(None, (lost["node"], lost["reason"]))))
+            raise SshFailed(lost.get("message") or lost["reason"])
 
     def judge(self) -> tuple[str, str | None]:
         """The client's verdict, or FAILED with the reason.
