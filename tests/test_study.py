@@ -86,3 +86,15 @@ def test_failed_runs_show_the_programs_error_and_how_to_repeat_them(tmp_path: Pa
     again = sweep("tasks=2")
     assert again.returncode == 1 and "--retry-failed" in again.stderr and f"{tmp_path}/sweep/runs/0/" in again.stderr
     assert "tasks=2 and not tasks=4,8" in sweep("tasks=4,8").stderr
+
+
+def test_a_study_in_the_background_of_a_script_takes_sigint_between_its_runs(tmp_path: Path) -> None:
+    words = [*GRID, *SHORT_RUNS, "--pause", "1h", "--studies", tmp_path, "--local", "--bin-dir", PROGRAMS]
+    command = ["sh", "-c", 'trap "" INT; exec "$@"', "sh", CHECKOUT / "run-study.sh", "sweep", *words]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as session:
+        try:
+            assert any(line.startswith("[") for line in session.stdout)
+            session.send_signal(signal.SIGINT)
+            assert session.wait(RUN_SECS_MAX) == 130
+        finally:
+            session.kill()
