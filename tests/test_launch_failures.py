@@ -177,7 +177,7 @@ def test_a_failed_run_tells_programs_which_node_failed(fake: Launcher) -> None:
     said = record(fake)
     assert (said["state"], said["exit_code"], said["interrupted"]) == ("ended", 1, False)
     assert said["failures"] == [
-        {"node": "node1", "role": "client", "kind": "failed", "message": "", "reason": "ended with exit code 1"}
+        {"node": "node1", "role": "client", "kind": "failed", "reason": "ended with exit code 1"}
     ]
     assert fake.run(*LOCAL, "--server-args", "--break early").returncode == 1
     reasons = [failure["reason"] for failure in record(fake)["failures"]]

@@ -278,7 +278,8 @@ class Supervisor:
         elif running.exit_code is None:
             failed.kind = "timeout"
         elif running.exit_code in (1, 2):  # any other code is that of a signal or a crash, without a message
-            failed.details = running.failure or older_programs.failure_in_log(tail, code)
+            details = running.failure or older_programs.failure_in_log(tail, code)
+            failed.details = {key: text for key, text in details.items() if text}
             failed.kind = failed.details["kind"]
         return failed
 

@@ -14,7 +14,7 @@ from bench.launcher.command_line.arguments import located
 from bench.launcher.common import installation
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import Settings, label_with_quoted, split
-from bench.launcher.common.terminal import say
+from bench.launcher.common.terminal import note, say
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.report import report
@@ -228,7 +228,8 @@ def main(a: Path, b: Path, options: Options, argv: list[str]) -> int:
     content = compared(read(a), read(b))
     if (options.studies / (options.name or "compare")).resolve() in (a.resolve(), b.resolve()):
         raise UsageError(f"the result would replace the side {options.name or 'compare'}: give it another --name")
-    if options.dry_run:  # there is no run to print
+    if options.dry_run:
+        note("Both sides are saved results, so there is no run.")
         return 0
     directory = new_directory(options.studies, options.name or "compare")
     head = {"format_version": FORMAT_VERSION, "command": command, "sides": sides, "in_turns": False}

@@ -91,6 +91,8 @@ COMMON = dict.fromkeys(SWITCHES) | with_values(
     "--repetitions", "--secs", "--warmup-secs", "--server-args", "--client-args", "--pause", "--run-limit",
     "--on-failure", "--launcher", "--name", "--studies",
 )  # fmt: skip
+# The common flags that no run of our launcher takes.
+STUDY_ONLY = COMMON.keys() - {"--secs", "--warmup-secs", "--server-args", "--client-args", "--help"}
 
 
 def split(
@@ -114,12 +116,15 @@ def split(
         elif config_file.opposite(f"--{name.lstrip('-')}") in known:
             values.pop(config_file.opposite(f"--{name.lstrip('-')}"), None)
         else:
+            word = ALIASES.get(name, name) + word.removeprefix(name)
             run_flags += [word, words.popleft()] if _has_value(word, words) else [word]
     while words:
         word = words.popleft()
         flag = "--" + word.lstrip("-").partition("=")[0]
         if word.startswith("-") and flag in after_dashes:
             _take(flag, word, words, known, values)
+        elif word.startswith("--") and ALIASES.get(flag, flag) in STUDY_ONLY and "--launcher" not in values:
+            raise UsageError(f"{flag} is a flag of the study, and none of a run: put it before --")
         else:
             run_flags.append(word)
     return values, operands, run_flags

@@ -65,6 +65,8 @@ def test_a_dry_run_has_the_common_flags_and_those_of_a_run_and_writes_nothing(na
     [
         ("--audit tasks=1", "tasks=1", "--audit"),
         ("--no-verify --local tasks=1", "tasks=1", "--no-verify --local"),
+        ("--programs bin tasks=1 --programs=bin", "tasks=1", "--bin-dir bin --bin-dir=bin"),
+        ("--launcher mine a -- --quick", "a", "--quick"),
         ("--mix read=1 tasks=1", "tasks=1", "--mix read=1"),
         ("-p recordcount=5 -Pfile redis", "redis", "-p recordcount=5 -Pfile"),
         ("--server-time redis -numClients 4 --theta=0 etcd", "redis etcd", "--server-time -numClients 4 --theta=0"),
@@ -74,6 +76,12 @@ def test_a_dry_run_has_the_common_flags_and_those_of_a_run_and_writes_nothing(na
 )
 def test_a_flag_of_a_run_keeps_its_value_and_takes_no_operand(before: str, operands: str, run_flags: str) -> None:
     assert options.split(before.split(), options.COMMON)[1:] == (operands.split(), run_flags.split())
+
+
+@pytest.mark.parametrize("flag", ["--repetitions=2", "--rounds", "--name", "--dry-run"])
+def test_a_flag_of_the_study_after_the_dashes_is_refused_with_its_place(flag: str) -> None:
+    with pytest.raises(UsageError, match="put it before --"):
+        options.split(["--", "--secs", "1", flag], options.COMMON)
 
 
 def test_stores_reads_its_machines_and_events_on_both_sides(tmp_path: Path) -> None:
