@@ -33,7 +33,7 @@ import shlex
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from bench.launcher.command_line import properties
 from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
@@ -51,6 +51,8 @@ from plots.summary import Summary
 ROUNDS_DEFAULT = 5
 # The time for a commit to build its programs, which its first run does.
 BUILD_SECS = 3600
+# The values of these flags have blanks, so `--flag=value` looks like a side.
+FLAGS_WITH_BLANKS = ("--server-args=", "--client-args=", "--event=")
 
 
 def share(text: str) -> float:
@@ -73,6 +75,15 @@ class Compare(Series):
     run_flags_read = ()
     has_quoted_operands = True
     dry_run_note = "The probes do not count. If they show unequal loads, the later runs get flags that even them."
+
+    @classmethod
+    def split(cls, argv: list[str]) -> tuple[dict[str, Any], list[str], list[str]]:
+        """A word such as `--event=5s kill 0` is a side, unless that would make more than two sides."""
+        values, operands, run_flags = super().split(argv)
+        if len(operands) <= 2:
+            return values, operands, run_flags
+        parted = [word.split("=", 1) if word.startswith(FLAGS_WITH_BLANKS) else [word] for word in argv]
+        return super().split([part for parts in parted for part in parts])
 
     def execute(self) -> int:
         if len(self.operands) != 2:

@@ -18,6 +18,7 @@ from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import label_of
 from bench.launcher.programs import queries
 from bench.launcher.programs.tools import CHECKOUT
+from bench.launcher.study.compare_study.compare import Compare
 from bench.launcher.study.engine import options
 from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.outcome import COMPLAINTS
@@ -76,6 +77,20 @@ def test_a_dry_run_has_the_common_flags_and_those_of_a_run_and_writes_nothing(na
 )
 def test_a_flag_of_a_run_keeps_its_value_and_takes_no_operand(before: str, operands: str, run_flags: str) -> None:
     assert options.split(before.split(), options.COMMON)[1:] == (operands.split(), run_flags.split())
+
+
+@pytest.mark.parametrize(
+    ("words", "sides", "run_flags"),
+    [
+        (["main", "--event=1s pause 0 1s", "HEAD"], ["main", "HEAD"], ["--event", "1s pause 0 1s"]),
+        (["--client-args=--audit --theta 0", "main"], ["--client-args=--audit --theta 0", "main"], []),
+        (["main", "HEAD", "--theta=0 --audit"], ["main", "HEAD", "--theta=0 --audit"], []),
+    ],
+)
+def test_compare_takes_a_flag_with_blanks_for_a_side_only_if_it_lacks_one(
+    words: list[str], sides: list[str], run_flags: list[str]
+) -> None:
+    assert Compare.split(words)[1:] == (sides, run_flags)
 
 
 @pytest.mark.parametrize("flag", ["--repetitions=2", "--rounds", "--name", "--dry-run"])
