@@ -36,24 +36,10 @@ class Servers:
         self.supervisor.start(next(shell for shell in self.shells if shell.node.index == program.node.index), program)
 
     def start_and_await(self, programs: Sequence[Program], more_secs: int = 0) -> None:
-        """Starts servers together, and waits for the line `ready` of each. Raises a NodeFailed."""
+        """Starts servers together, and returns when all are ready. Raises a NodeFailed."""
         for program in programs:
             self.start(program)
-        waiting = dict.fromkeys(program.node for program in programs)
-        limit_secs = READY_SECS + more_secs
-        deadline = time.monotonic() + limit_secs
-        has_noticed = False
-        while waiting:
-            event = self.supervisor.next_event(deadline)
-            if event is None:
-                raise self.supervisor.failure(next(iter(waiting)), f"was not ready within {limit_secs} s")
-            if isinstance(event, Exit):
-                raise self.supervisor.ended_badly(event.node, event.code, "before it was ready")
-            if event.text.startswith(STORE_NOTICE) and (event.node == programs[0].node or not has_noticed):
-                has_noticed = True
-                warn(f"{event.node.label}: {event.text.removeprefix(STORE_NOTICE)}")
-            if event.text.startswith(READY):
-                waiting.pop(event.node, None)
+        await_ready(self.supervisor, [program.node for program in programs], more_secs)
 
     def kill(self) -> None:
         """For a store whose records are not needed: its members may wait long for each other if they stop in order."""
@@ -61,3 +47,22 @@ class Servers:
         for node in filter(self.supervisor.runs, self.nodes):
             with suppress(LaunchError):  # it has just ended
                 self.supervisor.end(node, "KILL")
+
+
+def await_ready(supervisor: Supervisor, nodes: Sequence[Node], more_secs: int = 0) -> None:
+    """Waits for the line `ready` of each node. Raises a NodeFailed."""
+    waiting = dict.fromkeys(nodes)
+    limit_secs = READY_SECS + more_secs
+    deadline = time.monotonic() + limit_secs
+    has_noticed = False
+    while waiting:
+        event = supervisor.next_event(deadline)
+        if event is None:
+            raise supervisor.failure(next(iter(waiting)), f"was not ready within {limit_secs} s")
+        if isinstance(event, Exit):
+            raise supervisor.ended_badly(event.node, event.code, "before it was ready")
+        if event.text.startswith(STORE_NOTICE) and (event.node == nodes[0] or not has_noticed):
+            has_noticed = True
+            warn(f"{event.node.label}: {event.text.removeprefix(STORE_NOTICE)}")
+        if event.text.startswith(READY):
+            waiting.pop(event.node, None)

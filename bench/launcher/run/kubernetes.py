@@ -67,7 +67,7 @@ def run(config: Config, command: str) -> int:
     with suppress(LaunchError):  # the image has an older client
         config = replace(config, client_settings=settings_of(pods.run(CLIENT_BINARY, *args, *PRINT_SETTINGS)))
     check_window(config.events, flags.window_secs(config))
-    launch.expect_durations(config)
+    status_line.expect(launch.expected_secs(config))
     record = Record(results.make_run_dir(config.logs, datetime.now()), command, [])
     return launch.recorded(record, lambda: measure(config, pods, args, record))
 

@@ -61,11 +61,11 @@ def run(config: Config, command: str) -> int:
     """
     results.check_logs(config.logs)
     temp_directory.check()
-    expect_durations(config)
+    status_line.expect(expected_secs(config))
     deployment, nodes, programs = preparation.prepare(kinds.choose(config))
     config = deployment.config
     store = deployment.store_record(programs.directory)
-    expect_durations(config)
+    status_line.expect(expected_secs(config))
     status_line.enter(Step.NODES)
     shells = [shell_for(node, config.ssh_options) for node in nodes]
     checks = preflight.check_all(shells, programs)
@@ -82,10 +82,10 @@ def run(config: Config, command: str) -> int:
     return recorded(record, lambda: measure_and_conclude(deployment, checks, programs, record))
 
 
-def expect_durations(config: Config) -> None:
-    """Gives the status line rough durations on two cores. The build and the client's lines correct them."""
+def expected_secs(config: Config) -> dict[Step, float]:
+    """Rough durations on two cores, for the status line. The build and the client's lines correct them."""
     is_counted = "operations" in flags.client_settings(config)
-    secs = {
+    return {
         Step.NODES: 1,
         Step.SERVERS: 2,
         Step.LOAD: 10 if config.testbed else 1,
@@ -95,7 +95,6 @@ def expect_durations(config: Config) -> None:
         Step.CALIBRATE: 10 if config.testbed else 0,
         Step.DRAW: 6 if config.plots else 0,
     }
-    status_line.expect(secs)
 
 
 def recorded(record: Record, measure: Callable[[], int]) -> int:

@@ -66,14 +66,19 @@ def side(text: str, studies: Path, has_properties: bool = False) -> Side:
         return Side(words)
     if "://" in words[0]:
         return Side(["--target", *words], is_running=True)
-    installation.require_checkout(f"{words[0]!r} is no store and no flag, and comparing commits needs a checkout")
-    found = _git("rev-parse", "--verify", "--quiet", f"{words[0]}^{{commit}}")
+    return Side(words[1:], commit_sources(words[0], studies))
+
+
+def commit_sources(revision: str, studies: Path) -> Path:
+    """The directory for the sources of a commit. Raises a UsageError if the revision names none."""
+    installation.require_checkout(f"{revision!r} is no store and no flag, and comparing commits needs a checkout")
+    found = _git("rev-parse", "--verify", "--quiet", f"{revision}^{{commit}}")
     if found.returncode != 0:
         raise UsageError(
-            f"{words[0]!r} is no commit, no store like redis://HOST:PORT, no directory of results, and no flag: "
+            f"{revision!r} is no commit, no store like redis://HOST:PORT, no directory of results, and no flag: "
             "see compare --help. A store to start is written '--store NAME'"
         )
-    return Side(words[1:], studies / COMMITS / found.stdout.strip())
+    return studies / COMMITS / found.stdout.strip()
 
 
 def check_out(sources: Path) -> None:
